@@ -20,7 +20,7 @@ ONLY ?=
 SPICEDB ?=
 OPENFGA ?=
 
-# The program of an earlier release, for `make test-released`.
+# The program of an earlier release, for `make test-released` and `make test-kubernetes`.
 RELEASED ?=
 
 # How many seeds `make sim` and `make proofs` run, and from which on.
@@ -74,7 +74,8 @@ RELEASE = $(WITHOUT_LINTS) cargo build --locked --release --bin quorate
 # Runs tests: all of them, also after one has failed, and each within a time limit.
 CARGO_TEST = cargo test --locked --no-fail-fast --config 'target."cfg(all())".runner="$(CURDIR)/tests/time_limit.py"'
 # Most of an integration test is waiting; `tests/integration/harness/turn.rs` decides how many have nodes at a time.
-INTEGRATION = $(CARGO_TEST) --test integration -- --test-threads 4
+INTEGRATION = QUORATE_RCLONE=$$(tests/peers/rclone "$(CARGO_TARGET_DIR)/tools/rclone") \
+	$(CARGO_TEST) --test integration -- --test-threads 4
 # The unit tests of one crate, built as those of all are: see `tests/features/`.
 unit = $(CARGO_TEST) --package $(patsubst quorate-cli,quorate,quorate-$(subst /,-,$(1))) --package quorate-features --lib
 
@@ -236,6 +237,11 @@ test-released: packages-test
 	$(BINARIES)
 	tests/released/run "$(RELEASED)" "$(CARGO_TARGET_DIR)/debug/quorate"
 
+## test-kubernetes: the Helm chart on three real kubelets, from the program RELEASED to a restore; as root. Not in CI
+test-kubernetes: packages-test
+	$(BINARIES)
+	tests/kubernetes/run "$(CARGO_TARGET_DIR)/debug/quorate" "$(RELEASED)" "$(CARGO_TARGET_DIR)/tools/kubernetes"
+
 ## test-import: import a million relationships with `quorate relationship import`, and verify them; in the release binary
 test-import: packages-test
 	$(RELEASE)
@@ -353,6 +359,11 @@ edges: packages-bench
 	$(RELEASE)
 	PYTHONDONTWRITEBYTECODE=1 python3 benches/edges.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md $(EDGES)
 
+## filter: the newest 20 of five million documents in PostgreSQL, by a filter and in two other ways; writes its table
+filter: packages-bench
+	$(RELEASE)
+	PYTHONDONTWRITEBYTECODE=1 python3 benches/filter.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md
+
 ## tokens: what a check costs with a token, beside one with a key
 tokens: packages-bench
 	$(RELEASE)
@@ -381,6 +392,10 @@ bench-etcd: packages-bench
 ## bench: `make bench-etcd`, and then checks beside SpiceDB's and OpenFGA's; writes the tables of docs/reference/performance.md
 bench: bench-etcd
 	PYTHONDONTWRITEBYTECODE=1 python3 benches/side_by_side.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md $(BENCH)
+
+## doc: the documentation of all crates, which must have no warnings
+doc: packages
+	$(WITHOUT_LINTS) RUSTDOCFLAGS=-Dwarnings cargo doc --locked --workspace --no-deps --lib
 
 ## fmt: format the sources
 fmt:

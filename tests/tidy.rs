@@ -39,8 +39,24 @@ struct Confined {
 
 const CONFINED: [Confined; 3] = [
     Confined { name: "batsat", places: &["src/prover/circuit.rs"] },
-    Confined { name: "bincode", places: &["src/raft/codec.rs", "src/storage/store/codec.rs"] },
+    Confined { name: "bincode", places: &["src/state-machine/codec.rs", "src/storage/store/codec.rs"] },
     Confined { name: "krafka", places: &["src/connect/kafka/broker.rs"] },
+];
+
+/// Where calls are served that may change something.
+const SERVING: [&str; 5] =
+    ["src/api/", "src/service/", "src/server/node/admin.rs", "src/raft/members/", "src/raft/network/inbound.rs"];
+
+/// Files there whose tasks propose nothing in a caller's name.
+const SPAWN_WITHOUT_AUTHOR: [&str; 8] = [
+    "src/api/monitoring.rs",
+    "src/service/enforcement/",
+    "src/service/lookup/",
+    "src/service/openfga/lists.rs",
+    "src/service/runtime_lag.rs",
+    "src/service/tuples/export.rs",
+    "src/service/tuples/read.rs",
+    "src/service/watch.rs",
 ];
 
 /// Words that mark unfinished work. Written in two halves, so that this file does not contain them.
@@ -128,7 +144,9 @@ fn names_path(text: &str, first: &str, second: &str) -> bool {
 /// Cargo cannot check this: the engine shares its crate with the model.
 #[test]
 fn storage_replication_and_consistency_know_no_evaluation() {
-    let sources = ["src/storage", "src/raft", "src/consistency"].into_iter().flat_map(|folder| files(folder, "rs"));
+    let sources = ["src/storage", "src/state-machine", "src/raft", "src/consistency"]
+        .into_iter()
+        .flat_map(|folder| files(folder, "rs"));
     let complaints = sources.filter(|name| names_path(&read(name), "quorate_core", "engine"));
     report(complaints.map(|name| format!("{name}: imports the engine")).collect());
 }
@@ -350,8 +368,24 @@ fn confinement_complaints(name: &str, text: &str) -> Vec<String> {
     CONFINED.iter().filter(names_crate).filter(astray).map(complain).collect()
 }
 
+/// The author of a change belongs to the task that serves the call, and `tokio::spawn` would drop it.
+#[test]
+fn what_is_spawned_for_a_call_keeps_its_author() {
+    let serves_calls = |name: &String| SERVING.iter().any(|place| name.starts_with(place));
+    let only_reads = |name: &String| SPAWN_WITHOUT_AUTHOR.iter().any(|place| name.starts_with(place));
+    let names = files("src", "rs")
+        .into_iter()
+        .filter(|name| serves_calls(name) && !only_reads(name) && !name.contains("tests"));
+    report(names.filter(|name| spawns(&read(name))).map(|name| format!("{name}: use `spawn_for_call`")).collect());
+}
+
+fn spawns(text: &str) -> bool {
+    names_path(text.split("#[cfg(test)]\nmod tests {").next().unwrap_or(text), "tokio", "spawn")
+}
+
 #[test]
 fn the_rules_bite() {
+    assert!(spawns("tokio::spawn(write())") && !spawns("#[cfg(test)]\nmod tests { tokio::spawn(write()) }"));
     assert!(import_complaints("src/core/engine/check.rs", "use crate::store::ReadView;").is_empty());
     assert_eq!(import_complaints("src/core/schema/mod.rs", "fn f() { crate::store::open() }").len(), 1);
     assert_eq!(import_complaints("src/core/graph/view.rs", "use crate::{model::Tuple, engine::Plan};").len(), 1);
@@ -361,7 +395,7 @@ fn the_rules_bite() {
     assert!(names_path("use quorate_core::engine::Plan;", "quorate_core", "engine"));
     assert!(!names_path("// tracing::warn!", "tracing", "warn"));
 
-    assert!(confinement_complaints("src/raft/codec.rs", "bincode::encode()").is_empty());
+    assert!(confinement_complaints("src/state-machine/codec.rs", "bincode::encode()").is_empty());
     assert_eq!(confinement_complaints("src/raft/openraft_types.rs", "bincode::encode()").len(), 1);
     assert!(confinement_complaints("src/service/write.rs", "// bincode keeps it").is_empty());
 

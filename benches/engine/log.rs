@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use criterion::{BenchmarkId, Criterion, Throughput};
 use quorate::model::{Revision, StoreId, TimestampMs, TupleUpdate, UpdateKind};
 use quorate::raft::{
-    Announcement, CommandBody, Connections, HistoryOptions, NodeAddress, NodeIdentity, Outcome, Propose, Replica,
-    ReplicaOptions, WriteSchema, WriteTuples,
+    Announcement, CommandBody, Connections, HistoryOptions, Lineage, NodeAddress, NodeId, NodeIdentity, Outcome,
+    Propose, Replica, ReplicaOptions, WriteSchema, WriteTuples,
 };
 use quorate::store::StoreOptions;
 use tokio::runtime::Runtime;
@@ -45,7 +45,7 @@ pub(crate) fn benches(criterion: &mut Criterion) {
 /// A replica that leads itself, and the revision of its schema.
 async fn start(folder: &Path) -> (Arc<Replica>, Revision) {
     let dir = folder.join("node");
-    let membership = NodeIdentity { lineage: 1, node_id: 1 };
+    let membership = NodeIdentity { lineage: Lineage(1), node_id: NodeId(1) };
     std::fs::create_dir(&dir).expect("the folder is writable");
     let store = StoreOptions::default();
     Replica::format(&dir, membership, &store).await.expect("an empty folder");

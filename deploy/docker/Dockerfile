@@ -18,6 +18,10 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     && strip --strip-debug -o /quorate target/release/quorate
 
 FROM debian:trixie-slim
+# Buckets, issuers of tokens and webhooks have certificates of public authorities.
+RUN apt-get update \
+    && apt-get install -y --no-install-recommends ca-certificates \
+    && rm -rf /var/lib/apt/lists/*
 # The id is fixed, so that volumes and manifests can name it.
 RUN groupadd --gid 65532 quorate \
     && useradd --uid 65532 --gid 65532 --no-create-home --home-dir /var/lib/quorate --shell /usr/sbin/nologin quorate \
@@ -28,8 +32,8 @@ COPY deploy/form-cluster /usr/local/bin/form-cluster
 ENV MALLOC_ARENA_MAX=2
 USER 65532:65532
 VOLUME /var/lib/quorate
-# Clients, the JSON gateway, other nodes.
-EXPOSE 50051 8443 50151
+# Clients, the JSON gateway, other nodes, metrics.
+EXPOSE 50051 8443 50151 9464
 # By the configuration of the node itself, with or without TLS. A node that waits to become a member, or catches up, is not
 # healthy; what restarts containers for that should ask with --live.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s CMD ["/usr/local/bin/quorate", "health", "--local"]

@@ -1,4 +1,4 @@
-# kubectl apply -k deploy/kubernetes; before and after it come steps of docs/operate/deploying.md.
+# kubectl apply -k deploy/kubernetes; before and after it come steps of docs/operate/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: quorate
@@ -8,7 +8,7 @@ resources:
   - statefulset.yaml
   - protection.yaml
 configMapGenerator:
-  # Its name changes with its text, so that a change rolls through the nodes.
+  # Its name changes with its text, so that a pod keeps its own until it is replaced.
   - name: quorate
     files: [quorate.toml]
 # Where the image is: newName: registry.example/quorate

@@ -8,7 +8,7 @@ spec:
   selector:
     matchLabels: { app.kubernetes.io/name: quorate }
 ---
-# Only nodes have business with the port of nodes. The others want a key.
+# Only nodes have business with the port of nodes. Metrics name no object, and the other ports want a key.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -21,6 +21,7 @@ spec:
     - ports:
         - { port: grpc }
         - { port: https }
+        - { port: metrics }
     - ports:
         - { port: peer }
       from:

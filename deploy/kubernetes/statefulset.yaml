@@ -8,6 +8,8 @@ spec:
   replicas: 3
   # A node is ready only as a member, and the cluster is formed of nodes that wait: all of them have to be there.
   podManagementPolicy: Parallel
+  # A rolling update would stop a voter while another one is down: replace-pods.yaml does it.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
   selector:
     matchLabels: { app.kubernetes.io/name: quorate }
   # A volume is a node. One that was deleted cannot come back, and has to be removed from the cluster.
@@ -60,6 +62,7 @@ spec:
             - { name: grpc, containerPort: 50051 }
             - { name: https, containerPort: 8443 }
             - { name: peer, containerPort: 50151 }
+            - { name: metrics, containerPort: 9464 }
           # /openapi.json says that the process works, /healthz that it is a member and has caught up. A node that waits, or
           # catches up, must not be restarted for it. Probes speak to the gateway: those for gRPC know no TLS.
           startupProbe:

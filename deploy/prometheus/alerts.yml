@@ -1,12 +1,13 @@
 # Alert rules for Prometheus. `runbook_url` names the section of docs/runbook.md that says what to do. To make it a link, put the
 # address of your copy of that page in front:
-#   sed -i 's|runbook_url: |&https://wiki.example.com/quorate/|' alerts.yml
+#   sed -i 's|runbook_url: "\?|&https://wiki.example.com/quorate/|' alerts.yml
+# If one Prometheus watches several clusters, their targets must differ in the label `cluster` or `namespace`.
 groups:
   - name: quorate
     rules:
       - alert: QuorateNoLeader
         # A leader without a majority still considers itself the leader, and its followers may, too. But no state is confirmed then.
-        expr: max(quorate_leader_known) == 0 or min(quorate_state_age_seconds) > 10
+        expr: max by (cluster, namespace) (quorate_leader_known) == 0 or min by (cluster, namespace) (quorate_state_age_seconds) > 10
         for: 15s
         labels: { severity: page }
         annotations:
@@ -25,7 +26,9 @@ groups:
         expr: >-
           up{job="quorate"} == 0
           or (absent_over_time(quorate_build_info[2m]) unless on () up{job="quorate"} == 0)
-          or (count(quorate_build_info) < count(quorate_build_info offset 10m) unless on () up{job="quorate"} == 0)
+          or (count by (cluster, namespace) (quorate_build_info offset 10m)
+          unless count by (cluster, namespace) (quorate_build_info) >= count by (cluster, namespace) (quorate_build_info offset 10m)
+          unless on (cluster, namespace) up{job="quorate"} == 0)
         for: 1m
         labels: { severity: page }
         annotations:
@@ -43,6 +46,22 @@ groups:
         annotations:
           summary: "The data of {{ $labels.instance }} differs from that of another member."
           runbook_url: docs/runbook.md#the-data-of-nodes-differs
+      - alert: QuorateBackupBehind
+        # The least, since a node that lags lacks the last reports.
+        expr: min by (cluster, namespace, place) (quorate_backup_lag_seconds) > 120
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The backup to {{ $labels.place }} lacks the last minutes."
+          runbook_url: docs/runbook.md#a-backup-is-behind
+      - alert: QuorateProblem
+        # Whatever `quorate cluster status` reports, also if no other rule knows it.
+        expr: max by (cluster, namespace, code, warning, runbook) (quorate_problems) > 0
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The status has the problem {{ or $labels.warning $labels.code }}."
+          runbook_url: "{{ $labels.runbook }}"
       - alert: QuorateLeaderChanges
         expr: increase(quorate_leader_changes_total[10m]) > 6
         labels: { severity: ticket }
@@ -71,13 +90,13 @@ groups:
           summary: "{{ $labels.instance }} has no read lease, so its fully consistent reads ask the leader."
           runbook_url: docs/runbook.md#a-node-has-no-read-lease
       - alert: QuorateHoldersDelayWrites
-        expr: sum(increase(quorate_read_leases_given_up_total[30m])) > 3
+        expr: sum by (cluster, namespace) (increase(quorate_read_leases_given_up_total[30m])) > 3
         labels: { severity: ticket }
         annotations:
           summary: Holders of read leases keep falling silent or behind, and each time all writes wait for seconds.
           runbook_url: docs/runbook.md#writes-wait-for-holders-of-read-leases
       - alert: QuorateHoldersSlow
-        expr: histogram_quantile(0.9, sum by (le) (rate(quorate_stable_write_wait_seconds_bucket[5m]))) > 0.8
+        expr: histogram_quantile(0.9, sum by (cluster, namespace, le) (rate(quorate_stable_write_wait_seconds_bucket[5m]))) > 0.8
         for: 5m
         labels: { severity: ticket }
         annotations:
@@ -133,49 +152,49 @@ groups:
           summary: "{{ $labels.instance }} refuses evaluations, because too many are waiting, or have waited too long."
           runbook_url: docs/runbook.md#a-disk-is-slow-or-a-node-is-overloaded
       - alert: QuorateConnectionsFull
-        expr: sum by (instance, listener) (rate(quorate_connections_ended_total{reason=~"full|address_full|gave_way"}[5m])) > 0
+        expr: sum by (cluster, namespace, instance, listener) (rate(quorate_connections_ended_total{reason=~"full|address_full|gave_way"}[5m])) > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} has reached the connection limit of its {{ $labels.listener }} listener."
           runbook_url: docs/runbook.md#clients-are-refused
       - alert: QuorateRequestsRefused
-        expr: sum by (instance, limit) (rate(quorate_requests_refused_total{limit!~"key_rate|store_rate"}[5m])) > 1
+        expr: sum by (cluster, namespace, instance, limit) (rate(quorate_requests_refused_total{limit!~"key_rate|store_rate"}[5m])) > 1
         for: 10m
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} refuses requests because of its limit {{ $labels.limit }}."
           runbook_url: docs/runbook.md#clients-are-refused
       - alert: QuoratePointsMissing
-        expr: sum by (instance) (rate(quorate_awaited_writes_total{outcome="missing"}[5m])) > 0
+        expr: sum by (cluster, namespace, instance) (rate(quorate_awaited_writes_total{outcome="missing"}[5m])) > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: "Writes to {{ $labels.instance }} are answered before every enforcement point uses them."
           runbook_url: docs/runbook.md#writes-wait-for-enforcement-points
       - alert: QuoratePointsSlow
-        expr: histogram_quantile(0.9, sum by (instance, le) (rate(quorate_enforcement_wait_seconds_bucket[5m]))) > 1
+        expr: histogram_quantile(0.9, sum by (cluster, namespace, instance, le) (rate(quorate_enforcement_wait_seconds_bucket[5m]))) > 1
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: "Writes to {{ $labels.instance }} wait for more than a second for an enforcement point."
           runbook_url: docs/runbook.md#writes-wait-for-enforcement-points
       - alert: QuorateSourcePaused
-        expr: sum by (instance) (increase(quorate_ingests_total{outcome="full"}[10m])) > 0
+        expr: sum by (cluster, namespace, instance) (increase(quorate_ingests_total{outcome="full"}[10m])) > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: A source of relationships has stalled at a limit, so revocations in it have no effect.
           runbook_url: docs/runbook.md#a-source-has-stalled
       - alert: QuorateSourceUnfollowed
-        expr: max by (state) (quorate_sources{state=~"silent|troubled"}) > 0
+        expr: max by (cluster, namespace, state) (quorate_sources{state=~"silent|troubled"}) > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
           summary: A source of relationships is {{ $labels.state }}, so revocations in it have no effect.
           runbook_url: docs/runbook.md#a-source-has-stalled
       - alert: QuorateSourceUnconfirmed
-        expr: max(quorate_source_unconfirmed_rows) > 0
+        expr: max by (cluster, namespace) (quorate_source_unconfirmed_rows) > 0
         for: 5m
         labels: { severity: ticket }
         annotations:
@@ -183,7 +202,7 @@ groups:
           runbook_url: docs/runbook.md#a-source-waits-for-a-confirmation
       - alert: QuorateExpiredPileUp
         # The count ends at this number.
-        expr: max(quorate_expired_waiting) >= 100000
+        expr: max by (cluster, namespace) (quorate_expired_waiting) >= 100000
         for: 1h
         labels: { severity: ticket }
         annotations:
@@ -272,7 +291,7 @@ groups:
           runbook_url: docs/runbook.md#an-issuer-of-tokens-does-not-answer
       - alert: QuorateErrors
         expr: >-
-          sum by (instance) (rate(quorate_calls_total{code=~"INTERNAL|UNKNOWN|DATA_LOSS"}[5m])) > 0
+          sum by (cluster, namespace, instance) (rate(quorate_calls_total{code=~"INTERNAL|UNKNOWN|DATA_LOSS"}[5m])) > 0
         for: 1m
         labels: { severity: page }
         annotations:
@@ -340,7 +359,7 @@ groups:
           runbook_url: docs/runbook.md#a-source-has-stalled
       - alert: QuorateSourceSilent
         # Also fires if the source was released and no connector gets it back, which the cluster takes for a clean stop.
-        expr: min by (source) (quorate_connect_silence_seconds) > 120
+        expr: min by (cluster, namespace, source) (quorate_connect_silence_seconds) > 120
         for: 3m
         labels: { severity: page }
         annotations:
@@ -354,7 +373,7 @@ groups:
           summary: "The source {{ $labels.source }} changes faster than its connector follows."
           runbook_url: docs/runbook.md#a-source-has-stalled
       - alert: QuorateSourceRowsUnapplied
-        expr: max by (source) (quorate_connect_failed_rows + quorate_connect_waiting_rows) > 0
+        expr: max by (cluster, namespace, source) (quorate_connect_failed_rows + quorate_connect_waiting_rows) > 0
         for: 30m
         labels: { severity: ticket }
         annotations:

@@ -3,16 +3,17 @@
 
 use std::sync::Arc;
 
-use http::header::AUTHORIZATION;
 use http::{Extensions, HeaderMap, Request, Response};
 use quorate_core::model::{Error, ErrorCode};
 use quorate_runtime::security::{ConnectionHandle, Denied, KeyHolder, Keyring, Scope};
+use quorate_service::ClusterAdmin;
 use quorate_tokens::{AdmissionCheck, ExpiringBody};
 use tonic::Status;
 use tonic::body::Body;
 
 use crate::audit::{Recorder, caller, with_token};
 use crate::call_info::CallInfo;
+use crate::headers::bearer;
 use crate::headers::needed_scope;
 use crate::methods::{CallKind, Method};
 use crate::middleware::{AnswerFuture, Middleware};
@@ -25,11 +26,19 @@ use crate::{key_binding, to_status};
 
 /// Accepts a request only if its key has the scope for the call, and neither that key nor all keys together exceed
 /// their limits.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(crate) struct RequireKey {
     keyring: Arc<Keyring>,
     quotas: Arc<Quotas>,
     recorder: Recorder,
+    /// Says whether the node is a member; without it, it is taken for one.
+    node: Option<Arc<dyn ClusterAdmin>>,
+}
+
+impl std::fmt::Debug for RequireKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RequireKey").field("keyring", &self.keyring).finish_non_exhaustive()
+    }
 }
 
 /// An admitted request.
@@ -41,7 +50,12 @@ pub(crate) struct Admission {
 
 impl RequireKey {
     pub(crate) fn new(keyring: Arc<Keyring>, quotas: Quotas, recorder: Recorder) -> Self {
-        Self { keyring, quotas: Arc::new(quotas), recorder }
+        Self { keyring, quotas: Arc::new(quotas), recorder, node: None }
+    }
+
+    /// The same for a node that may still wait to join a cluster.
+    pub(crate) fn of_node(self, node: Arc<dyn ClusterAdmin>) -> Self {
+        Self { node: Some(node), ..self }
     }
 
     /// Admits a request by its headers and its connection's data: reserves its places, and returns the holder of its
@@ -143,6 +157,12 @@ impl RequireKey {
         let status = to_status(error);
         let refused = || with_token(caller(extensions, headers, method, known.as_deref()), known_token.as_deref());
         self.recorder.refuse(refused, &status);
+        // An edge drops its copy if the cluster rejects its key. A node that waits to join does not speak for the cluster.
+        let is_edge = method.is_some_and(|method| method.kind == CallKind::Follow);
+        if is_edge && self.node.as_ref().is_some_and(|node| node.position().is_none()) {
+            const MESSAGE: &str = "this node is not a member of a cluster yet; follow another one";
+            return Err(to_status(Error::new(ErrorCode::Unavailable, MESSAGE)));
+        }
         Err(status)
     }
 
@@ -238,12 +258,6 @@ fn with_permit<E: Send + 'static>(
         }
         Ok(keep_until_sent(response, admitted))
     })
-}
-
-/// The key of `authorization: Bearer KEY`; the scheme's case does not matter.
-pub(crate) fn bearer(headers: &HeaderMap) -> Option<&str> {
-    let (scheme, key) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| key.trim())
 }
 
 #[cfg(test)]

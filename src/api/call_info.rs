@@ -53,7 +53,7 @@ impl CallInfo {
             sources: None,
             points: Arc::default(),
             rates: None,
-            binding: KeyBinding::default(),
+            binding: KeyBinding::unlimited(),
         }
     }
 }

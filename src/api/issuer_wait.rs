@@ -9,7 +9,7 @@ use quorate_runtime::security::Keyring;
 use tonic::body::Body;
 use tower::{Layer, Service, ServiceExt as _};
 
-use crate::auth::bearer;
+use crate::headers::bearer;
 use crate::middleware::AnswerFuture;
 
 /// The layer, for the issuers of this keyring.

@@ -106,7 +106,7 @@ mod tests {
         let mut request = Request::from_http(request);
         assert_eq!(binding(&request).map_err(|status| status.code()), Err(tonic::Code::Internal));
         request.extensions_mut().insert(CallInfo::unlimited());
-        assert_eq!(binding(&request).ok(), Some(KeyBinding::default()));
+        assert_eq!(binding(&request).ok(), Some(KeyBinding::unlimited()));
     }
 
     #[test]
@@ -124,7 +124,7 @@ mod tests {
         ] {
             let refused = admit(&binding, method(service, name)).expect_err(name);
             assert!(refused.message.contains("cannot be limited to types"), "{refused}");
-            assert_eq!(admit(&KeyBinding::default(), method(service, name)), Ok(()));
+            assert_eq!(admit(&KeyBinding::unlimited(), method(service, name)), Ok(()));
         }
     }
 }

@@ -29,13 +29,13 @@ use crate::call_metrics::{CallCounter, CallTimer};
 use crate::call_trace::{span_of, traced};
 use crate::connection_auth::ConnectionAuth;
 use crate::decompression::Decompression;
-use crate::headers::{awaits, refuse_unsupported_names};
+use crate::headers::{awaits, refuse_malformed_freshness, refuse_unsupported_names};
 use crate::history_metadata::HistoryMetadata;
 use crate::methods::{Method, Property};
 use crate::middleware::{AnswerFuture, Middleware};
 use crate::request_id::RequestId;
 use crate::response::{ResponseMeta, STATUS, follow};
-use crate::to_status;
+use crate::{openfga, to_status};
 
 /// The steps of every gRPC call.
 #[derive(Clone)]
@@ -116,7 +116,7 @@ impl Middleware<Body> for ServiceMiddleware {
     }
 }
 
-/// Refuses metadata that a call does not obey, and answers `quorate-await` for writes on which no decision depends.
+/// Refuses metadata that a call does not obey or understand, and answers `quorate-await` for writes on which no decision depends.
 fn with_own_metadata<E: Send + 'static>(
     mut request: Request<Body>,
     call: impl FnOnce(Request<Body>) -> AnswerFuture<E>,
@@ -125,6 +125,10 @@ fn with_own_metadata<E: Send + 'static>(
     let Some(method) = Method::from_request(&mut request) else { return refuse(Status::unimplemented("")) };
     if let Err(error) = refuse_unsupported_names(request.headers(), method) {
         return refuse(to_status(error));
+    }
+    if let Err(error) = refuse_malformed_freshness(request.headers_mut(), method) {
+        let is_of_openfga = method.service.starts_with("openfga.");
+        return refuse(if is_of_openfga { openfga::from_error(error) } else { to_status(error) });
     }
     if !method.has(Property::DecidesNothing) {
         return call(request);

@@ -11,18 +11,30 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response, StatusCode};
 use quorate_core::model::Revision;
 use quorate_runtime::clock::wall_clock;
-use quorate_runtime::telemetry::{METRICS, MemberLabels, PartLabels, PositionLabels, RoleLabels, seconds};
+use quorate_runtime::telemetry::{
+    METRICS, MemberLabels, PartLabels, PositionLabels, ProblemLabels, RoleLabels, seconds,
+};
 use quorate_service::{ClusterAdmin, ClusterStatus, NodeState, SourceHealth, SourceSummary};
-use tokio::sync::watch;
+use quorate_wire::quorate::v1::Problem;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+
+use crate::admin::Cluster;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+/// The least time between two looks at the members: this port needs no key.
+const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The routes for monitoring `node`.
 pub(crate) fn router(node: Arc<dyn ClusterAdmin>, readiness: watch::Receiver<bool>) -> Router {
     let ready = readiness.clone();
     let asked = Arc::clone(&node);
+    let looks = Arc::new(Semaphore::new(1));
     let metrics = move || {
+        // In the background: a scrape does not wait for a member that is down.
+        if let Ok(turn) = Arc::clone(&looks).try_acquire_owned() {
+            tokio::spawn(observe_problems(Arc::clone(&node), turn));
+        }
         let node = Arc::clone(&node);
         let readiness = readiness.clone();
         async move {
@@ -61,7 +73,7 @@ fn respond(status: StatusCode, kind: &'static str, text: String) -> Response<Bod
 }
 
 /// Sets the metrics that are current values.
-async fn observe(node: &dyn ClusterAdmin, is_ready: bool) {
+pub(crate) async fn observe(node: &dyn ClusterAdmin, is_ready: bool) {
     METRICS.ready.set(i64::from(is_ready));
     let Ok(status) = node.status().await else { return };
     let role = role_name(status.state);
@@ -79,10 +91,13 @@ async fn observe(node: &dyn ClusterAdmin, is_ready: bool) {
     for member in &status.members {
         if let Some(matched) = member.matched {
             let lag = status.last_log.index().saturating_sub(matched.index());
-            METRICS.member_lag.get_or_create(&MemberLabels { member: member.node_id }).set(gauge(lag));
+            METRICS.member_lag.get_or_create(&MemberLabels { member: member.node_id.0 }).set(gauge(lag));
         }
     }
     observe_leases(&status);
+    METRICS.data.set_backups(status.backups.iter().map(|backup| (backup.place.as_str(), backup.lag)));
+    let sizes = node.store_sizes().into_iter();
+    METRICS.data.set_stores(sizes.filter_map(|(ulid, size)| Some((ulid, size.relationships()?, size.limit))).collect());
     // An unknown age must not appear as 0.
     METRICS.state_age.set(status.state_age.map_or(f64::NAN, seconds));
     for (part, bytes) in [
@@ -106,6 +121,18 @@ async fn observe(node: &dyn ClusterAdmin, is_ready: bool) {
     METRICS.sources.comparison_age.set(age.map_or(f64::NAN, seconds));
 }
 
+async fn observe_problems(node: Arc<dyn ClusterAdmin>, _turn: OwnedSemaphorePermit) {
+    if let Ok(problems) = Cluster::problems(node.as_ref()).await {
+        METRICS.problems.clear();
+        for Problem { code, warning, runbook, .. } in problems {
+            METRICS.problems.get_or_create(&ProblemLabels { code, warning, runbook }).inc();
+        }
+    }
+    // A node that stops does not wait for the pause.
+    drop(node);
+    tokio::time::sleep(LOOK_INTERVAL).await;
+}
+
 fn observe_leases(status: &ClusterStatus) {
     let (metrics, own) = (&METRICS.local_reads, status.local_reads.as_ref());
     let is_held = own.is_some_and(|own| own.lease.is_some());
@@ -114,7 +141,7 @@ fn observe_leases(status: &ClusterStatus) {
     metrics.holder_lag.clear();
     for (member, applied) in own.into_iter().flat_map(|own| &own.awaited) {
         let lag = status.committed.index().saturating_sub(applied.index());
-        metrics.holder_lag.get_or_create(&MemberLabels { member: *member }).set(gauge(lag));
+        metrics.holder_lag.get_or_create(&MemberLabels { member: member.0 }).set(gauge(lag));
     }
 }
 

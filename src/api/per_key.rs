@@ -16,7 +16,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tower::Service as _;
 
-use crate::auth::{RequireKey, bearer};
+use crate::auth::RequireKey;
+use crate::headers::bearer;
 use crate::methods::Method;
 use crate::quotas::RequestLimits;
 use crate::server::{self, ApiServices, Listeners, MakeRoutes, ServeError};

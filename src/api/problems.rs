@@ -241,6 +241,9 @@ fn voter_problem(voters: usize, answering: usize) -> Option<Problem> {
 fn member_problem(row: &Row<'_>, observer: Observer, commits: bool) -> Option<Problem> {
     let id = row.member.node_id;
     let (kind, message) = match row.said {
+        None if row.is_empty && !commits => {
+            (ProblemKind::NodeEmpty, "has lost its data, and can be replaced only once there is a majority; if that is lost, see `quorate recover`".to_owned())
+        }
         None if row.is_empty => (
             ProblemKind::NodeEmpty,
             format!(

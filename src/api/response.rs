@@ -110,7 +110,7 @@ fn add_trailers(trailers: &mut HeaderMap, id: Option<&HeaderValue>, position: Op
         trailers.insert(EARLIER_REQUEST_ID, id.clone());
     }
     if let Some(NodePosition { node_id, applied }) = position {
-        trailers.insert(NODE, HeaderValue::from(node_id));
+        trailers.insert(NODE, HeaderValue::from(node_id.0));
         trailers.insert(APPLIED, never_indexed(HeaderValue::from(applied.index())));
     }
     trailers.insert(DISPATCHED, HeaderValue::from_static("1"));
@@ -172,12 +172,13 @@ mod tests {
     use http_body_util::Full;
     use parking_lot::Mutex;
     use quorate_core::model::Revision;
+    use quorate_service::NodeId;
     use tonic::codegen::Bytes;
 
     use super::*;
     use crate::response::STATUS;
 
-    const POSITION: Option<NodePosition> = Some(NodePosition { node_id: 2, applied: Revision::new(41) });
+    const POSITION: Option<NodePosition> = Some(NodePosition { node_id: NodeId(2), applied: Revision::new(41) });
     const NOT_SERVED: &str = "12";
 
     fn annotate(response: Response<Body>, wants_version: bool, position: Option<NodePosition>) -> Response<Body> {

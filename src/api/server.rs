@@ -23,6 +23,7 @@ use quorate_wire::quorate::v1::cluster_service_server::ClusterServiceServer;
 use quorate_wire::quorate::v1::connector_service_server::ConnectorServiceServer;
 use quorate_wire::quorate::v1::consistency_service_server::ConsistencyServiceServer;
 use quorate_wire::quorate::v1::edge_service_server::EdgeServiceServer;
+use quorate_wire::quorate::v1::filter_service_server::FilterServiceServer;
 use quorate_wire::quorate::v1::history_service_server::HistoryServiceServer;
 use quorate_wire::quorate::v1::key_service_server::KeyServiceServer;
 use quorate_wire::quorate::v1::schema_plan_service_server::SchemaPlanServiceServer;
@@ -41,8 +42,8 @@ use tonic_health::server::{HealthReporter, HealthService};
 use tower::Layer as _;
 
 use crate::admin::{
-    Backup, Cluster, Connectors, Consistency, Edge, History, Keys, SchemaHistory, SchemaPlanning, Shadows, Stores,
-    Suspensions,
+    Backup, Cluster, Connectors, Consistency, Edge, Filters, History, Keys, SchemaHistory, SchemaPlanning, Shadows,
+    Stores, Suspensions,
 };
 use crate::audit::Recorder;
 use crate::auth::RequireKey;
@@ -194,7 +195,8 @@ pub(crate) async fn serve_routes(
         keyring,
         Quotas::new(limits).with_admission_control(api.services.admission_control()),
         recorder,
-    );
+    )
+    .of_node(Arc::clone(&api.cluster));
     let outer = ServerMiddleware { connection: ConnectionAuth::by_key(key.clone()), meta };
     let (routes, languages, shortcut) = routes(api, key.clone(), reporter)?;
     let gateway = async {
@@ -303,9 +305,14 @@ pub(crate) fn with_services(open: Routes, api: ApiServices, key: &RequireKey) ->
     let keys = KeyServiceServer::new(Keys::new(Arc::clone(key.keyring()), Arc::clone(&api.cluster)))
         .max_decoding_message_size(OPEN_MESSAGE_BYTES)
         .accept_compressed(CompressionEncoding::Gzip);
+    let filters = FilterServiceServer::new(Filters::new(Arc::clone(&api.services)))
+        .max_decoding_message_size(limits::MESSAGE_BYTES)
+        .accept_compressed(CompressionEncoding::Gzip)
+        .send_compressed(CompressionEncoding::Gzip);
     let history = HistoryServiceServer::new(History::new(Arc::clone(&api.services)))
         .max_decoding_message_size(OPEN_MESSAGE_BYTES)
         .accept_compressed(CompressionEncoding::Gzip);
+    let cluster = Cluster::new(Arc::clone(&api.cluster), api.services.readiness());
     let watch = WatchServiceServer::new(Watch::new(api.services))
         .max_decoding_message_size(limits::MESSAGE_BYTES)
         .accept_compressed(CompressionEncoding::Gzip)
@@ -313,7 +320,7 @@ pub(crate) fn with_services(open: Routes, api: ApiServices, key: &RequireKey) ->
     let backup = BackupServiceServer::new(Backup::new(Arc::clone(&api.cluster)))
         .max_decoding_message_size(limits::MESSAGE_BYTES)
         .accept_compressed(CompressionEncoding::Gzip);
-    let cluster = ClusterServiceServer::new(Cluster::new(api.cluster)).accept_compressed(CompressionEncoding::Gzip);
+    let cluster = ClusterServiceServer::new(cluster).accept_compressed(CompressionEncoding::Gzip);
     open.add_service(permissions)
         .add_service(openfga)
         .add_service(guarded(schema, key, limits::MESSAGE_BYTES))
@@ -327,6 +334,7 @@ pub(crate) fn with_services(open: Routes, api: ApiServices, key: &RequireKey) ->
         .add_service(guarded(keys, key, OPEN_MESSAGE_BYTES))
         .add_service(guarded(suspensions, key, limits::MESSAGE_BYTES))
         .add_service(guarded(stores, key, OPEN_MESSAGE_BYTES))
+        .add_service(guarded(filters, key, limits::MESSAGE_BYTES))
         .add_service(guarded(history, key, OPEN_MESSAGE_BYTES))
         .add_service(guarded(connectors, key, limits::MESSAGE_BYTES))
         .add_service(guarded(cluster, key, limits::MESSAGE_BYTES))
@@ -412,6 +420,7 @@ fn reflection() -> tonic_reflection::server::Builder<'static> {
         .with_service_name("quorate.v1.SchemaShadowService")
         .with_service_name("quorate.v1.ConsistencyService")
         .with_service_name("quorate.v1.EdgeService")
+        .with_service_name("quorate.v1.FilterService")
         .with_service_name("quorate.v1.KeyService")
         .with_service_name("quorate.v1.HistoryService")
         .with_service_name("quorate.v1.SuspensionService")

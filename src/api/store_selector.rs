@@ -20,8 +20,8 @@ use quorate_service::{Call, Services};
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
-use crate::auth::bearer;
 use crate::call_info::{CallInfo, not_admitted};
+use crate::headers::bearer;
 use crate::methods::{Method, Property};
 use crate::quotas::StoreRates;
 use crate::to_status;
@@ -70,6 +70,8 @@ pub(crate) fn read_store(
 #[derive(Debug)]
 pub(crate) struct StoreSelector {
     is_admitted: bool,
+    /// Whether an incomplete store must refuse the call.
+    decides: bool,
     named: Result<Option<StoreRef>, Error>,
     /// The stores that the request's key is bound to.
     bound: Option<Arc<[StoreRef]>>,
@@ -89,6 +91,7 @@ impl StoreSelector {
     pub(crate) fn from_call_info(metadata: &MetadataMap, called: Option<&CallInfo>) -> Self {
         Self {
             is_admitted: called.is_some(),
+            decides: called.and_then(|called| called.method).is_none_or(Method::decides),
             named: called.ok_or_else(not_admitted).and_then(|_| named(metadata)),
             bound: called.and_then(|called| called.bound.clone()),
             read_store: called.and_then(|called| called.read_store.clone()).filter(|_| !metadata.contains_key(STORE)),
@@ -123,6 +126,11 @@ impl StoreSelector {
         }
         let found = look_up(services, call.deadline, self.named?, self.bound.as_deref()).await?;
         note_store(found.ulid, &found.name);
+        if self.decides && found.is_incomplete() {
+            let message =
+                format!("the store {} is still being restored, and answers only when it is complete", found.name);
+            return Err(Error::new(ErrorCode::WrongState, message));
+        }
         if let Some(read) = self.read_store.filter(|read| !found.is_called(read)) {
             let message = format!(
                 "the request names no store, and this key would then write to {} but read from {read}; choose one with the \

@@ -19,7 +19,7 @@ use quorate_runtime::security::{ConnectionLimits, Keyring, Listener, ListenerSet
 use quorate_service::testing::{LINEAGE, SCHEMA, TestNode, limits};
 use quorate_service::{
     BackupRequest, BackupStream, ClusterAdmin, ClusterFormed, ClusterStatus, FeatureLevel, JoinAs, JoinProgress,
-    JoinStage, MemberChange, MemberChangeResult, MemberReport, NodePosition, Services, SnapshotTaken, Work,
+    JoinStage, MemberChange, MemberChangeResult, MemberReport, NodeId, NodePosition, Services, SnapshotTaken, Work,
 };
 use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response as PairResponse;
@@ -64,7 +64,7 @@ impl ClusterAdmin for TestAdmin {
         let report = |stage| {
             let applied = Revision::new(1);
             let target = Revision::new(2);
-            Ok(JoinProgress { stage, node_id: 2, applied, target, leader_id: Some(1), snapshot: None })
+            Ok(JoinProgress { stage, node_id: NodeId(2), applied, target, leader_id: Some(NodeId(1)), snapshot: None })
         };
         let goal = if join_as == JoinAs::Learner { JoinStage::Learner } else { JoinStage::Voter };
         let reports = [JoinStage::Admitted, JoinStage::CatchingUp, goal].map(report);
@@ -79,7 +79,7 @@ impl ClusterAdmin for TestAdmin {
     fn ask_members(&self, _: Duration) -> BoxFuture<'_, Vec<MemberReport>> {
         async {
             vec![MemberReport {
-                node_id: 2,
+                node_id: NodeId(2),
                 report: Err(quorate_service::CallError::NotSent { address: "a:1".into(), reason: "silent".into() }),
             }]
         }
@@ -87,11 +87,11 @@ impl ClusterAdmin for TestAdmin {
     }
 
     fn position(&self) -> Option<NodePosition> {
-        Some(NodePosition { node_id: 3, applied: Revision::new(7) })
+        Some(NodePosition { node_id: NodeId(3), applied: Revision::new(7) })
     }
 
     fn change_members(&self, _: MemberChange, _: Instant) -> BoxFuture<'_, Result<MemberChangeResult, Error>> {
-        async { Ok(MemberChangeResult { leader: 2, term: 4, changed: true }) }.boxed()
+        async { Ok(MemberChangeResult { leader: NodeId(2), term: 4, changed: true }) }.boxed()
     }
 
     fn set_home_region(&self, _: Option<PlaceName>, _: Instant) -> BoxFuture<'_, Result<bool, Error>> {

@@ -11,8 +11,8 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use crate::LOG_TARGET;
 use crate::chain::{Chain, ChainedFile, Tail};
-use crate::writer::LOG_TARGET;
 
 /// The time between two attempts to rotate.
 const ROTATION_RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -57,5 +57,8 @@ pub use request::{
 };
 pub use stored_line::{LineHead, StoredCall, StoredLine};
 pub use summary::{LIST_BYTES, LIST_ITEMS, ListSize, TruncatedList, question_text, relationship_text};
-pub use trail_line::{TRAIL_KIND, TrailEvent, TrailLine, TrailPosition};
+pub use trail_line::{HISTORY_REPLACED, TRAIL_KIND, TrailEvent, TrailLine, TrailPosition};
 pub use trail_metrics::TrailMetrics;
+
+/// Filters of the log of a process know the audit log by this name.
+const LOG_TARGET: &str = "quorate::audit::writer";

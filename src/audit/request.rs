@@ -280,6 +280,18 @@ pub enum AdminRequest {
         name: String,
         language: String,
     },
+    CompleteStore {
+        store: String,
+        new_name: String,
+    },
+    StoreLimit {
+        store: String,
+        #[serde(deserialize_with = "Option::deserialize")]
+        relationship_limit: Option<u64>,
+    },
+    ForgetBackup {
+        place: String,
+    },
     DeleteStore {
         store: String,
     },

@@ -10,6 +10,8 @@ use serde_json::Value;
 
 /// The `kind` of every line of the trail.
 pub const TRAIL_KIND: &str = "trail";
+/// The cause of a gap without changes, which says that the cluster has lost the changes in the lines before it.
+pub const HISTORY_REPLACED: &str = "history_replaced";
 
 /// What a line of the trail tells.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -129,6 +131,19 @@ impl TrailLine {
     pub fn position(&self) -> Option<TrailPosition> {
         let position = TrailPosition { lineage: self.lineage.clone(), index: self.index, part: self.part };
         (self.event != TrailEvent::Gap).then_some(position)
+    }
+
+    /// For people, if this is a gap with the cause [`HISTORY_REPLACED`].
+    #[must_use]
+    pub fn replaced_history(&self) -> Option<String> {
+        let through = self
+            .details
+            .get("lost_through")
+            .filter(|_| self.details.get("cause").is_some_and(|it| it == HISTORY_REPLACED))?;
+        let first = self.index.saturating_add(1);
+        Some(format!(
+            "the cluster's volumes were set back: it has lost the changes from index {first} to {through} before this line"
+        ))
     }
 
     /// Encodes the line, with its line break. Equal lines give equal bytes.

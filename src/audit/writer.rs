@@ -9,8 +9,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorate_core::model::Backoff;
 use tokio::sync::{Notify, mpsc, oneshot};
 
+use crate::LOG_TARGET;
 use crate::backlog::{Backlog, BacklogFile};
 use crate::collector::Collector;
 use crate::error::WriteError;
@@ -19,16 +21,13 @@ use crate::line::Gap;
 use crate::metrics::OutputMetrics;
 use crate::process_event::ProcessEvent;
 
-/// Filters of the log of a process know the audit log by this name.
-pub(crate) const LOG_TARGET: &str = "quorate::audit::writer";
 /// The maximum number of entries that are taken from the queue at once.
 const MAX_ENTRIES: usize = 1024;
 /// The maximum size of one write. Collectors take messages of 4 MiB.
 const MAX_BYTES_PER_WRITE: usize = 1 << 20;
 /// The time between two attempts to write the same lines. For a collector it doubles with each failure.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// How often it doubles.
-const MAX_DOUBLINGS: u32 = 5;
+const COLLECTOR_BACKOFF: Backoff = Backoff::new(RETRY_INTERVAL, Duration::from_secs(8));
 /// The longest pause that a collector gets when it asks for one.
 const MAX_PAUSE: Duration = Duration::from_secs(3600);
 /// The time between two updates of the backlog's file.
@@ -80,8 +79,7 @@ impl Sink {
         match self {
             Self::File(_) => RETRY_INTERVAL,
             Self::Collector(_) => {
-                let doubled = RETRY_INTERVAL * 2_u32.pow(failures.saturating_sub(1).min(MAX_DOUBLINGS));
-                doubled.mul_f64(rand::random_range(0.8..1.2))
+                COLLECTOR_BACKOFF.nth(failures.saturating_sub(1)).mul_f64(rand::random_range(0.8..1.2))
             }
         }
     }

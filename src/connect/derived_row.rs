@@ -23,6 +23,8 @@ pub(crate) struct DerivedRow {
     pub(crate) made: Vec<Tuple>,
     /// Those that the row may give.
     pub(crate) uncertain: Vec<Tuple>,
+    /// The marks of attributes whose values depend on a missing row.
+    pub(crate) awaited: Vec<Tuple>,
     /// Whether a relationship could not be made because the source left a value out.
     pub(crate) is_unread: bool,
     unusable: Vec<UnusableAttribute>,
@@ -62,8 +64,16 @@ impl DerivedRow {
         }
     }
 
+    /// The values that the row lacks. Always set if it has failed: that tells the nodes that it lacks no others.
+    pub(crate) fn unknown_values(&self) -> Option<wire::UnknownValues> {
+        let unusable = self.unusable.iter().map(|UnusableAttribute { holder, name, of }| of.mark(holder, name));
+        let marks: Vec<_> = unusable.chain(self.awaited.iter().cloned()).map(|mark| from_tuple(&mark)).collect();
+        (self.has_failed() || !marks.is_empty()).then_some(wire::UnknownValues { marks })
+    }
+
     /// The state of the row, for the cluster.
     pub(crate) fn into_change(mut self) -> row_change::Change {
+        let unknown = self.unknown_values();
         for UnusableAttribute { holder, name, of } in &self.unusable {
             of.make_unknown(holder, name, &mut self.made);
         }
@@ -76,12 +86,13 @@ impl DerivedRow {
                     relationships,
                     uncertain,
                     was_read: !self.is_unread,
+                    unknown,
                 })
             }
             // A node that knows no `failure` applies the row, so its restrictions hold there, too.
             error => {
                 let failure = error.map(|RowError(reason)| reason).unwrap_or_default();
-                row_change::Change::Gives(wire::RowGives { relationships, failure })
+                row_change::Change::Gives(wire::RowGives { relationships, failure, unknown })
             }
         }
     }

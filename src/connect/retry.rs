@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use quorate_core::model::Backoff;
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::open_source_response;
 use tokio_util::sync::CancellationToken;
@@ -12,9 +13,9 @@ use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
 use crate::source_lease::SourceClaim;
 
-/// The pause between two attempts: the first, the longest, and the one where somebody has to change something.
-const MIN_BACKOFF: Duration = Duration::from_millis(200);
-const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// The pause between two attempts: after a change of the source, after failures, and where somebody has to change something.
+const RELOAD_PAUSE: Duration = Duration::from_millis(200);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(400), Duration::from_secs(5));
 const SETUP_BACKOFF: Duration = Duration::from_secs(10);
 /// How often a waiting connector checks whether the other one has stopped.
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -57,7 +58,7 @@ pub(crate) async fn follow_with_retries<F: Connector, C: ConnectorApi>(
     listener: EventListener<'_>,
     stop: &CancellationToken,
 ) -> Result<(), ConnectorError> {
-    let mut backoff = MIN_BACKOFF;
+    let mut backoff = BACKOFF;
     let mut has_worked = false;
     let mut is_registered = false;
     loop {
@@ -72,7 +73,7 @@ pub(crate) async fn follow_with_retries<F: Connector, C: ConnectorApi>(
         // A connector that took over on purpose keeps the source. One that took it during a failure must give it back.
         claim.take_over &= !matches!(trouble, ConnectorError::Lost(_));
         if since.elapsed() > BACKOFF_RESET_AFTER {
-            backoff = MIN_BACKOFF;
+            backoff.reset();
         }
         let wait = match &trouble {
             ConnectorError::Replaced(_) => return Err(trouble),
@@ -87,15 +88,14 @@ pub(crate) async fn follow_with_retries<F: Connector, C: ConnectorApi>(
             ConnectorError::Lost(_) => Duration::from_secs(1),
             ConnectorError::Altered(message) => {
                 reload_reason = Some(message.clone());
-                MIN_BACKOFF
+                RELOAD_PAUSE
             }
             ConnectorError::Later(message) => {
                 // A failure that the next attempt resolves is not reported.
-                if backoff > MIN_BACKOFF {
+                if !backoff.is_reset() {
                     report(cluster, claim, message).await;
                 }
-                backoff = (backoff * 2).min(MAX_BACKOFF);
-                backoff
+                backoff.next_pause()
             }
         };
         let is_held = matches!(trouble, ConnectorError::Held { .. });

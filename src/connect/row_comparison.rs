@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_convert::{from_timestamp, from_tuple, to_stored_tuple};
+use quorate_core::caveat::ValueType;
 use quorate_core::model::{CaveatUse, Tuple};
 use quorate_wire::authzed::v1 as authzed;
 use quorate_wire::quorate::v1 as wire;
@@ -107,12 +108,24 @@ fn text_of<'r>(relationships: impl Iterator<Item = &'r authzed::Relationship>) -
         }
         text
     };
+    // The nodes decide which marks a row needs.
+    let is_mark = |given: &authzed::Relationship| {
+        let value = given.subject.as_ref().and_then(|subject| subject.object.as_ref());
+        value.is_some_and(|it| it.object_id == ValueType::UNKNOWN_ID && ValueType::of_name(&it.object_type).is_some())
+    };
     // Sorted, and each only once.
-    relationships.map(text).collect::<BTreeSet<String>>().into_iter().collect::<Vec<_>>().join(" ")
+    relationships
+        .filter(|given| !is_mark(given))
+        .map(text)
+        .collect::<BTreeSet<String>>()
+        .into_iter()
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_convert::from_subject;
     use quorate_core::model::{ObjectRef, Qualifiers, RelationName, SubjectRef, TimestampMs, TupleKey};
 
     use super::*;
@@ -144,7 +157,7 @@ mod tests {
         };
         let giving = |ids: &[&str], failure: &str| {
             let relationships = ids.iter().map(|id| tuple(id)).collect();
-            Change::Gives(wire::RowGives { relationships, failure: failure.to_owned() })
+            Change::Gives(wire::RowGives { relationships, failure: failure.to_owned(), unknown: None })
         };
         let gives = |ids: &[&str]| giving(ids, "");
         let wanted = |change: Change| wire::RowChange { change: Some(change), ..wire::RowChange::default() };
@@ -158,6 +171,8 @@ mod tests {
         let waits = || Change::Waits(wire::RowWaits::default());
         let fails = || Change::Fails(wire::RowFails::default());
         use wire::RowState::{Applied, Dead, Parked, ParkedForSchema};
+        let mut marked = stored(Applied, &["a"], b"");
+        marked.relationships[0].subject = Some(from_subject(&SubjectRef::new("int", "=unknown", "").expect("valid")));
         for (change, row, found) in [
             (gives(&["a", "b"]), Some(stored(Applied, &["b", "a"], b"")), RowMatch::Same),
             (gives(&["a"]), Some(stored(Applied, &["a", "b"], b"")), RowMatch::Different),
@@ -167,6 +182,7 @@ mod tests {
             (gives(&[]), None, RowMatch::Different),
             (waits(), Some(stored(Parked, &[], b"")), RowMatch::Same),
             (waits(), Some(stored(Applied, &["a"], b"")), RowMatch::Different),
+            (waits(), Some(marked), RowMatch::Same),
             (fails(), Some(stored(Dead, &[], b"")), RowMatch::Same),
             (fails(), Some(stored(Applied, &[], b"")), RowMatch::Different),
             (gone(), Some(stored(Applied, &[], b"")), RowMatch::Different),

@@ -57,15 +57,17 @@ fn outcome(table: &BoundTable, values: &[ColumnValue], lookups: &RowLookups) -> 
     let (all, missing) = lookups.resolve(table, values, &ColumnValue::Null);
     // The next connector must know the rows that use lookups, and the rows that are looked up.
     let is_needed = table.is_looked_up() || !table.lookups().is_empty();
-    let row = table.derive(&all);
+    let mut row = table.derive(&all);
     let has_failed = row.has_failed();
-    // What does not depend on the missing row holds in any case.
-    if let Some(reason) = missing
-        && !has_failed
-        && row.made.is_empty()
-        && would_give(table, values, lookups)
-    {
-        return (row_change::Change::Waits(wire::RowWaits { reason }), content(table, values, true));
+    if let Some(reason) = missing {
+        let (complete, _) = lookups.resolve(table, values, &ColumnValue::Text("any".to_owned()));
+        row.awaited = table.awaited_values(&all, |at| all.get(at) != complete.get(at));
+        let would_give = || table.relationships(&complete).map_or(true, |given| !given.is_empty());
+        // What does not depend on the missing row holds in any case.
+        if !has_failed && row.made.is_empty() && would_give() {
+            let waits = wire::RowWaits { reason, unknown: row.unknown_values() };
+            return (row_change::Change::Waits(waits), content(table, values, true));
+        }
     }
     (row.into_change(), content(table, values, is_needed || has_failed))
 }
@@ -80,18 +82,24 @@ pub(crate) fn relationships_of(change: &wire::RowChange) -> impl Iterator<Item =
     certain.iter().chain(uncertain)
 }
 
-/// Whether a row gives anything once the rows exist that it looks up.
-fn would_give(table: &BoundTable, values: &[ColumnValue], lookups: &RowLookups) -> bool {
-    let (all, _) = lookups.resolve(table, values, &ColumnValue::Text("any".to_owned()));
-    table.relationships(&all).map_or(true, |given| !given.is_empty())
+/// The marks in the change of a row.
+fn marks_of(change: &wire::RowChange) -> &[Relationship] {
+    let unknown = match &change.change {
+        Some(row_change::Change::Gives(gives)) => gives.unknown.as_ref(),
+        Some(row_change::Change::Fails(fails)) => fails.unknown.as_ref(),
+        Some(row_change::Change::Waits(waits)) => waits.unknown.as_ref(),
+        Some(row_change::Change::Gone(_)) | None => None,
+    };
+    unknown.map_or(&[], |unknown| &unknown.marks)
 }
 
 /// Lets only `max_rows` rows wait for others. The rest give nothing, and follow the rows that they look up all the same.
 pub(crate) fn limit_waiting(changes: &mut [wire::RowChange], max_rows: usize) {
     let waiting = changes.iter_mut().filter(|change| matches!(change.change, Some(row_change::Change::Waits(_))));
-    waiting
-        .skip(max_rows)
-        .for_each(|change| change.change = Some(row_change::Change::Gives(wire::RowGives::default())));
+    for change in waiting.skip(max_rows) {
+        let Some(row_change::Change::Waits(wire::RowWaits { unknown, .. })) = change.change.take() else { continue };
+        change.change = Some(row_change::Change::Gives(wire::RowGives { unknown, ..wire::RowGives::default() }));
+    }
 }
 
 /// The values to store with a row: those that may be omitted later, or `all`, to derive the row again.
@@ -176,13 +184,13 @@ fn text_bytes(change: &wire::RowChange) -> usize {
         None => plain(given),
         Some(_) => limited(given).unwrap_or_else(|| plain(given)),
     };
-    relationships_of(change).map(bytes).sum()
+    relationships_of(change).chain(marks_of(change)).map(bytes).sum()
 }
 
 #[cfg(test)]
 mod tests {
     use quorate_convert::from_tuple;
-    use quorate_core::model::{CaveatUse, ObjectRef, RelationName, SubjectRef, Tuple, TupleKey};
+    use quorate_core::model::{CaveatUse, Language, ObjectRef, RelationName, SubjectRef, Tuple, TupleKey};
 
     use super::*;
     use crate::mapping::Mapping;
@@ -223,6 +231,34 @@ relationships = [
         limit_waiting(&mut changes, 1);
         let waiting = changes.iter().filter(|change| change.change == waits()).count();
         assert_eq!(waiting, 1);
+    }
+
+    #[test]
+    fn a_row_names_the_values_that_it_lacks() {
+        const TEXT: &str = r#"source = "a"
+[tables.photos]
+relationships = ["photo:{id}#level@int:{level}", "photo:{id}#label@string:{label -> labels.name}"]"#;
+        const SCHEMA: &str = "use attributes\ndefinition photo { attribute level: int; attribute label: string }";
+        let schema = quorate_core::schema::read(Language::Spicedb, SCHEMA).expect("valid");
+        let mapping = Mapping::parse(TEXT).expect("valid").under_schema(&schema);
+        let mapped = mapping.tables().iter().find(|table| table.looks_up()).expect("one does");
+        let columns = ["id", "level", "label"].map(|name| Column { name: name.to_owned(), kind: ColumnKind::Text });
+        let table = mapping.bind(mapped, &columns).expect("it fits");
+        for (level, label, expected) in [
+            (Some("1"), None, ""),
+            (Some("high"), None, "photo:a#level@int:=unknown"),
+            (Some("1"), Some("7"), "photo:a#label@string:=unknown"),
+            (None, Some("7"), "photo:a#label@string:=unknown"),
+        ] {
+            let values =
+                [Some("a"), level, label].map(|it| it.map_or(ColumnValue::Null, |it| ColumnValue::Text(it.into())));
+            let change = Some(outcome(&table, &values, &RowLookups::default()).0);
+            let mut changes = [wire::RowChange { change, ..wire::RowChange::default() }];
+            limit_waiting(&mut changes, 0);
+            let marks =
+                marks_of(&changes[0]).iter().map(|mark| to_stored_tuple(mark.clone()).expect("valid").key.to_string());
+            assert_eq!(marks.collect::<String>(), expected);
+        }
     }
 
     #[test]

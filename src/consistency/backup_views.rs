@@ -1,28 +1,102 @@
-//! Views of a backup: one state that never changes, with the history that it had. Whoever can read its files can read
-//! everything, so there are no floors.
+//! Views of a backup: one state that never changes, with the history that it had, also that of stores which were deleted since.
+//! Whoever can read its files can read everything, so questions meet no floors.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use quorate_core::model::{Error, ErrorCode, Floors, StoreId, SuspensionHistory, TimestampMs};
-use quorate_raft::{BackupState, FeatureLevel, Shadow};
-use quorate_storage::store::{KeyValues, ReadView, StateStore as _, StoreCatalog};
+use quorate_core::model::{
+    Error, ErrorCode, Floors, Revision, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid, Suspension,
+    SuspensionHistory, SuspensionScope, TimestampMs,
+};
+use quorate_raft::{AppliedMark, BackupState, DeletedStore, FeatureLevel, Lineage, RestorePoint, Shadow};
+use quorate_storage::store::{KeyValues, ReadView, StateStore as _, StoreCatalog, StoreError};
 
-use crate::{Requirement, ViewSource};
+use crate::{Requirement, ViewSource, revision_at};
 
 /// Provides the views of a backup.
 pub struct BackupViews {
     state: BackupState,
     taken: TimestampMs,
+    /// Whether a store is being copied, with its floors.
+    has_floors: bool,
 }
 
 impl BackupViews {
-    /// Views of the backup that was taken at this time.
+    /// Views of the backup that was taken at this time, for questions about `point`: a name means the store that had it then.
     #[must_use]
-    pub fn new(state: BackupState, taken: TimestampMs) -> Self {
-        Self { state, taken }
+    pub fn new(mut state: BackupState, taken: TimestampMs, point: RestorePoint) -> Self {
+        state.deleted.retain(|store| point == RestorePoint::Latest || point.is_before(store.at, store.time));
+        Self { state, taken, has_floors: false }
+    }
+
+    /// Makes the state of a store at `point` the newest one, so that it can be copied like that of a running cluster.
+    pub fn rewound(mut self, called: &StoreRef, point: RestorePoint) -> Result<Self, Error> {
+        let found = if called.is_default() { Some(StoreRecord::of_default()) } else { self.find_store(called)? };
+        let unknown = || Error::new(ErrorCode::UnknownStore, format!("it has no store {called} at that time"));
+        let store = found.ok_or_else(unknown)?;
+        let at = match point {
+            RestorePoint::Latest => self.deleted(store.id).map_or(self.state.applied.revision, |gone| before(gone.at)),
+            RestorePoint::Index(index) => index.min(self.state.applied.revision),
+            RestorePoint::Time(time) => revision_at(&*self.state.store, store.id, time)?,
+        };
+        self.state.store.view(store.id, at)?;
+        if at < self.state.suspensions.complete_from {
+            return Err(Error::new(ErrorCode::RevisionExpired, "it no longer knows who was suspended at that time"));
+        }
+        let mut then = SuspensionHistory::default();
+        for scope in SuspensionScope::covering(store.id) {
+            let holding =
+                self.state.suspensions.of_scope(scope).filter(|it| it.from <= at && it.to.is_none_or(|to| at < to));
+            holding.for_each(|it| then.insert(Suspension { to: None, ..Suspension::clone(it) }));
+        }
+        (self.state.applied.revision, self.state.suspensions, self.has_floors) = (at, Arc::new(then), true);
+        Ok(self)
+    }
+
+    /// The newest state.
+    #[must_use]
+    pub fn applied(&self) -> AppliedMark {
+        self.state.applied
+    }
+
+    /// Whether the backup has the deletion of this store.
+    #[must_use]
+    pub fn has_deletion_of(&self, called: &StoreRef) -> bool {
+        self.state.deleted.iter().any(|gone| gone.record.is_called(called))
+    }
+
+    fn deleted(&self, store: StoreId) -> Option<&DeletedStore> {
+        self.state.deleted.iter().find(|gone| gone.record.id == store)
+    }
+}
+
+fn before(revision: Revision) -> Revision {
+    Revision::new(revision.index().saturating_sub(1))
+}
+
+/// Deleted stores can be named, but are not listed.
+impl StoreCatalog for BackupViews {
+    fn has_store(&self, store: StoreId) -> Result<bool, StoreError> {
+        Ok(self.deleted(store).is_some() || self.state.store.has_store(store)?)
+    }
+
+    fn store(&self, store: StoreId) -> Result<Option<StoreRecord>, StoreError> {
+        self.deleted(store).map_or_else(|| self.state.store.store(store), |gone| Ok(Some(gone.record.clone())))
+    }
+
+    fn find_store(&self, called: &StoreRef) -> Result<Option<StoreRecord>, StoreError> {
+        let deleted = self.state.deleted.iter().find(|gone| gone.record.is_called(called));
+        deleted.map_or_else(|| self.state.store.find_store(called), |gone| Ok(Some(gone.record.clone())))
+    }
+
+    fn list_stores(&self, after: Option<&StoreName>, limit: usize) -> Result<Vec<StoreRecord>, StoreError> {
+        self.state.store.list_stores(after, limit)
+    }
+
+    fn list_stores_by_id(&self, after: Option<StoreUlid>, limit: usize) -> Result<Vec<StoreRecord>, StoreError> {
+        self.state.store.list_stores_by_id(after, limit)
     }
 }
 
@@ -49,8 +123,9 @@ impl ViewSource for BackupViews {
         std::future::ready(revision.and_then(|revision| Ok(self.state.store.view(store, revision)?))).boxed()
     }
 
-    fn floors(&self, _: StoreId) -> Arc<Floors> {
-        Arc::default()
+    fn floors(&self, store: StoreId) -> Arc<Floors> {
+        let floors = self.deleted(store).map_or_else(|| self.state.floors.of(store), |gone| &gone.floors);
+        if self.has_floors { Arc::clone(floors) } else { Arc::default() }
     }
 
     fn suspensions(&self) -> Arc<SuspensionHistory> {
@@ -62,7 +137,7 @@ impl ViewSource for BackupViews {
     }
 
     fn directory(&self) -> &dyn StoreCatalog {
-        &*self.state.store
+        self
     }
 
     fn key_values(&self) -> &dyn KeyValues {
@@ -77,7 +152,7 @@ impl ViewSource for BackupViews {
         None
     }
 
-    fn lineage(&self) -> u64 {
+    fn lineage(&self) -> Lineage {
         self.state.lineage
     }
 

@@ -77,7 +77,7 @@ impl ReplicaChanges {
     #[must_use]
     pub fn new(replica: &Replica) -> Self {
         let changes = Self::from_store(Arc::clone(replica.store()), replica.applied(), replica.removed());
-        Self { retain: replica.history().retain, fence: replica.fence(), ..changes }
+        Self { retain: replica.history().retain, fence: replica.fencing().fence(), ..changes }
     }
 
     /// The changelog of `store`. `applied` reports how far it has come, `removed` that the node has left the cluster.

@@ -4,27 +4,15 @@
 //! could be followed by one, at such a node, that does not show it. While nobody holds a lease, all that is applied is
 //! stable.
 
-use std::sync::Arc;
 use std::time::Instant;
 
 use quorate_core::model::{Error, ErrorCode, Revision};
 use quorate_runtime::mutants::Mutant;
-use quorate_storage::recent_changes::TrackedView;
-use quorate_storage::store::ReadView;
 
 use crate::ViewSource;
 
 /// The detail of an error that names the revision which did not become stable in time.
 pub const UNSTABLE_REVISION: &str = "unstable_revision";
-
-/// A view with every write that was acknowledged before it was asked for.
-pub enum LocalView {
-    /// Its revision is stable.
-    Stable(Arc<dyn ReadView>),
-    /// Its revision was not stable. Nothing that follows from it may be answered, not even an error, before
-    /// [`TrackedView::unchanged_since`] is.
-    Unstable(TrackedView),
-}
 
 /// Waits until `revision` is stable.
 pub async fn await_stable(views: &dyn ViewSource, revision: Revision, deadline: Instant) -> Result<(), Error> {

@@ -6,10 +6,20 @@ use std::time::{Duration, Instant};
 use futures::future::{self, BoxFuture};
 use futures::{FutureExt as _, TryFutureExt as _};
 use quorate_core::model::{Error, Floors, Revision, StoreId, SuspensionHistory, TimeBounds, TimestampMs};
-use quorate_raft::{FeatureLevel, Shadow};
+use quorate_raft::{FeatureLevel, Lineage, Shadow};
+use quorate_storage::recent_changes::TrackedView;
 use quorate_storage::store::{KeyValues, ReadView, StoreCatalog};
 
-use crate::{LocalView, Requirement, Zookie};
+use crate::{Requirement, Zookie};
+
+/// A view with every write that was acknowledged before it was asked for.
+pub enum LocalView {
+    /// Its revision is stable.
+    Stable(Arc<dyn ReadView>),
+    /// Its revision was not stable. Nothing that follows from it may be answered, not even an error, before
+    /// [`TrackedView::unchanged_since`] is.
+    Unstable(TrackedView),
+}
 
 /// The relation of a zookie to a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,15 +96,15 @@ pub trait ViewSource: Send + Sync {
     /// The maximum possible age of the state that this node has applied; `None` while it is unknown.
     fn age(&self) -> Option<Duration>;
 
-    /// The cluster's lineage, as zookies carry it.
-    fn lineage(&self) -> u64;
+    /// The cluster's lineage.
+    fn lineage(&self) -> Lineage;
 
     /// The feature level of the state that this node has applied. The cluster never loses it.
     fn level(&self) -> FeatureLevel;
 
     /// Determines the relation of a zookie to this cluster.
     fn zookie_origin(&self, zookie: Zookie) -> Result<ZookieOrigin, Error> {
-        Ok(if zookie.lineage == self.lineage() { ZookieOrigin::Shared } else { ZookieOrigin::Foreign })
+        Ok(if Lineage(zookie.lineage) == self.lineage() { ZookieOrigin::Shared } else { ZookieOrigin::Foreign })
     }
 
     /// [`ViewSource::clock_time`], but at least the largest leader time in the applied state, so that no slow clock lets a

@@ -7,8 +7,8 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use quorate_core::model::{Error, ErrorCode, Floors, Revision, StoreId, SuspensionHistory, TimeBounds, TimestampMs};
 use quorate_raft::{
-    AppliedMark, ClusterSettings, FeatureLevel, Fence, FloorTable, PreviousCluster, ReadIndex, ReadLeases, Replica,
-    RunningShadows, Shadow, previous_clusters, stored_revision,
+    AppliedMark, ClusterSettings, FeatureLevel, Fence, FloorTable, Lineage, PreviousCluster, ReadIndex, ReadLeases,
+    Replica, RunningShadows, Shadow, previous_clusters, stored_revision,
 };
 use quorate_runtime::clock::{BootInstant, WallClock, monotonic};
 use quorate_runtime::log_info;
@@ -48,7 +48,7 @@ pub struct ReplicaViews {
     clock: Arc<dyn WallClock>,
     removed: watch::Receiver<bool>,
     fence: watch::Receiver<Option<Fence>>,
-    lineage: u64,
+    lineage: Lineage,
     freshness: ReplicaAge,
     ceiling: Duration,
     freshness_poll: Duration,
@@ -71,16 +71,16 @@ impl ReplicaViews {
             store: Arc::clone(replica.store()),
             graphs: Arc::clone(replica.graphs()),
             applied: replica.applied(),
-            floors: replica.floors(),
-            shadows: replica.shadows(),
-            suspensions: replica.suspensions(),
+            floors: replica.tables().floors.clone(),
+            shadows: Arc::clone(&replica.tables().shadows),
+            suspensions: replica.tables().suspensions.clone(),
             read_index: replica.read_index().clone(),
             read_leases: Arc::clone(replica.read_leases()),
             recent_changes: Arc::clone(replica.recent_changes()),
-            settings: replica.watch_settings(),
+            settings: replica.tables().settings.clone(),
             clock: replica.clock(),
             removed: replica.removed(),
-            fence: replica.fence(),
+            fence: replica.fencing().fence(),
             lineage: replica.lineage(),
             freshness: ReplicaAge::default(),
             ceiling: options.ceiling,
@@ -346,7 +346,7 @@ impl ViewSource for ReplicaViews {
         self.freshness.age()
     }
 
-    fn lineage(&self) -> u64 {
+    fn lineage(&self) -> Lineage {
         self.lineage
     }
 
@@ -355,7 +355,7 @@ impl ViewSource for ReplicaViews {
     }
 
     fn zookie_origin(&self, zookie: Zookie) -> Result<ZookieOrigin, Error> {
-        if zookie.lineage == self.lineage {
+        if Lineage(zookie.lineage) == self.lineage {
             return Ok(ZookieOrigin::Shared);
         }
         // The earlier lineages are part of the state: a node without state does not know them.
@@ -364,7 +364,7 @@ impl ViewSource for ReplicaViews {
             return Err(Error::new(ErrorCode::Unavailable, MESSAGE));
         }
         let previous =
-            previous_clusters(&*self.store)?.into_iter().rfind(|previous| previous.lineage == zookie.lineage);
+            previous_clusters(&*self.store)?.into_iter().rfind(|previous| previous.lineage == Lineage(zookie.lineage));
         Ok(match previous {
             None => ZookieOrigin::Foreign,
             Some(PreviousCluster { through, .. }) if zookie.revision <= through => ZookieOrigin::Shared,
@@ -391,14 +391,14 @@ impl ViewSource for ReplicaViews {
 
 #[cfg(test)]
 mod tests {
-    use quorate_raft::{Connections, NodeIdentity, quick_replica};
+    use quorate_raft::{Connections, NodeId, NodeIdentity, quick_replica};
 
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_node_that_stops_before_it_has_caught_up_tries_no_longer() {
         let dir = tempfile::tempdir().expect("a folder");
-        let options = quick_replica(dir.path(), NodeIdentity { lineage: 7, node_id: 2 });
+        let options = quick_replica(dir.path(), NodeIdentity { lineage: Lineage(7), node_id: NodeId(2) });
         Replica::format(dir.path(), options.membership, &options.store).await.expect("an empty folder");
         // It belongs to no cluster that could tell it what is committed.
         let replica = Replica::open(options, Arc::new(Connections::default())).await.expect("its own folder");

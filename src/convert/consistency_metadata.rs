@@ -8,7 +8,7 @@ use quorate_wire::authzed::v1::{Consistency, ZedToken};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Status};
 
-use crate::{Zookie, ZookieError, to_status};
+use crate::{Zookie, ZookieList, to_status};
 
 const CONSISTENCY: &str = "quorate-consistency";
 const ZOOKIE: &str = "quorate-zookie";
@@ -33,7 +33,7 @@ pub struct ExtraFreshness {
 }
 
 impl ExtraFreshness {
-    /// Reads the metadata of a request. What is malformed is refused elsewhere, or means full consistency.
+    /// Reads the metadata of a request. What is malformed is refused elsewhere.
     #[must_use]
     pub fn from_metadata(metadata: &MetadataMap) -> Self {
         let is_full = asks_for_full_consistency(metadata).unwrap_or(false);
@@ -41,11 +41,12 @@ impl ExtraFreshness {
         tokens.fold(Self { zookie: None, is_full }, Self::with_token)
     }
 
-    /// The same, and at least as fresh as `token`. Of two zookies the higher index stays, of whichever cluster: a node that
-    /// lacks that index asks the leader, which satisfies any zookie.
+    /// The same, and at least as fresh as each zookie in `token`. The highest index stays, of whichever cluster: a node
+    /// that lacks that index asks the leader, which satisfies any zookie.
     #[must_use]
     pub fn with_token(self, token: &str) -> Self {
-        let zookies = self.zookie.into_iter().chain(Zookie::decode(token).ok());
+        let list = ZookieList::decode(token).ok();
+        let zookies = self.zookie.into_iter().chain(list.iter().flat_map(ZookieList::newest).copied());
         Self { zookie: zookies.max_by_key(|zookie| zookie.revision), ..self }
     }
 
@@ -78,6 +79,11 @@ pub fn with_metadata_consistency<T>(
     field: fn(&mut T) -> &mut Option<Consistency>,
 ) -> Result<Request<T>, Status> {
     if let Some(asked) = from_metadata(request.metadata()).map_err(to_status)? {
+        let own = field(request.get_mut()).as_ref().and_then(|own| own.requirement.as_ref());
+        if matches!(own, Some(Requirement::AtExactSnapshot(_))) {
+            let zookies = single(request.metadata(), ZOOKIE).map_err(to_status)?;
+            ZookieList::refuse_several(zookies.unwrap_or_default()).map_err(to_status)?;
+        }
         let extra =
             ExtraFreshness::from_metadata(request.metadata()).with_consistency(field(request.get_mut()).as_ref());
         strengthen(field(request.get_mut()), asked).map_err(to_status)?;
@@ -86,11 +92,16 @@ pub fn with_metadata_consistency<T>(
     Ok(request)
 }
 
+/// Refuses malformed values of the two names, also for a call whose answer is the latest anyway.
+pub fn check_consistency_metadata(metadata: &MetadataMap) -> Result<(), Error> {
+    from_metadata(metadata).map(drop)
+}
+
 /// What the metadata asks for.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 enum MinimumState {
     Latest,
-    AtLeast(Zookie),
+    AtLeast(ZookieList),
 }
 
 /// An empty value counts as none: clients send one before their first write.
@@ -104,31 +115,37 @@ fn single<'m>(metadata: &'m MetadataMap, name: &'static str) -> Result<Option<&'
 
 fn from_metadata(metadata: &MetadataMap) -> Result<Option<MinimumState>, Error> {
     let is_full = asks_for_full_consistency(metadata)?;
-    match single(metadata, ZOOKIE)?.map(Zookie::decode) {
-        Some(Ok(zookie)) if !is_full => Ok(Some(MinimumState::AtLeast(zookie))),
-        Some(Ok(_) | Err(ZookieError::OfSpicedb)) => Ok(Some(MinimumState::Latest)),
-        Some(Err(error)) => Err(Error::new(ErrorCode::InvalidZookie, format!("{ZOOKIE}: {error}"))),
+    match single(metadata, ZOOKIE)?.map(ZookieList::decode) {
+        Some(Ok(list)) if !is_full && !list.newest().is_empty() => Ok(Some(MinimumState::AtLeast(list))),
+        Some(Ok(_)) => Ok(Some(MinimumState::Latest)),
+        Some(Err(error)) => Err(Error::new(ErrorCode::InvalidZookie, format!("{ZOOKIE}: {}", error.message))),
         None => Ok(is_full.then_some(MinimumState::Latest)),
     }
 }
 
 fn strengthen(consistency: &mut Option<Consistency>, asked: MinimumState) -> Result<(), Error> {
     const OLDER: &str = "at_exact_snapshot names an older state than quorate-zookie asks for; omit one of them";
-    let at_least = |zookie: Zookie| Requirement::AtLeastAsFresh(ZedToken { token: zookie.encode() });
+    let at_least = |list: ZookieList| Requirement::AtLeastAsFresh(ZedToken { token: list.to_string() });
     let own = consistency.as_ref().map_or(Some(Requirement::MinimizeLatency(true)), |own| own.requirement.clone());
     let stronger = match (own, asked) {
         (Some(Requirement::MinimizeLatency(true)), MinimumState::Latest) => Requirement::FullyConsistent(true),
-        (Some(Requirement::MinimizeLatency(true)), MinimumState::AtLeast(zookie)) => at_least(zookie),
-        (Some(Requirement::AtLeastAsFresh(token)), _) => match (Zookie::decode(&token.token), asked) {
-            (Ok(own), MinimumState::AtLeast(zookie)) if own.lineage == zookie.lineage => {
-                at_least(if own.revision < zookie.revision { zookie } else { own })
-            }
-            (Ok(_), _) => Requirement::FullyConsistent(true),
+        (Some(Requirement::MinimizeLatency(true)), MinimumState::AtLeast(list)) => at_least(list),
+        (Some(Requirement::AtLeastAsFresh(token)), asked) => {
             // Such a token is refused later, or means full consistency.
-            (Err(_), _) => return Ok(()),
-        },
-        (Some(Requirement::AtExactSnapshot(token)), MinimumState::AtLeast(zookie)) => {
-            let is_older = |own: Zookie| own.lineage == zookie.lineage && own.revision < zookie.revision;
+            let Some(own) = ZookieList::decode(&token.token).ok().filter(|own| !own.newest().is_empty()) else {
+                return Ok(());
+            };
+            let both = match asked {
+                MinimumState::AtLeast(list) => Some(own.join(list)),
+                MinimumState::Latest => None,
+            };
+            // Two single zookies of different clusters mean full consistency, which nodes of any build understand.
+            let both = both.filter(|both| both.sole().is_some() || both.is_several());
+            both.map_or(Requirement::FullyConsistent(true), at_least)
+        }
+        (Some(Requirement::AtExactSnapshot(token)), MinimumState::AtLeast(list)) => {
+            let is_older =
+                |own: Zookie| list.sole().is_some_and(|it| own.lineage == it.lineage && own.revision < it.revision);
             let is_refused = Zookie::decode(&token.token).is_ok_and(is_older);
             return if is_refused { Err(Error::new(ErrorCode::InvalidArgument, OLDER)) } else { Ok(()) };
         }
@@ -160,6 +177,8 @@ mod tests {
         let exact = |index| Some(Requirement::AtExactSnapshot(ZedToken { token: token(1, index) }));
         let full = || Some(Requirement::FullyConsistent(true));
         let seventh = token(1, 7);
+        let [ours, mixed] = [1, 2].map(|lineage| format!("{}, {seventh}", token(lineage, 3)));
+        let listed = |token: String| Some(Requirement::AtLeastAsFresh(ZedToken { token }));
         for (own, name, value, expected) in [
             (None, CONSISTENCY, "full", full()),
             (fresh(1, 5), CONSISTENCY, "full", full()),
@@ -174,6 +193,11 @@ mod tests {
             (exact(9), ZOOKIE, seventh.as_str(), exact(9)),
             (exact(5), ZOOKIE, seventh.as_str(), None),
             (full(), ZOOKIE, "nonsense", None),
+            (None, ZOOKIE, ours.as_str(), fresh(1, 7)),
+            (fresh(1, 9), ZOOKIE, ours.as_str(), fresh(1, 9)),
+            (listed(ours.clone()), ZOOKIE, token(1, 5).as_str(), fresh(1, 7)),
+            (fresh(1, 5), ZOOKIE, mixed.as_str(), listed(format!("{seventh},{}", token(2, 3)))),
+            (exact(9), ZOOKIE, ours.as_str(), None),
             (fresh(1, 5), ZOOKIE, "", fresh(1, 5)),
             (fresh(1, 5), CONSISTENCY, "", fresh(1, 5)),
         ] {
@@ -183,5 +207,15 @@ mod tests {
             let found = found.map(|request| request.into_inner().and_then(|it| it.requirement).expect("it has one"));
             assert_eq!(found, expected, "{own:?} with {name}: {value}");
         }
+    }
+
+    #[test]
+    fn full_consistency_keeps_the_highest_index_of_a_list() {
+        let zookie =
+            |lineage, index| Zookie { lineage, shard: 0, revision: Revision::new(index), store: StoreId::DEFAULT };
+        let list = [zookie(1, 3), zookie(1, 9), zookie(2, 4)].map(|zookie| zookie.encode()).join(",");
+        let mut metadata = MetadataMap::new();
+        metadata.insert(ZOOKIE, list.parse().expect("plain text"));
+        assert_eq!(ExtraFreshness::from_metadata(&metadata).zookie, Some(zookie(1, 9)));
     }
 }

@@ -13,14 +13,20 @@ mod reflection;
 mod relationships;
 mod suspensions;
 mod zookie;
+mod zookie_list;
 
 pub use checks::{from_decision, from_missing, to_check_item, to_check_items, to_decision, to_request_context};
-pub use consistency_metadata::{ExtraFreshness, asks_for_full_consistency, with_metadata_consistency};
+pub use consistency_metadata::{
+    ExtraFreshness, asks_for_full_consistency, check_consistency_metadata, with_metadata_consistency,
+};
 pub use descriptors::{descriptors, message_json};
 pub use enforcement_point::{RelationshipDigest, from_questions, to_predecessor, to_questions};
 pub use errors::{stated_effect, to_rpc_status, to_status};
 pub use json::{from_context, from_json_text, to_context, to_json_text};
-pub use lookups::{from_found_resource, from_found_subject, to_resource_question, to_subject_question};
+pub use lookups::{
+    from_found_resource, from_found_subject, is_of_known_objects, to_resource_question, to_subject_question,
+    with_known_objects,
+};
 pub use proofs::{Note, ProofForm, ProofOutline, ProofRecipient, from_explanation, typed_explanation};
 pub use reflection::{from_caveat, from_definition, from_planned, from_schema_change};
 pub use relationships::{
@@ -29,3 +35,4 @@ pub use relationships::{
 };
 pub use suspensions::{from_suspension_update, to_suspension_update};
 pub use zookie::{ZedToken, Zookie, ZookieError, is_of_spicedb};
+pub use zookie_list::ZookieList;

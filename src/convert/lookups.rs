@@ -2,10 +2,12 @@
 
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{ExcludedSubject, FoundSubject, ResourceQuestion, SubjectQuestion};
-use quorate_core::model::{Decision, Error, ErrorCode, Language, ObjectId, RelationName, TypeName};
+use quorate_core::model::{Decision, Error, Language, ObjectId, RelationName, TypeName};
 use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::LookupPermissionship;
 use quorate_wire::authzed::v1::lookup_subjects_request::WildcardOption;
+use tonic::Response;
+use tonic::metadata::{MetadataMap, MetadataValue};
 
 use crate::checks::{from_missing, to_request_context};
 use crate::relationships::{required, to_permission, to_resource, to_subject};
@@ -23,20 +25,11 @@ pub fn to_resource_question(
     Ok((question, to_request_context(request.context.as_ref())?))
 }
 
-/// The question of a lookup of subjects, and whether wildcards are wanted among them. As in SpiceDB, there are no
-/// limits and no cursors.
+/// The question of a lookup of subjects, and whether wildcards are wanted among them.
 pub fn to_subject_question(
     language: Language,
     request: &wire::LookupSubjectsRequest,
 ) -> Result<(SubjectQuestion, CaveatContext, bool), Error> {
-    if request.optional_concrete_limit != 0 {
-        const MESSAGE: &str = "a lookup of subjects does not support a limit; leave optional_concrete_limit out";
-        return Err(Error::new(ErrorCode::Unsupported, MESSAGE));
-    }
-    if request.optional_cursor.is_some() {
-        const MESSAGE: &str = "a lookup of subjects does not support a cursor; leave optional_cursor out";
-        return Err(Error::new(ErrorCode::InvalidCursor, MESSAGE));
-    }
     let subject_relation = Some(request.optional_subject_relation.as_str()).filter(|name| !name.is_empty());
     let question = SubjectQuestion {
         resource: to_resource(language, request.resource.clone())?,
@@ -69,7 +62,7 @@ pub fn from_found_resource(
 /// which all messages share.
 #[allow(deprecated, reason = "clients of earlier versions read these fields")]
 #[must_use]
-pub fn from_found_subject(zookie: &str, found: FoundSubject) -> wire::LookupSubjectsResponse {
+pub fn from_found_subject(zookie: &str, found: FoundSubject, cursor: Option<String>) -> wire::LookupSubjectsResponse {
     let excluded: Vec<wire::ResolvedSubject> = found.excluded.into_iter().map(to_excluded).collect();
     let subject = to_resolved(&found.id, &found.decision);
     wire::LookupSubjectsResponse {
@@ -80,7 +73,7 @@ pub fn from_found_subject(zookie: &str, found: FoundSubject) -> wire::LookupSubj
         partial_caveat_info: subject.partial_caveat_info.clone(),
         subject: Some(subject),
         excluded_subjects: excluded,
-        after_result_cursor: None,
+        after_result_cursor: cursor.map(|token| wire::Cursor { token }),
     }
 }
 
@@ -108,4 +101,23 @@ fn to_excluded(excluded: ExcludedSubject) -> wire::ResolvedSubject {
         missing => Decision::Conditional { missing },
     };
     to_resolved(&excluded.id, &exclusion)
+}
+
+/// Metadata of an answer to LookupResources: the list went through the objects that are the resource of a relationship, and
+/// others may have the permission too.
+const KNOWN_OBJECTS: &str = "quorate-known-objects";
+
+/// Whether the metadata of an answer says that its list has only known objects.
+#[must_use]
+pub fn is_of_known_objects(metadata: &MetadataMap) -> bool {
+    metadata.contains_key(KNOWN_OBJECTS)
+}
+
+/// Says that in `answer`, if it is so.
+#[must_use]
+pub fn with_known_objects<T>(mut answer: Response<T>, is_of_known_objects: bool) -> Response<T> {
+    if is_of_known_objects {
+        answer.metadata_mut().insert(KNOWN_OBJECTS, MetadataValue::from_static("true"));
+    }
+    answer
 }

@@ -23,7 +23,11 @@ pub fn from_planned(change: SchemaChange, language: Language) -> PlannedChange {
     }
     let subject_type = match &change {
         SchemaChange::SubjectTypeAdded(of, allowed) | SchemaChange::SubjectTypeRemoved(of, allowed) => {
-            of.attribute.map_or_else(|| allowed.to_string(), |attribute| attribute.to_string())
+            match (of.attribute, &of.default) {
+                (Some(attribute), Some(default)) => format!("{attribute} = {default}"),
+                (Some(attribute), None) => attribute.to_string(),
+                (None, _) => allowed.to_string(),
+            }
         }
         SchemaChange::DefinitionAdded(_)
         | SchemaChange::DefinitionRemoved(_)

@@ -35,7 +35,7 @@ const _: () = assert!(BYTES.div_ceil(3) * 4 <= limits::ZOOKIE_BYTES);
 pub struct Zookie {
     /// The cluster. Indexes of different lineages do not compare.
     pub lineage: u64,
-    /// The Raft group; 0 while there is one.
+    /// Always 0: a token with another is refused.
     pub shard: u16,
     /// The index.
     pub revision: Revision,
@@ -58,6 +58,9 @@ pub enum ZookieError {
          at_least_as_fresh, which then means full consistency"
     )]
     OfSpicedb,
+    /// It names a shard, and no cluster has any.
+    #[error("this zookie names shard {0}, but no cluster has shards; send a token exactly as a response contained it")]
+    OfShard(u16),
     /// A newer version of the product made it.
     #[error(
         "this zookie has version {0}, but this node only understands versions up to {VERSION_WITH_STORE}; upgrade the \
@@ -123,6 +126,9 @@ impl Zookie {
         }
         let lineage = u64::from_be_bytes(array(body, 1));
         let shard = u16::from_be_bytes(array(body, 9));
+        if shard != 0 {
+            return Err(ZookieError::OfShard(shard));
+        }
         let revision = Revision::new(u64::from_be_bytes(array(body, 11)));
         let store = match store_bytes {
             0 => StoreId::DEFAULT,
@@ -223,9 +229,9 @@ mod tests {
 
     fn any_zookie() -> impl Strategy<Value = Zookie> {
         let store = prop_oneof![Just(1), any::<u32>()];
-        (any::<u64>(), any::<u16>(), any::<u64>(), store).prop_map(|(lineage, shard, index, store)| Zookie {
+        (any::<u64>(), any::<u64>(), store).prop_map(|(lineage, index, store)| Zookie {
             lineage,
-            shard,
+            shard: 0,
             revision: Revision::new(index),
             store: StoreId::new(store),
         })
@@ -238,6 +244,7 @@ mod tests {
         assert_eq!(zookie.encode(), "AQECAwQFBgcICQoAAAAACwwNDiuVmO0");
         let other = Zookie { store: StoreId::new(0x0f10_1112), ..zookie };
         assert_eq!(other.encode(), "AgECAwQFBgcICQoAAAAACwwNDg8QERIJObqD");
+        assert_eq!(Zookie::decode(&other.encode()), Err(ZookieError::OfShard(0x090a)));
     }
 
     #[test]

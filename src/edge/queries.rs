@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_audit::{resource_lookup, subject_lookup};
-use quorate_convert::{Zookie, ZookieError};
+use quorate_convert::{Zookie, ZookieList};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{
     BatchContext, Budget, CancelToken, CheckError, CheckItem, Explanation, FoundResource, FoundSubject, LookupBudget,
@@ -52,12 +52,8 @@ impl Shared {
             Freshness::NodeOnly => return Err(NoAnswer::NotFresh),
             Freshness::AtLeast(token) => token,
         };
-        let wanted = match Zookie::decode(token) {
-            Ok(wanted) => wanted,
-            // As on a node, it means full consistency.
-            Err(ZookieError::OfSpicedb) => return Err(NoAnswer::NotFresh),
-            Err(error) => return Err(NoAnswer::Wrong(error.into())),
-        };
+        // Tokens of SpiceDB or of another cluster mean full consistency, as on a node.
+        let wanted = ZookieList::decode(token).map_err(NoAnswer::Wrong)?.sole().ok_or(NoAnswer::NotFresh)?;
         let lineage = self.state.load().as_ref().ok_or(NoAnswer::Unavailable)?.zookie.lineage;
         if wanted.lineage != lineage {
             return Err(NoAnswer::NotFresh);

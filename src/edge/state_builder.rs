@@ -88,7 +88,9 @@ impl StateBuilder {
     /// The same as a message, with the proof of its history.
     pub(crate) fn held_state(&self) -> Option<HeldState> {
         let held = self.held.as_ref()?;
-        Some(HeldState { lineage: self.lineage, index: held.at.index(), history_hash: Some(held.history_hash) })
+        let history_hash =
+            Some(held.history_hash).filter(|_| quorate_core::mutant::chosen() != Some("edge-proves-no-history"));
+        Some(HeldState { lineage: self.lineage, index: held.at.index(), history_hash })
     }
 
     /// Forgets everything, so that the next stream starts from the beginning.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use quorate_convert::from_questions;
 use quorate_core::enforcement::{Predecessor, is_within_ceiling};
-use quorate_core::model::Revision;
+use quorate_core::model::{Backoff, Revision};
 use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
 use quorate_wire::quorate::v1::follow_request::Message as Request;
 use quorate_wire::quorate::v1::follow_response::Message;
@@ -60,7 +60,7 @@ const MIN_RENEWAL_INTERVAL: Duration = Duration::from_millis(100);
 /// A node is left if its state is older than half the ceiling, and than this.
 const MIN_LAG: Duration = Duration::from_secs(1);
 /// The pause before a retry, doubled up to the longest.
-const FIRST_BACKOFF: Duration = Duration::from_millis(50);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), MAX_BACKOFF);
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
 /// The largest accepted message; nodes never send larger ones.
 const MESSAGE_BYTES: usize = 64 << 20;
@@ -181,7 +181,7 @@ impl Upstream {
     pub(crate) async fn run(mut self) {
         // A copy cannot answer before there is a lease, but it provides the modes.
         self.publish_state();
-        let mut backoff = FIRST_BACKOFF;
+        let mut backoff = BACKOFF;
         loop {
             let begin = Instant::now();
             let Err(ended) = self.follow().await;
@@ -189,19 +189,18 @@ impl Upstream {
                 break;
             }
             if begin.elapsed() > MAX_BACKOFF {
-                backoff = FIRST_BACKOFF;
+                backoff.reset();
             }
-            if ended.is_rejection() {
+            if ended.is_rejection() && quorate_core::mutant::chosen() != Some("rejection-is-outage") {
                 self.start_over();
             }
             if !self.narrow_scope(&ended) {
                 self.prepare_next_node(&ended);
             }
             tokio::select! {
-                () = tokio::time::sleep(backoff.mul_f64(rand::random_range(0.5..1.0))) => {}
+                () = tokio::time::sleep(backoff.next_pause().mul_f64(rand::random_range(0.5..1.0))) => {}
                 () = self.shared.stop.cancelled() => break,
             }
-            backoff = (2 * backoff).min(MAX_BACKOFF);
         }
         self.shared.point.load().fenced();
     }

@@ -14,7 +14,7 @@ pub struct Budget {
     pub steps_per_question: u64,
     /// How many objects of each type the search for an example may use.
     pub objects_per_type: usize,
-    /// Who waits for the answer. What is left when nobody does is not judged.
+    /// Who waits for the answer. What is left when nobody does stays undecided.
     pub cancel_token: CancelToken,
 }
 

@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::model::{RelationName, TypeName};
-use quorate_core::schema::{Member, Schema};
+use quorate_core::schema::{InvalidTuples, Member, Schema};
 
 use crate::budget::{Budget, Meter};
-use crate::question::{Prover, Question};
-use crate::verdict::{Reason, Verdict};
+use crate::prover::Prover;
+use crate::question::Question;
+use crate::schedule::decide_all;
+use crate::verdict::{Example, Reason, Verdict};
+use crate::vocabulary::Side;
 
 /// What a change of a schema allows and denies.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,6 +31,8 @@ pub struct MemberComparison {
     pub name: RelationName,
     /// Whether it is a relation in each schema that has it.
     pub is_relation: bool,
+    /// Whether both schemas have it, and define it differently.
+    pub is_edited: bool,
     /// Which schemas have it. A schema that lacks it denies it to everybody.
     pub presence: Presence,
     /// Proved: the new schema allows nothing more. An example is allowed by the new schema and not by the old.
@@ -54,7 +59,6 @@ pub enum Presence {
 #[must_use]
 pub fn compare(old: &Arc<Schema>, new: &Arc<Schema>, budget: &Budget) -> Comparison {
     let mut meter = Meter::new(budget);
-    let mut prover = Prover::of_change(old, new, &mut meter);
     let definitions = old.definitions.values().chain(new.definitions.values());
     let names: BTreeSet<_> = definitions.flat_map(|it| it.members.keys().map(move |name| (&it.name, name))).collect();
     let mut members = Vec::new();
@@ -71,23 +75,94 @@ pub fn compare(old: &Arc<Schema>, new: &Arc<Schema>, budget: &Budget) -> Compari
             object_type: object_type.clone(),
             name: name.clone(),
             is_relation: versions.into_iter().flatten().all(|it| matches!(it, Member::Relation(_))),
+            is_edited: presence == Presence::Kept && versions[0] != versions[1],
             presence,
-            gains: Verdict::NotJudged(Reason::OutOfBudget),
-            losses: Verdict::NotJudged(Reason::OutOfBudget),
+            gains: Verdict::Undecided(Reason::OutOfBudget),
+            losses: Verdict::Undecided(Reason::OutOfBudget),
         });
     }
-    if let Ok(prover) = &mut prover {
-        // If the steps run out, then rather on a member that is new or gone, about which there is less to learn.
-        let (kept, others): (Vec<_>, Vec<_>) = members.iter_mut().partition(|it| it.presence == Presence::Kept);
-        for MemberComparison { object_type, name, gains, losses, .. } in kept.into_iter().chain(others) {
-            for (verdict, side) in [(gains, 1), (losses, 0)] {
-                let [premise, conclusion] = [side, 1 - side].map(|side| prover.term(side, object_type, name));
-                *verdict =
-                    prover.decide(&Question { object_type: object_type.clone(), premise, conclusion }, &mut meter);
-            }
-        }
+    let asked: Vec<Asked> = (0..members.len()).flat_map(|place| [(place, 1), (place, 0)]).collect();
+    for (asked, verdict) in decide(old, new, &members, asked, &mut meter) {
+        *verdict_mut(&mut members, asked) = verdict;
     }
     Comparison { members, steps: meter.spent }
+}
+
+/// Like [`compare`], and what is proved also holds once the relationships are deleted that only `old` accepts. A schema in
+/// SpiceDB's language cannot be written before, and deleting a ban lets somebody in.
+#[must_use]
+pub fn compare_for_write(old: &Arc<Schema>, new: &Arc<Schema>, budget: &Budget) -> Comparison {
+    let Comparison { mut members, steps } = compare(old, new, budget);
+    let Some(cleared) = after_deletions(old, new) else { return Comparison { members, steps } };
+    let mut meter = Meter::new(budget);
+    let mut asked: Vec<Asked> = (0..members.len()).flat_map(|place| [(place, 1), (place, 0)]).collect();
+    asked.retain(|asked| proved_tiers(verdict_mut(&mut members, *asked)) > 0);
+    for (asked, mut verdict) in decide(old, &cleared, &members, asked, &mut meter) {
+        if let Verdict::Example(example) = &mut verdict {
+            example.is_after_deletions = true;
+        }
+        let first = verdict_mut(&mut members, asked);
+        if proved_tiers(&verdict) < proved_tiers(first) {
+            *first = verdict;
+        }
+    }
+    Comparison { members, steps: steps + meter.spent }
+}
+
+/// `new` as it answers without the relationships that it does not accept; `None` if none need be deleted.
+pub(crate) fn after_deletions(old: &Schema, new: &Schema) -> Option<Schema> {
+    let mut members =
+        old.definitions.values().flat_map(|of| of.members.iter().map(move |(name, it)| (&of.name, name, it)));
+    let is_narrower = members.any(|(object_type, name, member)| {
+        let kept = new.member(object_type.as_str(), name.as_str()).and_then(Member::written);
+        let mut allowed = member.written().into_iter().flat_map(|it| &it.allowed);
+        allowed.any(|kind| kept.is_none_or(|it| !it.allowed.contains(kind)))
+    });
+    (is_narrower && new.strangers == InvalidTuples::Never)
+        .then(|| Schema { strangers: InvalidTuples::Ignored, ..new.clone() })
+}
+
+/// For how many of objects, accepted usersets and other usersets, in this order, the verdict is a proof.
+fn proved_tiers(verdict: &Verdict) -> usize {
+    match verdict {
+        Verdict::Proved => 3,
+        Verdict::Example(example) => match **example {
+            Example { is_only_for_unaccepted_usersets: true, .. } => 2,
+            Example { is_open_for_objects, ref subject, .. } => {
+                usize::from(subject.relation.is_some() && !is_open_for_objects)
+            }
+        },
+        Verdict::NoExample { .. } | Verdict::Undecided(_) => 0,
+    }
+}
+
+/// The place of a member, and the schema that is to allow nothing more than the other.
+type Asked = (usize, Side);
+
+fn verdict_mut(members: &mut [MemberComparison], (place, side): Asked) -> &mut Verdict {
+    if side == 1 { &mut members[place].gains } else { &mut members[place].losses }
+}
+
+fn decide(
+    old: &Schema,
+    new: &Schema,
+    members: &[MemberComparison],
+    mut asked: Vec<Asked>,
+    meter: &mut Meter<'_>,
+) -> Vec<(Asked, Verdict)> {
+    let Ok(mut prover) = Prover::of_change(old, new, meter) else {
+        return asked.into_iter().map(|it| (it, Verdict::Undecided(Reason::OutOfBudget))).collect();
+    };
+    // If the steps run out, then rather on a member that is new or gone, about which there is less to learn.
+    asked.sort_by_key(|(place, _)| (!members[*place].is_edited, members[*place].presence != Presence::Kept));
+    let question = |(place, side): &Asked| {
+        let MemberComparison { object_type, name, .. } = &members[*place];
+        let [premise, conclusion] = [*side, 1 - side].map(|side| prover.term(side, object_type, name));
+        Question { object_type: object_type.clone(), premise, conclusion }
+    };
+    let questions: Vec<Question> = asked.iter().map(question).collect();
+    let edited = asked.partition_point(|(place, _)| members[*place].is_edited);
+    asked.into_iter().zip(decide_all(&mut prover, &questions, edited, meter)).collect()
 }
 
 #[cfg(test)]
@@ -177,16 +252,18 @@ mod tests {
         let view = found.members.iter().find(|it| it.name.as_str() == "view").expect("it is compared");
         let Verdict::Example(example) = &view.gains else { panic!("{view:?}") };
         assert!(
-            example.subject.to_string() == "document:d#edit" && !example.is_only_for_unaccepted_usersets,
+            example.subject.to_string() == "document:d#edit"
+                && !example.is_only_for_unaccepted_usersets
+                && example.is_open_for_objects,
             "{view:?}"
         );
     }
 
     #[test]
-    fn a_changed_caveat_is_not_judged_where_it_matters() {
+    fn a_changed_caveat_is_undecided_where_it_matters() {
         let text = "definition user {}\ncaveat late(hour int) { PART }
             definition document { relation viewer: user with late; permission view = viewer }";
-        assert_eq!(of_view(text, ["hour > 17", "hour > 18"]), ["NotJudged(ChangedCaveat(late))"; 2]);
+        assert_eq!(of_view(text, ["hour > 17", "hour > 18"]), ["Undecided(ChangedCaveat(late))"; 2]);
         assert_eq!(of_view(text, ["hour > 17", "hour\n// In the evening.\n>17"]), ["Proved"; 2]);
     }
 
@@ -205,7 +282,7 @@ mod tests {
         assert_eq!(of_view(text, [odd, &format!("{odd}; permission other = viewer")]), ["Proved"; 2]);
         let [gains, losses] = of_view(text, [odd, "viewer"]);
         assert!(gains.starts_with("user:ann on"), "{gains}");
-        assert_eq!(losses, "NotJudged(ExcludesItself { object_type: document, name: view })");
+        assert_eq!(losses, "Undecided(ExcludesItself { object_type: document, name: view })");
     }
 
     #[test]
@@ -221,10 +298,33 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_judged_for_a_caller_that_has_left() {
+    fn deletions_that_a_write_needs_can_let_somebody_in() {
+        let text = "definition user {}\ndefinition team { relation member: user; permission view = member }
+            definition document { relation viewer: user; relation team: team TEAMS; BANS
+                permission view = viewer - banned; permission edit = viewer; permission share = team.all(view) }";
+        let read =
+            |teams, bans| Arc::new(spicedb::parse(&text.replace("TEAMS", teams).replace("BANS", bans)).expect("valid"));
+        let bans = "relation banned: user | team#member";
+        for (new, opened) in [
+            (read("| user", "permission banned = nil"), &["view"][..]),
+            (read("| user", "relation banned: user"), &["view"]),
+            (read("", bans), &["share"]),
+            (read("| user", bans), &[]),
+        ] {
+            let old = read("| user", bans);
+            assert!(compare(&old, &new, &Budget::default()).members.iter().all(|it| it.gains.is_proved()));
+            let mut members = compare_for_write(&old, &new, &Budget::default()).members;
+            members.retain(|it| !it.gains.is_proved());
+            assert_eq!(members.iter().map(|it| it.name.as_str()).collect::<Vec<_>>(), opened);
+            assert!(members.iter().all(|it| matches!(&it.gains, Verdict::Example(it) if it.is_after_deletions)));
+        }
+    }
+
+    #[test]
+    fn nothing_is_decided_for_a_caller_that_has_left() {
         let budget = Budget::default().on_behalf_of(CancelToken::until(Instant::now()));
         let members = compared(FOLDERS, ["viewer", "owner"], &budget).members;
-        assert!(members.len() == 8 && members.iter().all(|it| it.gains == Verdict::NotJudged(Reason::OutOfBudget)));
+        assert!(members.len() == 8 && members.iter().all(|it| it.gains == Verdict::Undecided(Reason::OutOfBudget)));
     }
 
     #[test]

@@ -3,14 +3,27 @@
 use std::collections::BTreeSet;
 
 use quorate_core::model::{RelationName, TypeName};
-use quorate_core::schema::{AllowedSubject, AttributeHolder, MAX_WARNINGS, Member, Rewrite, Schema};
+use quorate_core::schema::{AllowedSubject, AttributeHolder, Member, Rewrite, Schema};
 
 use crate::budget::{Budget, Exhausted, Meter};
 use crate::formula::Formula;
-use crate::question::{Prover, Question};
-use crate::subjects::{Tier, is_person};
+use crate::prover::Prover;
+use crate::question::Question;
+use crate::subjects::is_person;
 use crate::translation::Reading;
-use crate::vocabulary::{Atom, Vocabulary};
+use crate::vocabulary::{Atom, Tier, Vocabulary};
+
+/// The most findings. A comment may silence each, so they are more than the warnings that are shown.
+const MAX_FINDINGS: usize = 1000;
+
+/// What was found in a schema.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Findings {
+    /// First those that let strangers in.
+    pub found: Vec<Finding>,
+    /// Whether all permissions were looked at.
+    pub is_complete: bool,
+}
 
 /// A part of a permission that is probably a mistake.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,16 +58,15 @@ pub enum FindingKind {
     },
 }
 
-/// Finds the parts of a valid schema that are probably mistakes, as far as the budget reaches: first those that let
-/// strangers in.
+/// Finds the parts of a valid schema that are probably mistakes, as far as the budget reaches.
 #[must_use]
-pub fn findings(schema: &Schema, budget: &Budget) -> Vec<Finding> {
+pub fn findings(schema: &Schema, budget: &Budget) -> Findings {
     let mut meter = Meter::new(budget);
-    let Ok(prover) = Prover::of_schema(schema, &mut meter) else { return Vec::new() };
+    let Ok(prover) = Prover::of_schema(schema, &mut meter) else { return Findings::default() };
     let mut inspection = Inspection { schema, prover, meter, found: Vec::new() };
     // What was found before the steps ran out is still true.
-    let _ = inspection.run();
-    inspection.found
+    let is_complete = inspection.run().is_ok() && inspection.meter.left() > 0;
+    Findings { found: inspection.found, is_complete }
 }
 
 /// A permission: its type, its name and its rewrite.
@@ -130,7 +142,7 @@ fn wildcard_types(schema: &Schema) -> BTreeSet<&TypeName> {
 fn tells_subjects_apart(atom: &Atom) -> bool {
     match atom {
         Atom::IsSubject { relation, .. } => relation.is_none(),
-        Atom::Unknown(attribute) | Atom::Flag(attribute) => attribute.is_of_subject,
+        Atom::Flag(attribute) | Atom::Stored(attribute) | Atom::Unusable(attribute) => attribute.is_of_subject,
         Atom::Holds { invocation, .. } => invocation.reads(AttributeHolder::Subject),
         Atom::SubjectHasType { .. } | Atom::Wildcard(_) => false,
     }
@@ -186,7 +198,7 @@ impl Inspection<'_> {
         kind: FindingKind,
     ) -> Result<(), Exhausted> {
         self.found.push(Finding { object_type: object_type.clone(), permission: name.clone(), leaf, kind });
-        if self.found.len() < MAX_WARNINGS { Ok(()) } else { Err(Exhausted) }
+        if self.found.len() < MAX_FINDINGS { Ok(()) } else { Err(Exhausted) }
     }
 
     fn inspect_arrows(&mut self, rule: Rule<'_>, plain: &BTreeSet<&TypeName>) -> Result<(), Exhausted> {
@@ -214,7 +226,7 @@ impl Inspection<'_> {
     fn ignores_subject(&mut self, object_type: &TypeName, name: &RelationName) -> Result<Option<bool>, Exhausted> {
         let formula = self.prover.term(0, object_type, name).formula;
         let cone = self.prover.system.cone(&self.prover.translation.vocabulary, [formula], &mut self.meter)?;
-        let has_call = cone.atoms().any(|it| matches!(it, Atom::Flag(_) | Atom::Holds { .. }));
+        let has_call = cone.atoms().any(|it| matches!(it, Atom::Flag(_) | Atom::Stored(_) | Atom::Holds { .. }));
         let has_wildcard = cone.atoms().any(|it| is_wildcard_of(cone.vocabulary, it, object_type));
         Ok(((has_call || has_wildcard) && !cone.atoms().any(tells_subjects_apart)).then_some(!has_call))
     }
@@ -366,7 +378,7 @@ mod tests {
             };
             format!("{object_type}#{permission} {leaf:?}: {what}")
         };
-        findings(schema, budget).into_iter().map(show).collect()
+        findings(schema, budget).found.into_iter().map(show).collect()
     }
 
     fn in_folder(permissions: &str) -> Vec<String> {

@@ -19,6 +19,10 @@ pub(crate) struct Formula(u32);
 impl Formula {
     pub(crate) const FALSE: Self = Self(0);
     pub(crate) const TRUE: Self = Self(1);
+
+    pub(crate) fn of(value: bool) -> Self {
+        if value { Self::TRUE } else { Self::FALSE }
+    }
 }
 
 /// The left side of an equation: a set of objects, such as those on which the subject has a permission.
@@ -99,6 +103,13 @@ impl Formulas {
 
     pub(crate) fn or(&mut self, operands: Vec<Formula>) -> Formula {
         self.join(operands, Formula::FALSE, Formula::TRUE, Node::Or)
+    }
+
+    /// `then` where `condition`, a formula without variables, holds, and `otherwise` elsewhere.
+    pub(crate) fn choice(&mut self, condition: Formula, then: Formula, otherwise: Formula) -> Formula {
+        let opposite = self.not(condition);
+        let cases = [[condition, then], [opposite, otherwise]].map(|case| self.and(case.into()));
+        self.or(cases.into())
     }
 
     fn join(

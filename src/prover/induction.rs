@@ -36,6 +36,7 @@ use quorate_core::model::TypeName;
 use crate::budget::{Exhausted, Meter};
 use crate::circuit::{Circuit, Lit};
 use crate::formula::{Formula, Node, index_in};
+use crate::inclusion::Inclusions;
 use crate::mutants::Mutant;
 use crate::subjects::Askers;
 use crate::system::System;
@@ -84,6 +85,8 @@ pub(crate) struct Induction<'a> {
     assumptions: &'a [(TypeName, Formula)],
     askers: &'a Askers,
     lemmas: &'a mut Lemmas,
+    /// For the askers, or more subjects.
+    inclusions: Option<&'a mut Inclusions>,
     unfinished: Vec<Goal>,
     /// The goals that this attempt has added to the open ones, in their order.
     opened: Vec<Goal>,
@@ -98,8 +101,19 @@ impl<'a> Induction<'a> {
         assumptions: &'a [(TypeName, Formula)],
         askers: &'a Askers,
         lemmas: &'a mut Lemmas,
+        inclusions: Option<&'a mut Inclusions>,
     ) -> Self {
-        Self { system, vocabulary, assumptions, askers, lemmas, unfinished: Vec::new(), opened: Vec::new(), loops: 0 }
+        Self {
+            system,
+            vocabulary,
+            assumptions,
+            askers,
+            lemmas,
+            inclusions,
+            unfinished: Vec::new(),
+            opened: Vec::new(),
+            loops: 0,
+        }
     }
 
     /// Whether `conclusion` is proved of each object of the type of which `premise` holds.
@@ -165,8 +179,8 @@ impl<'a> Induction<'a> {
         outcome
     }
 
-    /// Conditions of the goal that contradict each other at a glance, or were refuted before.
-    fn lemma(&self, goal: &Goal, meter: &mut Meter<'_>) -> Result<Option<Vec<Condition>>, Exhausted> {
+    /// Conditions of the goal that contradict each other by their shape, or were refuted before.
+    fn lemma(&mut self, goal: &Goal, meter: &mut Meter<'_>) -> Result<Option<Vec<Condition>>, Exhausted> {
         let absurd = [(Formula::FALSE, true), (Formula::TRUE, false)];
         if let Some(condition) = absurd.into_iter().find(|it| goal.conditions.contains(it)) {
             return Ok(Some(vec![condition]));
@@ -179,6 +193,14 @@ impl<'a> Induction<'a> {
             meter.spend(cores.len() / 2)?;
             if let Some(core) = cores.iter().find(|core| is_subset(core, &goal.conditions)) {
                 return Ok(Some(core.clone()));
+            }
+        }
+        let Some(inclusions) = &mut self.inclusions else { return Ok(None) };
+        let having = |holds: bool| goal.conditions.iter().filter(move |it| it.1 == holds);
+        for (has, lacks) in having(true).flat_map(|has| having(false).map(move |lacks| (has, lacks))) {
+            meter.spend(1)?;
+            if inclusions.proves((has.0, lacks.0), self.system, self.vocabulary, meter) {
+                return Ok(Some(sorted([*has, *lacks].into_iter())));
             }
         }
         Ok(None)

@@ -1,49 +1,69 @@
-//! Judges invariants of one schema, under assumptions about its data.
+//! Decides invariants of one schema, under assumptions about its data.
 
 use quorate_core::model::RelationName;
 use quorate_core::schema::{Implication, MAX_WARNINGS, Member, Permission, Rewrite, Schema};
 
 use crate::budget::{Budget, Exhausted, Meter};
 use crate::formula::Formula;
-use crate::question::{Prover, Question};
-use crate::subjects::Tier;
+use crate::prover::Prover;
+use crate::question::Question;
+use crate::schedule::decide_all;
+use crate::subjects::{Askers, Mentions};
 use crate::translation::Reading;
 use crate::verdict::{Reason, Verdict};
+use crate::vocabulary::Tier;
 
 /// The verdicts on invariants.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Judgement {
+pub struct InvariantVerdicts {
     /// One for each invariant, in their order.
     pub verdicts: Vec<Verdict>,
     /// The steps that it took.
     pub steps: u64,
 }
 
-/// Judges each invariant of a valid schema. Each side of an implication means what a permission with its text would.
+/// Decides each invariant of a valid schema. Each side of an implication means what a permission with its text would.
 ///
 /// The subjects are the objects of every type, and every userset that a relation accepts. A proof is about each subject for
 /// which the assumptions hold on all objects. In an example, they hold for its subject and for all objects that it names.
 #[must_use]
-pub fn judge(schema: &Schema, invariants: &[Implication], assumptions: &[Implication], budget: &Budget) -> Judgement {
+pub fn decide_invariants(
+    schema: &Schema,
+    invariants: &[Implication],
+    assumptions: &[Implication],
+    budget: &Budget,
+) -> InvariantVerdicts {
     let mut meter = Meter::new(budget);
     let extended = with_sides(schema, assumptions.iter().chain(invariants));
     let verdicts = match assuming(&extended, assumptions, &mut meter) {
         Ok(mut prover) => {
-            let decide = |(number, invariant)| prover.decide(&question(&prover, number, invariant), &mut meter);
-            (assumptions.len()..).zip(invariants).map(decide).collect()
+            let numbered = (assumptions.len()..).zip(invariants);
+            let questions: Vec<_> = numbered.map(|(number, invariant)| question(&prover, number, invariant)).collect();
+            decide_all(&mut prover, &questions, questions.len(), &mut meter)
         }
-        Err(Exhausted) => vec![Verdict::NotJudged(Reason::OutOfBudget); invariants.len()],
+        Err(Exhausted) => vec![Verdict::Undecided(Reason::OutOfBudget); invariants.len()],
     };
-    Judgement { verdicts, steps: meter.spent }
+    InvariantVerdicts { verdicts, steps: meter.spent }
 }
 
-/// A claim that says nothing, since no object can have its left side while the assumptions hold.
+/// A claim that says nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Vacuity {
     /// The place of the claim among the assumptions, which the invariants follow.
     pub claim: usize,
-    /// What nobody can have: the left side, or an operand of it.
+    /// The part of it that is the cause.
     pub part: Rewrite,
+    /// What is odd about that.
+    pub kind: VacuityKind,
+}
+
+/// Why a claim says nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VacuityKind {
+    /// No object can have the left side, or an operand of it, while the assumptions hold.
+    NobodyCanHave,
+    /// No type of subject can have all operands: of an intersection on the left side, or of an exclusion on the right.
+    NoCommonSubject,
 }
 
 /// Finds the claims that say nothing, as far as the budget reaches. An assumption is one if it contradicts itself or others.
@@ -68,10 +88,68 @@ pub fn vacuities(
         };
         let whole = question(&prover, number, claim);
         let empty = parts.iter().find(|part| is_empty(&mut prover, whole.clone(), part, &mut meter) == Ok(true));
-        found.extend(empty.map(|part| Vacuity { claim: number, part: part.clone() }));
+        let cause = empty.map(|part| (part, VacuityKind::NobodyCanHave)).or_else(|| {
+            let mut meetings = meetings(claim).into_iter().filter(|_| number >= assumptions.len());
+            let (part, _) =
+                meetings.find(|(_, operands)| are_apart(&mut prover, &whole, operands, &mut meter) == Ok(true))?;
+            Some((part, VacuityKind::NoCommonSubject))
+        });
+        found.extend(cause.map(|(part, kind)| Vacuity { claim: number, part: part.clone(), kind }));
     }
     found.truncate(MAX_WARNINGS);
     found
+}
+
+/// The parts of a claim that make it easier to prove if no subject has all their operands, each with these.
+fn meetings(claim: &Implication) -> Vec<(&Rewrite, Vec<&Rewrite>)> {
+    let mut found = Vec::new();
+    // Each part, and whether the claim is easier to prove if fewer subjects have it.
+    let mut open = vec![(&claim.conclusion, false), (&claim.premise, true)];
+    while let Some((part, is_premise)) = open.pop() {
+        if let Rewrite::Union(operands) | Rewrite::Intersection(operands) = part {
+            found.extend(
+                (is_premise && matches!(part, Rewrite::Intersection(_))).then(|| (part, operands.iter().collect())),
+            );
+            open.extend(operands.iter().map(|operand| (operand, is_premise)));
+        } else if let Rewrite::Exclusion(base, removed) = part {
+            found.extend((!is_premise).then(|| (part, vec![&**base, &**removed])));
+            open.extend([(&**removed, !is_premise), (&**base, is_premise)]);
+        }
+    }
+    found
+}
+
+/// Whether each of the operands, which are within `question`, is for some type of subject, and none is for all of them.
+fn are_apart(
+    prover: &mut Prover<'_>,
+    question: &Question,
+    operands: &[&Rewrite],
+    meter: &mut Meter<'_>,
+) -> Result<bool, Exhausted> {
+    let formulas = operands.iter().map(|operand| formula(prover, question, operand, meter));
+    let formulas = formulas.collect::<Result<Vec<_>, _>>()?;
+    let cone = prover.system.cone(&prover.translation.vocabulary, formulas.iter().copied(), meter)?;
+    let objects = prover.translation.subjects.kinds.iter().filter(|kind| kind.tier == Tier::Objects);
+    let mut without_subject = formulas.clone();
+    for kind in Mentions::of(cone.atoms()).representatives(objects) {
+        let possible = cone.possible(&Askers::Kind(kind.clone()), meter)?;
+        if formulas.iter().all(|it| possible[cone.index(*it)]) {
+            return Ok(false);
+        }
+        without_subject.retain(|it| !possible[cone.index(*it)]);
+    }
+    Ok(without_subject.is_empty())
+}
+
+fn formula(
+    prover: &mut Prover<'_>,
+    question: &Question,
+    part: &Rewrite,
+    meter: &mut Meter<'_>,
+) -> Result<Formula, Exhausted> {
+    let at = Reading::asked(0, &question.object_type, &question.premise.name);
+    let translated = prover.translation.rewrite(&at, part, meter)?;
+    prover.system.import(&prover.translation, translated, meter)
 }
 
 /// Whether it is proved that no object has `part`, which is within the premise of `question`.
@@ -81,20 +159,19 @@ fn is_empty(
     part: &Rewrite,
     meter: &mut Meter<'_>,
 ) -> Result<bool, Exhausted> {
-    let at = Reading::asked(0, &question.object_type, &question.premise.name);
-    let translated = prover.translation.rewrite(&at, part, meter)?;
-    question.premise.formula = prover.system.import(&prover.translation, translated, meter)?;
+    question.premise.formula = formula(prover, &question, part, meter)?;
     question.conclusion.formula = Formula::FALSE;
     Ok(prover.proves(&question, Tier::Objects, meter))
 }
 
 /// The names of the permissions for the two sides of a claim. No language allows a blank in a name.
-fn side_names(number: usize) -> [RelationName; 2] {
+#[must_use]
+pub fn side_names(number: usize) -> [RelationName; 2] {
     ["premise", "conclusion"].map(|role| RelationName::kept(&format!("{role} {number}")).expect("the name is short"))
 }
 
-/// The schema with a permission for each side of each claim, so that the engine can confirm an example.
-fn with_sides<'a>(schema: &Schema, claims: impl Iterator<Item = &'a Implication>) -> Schema {
+/// The schema with a permission for each side of each claim, named by [`side_names`], so that the engine can be asked.
+pub fn with_sides<'a>(schema: &Schema, claims: impl Iterator<Item = &'a Implication>) -> Schema {
     let mut extended = schema.clone();
     for (number, claim) in claims.enumerate() {
         let definition = extended.definitions.get_mut(&claim.object_type);
@@ -146,8 +223,8 @@ mod tests {
         spicedb::implications(SCHEMA, &schema(), texts).into_iter().map(|it| it.expect("valid")).collect()
     }
 
-    fn judged(invariant: &str, assumptions: &[&str]) -> String {
-        match &judge(&schema(), &read(&[invariant]), &read(assumptions), &Budget::default()).verdicts[..] {
+    fn decided(invariant: &str, assumptions: &[&str]) -> String {
+        match &decide_invariants(&schema(), &read(&[invariant]), &read(assumptions), &Budget::default()).verdicts[..] {
             [Verdict::Example(it)] => {
                 it.relationships.iter().map(|it| it.key.to_string()).collect::<Vec<_>>().join(" ")
             }
@@ -157,18 +234,18 @@ mod tests {
 
     #[test]
     fn a_banned_owner_edits_and_does_not_view() {
-        assert_eq!(judged("document: edit => view", &[]), "document:d#banned@user:ann document:d#owner@user:ann");
-        assert_eq!(judged("document: edit - banned => view", &[]), "[Proved]");
-        assert_eq!(judged("document: edit => view", &["document: owner & banned => nil"]), "[Proved]");
+        assert_eq!(decided("document: edit => view", &[]), "document:d#banned@user:ann document:d#owner@user:ann");
+        assert_eq!(decided("document: edit - banned => view", &[]), "[Proved]");
+        assert_eq!(decided("document: edit => view", &["document: owner & banned => nil"]), "[Proved]");
     }
 
     #[test]
     fn an_example_obeys_the_assumptions() {
         let inside = "document: owner => org->member";
-        assert_eq!(judged("document: view => org->member", &[inside]), "document:d#viewer@user:ann");
-        let found = judged("document: edit => nil", &[inside]);
+        assert_eq!(decided("document: view => org->member", &[inside]), "document:d#viewer@user:ann");
+        let found = decided("document: edit => nil", &[inside]);
         assert_eq!(found, "document:d#org@org:o document:d#owner@user:ann org:o#member@user:ann");
-        let for_other_subjects = judged("document: org->member => nil", &["document: org => nil"]);
+        let for_other_subjects = decided("document: org->member => nil", &["document: org => nil"]);
         assert_eq!(for_other_subjects, "[NoExample { objects_per_type: 4, lacks_values: false }]");
     }
 
@@ -180,13 +257,18 @@ mod tests {
         };
         let never_banned = "document: owner & banned => nil";
         let contradiction = ["document: owner => banned", never_banned];
-        let cases: [(&str, &[&str], &[&str]); 7] = [
+        let cases: [(&str, &[&str], &[&str]); 12] = [
             ("document: edit => view", &[never_banned], &[]),
             ("document: edit & banned => nil", &[never_banned], &[]),
             ("document: edit => nil", &["document: owner => nil"], &[]),
             ("document: edit => view", &contradiction, &["0: owner", "2: edit"]),
             ("document: edit => view", &["document: owner => nil"], &["1: edit"]),
             ("document: edit & banned => nil", &["document: banned => nil"], &["1: banned"]),
+            ("document: org & view => nil", &[], &["0: org & view"]),
+            ("document: owner + (org & view) => edit", &[], &["0: org & view"]),
+            ("document: view => view - org", &[], &["0: view - org"]),
+            ("document: view - org => view", &[], &[]),
+            ("document: org->member & view => nil", &[], &[]),
             ("document: view & banned => edit", &[], &["0: view & banned"]),
         ];
         for (invariant, assumptions, expected) in cases {

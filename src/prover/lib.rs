@@ -7,8 +7,9 @@
 //! |---|---|
 //! | schemas become equations over shared facts | `translation.rs`, `vocabulary.rs`, `subjects.rs` |
 //! | members that are built alike become one, which settles most questions | `system.rs` |
-//! | the others are proved by induction, one object at a time | `question.rs`, `induction.rs` |
-//! | failing that, small worlds are searched for an example | `search.rs`, `world.rs`, `values.rs` |
+//! | the others are proved by their shape, or by induction, one object at a time | `prover.rs`, `inclusion.rs`, `induction.rs` |
+//! | after all proofs, small worlds are searched for examples | `schedule.rs`, `search.rs`, `world.rs`, `values.rs` |
+//! | an example is passed on to other questions | `reuse.rs` |
 //! | the engine confirms it | `replay.rs` |
 //!
 //! A false proof is the one fault that matters. The first three steps say why each of their rules is sound, and
@@ -20,12 +21,16 @@ mod comparison;
 mod components;
 mod findings;
 mod formula;
+mod inclusion;
 mod induction;
 mod interner;
 mod invariants;
 mod mutants;
+mod prover;
 mod question;
 mod replay;
+mod reuse;
+mod schedule;
 mod search;
 mod subjects;
 mod system;
@@ -38,7 +43,7 @@ mod vocabulary;
 mod world;
 
 pub use budget::Budget;
-pub use comparison::{Comparison, MemberComparison, Presence, compare};
-pub use findings::{Finding, FindingKind, findings};
-pub use invariants::{Judgement, Vacuity, judge, vacuities};
+pub use comparison::{Comparison, MemberComparison, Presence, compare, compare_for_write};
+pub use findings::{Finding, FindingKind, Findings, findings};
+pub use invariants::{InvariantVerdicts, Vacuity, VacuityKind, decide_invariants, side_names, vacuities, with_sides};
 pub use verdict::{Example, Reason, Verdict};

@@ -35,10 +35,14 @@ mutants! {
     OneKindOfNeighbour,
     /// A neighbour has the attributes and wildcards of the object.
     NeighbourSharesFacts,
+    /// What implies a formula has a negation that implies the formula's.
+    InclusionIgnoresNegation,
+    /// What a neighbour along one kind of relationship has, implies the same along another.
+    InclusionIgnoresLabels,
     /// A proof that runs out of steps counts.
     ExhaustionProves,
-    /// Members that exclude themselves are judged like others.
-    ExclusionCyclesAreJudged,
+    /// Members that exclude themselves get proofs like others.
+    ExclusionCyclesAreProved,
     /// Members are merged if they look alike down to their first arrow.
     MergeAtFirstSight,
     /// Members of one object that refer to each other are evaluated once, not until nothing changes.
@@ -61,6 +65,14 @@ mutants! {
     CallsIgnoreArguments,
     /// A call that is unknown does not exclude.
     UnknownCallIsFalse,
+    /// An attribute is the same as another of its name, whatever their defaults.
+    DefaultsAreEqual,
+    /// A default also applies where the stored value is not usable.
+    DefaultHidesUnusable,
+    /// `has` is true of a default.
+    DefaultIsPresent,
+    /// `has` does not exclude where the stored value is not usable.
+    UnusableIsAbsent,
     /// A type has an attribute of the subject if either schema says so.
     SubjectAttributesOfEitherSchema,
     /// A wildcard never stands for usersets.
@@ -71,7 +83,7 @@ mutants! {
     NoUsersetSubjects,
     /// Only the first type of subject asks.
     OneTypeOfSubject,
-    /// A subject that one schema does not know is judged by that schema like any other.
+    /// A subject that one schema does not know is evaluated by that schema like any other.
     UnknownSubjectsAreKnown,
 }
 

@@ -8,7 +8,7 @@ use quorate_core::engine::{self, CheckContext, CheckError, Plan};
 use quorate_core::model::{
     Decision, ObjectId, ObjectRef, RelationName, Revision, StoreId, SubjectRef, TimestampMs, Tuple, TupleKey, TypeName,
 };
-use quorate_core::schema::Schema;
+use quorate_core::schema::{InvalidTuples, Schema};
 use quorate_core::store::{MemoryStore, OverlayReader, TupleReader};
 
 use crate::budget::{Exhausted, Meter};
@@ -73,6 +73,8 @@ impl Candidate {
             relationships: tuples,
             context,
             is_only_for_unaccepted_usersets: false,
+            is_open_for_objects: false,
+            is_after_deletions: false,
         };
         Self { example, objects: names.objects }
     }
@@ -149,13 +151,17 @@ impl<'a> Replay<'a> {
         if !relationships.iter().all(|tuple| self.schemas.iter().any(|schema| schema.check_tuple(tuple).is_ok())) {
             return Ok(Replayed::Rejected);
         }
-        let empty = MemoryStore::new().read(StoreId::DEFAULT, Revision::ZERO).expect("a new store is at revision zero");
-        let view = OverlayReader::new(Box::new(empty), Revision::ZERO, relationships.iter().cloned());
+        let views = self.schemas.map(|schema| {
+            let empty =
+                MemoryStore::new().read(StoreId::DEFAULT, Revision::ZERO).expect("a new store is at revision zero");
+            let is_read = |it: &&Tuple| schema.strangers != InvalidTuples::Ignored || schema.check_tuple(it).is_ok();
+            OverlayReader::new(Box::new(empty), Revision::ZERO, relationships.iter().filter(is_read).cloned())
+        });
         let context = CheckContext::without_suspensions(TimestampMs(0), context.clone());
         let mut is_broken = |question: &Question, resource: &ObjectRef, subject: &SubjectRef| {
             meter.spend(2 * STEPS_PER_CHECK)?;
             let [premise, conclusion] = [&question.premise, &question.conclusion]
-                .map(|it| self.check(it.side, &view, resource, &it.name, subject, &context));
+                .map(|it| self.check(it.side, &views[it.side], resource, &it.name, subject, &context));
             meter.spend(((premise.caveat_steps + conclusion.caveat_steps) / CAVEAT_STEPS_PER_STEP) as usize)?;
             Ok(match (premise.is_allowed, conclusion.is_allowed) {
                 (Some(false), _) | (_, Some(true)) => Some(false),
@@ -193,7 +199,13 @@ impl<'a> Replay<'a> {
         if schema.attribute(resource.object_type.as_str(), name.as_str()).is_some() {
             return Checked { is_allowed: Some(false), caveat_steps: 0 };
         }
-        let plan = self.plans[side].get_or_init(|| Plan::beside(Arc::new(schema.clone()), self.schemas[1 - side]));
+        let plan = self.plans[side].get_or_init(|| {
+            if schema.strangers == InvalidTuples::Ignored && !schema.outline.is_model {
+                // It stands for the time after the deletions, and its view has nothing to ignore.
+                return Plan::new(Arc::new(Schema { strangers: InvalidTuples::Never, ..schema.clone() }));
+            }
+            Plan::beside(Arc::new(schema.clone()), self.schemas[1 - side])
+        });
         let budget =
             engine::Budget { max_depth: MAX_DEPTH, max_caveat_steps: MAX_CAVEAT_STEPS, ..engine::Budget::default() };
         let (is_allowed, caveat_steps) = match engine::check(plan, view, resource, name, subject, context, &budget) {

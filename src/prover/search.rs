@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 
+use quorate_core::caveat::ValueType;
 use quorate_core::model::TypeName;
 
 use crate::budget::{Exhausted, Meter};
@@ -9,15 +10,17 @@ use crate::circuit::Lit;
 use crate::formula::Formula;
 use crate::question::Question;
 use crate::replay::{Candidate, Replay, Replayed};
-use crate::subjects::{SubjectKind, Tier};
+use crate::subjects::SubjectKind;
 use crate::system::Cone;
 use crate::verdict::Example;
+use crate::vocabulary::Tier;
 use crate::world::{Object, Relationship, StoredContexts, Target, World};
 
 /// How often the engine may reject a candidate before the search gives up.
 const MAX_REJECTIONS: usize = 40;
 
 /// What is searched for.
+#[derive(Clone, Copy)]
 pub(crate) struct Search<'a> {
     pub(crate) question: &'a Question,
     /// Has the question and the assumptions.
@@ -28,6 +31,8 @@ pub(crate) struct Search<'a> {
     pub(crate) replay: &'a Replay<'a>,
     /// The number of objects of each type.
     pub(crate) size: usize,
+    /// Whether each relationship leads to an object with a higher number.
+    pub(crate) is_acyclic: bool,
     /// Whether a member excludes itself. The circuit is then right only for data without cycles.
     pub(crate) has_paradox: bool,
     /// Is set once a world has been passed over for want of values.
@@ -49,7 +54,7 @@ impl Search<'_> {
             if best.as_ref().is_some_and(|it| it.relationships.is_empty()) {
                 break;
             }
-            let world = World::new(self.replay.schemas, self.size, contexts);
+            let world = World::new(self.replay.schemas, self.size, self.is_acyclic, contexts);
             let mut attempt =
                 Attempt { search: self, world, kind, subject, others: Vec::new(), counter: Vec::new(), rejections: 0 };
             attempt.run(best, meter)?;
@@ -149,8 +154,9 @@ impl Attempt<'_> {
             let Some(smaller) = self.solve(Some(fewer), &[], meter)? else { break };
             *found = smaller;
         }
-        // Among the smallest, one is easier to read if it has no cycle within a type, no caveat and no wildcard.
-        let blemishes: [fn(&Relationship) -> bool; 3] = [
+        // Among the smallest, one is easier to read without a mark, a cycle within a type, a caveat and a wildcard.
+        let blemishes: [fn(&Relationship) -> bool; 4] = [
+            |it| matches!(&it.target, Target::Spelled(_, id) if id == ValueType::UNKNOWN_ID),
             leads_back,
             |it| !it.qualifiers.is_empty(),
             |it| matches!(&it.target, Target::Spelled(_, id) if id == "*"),

@@ -7,16 +7,7 @@ use quorate_core::model::{RelationName, TypeName};
 use quorate_core::schema::{AllowedSubject, Member, Schema};
 
 use crate::mutants::Mutant;
-use crate::vocabulary::Atom;
-
-/// Groups of subjects, in the order in which people would like to see them in an example.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Tier {
-    Objects,
-    /// Usersets that a relation of either schema accepts.
-    AcceptedUsersets,
-    OtherUsersets,
-}
+use crate::vocabulary::{Atom, Tier};
 
 /// The objects of a type, or one userset of each.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -37,6 +28,13 @@ pub(crate) enum Askers {
 }
 
 impl Askers {
+    pub(crate) fn tier(&self) -> Tier {
+        match self {
+            Self::Kind(kind) => kind.tier,
+            Self::Tier(tier) => *tier,
+        }
+    }
+
     /// The value of `atom`, if it is the same for all these subjects in all data.
     pub(crate) fn value_of(&self, atom: &Atom) -> Option<bool> {
         match (atom, self) {
@@ -50,7 +48,7 @@ impl Askers {
             (Atom::SubjectHasType { with_usersets, .. }, Self::Tier(own)) => {
                 (!with_usersets && *own != Tier::Objects).then_some(false)
             }
-            (Atom::Wildcard(_) | Atom::Unknown(_) | Atom::Flag(_) | Atom::Holds { .. }, _) => None,
+            (Atom::Wildcard(_) | Atom::Flag(_) | Atom::Stored(_) | Atom::Unusable(_) | Atom::Holds { .. }, _) => None,
         }
     }
 }

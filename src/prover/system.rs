@@ -28,7 +28,7 @@ const STEPS_PER_NODE: usize = 2;
 pub(crate) struct System {
     pub(crate) formulas: Formulas,
     /// The right side of each class.
-    bodies: Vec<Formula>,
+    pub(crate) bodies: Vec<Formula>,
     /// For each variable of the translation: its class.
     classes: Vec<Variable>,
     /// For each variable of the translation: what a reference to it on the same object becomes; `None` if it stays.
@@ -127,7 +127,7 @@ impl System {
             let is_recursive = is_cycle(&component, &references.all);
             for variable in component {
                 self.is_recursive[variable] = is_recursive;
-                self.paradoxes[variable] = paradox.filter(|_| !Mutant::ExclusionCyclesAreJudged.is_on());
+                self.paradoxes[variable] = paradox.filter(|_| !Mutant::ExclusionCyclesAreProved.is_on());
                 self.is_edited[variable] = is_edited;
             }
         }
@@ -254,7 +254,11 @@ impl<'a> Cone<'a> {
             Node::Atom(id) => match self.vocabulary.atom(*id) {
                 Atom::Wildcard(label) => of_label(*label),
                 Atom::Holds { invocation, version } => version.map(|_| &invocation.caveat),
-                Atom::IsSubject { .. } | Atom::SubjectHasType { .. } | Atom::Unknown(_) | Atom::Flag(_) => None,
+                Atom::IsSubject { .. }
+                | Atom::SubjectHasType { .. }
+                | Atom::Flag(_)
+                | Atom::Stored(_)
+                | Atom::Unusable(_) => None,
             },
             Node::Not(_) | Node::And(_) | Node::Or(_) | Node::Here(_) => None,
         })

@@ -11,16 +11,17 @@ use std::rc::Rc;
 use foldhash::HashMap;
 use quorate_core::model::{CaveatName, RelationName, TypeName};
 use quorate_core::schema::{
-    AllowedSubject, Argument, ArrowKind, AttributeHolder, AttributeRef, AttributeType, Call, InvalidTuples, Member,
-    Rewrite, Schema, TypeRestriction, WildcardSubjects,
+    AllowedSubject, Argument, ArrowKind, AttributeDefault, AttributeHolder, AttributeRef, AttributeType, Call,
+    InvalidTuples, Member, Rewrite, Schema, TypeRestriction, WildcardSubjects,
 };
 
 use crate::budget::{Exhausted, Meter};
 use crate::formula::{Formula, Formulas, Node, Variable};
 use crate::interner::Interner;
 use crate::mutants::Mutant;
-use crate::subjects::{Subjects, Tier};
-use crate::vocabulary::{Atom, Attribute, Invocation, Label, LabelId, Operand, Side, Vocabulary};
+use crate::subjects::Subjects;
+use crate::values::result_for_default;
+use crate::vocabulary::{Atom, Attribute, DefaultValue, Invocation, Label, LabelId, Operand, Side, Tier, Vocabulary};
 
 /// The cost of a leaf, which hashes names.
 const STEPS_PER_LEAF: usize = 4;
@@ -359,10 +360,10 @@ impl<'a> Translation<'a> {
         types.sort_unstable();
         types.dedup();
         let mut cases = Vec::new();
-        let mut otherwise = vec![self.call_by(at, call, None)];
+        let mut otherwise = vec![self.call_by(at, call, None, meter)?];
         for object_type in types {
             let has_type = self.atom(Atom::SubjectHasType { object_type: object_type.clone(), with_usersets: false });
-            let value = self.call_by(at, call, Some(object_type));
+            let value = self.call_by(at, call, Some(object_type), meter)?;
             cases.push(self.formulas.and(vec![has_type, value]));
             otherwise.push(self.formulas.not(has_type));
         }
@@ -371,33 +372,115 @@ impl<'a> Translation<'a> {
     }
 
     /// A call for a subject of this type; `None` for one that has none of the attributes.
-    fn call_by(&mut self, at: &Reading, call: &Call, subject_type: Option<&TypeName>) -> Formula {
+    fn call_by(
+        &mut self,
+        at: &Reading,
+        call: &Call,
+        subject_type: Option<&TypeName>,
+        meter: &mut Meter<'_>,
+    ) -> Result<Formula, Exhausted> {
         let unknown_counts = at.excludes && !Mutant::UnknownCallIsFalse.is_on();
-        let holds = match call {
-            Call::Flag(read) => match self.attribute(at, read, subject_type) {
-                Some(attribute) => Atom::Flag(attribute),
-                None => return Formula::FALSE,
-            },
-            Call::Caveat { name, arguments } => {
-                let Some(mut operands) = self.operands(at, name, arguments, subject_type) else {
-                    return if unknown_counts { Formula::TRUE } else { Formula::FALSE };
-                };
-                if Mutant::CallsIgnoreArguments.is_on() {
-                    operands.iter_mut().for_each(|(_, operand)| *operand = Operand::Constant(false.to_string()));
-                }
-                let version = self.has_changed(name).then_some(at.side);
-                Atom::Holds { invocation: Invocation { caveat: name.clone(), operands }, version }
+        let (unknown, holds) = match call {
+            Call::Flag(read) | Call::Has(read) => {
+                let Some(attribute) = self.attribute(at, read, subject_type) else { return Ok(Formula::FALSE) };
+                self.fact(at.side, attribute, matches!(call, Call::Has(_)))
             }
+            Call::Caveat { name, arguments } => match self.operands(at, name, arguments, subject_type) {
+                Some(operands) => self.invocation(at.side, Invocation { caveat: name.clone(), operands }, meter)?,
+                None => (Formula::TRUE, Formula::FALSE),
+            },
         };
-        let read: Vec<Attribute> = call.attributes().filter_map(|it| self.attribute(at, it, subject_type)).collect();
-        let unknown = read.into_iter().map(|attribute| self.atom(Atom::Unknown(attribute))).collect();
-        let unknown = self.formulas.or(unknown);
-        let holds = self.atom(holds);
         if unknown_counts {
-            return self.formulas.or(vec![unknown, holds]);
+            return Ok(self.formulas.or(vec![unknown, holds]));
         }
         let known = self.formulas.not(unknown);
-        self.formulas.and(vec![known, holds])
+        Ok(self.formulas.and(vec![known, holds]))
+    }
+
+    /// Where `has`, or else a `bool` that stands for itself, is unknown, and where it holds otherwise.
+    fn fact(&mut self, side: Side, attribute: Attribute, is_presence: bool) -> (Formula, Formula) {
+        let stored = self.atom(Atom::Stored(attribute.clone()));
+        let unknown = self.unknown(&attribute, true);
+        let default = self.default(side, &attribute);
+        if is_presence {
+            return match default {
+                Some(_) if Mutant::DefaultIsPresent.is_on() => (unknown, Formula::TRUE),
+                _ if Mutant::UnusableIsAbsent.is_on() => {
+                    let usable = self.formulas.not(unknown);
+                    (Formula::FALSE, self.formulas.and(vec![stored, usable]))
+                }
+                _ => (unknown, stored),
+            };
+        }
+        let otherwise = Formula::of(default.and_then(|it| it.value().as_bool()) == Some(true));
+        let flag = self.atom(Atom::Flag(attribute));
+        (unknown, self.formulas.choice(stored, flag, otherwise))
+    }
+
+    /// Where a call of a caveat is unknown, and where it holds otherwise.
+    ///
+    /// A default counts only where nothing is stored. So where each attribute is stored whose default differs between the
+    /// schemas, both make the same call: that without these defaults.
+    fn invocation(
+        &mut self,
+        side: Side,
+        mut invocation: Invocation,
+        meter: &mut Meter<'_>,
+    ) -> Result<(Formula, Formula), Exhausted> {
+        let unknown = invocation.attributes().map(|(it, default)| self.unknown(it, default.is_some())).collect();
+        let unknown = self.formulas.or(unknown);
+        if Mutant::CallsIgnoreArguments.is_on() {
+            invocation.operands.iter_mut().for_each(|(_, operand)| *operand = Operand::Constant(false.to_string()));
+        }
+        let version = self.has_changed(&invocation.caveat).then_some(side);
+        let constant = self.result_for_default(side, &invocation, meter)?;
+        let mut of_stored = invocation.clone();
+        let mut stored = Vec::new();
+        for (_, operand) in &mut of_stored.operands {
+            if let Operand::Attribute(attribute, default @ Some(_)) = operand
+                && (constant.is_some() || self.default(0, attribute) != self.default(1, attribute))
+            {
+                *default = None;
+                stored.push(self.atom(Atom::Stored(attribute.clone())));
+            }
+        }
+        let holds = self.atom(Atom::Holds { invocation: of_stored, version });
+        if stored.is_empty() {
+            return Ok((unknown, holds));
+        }
+        let stored = self.formulas.and(stored);
+        let otherwise = constant.map_or_else(|| self.atom(Atom::Holds { invocation, version }), Formula::of);
+        Ok((unknown, self.formulas.choice(stored, holds, otherwise)))
+    }
+
+    /// The result where nothing is stored, if the call reads one attribute, which has a default, and otherwise constants.
+    fn result_for_default(
+        &self,
+        side: Side,
+        invocation: &Invocation,
+        meter: &mut Meter<'_>,
+    ) -> Result<Option<bool>, Exhausted> {
+        let mut attributes = invocation.attributes();
+        let (Some((attribute, _)), None) = (attributes.next(), attributes.next()) else { return Ok(None) };
+        let Some(default) = self.default(side, attribute) else { return Ok(None) };
+        result_for_default(&self.schemas[side].caveats[&invocation.caveat], invocation, &default.value(), meter)
+    }
+
+    /// The attribute has no value.
+    fn unknown(&mut self, attribute: &Attribute, has_default: bool) -> Formula {
+        if has_default && Mutant::DefaultHidesUnusable.is_on() {
+            return Formula::FALSE;
+        }
+        let [stored, unusable] = [Atom::Stored, Atom::Unusable].map(|atom| self.atom(atom(attribute.clone())));
+        self.formulas.choice(stored, unusable, Formula::of(!has_default))
+    }
+
+    /// The default in one schema. A `bool` that declares none is false.
+    fn default(&self, side: Side, attribute: &Attribute) -> Option<AttributeDefault> {
+        let side = if Mutant::DefaultsAreEqual.is_on() { 0 } else { side };
+        let declared = self.schemas[side].attribute_default(attribute.holder_type.as_str(), attribute.name.as_str());
+        let of_bool = || AttributeDefault::new(AttributeType::BOOL, &false.into()).ok();
+        declared.cloned().or_else(|| attribute.is_bool().then(of_bool)?)
     }
 
     /// `None` if the call is unknown, since the subject cannot have an attribute that has no default.
@@ -415,7 +498,11 @@ impl<'a> Translation<'a> {
                 Argument::Context(name) => Operand::Context(name.clone()),
                 Argument::Constant(json) => Operand::Constant(json.to_string()),
                 Argument::Attribute(read) => match self.attribute(at, read, subject_type) {
-                    Some(attribute) => Operand::Attribute(attribute),
+                    Some(attribute) => {
+                        let default = self.default(at.side, &attribute);
+                        let default = default.map(|it| DefaultValue { ids: it.ids().to_vec(), json: it.to_string() });
+                        Operand::Attribute(attribute, default)
+                    }
                     None if AttributeType::of_parameter(&parameters[parameter]) == Some(AttributeType::BOOL) => {
                         Operand::Constant(false.to_string())
                     }

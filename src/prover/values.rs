@@ -1,12 +1,13 @@
 //! Values that make caveats hold or fail. They are tried from the constants of the schema and their neighbours, so not finding
-//! any proves nothing.
+//! any proves nothing. Only [`result_for_default`] enters proofs.
 
 use std::collections::BTreeMap;
 
-use quorate_core::caveat::{Caveat, CaveatContext, CaveatOutcome, ParameterType, ValueType};
+use quorate_core::caveat::{ArgumentValue, Caveat, CaveatContext, CaveatOutcome, ParameterType, ValueType};
 use serde_json::{Map, Value as Json, json};
 
 use crate::budget::{Exhausted, Meter};
+use crate::vocabulary::{Invocation, Operand};
 
 /// The most values that are tried for one unknown.
 const MAX_CANDIDATES: usize = 48;
@@ -122,6 +123,34 @@ pub(crate) fn stored_context(
     let values = find_values(&constraints.iter().collect::<Vec<_>>(), &|_, _| true, meter)?;
     let named = |values: BTreeMap<usize, Json>| values.into_iter().map(|(at, it)| (names[at].to_owned(), it)).collect();
     Ok(values.and_then(|values| CaveatContext::from_map(named(values)).ok()))
+}
+
+/// The result of a call whose attributes have the value `default`. `None` if the caveat fails, or needs the context, or a
+/// constant whose spelling as an id might not give the very same value again.
+pub(crate) fn result_for_default(
+    caveat: &Caveat,
+    invocation: &Invocation,
+    default: &ArgumentValue,
+    meter: &mut Meter<'_>,
+) -> Result<Option<bool>, Exhausted> {
+    let value = |(parameter, operand): &(String, Operand)| match operand {
+        Operand::Attribute(..) => Some(default.clone()),
+        Operand::Context(_) => None,
+        Operand::Constant(text) => {
+            let exact = [ValueType::Bool, ValueType::Int, ValueType::Uint, ValueType::String];
+            let of = exact.into_iter().find(|it| it.parameter_type() == caveat.parameters()[parameter])?;
+            ArgumentValue::from_id(of, spellings(of, &text.parse().ok()?)?.first()?)
+        }
+    };
+    let Some(values) = invocation.operands.iter().map(value).collect::<Option<Vec<_>>>() else { return Ok(None) };
+    let mut steps = CAVEAT_STEPS_PER_EVALUATION;
+    let outcome = caveat.call(values.into_iter().map(Some), &mut steps);
+    meter.spend(STEPS_PER_EVALUATION + (CAVEAT_STEPS_PER_EVALUATION - steps) as usize / 4)?;
+    Ok(match outcome {
+        Ok(CaveatOutcome::True) => Some(true),
+        Ok(CaveatOutcome::False) => Some(false),
+        Ok(CaveatOutcome::Missing(_)) | Err(_) => None,
+    })
 }
 
 /// The ids of the relationships that store `json` in an attribute; `None` if none do.

@@ -3,6 +3,8 @@
 use quorate_core::caveat::CaveatContext;
 use quorate_core::model::{CaveatName, ObjectRef, RelationName, SubjectRef, TimestampMs, Tuple, TypeName};
 
+use crate::vocabulary::Tier;
+
 /// The answer to "does whoever has this also have that, whatever is stored?".
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
@@ -18,10 +20,10 @@ pub enum Verdict {
         lacks_values: bool,
     },
     /// There is neither a proof nor an example.
-    NotJudged(Reason),
+    Undecided(Reason),
 }
 
-/// Why a question was not judged.
+/// Why a question is undecided.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reason {
     /// The answer depends on this member, which can stand on the right side of one of its own exclusions.
@@ -45,7 +47,7 @@ pub struct Example {
     /// Who asks. A userset only if no object would do.
     pub subject: SubjectRef,
     /// All that is stored, values of attributes included, from the resource outwards. They are the fewest among the worlds
-    /// that were searched; if the steps ran out meanwhile, the fewest that were found.
+    /// that were searched; if the steps ran out, or the change is wide, the fewest that were found.
     pub relationships: Vec<Tuple>,
     /// The context of the check. A relationship's caveat has all its values stored with it.
     pub context: CaveatContext,
@@ -53,11 +55,24 @@ pub struct Example {
     /// usersets. A userset has itself, so `document:d#edit` gains `view` when `view = owner` becomes `view = edit`, even if
     /// `edit = owner`. Only comparisons ask about such usersets.
     pub is_only_for_unaccepted_usersets: bool,
+    /// Whether the subject is a userset, and objects have neither a proof nor an example.
+    pub is_open_for_objects: bool,
+    /// Whether the new schema is asked only after the relationships that it does not accept have been deleted.
+    pub is_after_deletions: bool,
 }
 
 impl Example {
     /// The expiration of each relationship that needs one: 2100-01-01T00:00:00Z.
     pub const EXPIRATION: TimestampMs = TimestampMs(4_102_444_800_000);
+
+    /// The verdict on a question that is proved for the subjects before `tier`.
+    pub(crate) fn after_proofs_below(self, tier: Tier) -> Verdict {
+        Verdict::Example(Box::new(Self {
+            is_only_for_unaccepted_usersets: tier == Tier::OtherUsersets,
+            is_open_for_objects: tier == Tier::Objects && self.subject.relation.is_some(),
+            ..self
+        }))
+    }
 }
 
 impl Verdict {

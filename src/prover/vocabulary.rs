@@ -4,14 +4,22 @@
 //! value in every state of the data. Things with different numbers are taken to be independent, which can only lose proofs.
 
 use quorate_core::caveat::ValueType;
-use quorate_core::model::{CaveatName, RelationName, TypeName};
+use quorate_core::model::{CaveatName, ObjectId, RelationName, TypeName};
 use quorate_core::schema::{AttributeHolder, TypeRestriction};
 
 use crate::interner::Interner;
-use crate::subjects::Tier;
 
 /// Which of two schemas is meant: 0 or 1.
 pub(crate) type Side = usize;
+
+/// Groups of subjects, in the order in which people would like to see them in an example.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Tier {
+    Objects,
+    /// Usersets that a relation of either schema accepts.
+    AcceptedUsersets,
+    OtherUsersets,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct LabelId(u32);
@@ -31,7 +39,7 @@ pub(crate) struct Label {
     pub(crate) holds: [bool; 2],
 }
 
-/// An attribute, as a call reads it. Its value depends on nothing but the stored rows and these fields.
+/// What is stored for an attribute, which depends on nothing but the rows and these fields. A default is no part of it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Attribute {
     pub(crate) is_of_subject: bool,
@@ -40,6 +48,15 @@ pub(crate) struct Attribute {
     pub(crate) name: RelationName,
     pub(crate) value_type: ValueType,
     pub(crate) is_set: bool,
+}
+
+/// The value of an attribute where nothing is stored.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct DefaultValue {
+    /// What tells it from every other value of its type.
+    pub(crate) ids: Vec<ObjectId>,
+    /// As JSON text.
+    pub(crate) json: String,
 }
 
 impl Attribute {
@@ -55,7 +72,8 @@ impl Attribute {
 /// What a parameter gets in a call.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Operand {
-    Attribute(Attribute),
+    /// The stored value; where nothing is stored, the default, if one is given here.
+    Attribute(Attribute, Option<DefaultValue>),
     Context(String),
     /// As JSON text, since `0.0` and `-0.0` are equal as values, and a caveat can tell them apart.
     Constant(String),
@@ -69,15 +87,15 @@ pub(crate) struct Invocation {
 }
 
 impl Invocation {
-    pub(crate) fn attributes(&self) -> impl Iterator<Item = &Attribute> {
+    pub(crate) fn attributes(&self) -> impl Iterator<Item = (&Attribute, Option<&DefaultValue>)> {
         self.operands.iter().filter_map(|(_, operand)| match operand {
-            Operand::Attribute(attribute) => Some(attribute),
+            Operand::Attribute(attribute, default) => Some((attribute, default.as_ref())),
             Operand::Context(_) | Operand::Constant(_) => None,
         })
     }
 
     pub(crate) fn reads(&self, holder: AttributeHolder) -> bool {
-        self.attributes().any(|attribute| attribute.holder() == holder)
+        self.attributes().any(|(attribute, _)| attribute.holder() == holder)
     }
 }
 
@@ -90,11 +108,13 @@ pub(crate) enum Atom {
     SubjectHasType { object_type: TypeName, with_usersets: bool },
     /// The object has the relationship with this label, whose subject is a wildcard.
     Wildcard(LabelId),
-    /// The attribute has no usable value.
-    Unknown(Attribute),
-    /// The attribute, a `bool`, is true. Means nothing where it is unknown.
+    /// The stored value of the attribute, a `bool`, is true. Means nothing without a usable one.
     Flag(Attribute),
-    /// The caveat holds. Means nothing where an attribute is unknown. `version` is the schema, if the caveat has changed.
+    /// Something is stored for the attribute, usable or not.
+    Stored(Attribute),
+    /// What is stored for the attribute is not usable. Means nothing where nothing is stored.
+    Unusable(Attribute),
+    /// The caveat holds. Means nothing where an operand has no value. `version` is the schema, if the caveat has changed.
     Holds { invocation: Invocation, version: Option<Side> },
 }
 
@@ -104,7 +124,7 @@ impl Atom {
         match self {
             Self::IsSubject { .. } | Self::Wildcard(_) => false,
             Self::SubjectHasType { .. } => true,
-            Self::Unknown(attribute) | Self::Flag(attribute) => attribute.is_of_subject,
+            Self::Flag(attribute) | Self::Stored(attribute) | Self::Unusable(attribute) => attribute.is_of_subject,
             Self::Holds { invocation, .. } => !invocation.reads(AttributeHolder::Object),
         }
     }

@@ -1,11 +1,11 @@
-//! All data over a few objects of each type, cycles included, as a circuit. A solution is turned into relationships.
+//! All data over a few objects of each type, with or without cycles, as a circuit. A solution is turned into relationships.
 //!
 //! Nothing here can make a proof wrong, and the engine confirms each example.
 
 use std::collections::BTreeMap;
 
 use foldhash::HashMap;
-use quorate_core::caveat::{Caveat, CaveatContext};
+use quorate_core::caveat::{Caveat, CaveatContext, ValueType};
 use quorate_core::model::{CaveatName, CaveatUse, Qualifiers, RelationName, TypeName};
 use quorate_core::schema::{AllowedSubject, AttributeHolder, Schema};
 use serde_json::{Map, Value as Json};
@@ -19,7 +19,10 @@ use crate::subjects::{Askers, SubjectKind};
 use crate::system::Cone;
 use crate::values::{Constraint, Term, find_values, spellings, stored_context};
 use crate::verdict::Example;
-use crate::vocabulary::{Atom, Attribute, Invocation, LabelId, Operand};
+use crate::vocabulary::{Atom, Attribute, Invocation, Label, LabelId, Operand};
+
+/// The most objects of each type, since each has a bit in a word.
+pub(crate) const MAX_OBJECTS: usize = 63;
 
 /// For a caveat and a result: the context to store, as text; `None` if no values were found.
 pub(crate) type StoredContexts = HashMap<(CaveatName, bool), Option<String>>;
@@ -62,6 +65,18 @@ enum Unknown {
     Context(String),
 }
 
+/// The rows of one attribute of one object, of which at most one is stored.
+#[derive(Debug, Clone, Copy)]
+struct StoredAttribute {
+    /// The unknown for its value.
+    unknown: usize,
+    is_stored: Lit,
+    /// The mark of a value that could not be read stands for all that is not usable.
+    is_marked: Lit,
+    /// For a `bool`.
+    is_true: Lit,
+}
+
 /// A call on one object, by one subject.
 struct Instance<'a> {
     caveat: &'a Caveat,
@@ -69,7 +84,7 @@ struct Instance<'a> {
     /// The numbers of the object and of the subject; 0 for one that is not read.
     holders: [usize; 2],
     holds: Lit,
-    /// Whether each of its attributes has a usable value.
+    /// Whether each of its attributes has a value.
     is_known: Lit,
 }
 
@@ -82,26 +97,34 @@ pub(crate) struct World<'a> {
     schemas: [&'a Schema; 2],
     /// The number of objects of each type.
     size: usize,
+    /// Whether each relationship leads to an object with a higher number. Recursion then needs no rounds.
+    is_acyclic: bool,
     contexts: &'a mut StoredContexts,
     objects: HashMap<Object, Lit>,
     edges: HashMap<(LabelId, usize, usize), Lit>,
     /// The rows of each key, which differ in their qualifiers.
     keys: HashMap<(&'a TypeName, &'a RelationName, &'a AllowedSubject, usize, usize), Vec<Lit>>,
-    /// For each unknown that is an attribute: whether it is stored, or for a `bool`, whether `true` and `false` are.
-    attributes: HashMap<usize, Vec<Lit>>,
+    /// For each unknown that is an attribute: what is stored for it.
+    attributes: HashMap<usize, StoredAttribute>,
     unknowns: Interner<Unknown>,
     results: HashMap<(&'a Invocation, [usize; 2]), Lit>,
     instances: Vec<Instance<'a>>,
 }
 
 impl<'a> World<'a> {
-    pub(crate) fn new(schemas: [&'a Schema; 2], size: usize, contexts: &'a mut StoredContexts) -> Self {
+    pub(crate) fn new(
+        schemas: [&'a Schema; 2],
+        size: usize,
+        is_acyclic: bool,
+        contexts: &'a mut StoredContexts,
+    ) -> Self {
         Self {
             circuit: Circuit::new(),
             rows: Vec::new(),
             lacks_values: false,
             schemas,
             size,
+            is_acyclic,
             contexts,
             objects: HashMap::default(),
             edges: HashMap::default(),
@@ -127,36 +150,20 @@ impl<'a> World<'a> {
         let wanted = self.wanted(cone, roots, &cone.possible(&askers, meter)?);
         let mut values = vec![vec![self.circuit.constant(false); self.size]; wanted.len()];
         meter.spend(2 * wanted.len())?;
-        for component in components(&cone.inputs) {
-            // Until the least solution is reached, each round makes a variable true on one more object.
-            let mut rounds = 1;
-            if is_cycle(&component, &cone.inputs) {
-                let recursive = component.iter().filter(|it| wanted[**it] > 0 && cone.node(**it).variable().is_some());
-                let mut bodies: Vec<usize> = recursive.map(|part| cone.inputs[*part][0]).collect();
-                bodies.sort_unstable();
-                bodies.dedup();
-                rounds += self.size * bodies.len();
+        if self.is_acyclic {
+            for object in (0..self.size).rev() {
+                for part in (0..wanted.len()).filter(|part| wanted[*part] >> object & 1 == 1) {
+                    values[part][object] = self.value(cone, part, &askers, [object, subject], &values, meter)?;
+                }
+                self.circuit.charge(meter)?;
             }
+            return Ok(values);
+        }
+        for component in components(&cone.inputs) {
+            let rounds = rounds(cone, &component, self.size, |part| wanted[part] != 0);
             for part in (0..rounds).flat_map(|_| component.iter().copied()) {
-                for object in 0..wanted[part] {
-                    let inputs = cone.inputs[part].iter().map(|input| values[*input][object]);
-                    values[part][object] = match cone.node(part) {
-                        Node::Atom(id) => {
-                            let atom = cone.vocabulary.atom(*id);
-                            match askers.value_of(atom) {
-                                Some(value) => self.circuit.constant(value),
-                                None => self.atom(cone, atom, [object, subject], meter)?,
-                            }
-                        }
-                        Node::Not(_) => !self.circuit.or(inputs.collect()),
-                        Node::And(_) => self.circuit.and(inputs.collect()),
-                        Node::Or(_) | Node::Here(_) => self.circuit.or(inputs.collect()),
-                        Node::Any(label, _) => self.any(cone, *label, object, &values[cone.inputs[part][0]], meter)?,
-                        Node::Every(label, _) => {
-                            let lacks: Vec<Lit> = values[cone.inputs[part][0]].iter().map(|it| !*it).collect();
-                            !self.any(cone, *label, object, &lacks, meter)?
-                        }
-                    };
+                for object in (0..self.size).filter(|object| wanted[part] >> object & 1 == 1) {
+                    values[part][object] = self.value(cone, part, &askers, [object, subject], &values, meter)?;
                 }
                 self.circuit.charge(meter)?;
             }
@@ -164,15 +171,49 @@ impl<'a> World<'a> {
         Ok(values)
     }
 
-    /// For each part, on how many objects its value matters and may be true.
-    fn wanted(&self, cone: &Cone<'_>, roots: &[(usize, usize)], possible: &[bool]) -> Vec<usize> {
+    /// Whether a part holds, given the values of its inputs. `holders` are the numbers of the object and of the subject.
+    fn value(
+        &mut self,
+        cone: &Cone<'a>,
+        part: usize,
+        askers: &Askers,
+        holders: [usize; 2],
+        values: &[Vec<Lit>],
+        meter: &mut Meter<'_>,
+    ) -> Result<Lit, Exhausted> {
+        let object = holders[0];
+        let inputs = cone.inputs[part].iter().map(|input| values[*input][object]);
+        Ok(match cone.node(part) {
+            Node::Atom(id) => {
+                let atom = cone.vocabulary.atom(*id);
+                match askers.value_of(atom) {
+                    Some(value) => self.circuit.constant(value),
+                    None => self.atom(cone, atom, holders, meter)?,
+                }
+            }
+            Node::Not(_) => !self.circuit.or(inputs.collect()),
+            Node::And(_) => self.circuit.and(inputs.collect()),
+            Node::Or(_) | Node::Here(_) => self.circuit.or(inputs.collect()),
+            Node::Any(label, _) => self.any(cone, *label, object, &values[cone.inputs[part][0]], meter)?,
+            Node::Every(label, _) => {
+                let lacks: Vec<Lit> = values[cone.inputs[part][0]].iter().map(|it| !*it).collect();
+                !self.any(cone, *label, object, &lacks, meter)?
+            }
+        })
+    }
+
+    /// For each part, a bit for each object on which its value matters and may be true.
+    fn wanted(&self, cone: &Cone<'_>, roots: &[(usize, usize)], possible: &[bool]) -> Vec<u64> {
+        let first = |objects: usize| (1_u64 << objects) - 1;
         let mut wanted = vec![0; possible.len()];
-        let mut open = roots.to_vec();
-        while let Some((part, objects)) = open.pop() {
-            if possible[part] && wanted[part] < objects {
-                wanted[part] = objects;
-                let objects =
-                    if matches!(cone.node(part), Node::Any(..) | Node::Every(..)) { self.size } else { objects };
+        let mut open: Vec<(usize, u64)> = roots.iter().map(|(part, objects)| (*part, first(*objects))).collect();
+        while let Some((part, mut objects)) = open.pop() {
+            if possible[part] && objects & !wanted[part] != 0 {
+                wanted[part] |= objects;
+                if matches!(cone.node(part), Node::Any(..) | Node::Every(..)) {
+                    let skipped = if self.is_acyclic { objects.trailing_zeros() as usize + 1 } else { 0 };
+                    objects = first(self.size) & !first(skipped);
+                }
                 open.extend(cone.inputs[part].iter().map(|input| (*input, objects)));
             }
         }
@@ -190,7 +231,12 @@ impl<'a> World<'a> {
     ) -> Result<Lit, Exhausted> {
         let never = self.circuit.constant(false);
         let mut ways = Vec::new();
-        for (to, target) in targets.iter().enumerate().filter(|(_, target)| **target != never) {
+        for (to, target) in targets
+            .iter()
+            .enumerate()
+            .skip(if self.is_acyclic { from + 1 } else { 0 })
+            .filter(|(_, target)| **target != never)
+        {
             let edge = self.edge(cone, label, from, to, meter)?;
             ways.push(self.circuit.and(vec![edge, *target]));
         }
@@ -209,14 +255,10 @@ impl<'a> World<'a> {
             return Ok(*known);
         }
         let label = cone.vocabulary.label(id);
-        let mut qualifiers = Qualifiers { caveat: None, expires_at: label.kind.expires.then_some(Example::EXPIRATION) };
-        if let Some(name) = &label.kind.caveat {
-            // An example does not rest on the difference between two versions of a caveat.
-            let [holds, also] = label.holds;
-            let context = if holds == also { self.context(name, holds, meter)? } else { None };
-            let Some(context_json) = context else { return Ok(self.circuit.constant(false)) };
-            qualifiers.caveat = Some(CaveatUse { name: name.to_string(), context_json });
-        }
+        let Some(qualifiers) = qualifiers(label, self.schemas, self.contexts, meter)? else {
+            self.lacks_values |= label.holds[0] == label.holds[1];
+            return Ok(self.circuit.constant(false));
+        };
         let target = match label.kind.subject.clone() {
             AllowedSubject::Direct(of) => Target::Object((of, to), None),
             AllowedSubject::Userset(of, name) => Target::Object((of, to), Some(name)),
@@ -229,17 +271,6 @@ impl<'a> World<'a> {
         rivals.push(is_stored);
         self.edges.insert((id, from, to), is_stored);
         Ok(is_stored)
-    }
-
-    fn context(&mut self, name: &CaveatName, holds: bool, meter: &mut Meter<'_>) -> Result<Option<String>, Exhausted> {
-        let key = (name.clone(), holds);
-        if !self.contexts.contains_key(&key) {
-            let versions: Vec<&Caveat> = self.schemas.iter().filter_map(|it| Some(&**it.caveats.get(name)?)).collect();
-            let text = |context: CaveatContext| if context.is_empty() { String::new() } else { context.to_json_text() };
-            self.contexts.insert(key.clone(), stored_context(&versions, holds, meter)?.map(text));
-        }
-        self.lacks_values |= self.contexts[&key].is_none();
-        Ok(self.contexts[&key].clone())
     }
 
     /// A literal that is true if a stored relationship names the object.
@@ -269,8 +300,9 @@ impl<'a> World<'a> {
         Ok(match atom {
             Atom::IsSubject { .. } | Atom::SubjectHasType { .. } => self.circuit.constant(holders[0] == holders[1]),
             Atom::Wildcard(label) => self.edge(cone, *label, holders[0], 0, meter)?,
-            Atom::Unknown(attribute) => self.is_unknown(attribute, holders),
-            Atom::Flag(attribute) => self.attribute(attribute, holders).1[0],
+            Atom::Flag(attribute) => self.attribute(attribute, holders).is_true,
+            Atom::Stored(attribute) => self.attribute(attribute, holders).is_stored,
+            Atom::Unusable(attribute) => self.attribute(attribute, holders).is_marked,
             Atom::Holds { invocation, version } => {
                 let of_holder = |holder, number| if invocation.reads(holder) { number } else { 0 };
                 let holders =
@@ -279,7 +311,10 @@ impl<'a> World<'a> {
                 let caveat = defined(version.unwrap_or(0)).or(defined(1)).expect("a schema defines what it calls");
                 // Both versions of a caveat share the literal, so no example rests on their difference.
                 let holds = *self.results.entry((invocation, holders)).or_insert_with(|| self.circuit.input());
-                let known = invocation.attributes().map(|attribute| !self.is_unknown(attribute, holders)).collect();
+                let known = invocation
+                    .attributes()
+                    .map(|(it, default)| self.has_value(it, default.is_some(), holders))
+                    .collect();
                 let is_known = self.circuit.and(known);
                 self.instances.push(Instance { caveat, invocation, holders, holds, is_known });
                 holds
@@ -287,32 +322,36 @@ impl<'a> World<'a> {
         })
     }
 
-    fn is_unknown(&mut self, attribute: &Attribute, holders: [usize; 2]) -> Lit {
-        let stored = self.attribute(attribute, holders).1;
-        if attribute.is_bool() { self.circuit.and(stored) } else { !stored[0] }
+    fn has_value(&mut self, attribute: &Attribute, has_default: bool, holders: [usize; 2]) -> Lit {
+        let StoredAttribute { is_stored, is_marked, .. } = self.attribute(attribute, holders);
+        if has_default { !is_marked } else { self.circuit.and(vec![is_stored, !is_marked]) }
     }
 
-    /// The unknown for the attribute, and the literals of its rows.
-    fn attribute(&mut self, attribute: &Attribute, holders: [usize; 2]) -> (usize, Vec<Lit>) {
+    fn attribute(&mut self, attribute: &Attribute, holders: [usize; 2]) -> StoredAttribute {
         let holder = holders[usize::from(attribute.is_of_subject)];
         let stored = Attribute { is_of_subject: false, ..attribute.clone() };
         let unknown = self.unknowns.intern(Unknown::Attribute(stored, holder)) as usize;
-        if !self.attributes.contains_key(&unknown) {
-            let ids: &[&str] = if attribute.is_bool() { &["true", "false"] } else { &[""] };
-            let value_type = TypeName::new(attribute.value_type.name()).expect("the names of value types are valid");
-            let rows = ids.iter().map(|id| {
-                let relationship = Relationship {
-                    resource: (attribute.holder_type.clone(), holder),
-                    relation: attribute.name.clone(),
-                    target: Target::Spelled(value_type.clone(), (*id).to_owned()),
-                    qualifiers: Qualifiers::default(),
-                };
-                self.row(relationship, id.is_empty().then_some(unknown))
-            });
-            let rows = rows.collect();
-            self.attributes.insert(unknown, rows);
+        if let Some(known) = self.attributes.get(&unknown) {
+            return *known;
         }
-        (unknown, self.attributes[&unknown].clone())
+        let values: &[&str] = if attribute.is_bool() { &["true", "false"] } else { &[""] };
+        let value_type = TypeName::new(attribute.value_type.name()).expect("the names of value types are valid");
+        let mut rows: Vec<Lit> = Vec::new();
+        for id in [ValueType::UNKNOWN_ID].iter().chain(values) {
+            let relationship = Relationship {
+                resource: (attribute.holder_type.clone(), holder),
+                relation: attribute.name.clone(),
+                target: Target::Spelled(value_type.clone(), (*id).to_owned()),
+                qualifiers: Qualifiers::default(),
+            };
+            let row = self.row(relationship, id.is_empty().then_some(unknown));
+            rows.iter().for_each(|rival| self.circuit.require(vec![!*rival, !row]));
+            rows.push(row);
+        }
+        let stored =
+            StoredAttribute { unknown, is_marked: rows[0], is_true: rows[1], is_stored: self.circuit.or(rows) };
+        self.attributes.insert(unknown, stored);
+        stored
     }
 
     /// The literals that decide which data a solution stands for, each as it is true in the last one.
@@ -374,12 +413,18 @@ impl<'a> World<'a> {
             let term = match operand {
                 Operand::Constant(text) => Term::Known(text.parse().unwrap_or_default()),
                 Operand::Context(name) => Term::Unknown(self.unknowns.intern(Unknown::Context(name.clone())) as usize),
-                Operand::Attribute(attribute) if attribute.is_bool() => {
-                    let is_true = self.attribute(attribute, holders).1[0];
-                    reasons.push(self.as_chosen(is_true));
-                    Term::Known(self.circuit.is_true(is_true).into())
+                Operand::Attribute(attribute, default) => {
+                    let StoredAttribute { unknown, is_stored, is_true, .. } = self.attribute(attribute, holders);
+                    reasons.push(self.as_chosen(is_stored));
+                    match default.as_ref().filter(|_| !self.circuit.is_true(is_stored)) {
+                        Some(default) => Term::Known(default.json.parse().unwrap_or_default()),
+                        None if attribute.is_bool() => {
+                            reasons.push(self.as_chosen(is_true));
+                            Term::Known(self.circuit.is_true(is_true).into())
+                        }
+                        None => Term::Unknown(unknown),
+                    }
                 }
-                Operand::Attribute(attribute) => Term::Unknown(self.attribute(attribute, holders).0),
             };
             arguments.push((parameter.as_str(), term));
         }
@@ -414,6 +459,47 @@ impl<'a> World<'a> {
         self.circuit.require(group.iter().flat_map(|it| &it.1).map(|reason| !*reason).collect());
         Ok(())
     }
+}
+
+/// What a relationship needs to have the label; `None` if no values were found for its caveat.
+pub(crate) fn qualifiers(
+    label: &Label,
+    schemas: [&Schema; 2],
+    contexts: &mut StoredContexts,
+    meter: &mut Meter<'_>,
+) -> Result<Option<Qualifiers>, Exhausted> {
+    let expires_at = label.kind.expires.then_some(Example::EXPIRATION);
+    let Some(name) = &label.kind.caveat else { return Ok(Some(Qualifiers { caveat: None, expires_at })) };
+    // An example does not rest on the difference between two versions of a caveat.
+    let [holds, also] = label.holds;
+    if holds != also {
+        return Ok(None);
+    }
+    let key = (name.clone(), holds);
+    if !contexts.contains_key(&key) {
+        let versions: Vec<&Caveat> = schemas.iter().filter_map(|it| Some(&**it.caveats.get(name)?)).collect();
+        let text = |context: CaveatContext| if context.is_empty() { String::new() } else { context.to_json_text() };
+        contexts.insert(key.clone(), stored_context(&versions, holds, meter)?.map(text));
+    }
+    let caveat = contexts[&key].clone().map(|context_json| CaveatUse { name: name.to_string(), context_json });
+    Ok(caveat.map(|caveat| Qualifiers { caveat: Some(caveat), expires_at }))
+}
+
+/// How often a component is evaluated. Until the least solution is reached, each round makes a variable true on one more object.
+fn rounds(cone: &Cone<'_>, component: &[usize], size: usize, is_wanted: impl Fn(usize) -> bool) -> usize {
+    if !is_cycle(component, &cone.inputs) {
+        return 1;
+    }
+    let recursive = component.iter().filter(|part| is_wanted(**part) && cone.node(**part).variable().is_some());
+    let mut bodies: Vec<usize> = recursive.map(|part| cone.inputs[*part][0]).collect();
+    bodies.sort_unstable();
+    bodies.dedup();
+    1 + size * bodies.len()
+}
+
+/// About how many gates the worlds with cycles take, with `size` objects of each type.
+pub(crate) fn gates(cone: &Cone<'_>, size: usize) -> usize {
+    components(&cone.inputs).iter().map(|it| rounds(cone, it, size, |_| true) * it.len() * size * size).sum()
 }
 
 /// The indexes of the constraints, in groups that share no unknown.

@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::Applied;
 use crate::network::Rejection;
-use crate::proposal::{Applied, ProposeError};
+use crate::proposal::ProposeError;
 
 /// The result of one attempt to propose.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]

@@ -2,8 +2,9 @@
 //! names them, and no use case can forget to. Requests about the members take their author along to the leader.
 
 use quorate_core::model::Author;
+use tokio::task::JoinHandle;
 
-use crate::{AuthoredChange, Command, CommandBody, FeatureLevel, Replica, codec};
+use crate::{AuthoredChange, CommandBody, FeatureLevel, codec};
 
 tokio::task_local! {
     static AUTHOR: Option<Author>;
@@ -14,7 +15,13 @@ pub fn with_author<F: Future>(author: impl Into<Option<Author>>, call: F) -> imp
     AUTHOR.scope(author.into(), call)
 }
 
-/// The author of the call that this task serves. A task that is spawned for the call must be given it.
+/// Runs `task` beside the call that this task serves, with its author. Code that proposes spawns in no other way, as
+/// `tests/tidy.rs` checks.
+pub fn spawn_for_call<F: Future<Output: Send> + Send + 'static>(task: F) -> JoinHandle<F::Output> {
+    tokio::spawn(with_author(current_author(), task))
+}
+
+/// The author of the call that this task serves.
 #[must_use]
 pub fn current_author() -> Option<Author> {
     AUTHOR.try_with(Option::clone).ok().flatten()
@@ -30,25 +37,11 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Author> {
     codec::decode(bytes).ok()
 }
 
-impl Replica {
-    /// Adds the author of this task to a change of the cluster, if its level has authors. That is the level before the trail,
-    /// so that the raise which begins the trail has its author.
-    pub(crate) fn authored(&self, body: CommandBody) -> CommandBody {
-        match current_author().filter(|_| self.settings().level >= FeatureLevel::PROVENANCE) {
-            Some(author) => CommandBody::Authored(AuthoredChange { author, change: Box::new(body) }),
-            None => body,
-        }
-    }
-
-    /// Puts the author of this task into the log, ahead of a change to the members, whose own entries have no room for one.
-    /// Does not wait for a majority: the change may be what brings one back.
-    pub(crate) async fn announce_member_change(&self) {
-        if self.settings().level < FeatureLevel::TRAIL || current_author().is_none() {
-            return;
-        }
-        let body = self.authored(CommandBody::AnnounceMemberChange);
-        let command = Command::new(rand::random(), self.proposer().clock().command_time(), body.into());
-        // If Raft has stopped, the change itself says so.
-        let _ = self.raft().client_write_ff(command, None).await;
+/// Adds the author of this task to a change of the cluster, if its `level` has authors. That is the level before the trail, so
+/// that the raise which begins the trail has its author.
+pub(crate) fn authored(level: FeatureLevel, body: CommandBody) -> CommandBody {
+    match current_author().filter(|_| level >= FeatureLevel::PROVENANCE) {
+        Some(author) => CommandBody::Authored(AuthoredChange { author, change: Box::new(body) }),
+        None => body,
     }
 }

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use crate::replica::Replica;
+use crate::network::Peers;
 
 /// Clocks may differ by this much, in milliseconds. Synchronised ones differ by far less.
 const MAX_SKEW_MS: i64 = 10_000;
@@ -38,10 +38,10 @@ fn find_skew(mut others: Vec<i64>) -> Option<ClockSkew> {
     (greatest < -MAX_SKEW_MS).then_some(ClockSkew(-greatest))
 }
 
-impl Replica {
+impl Peers {
     /// Whether the clock of this node is wrong, as far as the others have answered.
     pub(crate) fn wrong_clock(&self) -> Option<ClockSkew> {
-        find_skew(self.peers().clocks_ahead())
+        find_skew(self.clocks_ahead())
     }
 }
 

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use quorate_core::model::TimestampMs;
 use quorate_runtime::clock::{WallClock as _, monotonic};
 
+use crate::NodeId;
 use crate::leader::LeaderWatch;
 use crate::network::Peers;
 use crate::node_clock::NodeClock;
@@ -57,7 +58,7 @@ impl ClusterClock {
     /// The latest time that a majority of the voters has reached; `None` if too few have reported theirs lately. Only a
     /// leader hears from all.
     pub(crate) fn confirmed(&self) -> Option<TimestampMs> {
-        let me = self.peers.me().node_id;
+        let me = self.peers.node_id();
         let own = self.own.now();
         let heard = self.peers.clocks().heard();
         majority(&self.leader.voters(), |id| if id == me { Some(own) } else { heard.get(&id).copied() })
@@ -78,8 +79,8 @@ impl ClusterClock {
 }
 
 /// The latest time that a majority of each set has reached.
-fn majority(sets: &[BTreeSet<u64>], said: impl Fn(u64) -> Option<TimestampMs>) -> Option<TimestampMs> {
-    let of_set = |voters: &BTreeSet<u64>| {
+fn majority(sets: &[BTreeSet<NodeId>], said: impl Fn(NodeId) -> Option<TimestampMs>) -> Option<TimestampMs> {
+    let of_set = |voters: &BTreeSet<NodeId>| {
         let mut times: Vec<TimestampMs> = voters.iter().filter_map(|id| said(*id)).collect();
         times.sort_unstable();
         times.iter().nth_back(voters.len() / 2).copied()
@@ -117,14 +118,14 @@ mod tests {
             (&[], None),
         ];
         for (said, expected) in cases {
-            let ids: BTreeSet<u64> = (1..=said.len() as u64).collect();
-            let time = |id: u64| Some(said[id as usize - 1]).filter(|said| *said > 0).map(TimestampMs);
+            let ids: BTreeSet<NodeId> = (1..=said.len() as u64).map(NodeId).collect();
+            let time = |NodeId(id)| Some(said[id as usize - 1]).filter(|said| *said > 0).map(TimestampMs);
             assert_eq!(majority(&[ids], time), expected.map(TimestampMs), "{said:?}");
         }
         // While voters are replaced, a majority of each set counts.
-        let sets = [BTreeSet::from([1, 2, 3]), BTreeSet::from([3, 4, 5])];
-        assert_eq!(majority(&sets, |id| Some(TimestampMs(id * 10))), Some(TimestampMs(20)));
-        assert_eq!(majority(&sets, |id| (id < 4).then_some(TimestampMs(id))), None);
+        let sets = [[1, 2, 3], [3, 4, 5]].map(|set| BTreeSet::from(set.map(NodeId)));
+        assert_eq!(majority(&sets, |NodeId(id)| Some(TimestampMs(id * 10))), Some(TimestampMs(20)));
+        assert_eq!(majority(&sets, |NodeId(id)| (id < 4).then_some(TimestampMs(id))), None);
         assert_eq!(majority(&[], |_| Some(TimestampMs(1))), None);
     }
 }

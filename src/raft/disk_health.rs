@@ -12,10 +12,10 @@ use parking_lot::Mutex;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::{METRICS, Warning, WarningKind};
 use quorate_runtime::{log_info, log_warn};
-use quorate_storage::store::EngineHealth;
+use quorate_storage::store::{CheckpointStore, EngineHealth};
 
+use crate::apply::CommitTimer;
 use crate::log::{LogCounters, LogDevice};
-use crate::replica::Replica;
 
 /// An operation that takes this long is slow.
 const SLOW: Duration = Duration::from_secs(1);
@@ -88,6 +88,16 @@ impl DiskTimer {
     }
 }
 
+impl CommitTimer for DiskTimer {
+    fn commit_begins(&self) {
+        self.begin(monotonic());
+    }
+
+    fn commit_ends(&self) {
+        self.end(monotonic());
+    }
+}
+
 /// The disk with the data folder of one node.
 pub(crate) struct DiskHealth {
     pub(crate) dir: PathBuf,
@@ -133,24 +143,15 @@ impl DiskHealth {
     pub(crate) fn is_prompt(&self, now: Instant) -> bool {
         self.timers().into_iter().all(|(_, timer)| timer.waited(now) < SLOW && timer.slow_operations(now).is_empty())
     }
-}
 
-impl Replica {
-    /// Reports the condition of the disk in the log and the metrics, from now on. Must not be called on the threads of
-    /// Raft: they may all be waiting for the disk.
-    pub fn monitor_disk(self: &Arc<Self>) {
-        self.run_beside(Self::report_disk(Arc::downgrade(self)));
-    }
-
-    async fn report_disk(replica: Weak<Self>) {
+    /// Reports the condition of the disk, which also has `state`, in the log and the metrics.
+    pub(crate) async fn report(self: Arc<Self>, state: Arc<dyn CheckpointStore>) {
         let mut seen = None;
         let mut logged = None;
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            let Some(replica) = replica.upgrade() else { return };
-            let disk = replica.disk();
             let now = monotonic();
-            let warning = disk.warning(now);
+            let warning = self.warning(now);
             let kind = warning.as_ref().map(|warning| warning.kind);
             // Only what is seen twice: after a pause of the process, an operation seems to have hung for a moment.
             if std::mem::replace(&mut seen, kind) == kind && std::mem::replace(&mut logged, kind) != kind {
@@ -159,12 +160,12 @@ impl Replica {
                     None => log_info!("the disk is prompt again"),
                 }
             }
-            let waited = disk.timers().into_iter().map(|(_, timer)| timer.waited(now)).max();
+            let waited = self.timers().into_iter().map(|(_, timer)| timer.waited(now)).max();
             METRICS.stalls.disk_wait.set(waited.unwrap_or_default().as_secs_f64());
-            if let Some(log) = disk.log_device.upgrade() {
+            if let Some(log) = self.log_device.upgrade() {
                 count_stalls("log", log.engine_health());
             }
-            count_stalls("state", replica.checkpoints().engine_health());
+            count_stalls("state", state.engine_health());
         }
     }
 }

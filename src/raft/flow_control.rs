@@ -26,7 +26,7 @@ use crate::leader::LeaderWatch;
 use crate::network::Peers;
 use crate::state_machine::named_tuples;
 use crate::tasks;
-use crate::{Applied, CommandBody, FeatureLevel, Outcome, TupleChange};
+use crate::{Applied, CommandBody, FeatureLevel, NodeId, Outcome, TupleChange};
 
 /// A write of at least this many tuples is a bulk write.
 const BULK_TUPLES: usize = 100;
@@ -44,13 +44,13 @@ const ATTEMPTS: usize = 4;
 /// The other voters of a leader.
 trait Followers: Send + Sync {
     /// The voters that can be asked what they have applied.
-    fn ids(&self) -> BTreeSet<u64>;
+    fn ids(&self) -> BTreeSet<NodeId>;
 
     /// The round-trip time of the most distant voter.
     fn distance(&self) -> Duration;
 
     /// Whether `voter` applies the entry at `at` within half a second; `None` if it does not answer.
-    fn has_applied(&self, voter: u64, at: Revision) -> BoxFuture<'_, Option<bool>>;
+    fn has_applied(&self, voter: NodeId, at: Revision) -> BoxFuture<'_, Option<bool>>;
 }
 
 /// The voters of this node's cluster.
@@ -60,12 +60,12 @@ struct PeerFollowers {
 }
 
 impl Followers for PeerFollowers {
-    fn ids(&self) -> BTreeSet<u64> {
+    fn ids(&self) -> BTreeSet<NodeId> {
         let heard = self.peers.heard();
         // Earlier versions do not know the question.
         let can_answer =
-            |voter: &u64| heard.get(voter).is_some_and(|(_, said)| said.levels.highest >= FeatureLevel::SUSPENSIONS);
-        let others = self.leader.voters().into_iter().flatten().filter(|voter| *voter != self.peers.me().node_id);
+            |voter: &NodeId| heard.get(voter).is_some_and(|(_, said)| said.levels.highest >= FeatureLevel::SUSPENSIONS);
+        let others = self.leader.voters().into_iter().flatten().filter(|voter| *voter != self.peers.node_id());
         others.filter(can_answer).collect()
     }
 
@@ -74,7 +74,7 @@ impl Followers for PeerFollowers {
         self.ids().iter().filter_map(|voter| round_trips.get(voter).copied()).max().unwrap_or_default()
     }
 
-    fn has_applied(&self, voter: u64, at: Revision) -> BoxFuture<'_, Option<bool>> {
+    fn has_applied(&self, voter: NodeId, at: Revision) -> BoxFuture<'_, Option<bool>> {
         ask_if_applied(&self.peers, &self.leader, voter, at).boxed()
     }
 }
@@ -89,9 +89,9 @@ pub(crate) struct FlowControl {
     /// The window in tuples, by the pace of the last bulk write.
     window: AtomicUsize,
     /// The voters that are not waited for.
-    lagging: Mutex<BTreeSet<u64>>,
+    lagging: Mutex<BTreeSet<NodeId>>,
     /// The lagging voters that are being asked whether they keep up again.
-    probed: Mutex<BTreeSet<u64>>,
+    probed: Mutex<BTreeSet<NodeId>>,
 }
 
 /// The tuples of one write, which count as unapplied while this lives.
@@ -173,7 +173,7 @@ impl FlowControl {
     }
 
     /// Returns once `voter` has applied the entry at `at`, or counts as lagging.
-    async fn wait_for(self: &Arc<Self>, voter: u64, at: Revision) {
+    async fn wait_for(self: &Arc<Self>, voter: NodeId, at: Revision) {
         for _ in 0..ATTEMPTS {
             if self.lagging.lock().contains(&voter) {
                 return self.probe(voter, at);
@@ -185,12 +185,12 @@ impl FlowControl {
             }
         }
         if self.lagging.lock().insert(voter) {
-            log_info!(target_node = voter, "bulk writes do not wait for a voter until it has caught up");
+            log_info!(target_node = voter.0, "bulk writes do not wait for a voter until it has caught up");
         }
     }
 
     /// Asks a lagging voter whether it keeps up again, while nobody waits for the answer.
-    fn probe(self: &Arc<Self>, voter: u64, at: Revision) {
+    fn probe(self: &Arc<Self>, voter: NodeId, at: Revision) {
         if !self.probed.lock().insert(voter) {
             return;
         }
@@ -242,15 +242,15 @@ mod tests {
     }
 
     impl Followers for Follower {
-        fn ids(&self) -> BTreeSet<u64> {
-            [2].into()
+        fn ids(&self) -> BTreeSet<NodeId> {
+            [NodeId(2)].into()
         }
 
         fn distance(&self) -> Duration {
             self.distance
         }
 
-        fn has_applied(&self, _: u64, at: Revision) -> BoxFuture<'_, Option<bool>> {
+        fn has_applied(&self, _: NodeId, at: Revision) -> BoxFuture<'_, Option<bool>> {
             async move {
                 sleep(self.distance).await;
                 if self.apply.borrow().is_none() {

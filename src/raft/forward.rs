@@ -22,7 +22,7 @@ use crate::attempt::Attempt;
 use crate::network::{CallError, MessageKind, Peers, Rejection, Rpc, forwarding};
 use crate::proposal::ProposeError;
 use crate::tasks;
-use crate::{CommandBody, codec};
+use crate::{CommandBody, NodeId, codec};
 
 /// The maximum number of unanswered messages to one leader. More than one: the leader commits the proposals of the
 /// second while the answer to the first is being sent.
@@ -88,7 +88,7 @@ impl Drop for WithdrawGuard {
 }
 
 /// A leader and its address.
-type Leader = (u64, String);
+type Leader = (NodeId, String);
 
 /// The proposals for one leader.
 #[derive(Default)]

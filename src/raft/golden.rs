@@ -26,21 +26,23 @@ use quorate_wire::quorate::peer::Envelope;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::apply::AppliedState;
-use crate::apply::traces::{Trace, TraceRecord};
+use crate::apply::{AppliedState, Trace, TraceRecord};
 use crate::attempt::Attempt;
 use crate::enforcement::messages::{
     Confirmations, LeaseRemainder, MissingPoints, NodeSilence, PointRequest, PointState, PointStates, Renewal,
     RenewalResult, RenewalResults,
 };
+use crate::entry::Members;
 use crate::forward::ForwardedProposal;
 use crate::network::snapshot_delegation::{Delegation, DelegationError, DelegationResult};
 use crate::network::{AdmitReply, AdmitRequest, MessageKind, PromoteRequest, Rejection};
-use crate::openraft_types::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote};
+use crate::openraft_types::{
+    Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote, meta_of, position_of, to_apply,
+};
 use crate::{
     Applied, ChangeCounter, ChangePoints, ChangeReleases, ChangeSource, ChangeSuspensions, Command, CommandBody,
-    CreateStore, DeleteStep, DeleteStore, DeleteTuples, FeatureLevel, FilterMatches, Ingest, KeyedRequest,
-    MemberChange, MemberChangeError, MemberChangeResult, NodeAddress, OpenfgaChange, OpenfgaWrite, Outcome,
+    CreateStore, DeleteStep, DeleteStore, DeleteTuples, FeatureLevel, FilterMatches, Ingest, KeyedRequest, Lineage,
+    MemberChange, MemberChangeError, MemberChangeResult, NodeAddress, NodeId, OpenfgaChange, OpenfgaWrite, Outcome,
     PointChange, PointRecord, PrescanResult, PrescannedChange, ProposeError, Refusal, RegisterPoint, ReleaseChange,
     RemoveExpired, RowChange, RowUpdate, SetFloors, SetShadow, Shadow, ShadowDefinition, SourceChange,
     SourceLeaseToken, SourceProgress, SourceState, StartRollout, SuspensionChange, SweepStep, TupleChange, WriteModel,
@@ -70,6 +72,12 @@ impl Golden {
         assert_eq!(bytes, codec::encode_at(FeatureLevel::FIRST, value), "{name}");
     }
 
+    /// Like [`Golden::record`]. The state machine hashes the bytes of its own form of an entry.
+    fn entry(&mut self, name: &'static str, entry: Entry) {
+        self.record(name, &entry);
+        assert_eq!(codec::encode(&entry), codec::encode(&to_apply(entry)), "{name}");
+    }
+
     /// Like [`Golden::record`], for a type without equality.
     fn message<T: Serialize + DeserializeOwned>(&mut self, name: &'static str, value: &T) {
         let bytes = codec::encode(value);
@@ -91,16 +99,16 @@ fn keyed() -> Option<KeyedRequest> {
 }
 
 fn log_id(index: u64) -> LogId {
-    LogId { leader_id: LeaderId::new(3, 2).to_committed(), index }
+    LogId { leader_id: LeaderId::new(3, NodeId(2)).to_committed(), index }
 }
 
 fn address() -> NodeAddress {
     NodeAddress { client: "node-2:50051".into(), peer: "node-2:50151".into() }
 }
 
-fn membership() -> Membership<u64, NodeAddress> {
-    let nodes = BTreeMap::from([(1, address()), (2, address()), (3, address())]);
-    Membership::new(vec![BTreeSet::from([1, 2]), BTreeSet::from([2])], nodes).unwrap()
+fn membership() -> Membership<NodeId, NodeAddress> {
+    let nodes = BTreeMap::from([1, 2, 3].map(|id| (NodeId(id), address())));
+    Membership::new(vec![BTreeSet::from([1, 2].map(NodeId)), BTreeSet::from([2].map(NodeId))], nodes).unwrap()
 }
 
 fn filter() -> TupleFilter {
@@ -306,14 +314,14 @@ fn clocks_and_votes(golden: &mut Golden) {
     golden.record("saved_jump", &SavedJump { to: time, ahead_ms: 7 });
     golden.record("clock_question", &ClockQuestion { time, confirm: true });
     golden.record("clock_answers", &[ClockAnswer::Differs, ClockAnswer::Agrees, ClockAnswer::Confirmed]);
-    golden.record("vote_report", &VoteReport { vote: Vote::new_committed(3, 2), disk_is_prompt: true });
+    golden.record("vote_report", &VoteReport { vote: Vote::new_committed(3, NodeId(2)), disk_is_prompt: true });
 }
 
 fn read_leases(golden: &mut Golden) {
     use crate::read_leases::messages::{LeaseMessage, RenewalAnswer};
     use crate::{ChangeReadLeases, HolderRecord, HolderTable};
 
-    let (instance, node_id, process, at) = (7, 2, 8, Revision::new(6));
+    let (instance, node_id, process, at) = (7, NodeId(2), 8, Revision::new(6));
     let regions = BTreeSet::from([quorate_core::model::PlaceName::new("far").unwrap()]);
     let changes = [
         ChangeReadLeases::SetRegions { regions: regions.clone() },
@@ -358,8 +366,31 @@ fn history(golden: &mut Golden) {
     golden.record("authored_undo", &CommandBody::Authored(super::AuthoredChange { author, change }));
 }
 
+fn backups_and_sizes(golden: &mut Golden) {
+    use crate::{
+        AlterStore, BackupProgress, BackupRecord, BackupTable, ChangeBackups, DeletedStore, StoreAlteration, StoreSize,
+    };
+
+    let (at, time, place) = (Revision::new(5), TimestampMs(7), || "gs://b".to_owned());
+    let progress = Some(BackupProgress { through: at, until: time });
+    let report = ChangeBackups::Report { place: place(), process: 9, replaces: at, progress, is_last: true };
+    golden.record("change_backups", &[report, ChangeBackups::Forget { place: place() }].map(CommandBody::from));
+    let record = BackupRecord { process: Some(9), reported_at: at, since: time, progress };
+    golden.record("backup_table", &BackupTable::from([(place(), record)]));
+    let changes = [
+        StoreAlteration::Complete { name: StoreName::new("acme").unwrap() },
+        StoreAlteration::SetLimit { relationships: Some(3) },
+        StoreAlteration::Count { earlier: 4 },
+    ];
+    golden
+        .record("alter_store", &changes.map(|change| CommandBody::from(AlterStore { store: StoreId::new(2), change })));
+    golden.record("store_size", &StoreSize { counted: 4, is_complete: true, limit: Some(3) });
+    let record = quorate_core::model::StoreRecord::of_default();
+    golden.record("deleted_store", &DeletedStore { record, floors: std::sync::Arc::default(), at, time });
+}
+
 fn trail(golden: &mut Golden) {
-    use crate::trail::MemberAnnouncement;
+    use crate::MemberAnnouncement;
     use crate::{Founding, FoundingKind, SchemaDigest, TrailAction, TrailHead, TrailMembers, TrailRecord, TrailStore};
 
     let (since, newest, time) = (Revision::new(5), Revision::new(6), TimestampMs(7));
@@ -368,7 +399,8 @@ fn trail(golden: &mut Golden) {
     golden.record("author_in_envelope", &author);
     let announcement = Some(MemberAnnouncement { author: author.clone(), term: 3 });
     golden.record("trail_head", &TrailHead { since, newest, newest_time: time, announcement });
-    let founding = |kind| Founding { kind, from: 1, lineage: 2, through: newest, newest: since, time };
+    let founding =
+        |kind| Founding { kind, from: Lineage(1), lineage: Lineage(2), through: newest, newest: since, time };
     golden.record("trail_foundings", &vec![founding(FoundingKind::Restore), founding(FoundingKind::Recovery)]);
     let names = Some((StoreUlid::new(time, 8), StoreName::new("acme").unwrap()));
     let store = Some(TrailStore { id: StoreId::new(2), names });
@@ -376,7 +408,7 @@ fn trail(golden: &mut Golden) {
     golden.record("trail_record", &TrailRecord { previous: since, time, author, store, is_in_changelog: true, action });
     let text = SchemaDigest { hash: [4; 32], bytes: 5 };
     let model = ModelUlid::new(time, 8);
-    let members = TrailMembers { nodes: [(2, address())].into(), voters: [2].into() };
+    let members = TrailMembers { nodes: [(NodeId(2), address())].into(), voters: [2].map(NodeId).into() };
     let actions = [
         TrailAction::Delete(Box::new(filter())),
         TrailAction::Undo(since),
@@ -386,7 +418,7 @@ fn trail(golden: &mut Golden) {
         TrailAction::KeepSchema(text),
         TrailAction::StartShadow { text, share: trial().share },
         TrailAction::WriteAssertions(model),
-        TrailAction::AdmitNode { node_id: 2, address: address() },
+        TrailAction::AdmitNode { node_id: NodeId(2), address: address() },
         TrailAction::Members { before: members.clone(), after: members },
         TrailAction::Command(Box::new(CommandBody::SetHomeRegion { region: None })),
     ];
@@ -398,25 +430,28 @@ fn log_and_state(golden: &mut Golden) {
     let modelled = modelled().map(|(name, change)| (name, CommandBody::Modelled(change)));
     for (name, body) in bodies().into_iter().chain(modelled).chain(sourced()) {
         let command = Command::new(7, TimestampMs(1234), Arc::new(body));
-        golden.record(name, &entry(EntryPayload::Normal(command)));
+        golden.entry(name, entry(EntryPayload::Normal(command)));
     }
     golden.record("source", &SourceState::new(Revision::new(5)));
-    golden.record("blank", &entry(EntryPayload::Blank));
-    golden.record("membership", &entry(EntryPayload::Membership(membership())));
-    golden.record("vote", &Vote::new_committed(3, 2));
-    golden.record("identity", &(0xfeed_u64, 3_u64));
-    let stored = StoredMembership::new(Some(log_id(40)), membership());
+    golden.entry("blank", entry(EntryPayload::Blank));
+    golden.entry("membership", entry(EntryPayload::Membership(membership())));
+    golden.record("vote", &Vote::new_committed(3, NodeId(2)));
+    golden.record("identity", &(Lineage(0xfeed), NodeId(3)));
     let state = AppliedState {
-        last: Some(log_id(41)),
-        membership: stored.clone(),
+        last: Some(position_of(log_id(41))),
+        members_since: Some(position_of(log_id(40))),
+        members: Members {
+            voters: membership().get_joint_config().clone(),
+            nodes: membership().nodes().map(|(id, address)| (*id, address.clone())).collect(),
+        },
         chain: [8; 32],
         cluster_time: TimestampMs(55),
-        next_node_id: 4,
+        next_node_id: NodeId(4),
         oldest_request: Some((Revision::new(9), TimestampMs(10))),
-        retired: BTreeSet::from([2, 9]),
+        retired: BTreeSet::from([2, 9].map(NodeId)),
     };
     golden.record("applied_state", &state);
-    golden.record("snapshot_meta", &SnapshotMeta { last_log_id: Some(log_id(41)), last_membership: stored });
+    golden.record("snapshot_meta", &meta_of(&state));
     let by_type = BTreeMap::from([(TypeName::new("payment").unwrap(), Floor::FullyConsistent)]);
     let floors = Arc::new(Floors { version: Revision::new(6), by_type });
     golden.record("floors", &BTreeMap::from([(StoreId::DEFAULT, floors)]));
@@ -438,7 +473,7 @@ fn log_and_state(golden: &mut Golden) {
 
 fn messages(golden: &mut Golden) {
     let append = AppendEntriesRequest::<TypeConfig> {
-        vote: Vote::new_committed(3, 2),
+        vote: Vote::new_committed(3, NodeId(2)),
         prev_log_id: Some(log_id(40)),
         entries: vec![Entry { log_id: log_id(41), payload: EntryPayload::Blank }],
         leader_commit: Some(log_id(39)),
@@ -447,12 +482,15 @@ fn messages(golden: &mut Golden) {
     let back: AppendEntriesRequest<TypeConfig> = codec::decode(&hex).unwrap();
     assert_eq!(codec::encode(&back), hex);
     golden.record("append_entries", &Bytes(hex));
-    golden.record("admitted", &Bytes(codec::encode(&AdmitReply { lineage: 7, node_id: 4 })));
-    let promote = PromoteRequest { node_id: 4, address: address(), voter: true };
+    golden.record("admitted", &Bytes(codec::encode(&AdmitReply { lineage: Lineage(7), node_id: NodeId(4) })));
+    let promote = PromoteRequest { node_id: NodeId(4), address: address(), voter: true };
     golden.record("promote_request", &Bytes(codec::encode(&promote)));
-    golden.record("not_leader", &Rejection::NotLeader { leader: Some((2, address())) });
-    golden.record("demote", &MemberChange::Demote { node_id: 3 });
-    golden.record("changed", &Ok::<_, MemberChangeError>(MemberChangeResult { leader: 2, term: 3, changed: true }));
+    golden.record("not_leader", &Rejection::NotLeader { leader: Some((NodeId(2), address())) });
+    golden.record("demote", &MemberChange::Demote { node_id: NodeId(3) });
+    golden.record(
+        "changed",
+        &Ok::<_, MemberChangeError>(MemberChangeResult { leader: NodeId(2), term: 3, changed: true }),
+    );
     golden.record("unknown", &MemberChangeError::Unknown("no answer".into()));
     let forwarded =
         ForwardedProposal { op_id: 7, traceparent: "00-aa-bb-01".into(), body: Arc::new(bodies()[0].1.clone()) };
@@ -465,7 +503,7 @@ fn messages(golden: &mut Golden) {
         ("done", Outcome::Done),
         ("deleted", Outcome::Deleted { count: 2, partial: true }),
         ("deleted_through", Outcome::DeletedThrough { count: 2, last: key() }),
-        ("admission", Outcome::Admitted { node_id: 4 }),
+        ("admission", Outcome::Admitted { node_id: NodeId(4) }),
         ("store_created", Outcome::StoreCreated { store: StoreId::new(2) }),
         ("schema_kept", Outcome::SchemaKept { version: version() }),
         ("point_registered", Outcome::PointRegistered { at: Revision::new(6) }),
@@ -483,7 +521,7 @@ fn messages(golden: &mut Golden) {
 
 /// The requests and replies of `Append`, `Vote`, `PreVote` and `TransferLeader`, which are openraft's types.
 fn raft_messages(golden: &mut Golden) {
-    let vote = Vote::new_committed(3, 2);
+    let vote = Vote::new_committed(3, NodeId(2));
     let last = Some(log_id(40));
     let appended: [AppendEntriesResponse<TypeConfig>; 4] = [
         AppendEntriesResponse::Success,
@@ -494,10 +532,10 @@ fn raft_messages(golden: &mut Golden) {
     golden.message("append_replies", &appended);
     golden.message("vote_request", &VoteRequest::<TypeConfig> { vote, last_log_id: last, leadership_transfer: true });
     golden.message("vote_reply", &VoteResponse::<TypeConfig>::new(vote, last, true));
-    golden.message("transfer_request", &TransferLeaderRequest::<TypeConfig>::new(vote, 4, last));
+    golden.message("transfer_request", &TransferLeaderRequest::<TypeConfig>::new(vote, NodeId(4), last));
     let transferred: [TransferLeaderResponse<TypeConfig>; 3] = [
         Ok(()),
-        Err(TransferLeaderError::VoteChanged { expected: vote, actual: Vote::new_committed(4, 1) }),
+        Err(TransferLeaderError::VoteChanged { expected: vote, actual: Vote::new_committed(4, NodeId(1)) }),
         Err(TransferLeaderError::LogNotFlushed { expected: last, actual: None }),
     ];
     golden.message("transfer_replies", &transferred);
@@ -505,7 +543,7 @@ fn raft_messages(golden: &mut Golden) {
 
 /// `Snapshot`, `SnapshotHave`, `SnapshotRest` and `DelegateSnapshot`.
 fn snapshot_messages(golden: &mut Golden) {
-    let vote = Vote::new_committed(3, 2);
+    let vote = Vote::new_committed(3, NodeId(2));
     let last_membership = StoredMembership::new(Some(log_id(40)), membership());
     let meta = SnapshotMeta { last_log_id: Some(log_id(41)), last_membership };
     let files = vec![FileEntry { name: "000007.sst".into(), bytes: 4096, blake3: [6; 32] }];
@@ -514,7 +552,7 @@ fn snapshot_messages(golden: &mut Golden) {
     golden.message("snapshot_header", &(vote, meta.clone(), files.clone()));
     golden.message("snapshot_rest_header", &(vote, meta, files, vec![1024_u64]));
     golden.message("snapshot_reply", &SnapshotResponse::<TypeConfig>::new(vote));
-    golden.message("delegation_request", &Delegation { to: 4, vote, covering: 41 });
+    golden.message("delegation_request", &Delegation { to: NodeId(4), vote, covering: 41 });
     let delegated: [DelegationResult; 4] = [
         None,
         Some(Ok(vec![1, 2])),
@@ -527,9 +565,10 @@ fn snapshot_messages(golden: &mut Golden) {
 /// `Admit`, `Promote` and `ChangeMembers`, with every variant.
 fn membership_messages(golden: &mut Golden) {
     golden.message("admit_request", &AdmitRequest { address: address() });
-    golden.message("admit_replies", &[Ok(AdmitReply { lineage: 7, node_id: 4 }), Err("why".to_owned())]);
+    golden
+        .message("admit_replies", &[Ok(AdmitReply { lineage: Lineage(7), node_id: NodeId(4) }), Err("why".to_owned())]);
     golden.message("promote_replies", &[Ok(()), Err(Rejection::NotLeader { leader: None })]);
-    let node_id = 3;
+    let node_id = NodeId(3);
     let level = FeatureLevel::STORES;
     let changes = [
         MemberChange::TransferLeader { to: Some(node_id) },
@@ -541,7 +580,7 @@ fn membership_messages(golden: &mut Golden) {
     golden.message("member_changes", &changes);
     let supported = SupportedLevels { lowest: FeatureLevel::FIRST, highest: FeatureLevel::LOCALITIES };
     let errors = [
-        MemberChangeError::NotLeader { leader: Some((2, address())) },
+        MemberChangeError::NotLeader { leader: Some((NodeId(2), address())) },
         MemberChangeError::Busy,
         MemberChangeError::UnknownNode { node_id },
         MemberChangeError::NotVoter { node_id },
@@ -549,8 +588,11 @@ fn membership_messages(golden: &mut Golden) {
         MemberChangeError::NotAnswering { node_id },
         MemberChangeError::Behind { node_id, entries: 9 },
         MemberChangeError::NotDrained { waited: Duration::from_millis(1500) },
-        MemberChangeError::AnotherLeads { node_id, leader: 2 },
-        MemberChangeError::QuorumAtRisk { voters: BTreeSet::from([1, 2]), answering: BTreeSet::from([1]) },
+        MemberChangeError::AnotherLeads { node_id, leader: NodeId(2) },
+        MemberChangeError::QuorumAtRisk {
+            voters: BTreeSet::from([1, 2].map(NodeId)),
+            answering: BTreeSet::from([1].map(NodeId)),
+        },
         MemberChangeError::LastVoter,
         MemberChangeError::Removed { node_id },
         MemberChangeError::Interrupted,
@@ -558,7 +600,7 @@ fn membership_messages(golden: &mut Golden) {
         MemberChangeError::LevelUnsupported { node_id, supported, level },
         MemberChangeError::LevelPassed { level },
         MemberChangeError::NotThere { node_id, why: "why".into() },
-        MemberChangeError::LeaderTooOld { leader: 2 },
+        MemberChangeError::LeaderTooOld { leader: NodeId(2) },
         MemberChangeError::CannotLead { node_id, why: "why".into() },
     ];
     golden.message("member_change_errors", &errors);
@@ -569,7 +611,7 @@ fn proposal_messages(golden: &mut Golden) {
     let revision = Revision::new(5);
     golden.message("propose_request", &(7_u128, Arc::new(CommandBody::AdvanceWatermark { oldest: revision })));
     golden.message("read_index_request", &());
-    golden.record("read_index_request_of_voter", &Vote::new_committed(3, 2));
+    golden.record("read_index_request_of_voter", &Vote::new_committed(3, NodeId(2)));
     golden.message("read_index_replies", &[Ok(revision), Err(Rejection::NotConfirmed("why".into()))]);
     let errors = [
         ProposeError::NotProposed("why".into()),
@@ -649,11 +691,11 @@ fn point_messages(golden: &mut Golden) {
     golden.message::<RenewalResults>("renew_reply", &Ok(renewed));
     golden.message::<MissingPoints>("await_reply", &Ok(vec![7]));
     golden.message("confirm_reply", &Confirmations { points: vec![(7, 9)], complete: true });
-    let state = PointState { confirmed: 9, lease_left: timeout, node: 3 };
+    let state = PointState { confirmed: 9, lease_left: timeout, node: NodeId(3) };
     golden.message::<PointStates>("survey_reply", &Ok(vec![(7, state)]));
     golden.message::<LeaseRemainder>("end_reply", &Ok(timeout));
     golden.message("applied_reply", &true);
-    golden.message("point_report_requests", &[PointRequest::Silence { node_id: 3, at }, PointRequest::Shadows]);
+    golden.message("point_report_requests", &[PointRequest::Silence { node_id: NodeId(3), at }, PointRequest::Shadows]);
     golden.message::<NodeSilence>("silence_reply", &Ok(timeout));
     golden.message("shadows_reply", &vec![7_u64]);
     golden.message("clock_jumps_request", &PointRequest::ClockJumps);
@@ -662,13 +704,14 @@ fn point_messages(golden: &mut Golden) {
 
 /// `Compare`, `Discover` and `CopyNotice`, and the records of a fence.
 fn fencing(golden: &mut Golden) {
+    use crate::entry::LogPosition;
+    use crate::fencing::Fence;
     use crate::fencing::comparison::{Comparison, Progress};
     use crate::fencing::old_address::CopyNotice;
-    use crate::fencing::{Fence, LogPosition};
     use crate::members::discovery::{DiscoveryAnswer, Sighting};
     use crate::network::Acknowledgement;
 
-    let (node_id, term, index) = (1, 2, 3);
+    let (node_id, term, index) = (NodeId(1), 2, 3);
     let entry = LogPosition { term, index };
     let acknowledged = Some(Acknowledgement { leader_term: 4, entry, is_synced: true });
     let progress = Progress { applied: Some(entry), acknowledged, reported: Some(entry) };
@@ -686,7 +729,7 @@ fn fencing(golden: &mut Golden) {
     let fences = [
         Some(Fence::Copy { node_id, original: "a:1".into() }),
         Some(Fence::LostEntries { node_id, term, index }),
-        Some(Fence::LeaderLacksEntry { node_id, leader: 4, term, index }),
+        Some(Fence::LeaderLacksEntry { node_id, leader: NodeId(4), term, index }),
         Some(Fence::HashDiffers { node_id, index }),
         None,
     ];
@@ -719,6 +762,7 @@ fn records_and_messages_keep_their_bytes() {
     suspended(&mut golden);
     clocks_and_votes(&mut golden);
     read_leases(&mut golden);
+    backups_and_sizes(&mut golden);
     messages(&mut golden);
     raft_messages(&mut golden);
     fencing(&mut golden);

@@ -17,7 +17,7 @@ use tokio::time::MissedTickBehavior;
 use crate::attempt::Attempt;
 use crate::leader::LeaderWatch;
 use crate::propose::Proposer;
-use crate::{AppliedMark, CommandBody};
+use crate::{AppliedMark, CommandBody, NodeId};
 
 // The task that releases old history: every node records its progress, and the leader proposes.
 
@@ -27,7 +27,7 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The dependencies of the task.
 pub(crate) struct WatermarkTask {
     pub(crate) options: HistoryOptions,
-    pub(crate) node_id: u64,
+    pub(crate) node_id: NodeId,
     pub(crate) store: Arc<dyn StateStore>,
     pub(crate) applied: watch::Receiver<AppliedMark>,
     pub(crate) leader: LeaderWatch,

@@ -7,7 +7,7 @@ use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
 use crate::codec;
 use crate::log::{LogError, LogStore};
 use crate::replica_error::ReplicaError;
-use crate::replica_options::NodeIdentity;
+use crate::{Lineage, NodeId, NodeIdentity};
 
 /// Marks an empty log and an empty state as belonging to `membership`. The log's mark is synced.
 pub(crate) async fn write(
@@ -27,15 +27,15 @@ pub(crate) fn of_log(NodeIdentity { lineage, node_id }: NodeIdentity) -> Vec<u8>
 }
 
 /// The mark of a state. Only the lineage: a state is sent between nodes as snapshots.
-pub(crate) fn of_state(lineage: u64) -> Vec<u8> {
+pub(crate) fn of_state(lineage: Lineage) -> Vec<u8> {
     codec::encode(&lineage)
 }
 
 /// Refuses data that does not belong to `expected`.
 pub(crate) fn check(log: &LogStore, state: &impl StateStore, expected: NodeIdentity) -> Result<(), ReplicaError> {
     let NodeIdentity { lineage, node_id } = expected;
-    let name = |(lineage, node_id): (u64, u64)| format!("node {node_id} of cluster {lineage:016x}");
-    let found: Option<(u64, u64)> = match log.identity()? {
+    let name = |(lineage, node_id): (Lineage, NodeId)| format!("node {node_id} of cluster {lineage:016x}");
+    let found: Option<(Lineage, NodeId)> = match log.identity()? {
         None => None,
         Some(bytes) => Some(codec::decode(&bytes).map_err(|source| LogError::Record { what: "identity", source })?),
     };
@@ -43,8 +43,8 @@ pub(crate) fn check(log: &LogStore, state: &impl StateStore, expected: NodeIdent
         let found = found.map_or_else(|| "nobody".into(), name);
         return Err(ReplicaError::Foreign { what: "the log", found, expected: name((lineage, node_id)) });
     }
-    let cluster = |lineage: u64| format!("cluster {lineage:016x}");
-    let found: Option<u64> = match state.meta(MetaKey::Identity)? {
+    let cluster = |lineage: Lineage| format!("cluster {lineage:016x}");
+    let found: Option<Lineage> = match state.meta(MetaKey::Identity)? {
         None => None,
         Some(bytes) => Some(
             codec::decode(&bytes)

@@ -7,9 +7,6 @@ use std::time::Instant;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use openraft::EntryPayload;
-use openraft::impls::leader_id_std::LeaderId;
-use openraft::vote::RaftLeaderId;
 use parking_lot::Mutex;
 use quorate_core::model::SuspensionHistory;
 use quorate_runtime::clock::wall_clock;
@@ -17,7 +14,7 @@ use quorate_storage::store::{StateStore, StoreError};
 use tokio::sync::watch;
 
 use crate::apply::{Applier, Apply, FloorTable, RunningShadows};
-use crate::openraft_types::{Entry, LogId};
+use crate::entry::{Entry, LogPosition, Payload};
 use crate::propose::COMMAND_BYTES;
 use crate::{
     Applied, AppliedMark, ChangeSuspensions, Command, CommandBody, FeatureLevel, Propose, ProposeError, RaiseLevel,
@@ -95,10 +92,9 @@ impl<S: StateStore> InMemoryLog<S> {
             return Err(ProposeError::TooLarge { bytes, limit: COMMAND_BYTES });
         }
         let mut applier = self.applier.lock();
-        let log_id =
-            LogId { leader_id: LeaderId::new(1, 1).to_committed(), index: applier.state().revision().index() + 1 };
+        let position = LogPosition { term: 1, index: applier.state().revision().index() + 1 };
         let command = Command::new(rand::random(), wall_clock(), Arc::new(body));
-        let applied = applier.apply(&[Entry { log_id, payload: EntryPayload::Normal(command) }]);
+        let applied = applier.apply(&[Entry { position, payload: Payload::Command(command) }]);
         let mut applied = applied.map_err(|error| ProposeError::Unknown(error.to_string()))?;
         // Floors first: a reader at an index must find every floor that was set up to it.
         self.floors.send_replace(Arc::clone(applier.floors()));

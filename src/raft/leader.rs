@@ -8,12 +8,14 @@ use openraft::ServerState;
 use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
+use parking_lot::Mutex;
+use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::METRICS;
 use quorate_runtime::{log_info, log_warn};
 
-use crate::NodeAddress;
 use crate::network::Peers;
 use crate::openraft_types::{TypeConfig, Vote};
+use crate::{NodeAddress, NodeId};
 
 /// Follows the leader. The result may be outdated when it is used; a node that no longer leads says so when asked.
 ///
@@ -22,11 +24,21 @@ use crate::openraft_types::{TypeConfig, Vote};
 #[derive(Clone)]
 pub(crate) struct LeaderWatch {
     metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    heard_at: Arc<Mutex<Instant>>,
 }
 
 impl LeaderWatch {
     pub(crate) fn new(metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>) -> Self {
-        Self { metrics }
+        Self { metrics, heard_at: Arc::new(Mutex::new(monotonic())) }
+    }
+
+    /// When this node last accepted a message from a leader.
+    pub(crate) fn heard_at(&self) -> Instant {
+        *self.heard_at.lock()
+    }
+
+    pub(crate) fn note_heard(&self) {
+        *self.heard_at.lock() = monotonic();
     }
 
     /// Waits for the next change of the leader, the term or the members; `false` if there will be none.
@@ -52,17 +64,17 @@ impl LeaderWatch {
     }
 
     /// The ids of all members, including learners, in ascending order.
-    pub(crate) fn members(&self) -> Vec<u64> {
+    pub(crate) fn members(&self) -> Vec<NodeId> {
         self.metrics.borrow_watched().membership_config.membership().nodes().map(|(id, _)| *id).collect()
     }
 
     /// The voters; two sets while one is replacing the other.
-    pub(crate) fn voters(&self) -> Vec<BTreeSet<u64>> {
+    pub(crate) fn voters(&self) -> Vec<BTreeSet<NodeId>> {
         self.metrics.borrow_watched().membership_config.membership().get_joint_config().clone()
     }
 
     /// The address of a member; `None` if the node is not a member.
-    pub(crate) fn address_of(&self, node_id: u64) -> Option<NodeAddress> {
+    pub(crate) fn address_of(&self, node_id: NodeId) -> Option<NodeAddress> {
         self.metrics.borrow_watched().membership_config.membership().get_node(&node_id).cloned()
     }
 
@@ -89,7 +101,7 @@ impl LeaderWatch {
     }
 
     /// The leader's id and address.
-    pub(crate) fn current(&self) -> Option<(u64, NodeAddress)> {
+    pub(crate) fn current(&self) -> Option<(NodeId, NodeAddress)> {
         let metrics = self.metrics.borrow_watched();
         let leader = metrics.current_leader?;
         let address = metrics.membership_config.membership().get_node(&leader)?.clone();
@@ -97,16 +109,16 @@ impl LeaderWatch {
     }
 
     /// The leader that this node follows, and the vote by which it leads; `None` where this node has no vote.
-    pub(crate) fn followed(&self) -> Option<(u64, NodeAddress, Vote)> {
+    pub(crate) fn followed(&self) -> Option<(NodeId, NodeAddress, Vote)> {
         let metrics = self.metrics.borrow_watched();
-        let follows = |leader: &u64| metrics.state == ServerState::Follower && *leader != metrics.id;
+        let follows = |leader: &NodeId| metrics.state == ServerState::Follower && *leader != metrics.id;
         let leader = metrics.current_leader.filter(follows)?;
         let address = metrics.membership_config.membership().get_node(&leader)?.clone();
         Some((leader, address, metrics.vote))
     }
 
     /// Returns once this node knows another leader than the one with this id and address; otherwise never.
-    pub(crate) async fn await_other_leader(&self, leader: u64, peer: &str) {
+    pub(crate) async fn await_other_leader(&self, leader: NodeId, peer: &str) {
         let mut watch = self.clone();
         while watch.current().is_none_or(|(id, address)| id == leader && address.peer == peer) {
             if !watch.changed().await {
@@ -116,7 +128,7 @@ impl LeaderWatch {
     }
 
     /// Logs each change of the leader, for as long as the replica lives.
-    pub(crate) async fn log_changes(mut self, node_id: u64) {
+    pub(crate) async fn log_changes(mut self, node_id: NodeId) {
         let mut logged = None;
         loop {
             let (leader, term) = {
@@ -126,9 +138,9 @@ impl LeaderWatch {
             if logged != Some(leader) {
                 METRICS.leader_changes.inc();
                 match leader {
-                    Some(leader) if leader == node_id => log_info!(node_id, term, "this node leads"),
-                    Some(leader) => log_info!(node_id, leader, term, "this node follows"),
-                    None => log_warn!(node_id, term, "no leader is known"),
+                    Some(leader) if leader == node_id => log_info!(node_id = node_id.0, term, "this node leads"),
+                    Some(leader) => log_info!(node_id = node_id.0, leader = leader.0, term, "this node follows"),
+                    None => log_warn!(node_id = node_id.0, term, "no leader is known"),
                 }
                 logged = Some(leader);
             }
@@ -139,7 +151,7 @@ impl LeaderWatch {
     }
 
     /// Waits for a leader; `None` if there is none before `deadline`.
-    pub(crate) async fn wait(&self, deadline: Instant) -> Option<(u64, NodeAddress)> {
+    pub(crate) async fn wait(&self, deadline: Instant) -> Option<(NodeId, NodeAddress)> {
         let mut metrics = self.metrics.clone();
         loop {
             if let Some(leader) = self.current() {

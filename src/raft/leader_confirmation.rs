@@ -54,12 +54,12 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tracing::Span;
 
+use crate::disk_health::DiskHealth;
 use crate::network::{CallError, MessageKind, Peers, Rejection, Rpc};
 use crate::openraft_types::{StoredMembership, TypeConfig, Vote};
-use crate::replica::Replica;
 use crate::shared_calls::{Answer, NEAR, SharedCalls};
 use crate::state_machine::Raft;
-use crate::{FeatureLevel, codec, tasks};
+use crate::{FeatureLevel, NodeId, codec, tasks};
 
 /// Questions that a near voter may leave unanswered before rounds share them. Rounds end without the slowest voters, and must
 /// not pile up work there.
@@ -81,7 +81,7 @@ pub(crate) struct VoteReport {
 /// The vote that came with a request for a read index, and its sender.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AskerVote {
-    pub(crate) node_id: u64,
+    pub(crate) node_id: NodeId,
     pub(crate) process: u64,
     pub(crate) vote: Vote,
 }
@@ -94,12 +94,12 @@ struct Leadership {
 }
 
 impl Leadership {
-    fn of(state: &RaftState<TypeConfig>, me: u64) -> Result<Self, Rejection> {
+    fn of(state: &RaftState<TypeConfig>, me: NodeId) -> Result<Self, Rejection> {
         let vote = *state.vote_ref();
         let term = vote.leader_id.term;
         let membership = Arc::clone(state.membership_state.effective());
         if state.server_state != ServerState::Leader || vote != Vote::new_committed(term, me) {
-            let leads = |(id, _): &(&u64, _)| **id != me && vote == Vote::new_committed(term, **id);
+            let leads = |(id, _): &(&NodeId, _)| **id != me && vote == Vote::new_committed(term, **id);
             let leader = membership.membership().nodes().find(leads).map(|(id, address)| (*id, address.clone()));
             return Err(Rejection::NotLeader { leader });
         }
@@ -120,11 +120,11 @@ impl Leadership {
         vote.leader_id == self.vote.leader_id
     }
 
-    fn is_quorum(&self, nodes: &BTreeSet<u64>) -> bool {
+    fn is_quorum(&self, nodes: &BTreeSet<NodeId>) -> bool {
         is_quorum(self.membership.membership().get_joint_config(), nodes)
     }
 
-    fn voters(&self) -> BTreeSet<u64> {
+    fn voters(&self) -> BTreeSet<NodeId> {
         self.membership.membership().voter_ids().collect()
     }
 }
@@ -133,7 +133,7 @@ impl Leadership {
 /// with only as many of these as it needs.
 #[derive(Default)]
 struct QuickestVoters {
-    ids: Vec<u64>,
+    ids: Vec<NodeId>,
     /// `None` if they were not near.
     until: Option<Instant>,
 }
@@ -143,10 +143,10 @@ impl QuickestVoters {
     fn enough_for(
         &self,
         leadership: &Leadership,
-        counted: &BTreeSet<u64>,
-        asked: &BTreeSet<u64>,
+        counted: &BTreeSet<NodeId>,
+        asked: &BTreeSet<NodeId>,
         now: Instant,
-    ) -> Option<BTreeSet<u64>> {
+    ) -> Option<BTreeSet<NodeId>> {
         self.until.filter(|until| now < *until)?;
         let mut hoped = counted.clone();
         let is_enough = self.ids.iter().filter(|id| asked.contains(id)).any(|id| {
@@ -158,7 +158,7 @@ impl QuickestVoters {
 }
 
 /// Whether `nodes` are a majority of each set of voters.
-pub(crate) fn is_quorum(sets: &[BTreeSet<u64>], nodes: &BTreeSet<u64>) -> bool {
+pub(crate) fn is_quorum(sets: &[BTreeSet<NodeId>], nodes: &BTreeSet<NodeId>) -> bool {
     !sets.is_empty() && sets.iter().all(|voters| 2 * voters.intersection(nodes).count() > voters.len())
 }
 
@@ -185,7 +185,7 @@ pub(crate) struct LeaderConfirmation {
     raft: Raft,
     peers: Arc<Peers>,
     /// The questions to each voter.
-    questions: Mutex<BTreeMap<u64, SharedCalls<VoteReport>>>,
+    questions: Mutex<BTreeMap<NodeId, SharedCalls<VoteReport>>>,
     quickest: Mutex<QuickestVoters>,
     /// That of Raft. A round may begin on the runtime of clients, whose load must not delay the questions of all later ones.
     runtime: Handle,
@@ -216,9 +216,9 @@ impl LeaderConfirmation {
         }
         let asker = asker.filter(|asker| self.counts(asker, &leadership)).map(|asker| asker.node_id);
         // The leader's own vote was read after the request arrived, too.
-        let known = [Some(self.peers.me().node_id), asker];
+        let known = [Some(self.peers.node_id()), asker];
         let voters = leadership.voters();
-        let (mut counted, asked): (BTreeSet<u64>, _) = voters.iter().partition(|id| known.contains(&Some(**id)));
+        let (mut counted, asked): (BTreeSet<NodeId>, _) = voters.iter().partition(|id| known.contains(&Some(**id)));
         if self.collect(&leadership, asked, &mut counted, |_| true).await {
             Ok(leadership.read_index)
         } else {
@@ -231,22 +231,27 @@ impl LeaderConfirmation {
         read_core(&self.raft, |state| *state.vote_ref()).await
     }
 
+    /// This node's answer in a round; `None` if Raft has stopped.
+    pub(crate) async fn report_vote(&self, disk: &DiskHealth) -> Option<VoteReport> {
+        Some(VoteReport { vote: self.own_vote().await?, disk_is_prompt: disk.is_prompt(monotonic()) })
+    }
+
     /// The other voters that follow this leader and whose disks are prompt, if they are a quorum without it. Nothing is known
     /// of the disk of an earlier version; it counts while `is_current` says that the voter keeps up with the log.
-    pub(crate) async fn successors(&self, is_current: impl Fn(u64) -> bool) -> Option<BTreeSet<u64>> {
+    pub(crate) async fn successors(&self, is_current: impl Fn(NodeId) -> bool) -> Option<BTreeSet<NodeId>> {
         let leadership = self.leadership().await.ok()?;
-        let me = self.peers.me().node_id;
+        let me = self.peers.node_id();
         let others = leadership.voters().into_iter().filter(|id| *id != me);
-        let (asked, older): (BTreeSet<u64>, BTreeSet<u64>) =
+        let (asked, older): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
             others.partition(|id| self.peers.supports(*id, FeatureLevel::VOTE_REPORTS) == Some(true));
-        let mut able: BTreeSet<u64> = older.into_iter().filter(|id| is_current(*id)).collect();
+        let mut able: BTreeSet<NodeId> = older.into_iter().filter(|id| is_current(*id)).collect();
         // The successor is chosen among those that answer, so all are asked.
         *self.quickest.lock() = QuickestVoters::default();
         self.collect(&leadership, asked, &mut able, |report| report.disk_is_prompt).await.then_some(able)
     }
 
     async fn leadership(&self) -> Result<Leadership, Rejection> {
-        let me = self.peers.me().node_id;
+        let me = self.peers.node_id();
         let leadership = read_core(&self.raft, move |state| Leadership::of(state, me)).await;
         leadership.ok_or_else(|| Rejection::NotConfirmed("the leader has stopped".into()))?
     }
@@ -271,8 +276,8 @@ impl LeaderConfirmation {
     async fn collect(
         &self,
         leadership: &Leadership,
-        asked: BTreeSet<u64>,
-        counted: &mut BTreeSet<u64>,
+        asked: BTreeSet<NodeId>,
+        counted: &mut BTreeSet<NodeId>,
         counts: fn(VoteReport) -> bool,
     ) -> bool {
         if leadership.is_quorum(counted) {
@@ -304,7 +309,7 @@ impl LeaderConfirmation {
     }
 
     /// The reply of a voter to a question that is sent after now.
-    async fn ask(&self, leadership: &Leadership, id: u64) -> Option<(u64, VoteReport)> {
+    async fn ask(&self, leadership: &Leadership, id: NodeId) -> Option<(NodeId, VoteReport)> {
         let report = {
             let mut questions = self.questions.lock();
             questions.retain(|id, _| leadership.membership.get_node(id).is_some());
@@ -314,7 +319,7 @@ impl LeaderConfirmation {
     }
 
     /// Questions run in a task, and outlast their rounds: the connection to a distant voter would never get to open its stream.
-    fn start_questions(&self, id: u64) -> SharedCalls<VoteReport> {
+    fn start_questions(&self, id: NodeId) -> SharedCalls<VoteReport> {
         let (peers, timeout) = (Arc::clone(&self.peers), self.timeout());
         let (questions, serving) =
             SharedCalls::new(NEAR_QUESTIONS, move || ask_for_vote(Arc::clone(&peers), id, timeout));
@@ -325,7 +330,7 @@ impl LeaderConfirmation {
 }
 
 /// Asks a voter which vote it holds, in the way that its version knows.
-async fn ask_for_vote(peers: Arc<Peers>, id: u64, timeout: Duration) -> Answer<VoteReport> {
+async fn ask_for_vote(peers: Arc<Peers>, id: NodeId, timeout: Duration) -> Answer<VoteReport> {
     let address = peers.address(id).ok_or("it is no member")?;
     let call = |kind, payload| peers.call(Rpc::Heartbeat, &address, id, kind, payload, timeout);
     if peers.supports(id, FeatureLevel::VOTE_REPORTS) != Some(false) {
@@ -335,18 +340,10 @@ async fn ask_for_vote(peers: Arc<Peers>, id: u64, timeout: Duration) -> Answer<V
             Err(error) => return Err(error.to_string()),
         }
     }
-    let request = VoteRequest::<TypeConfig>::new(Vote::new(0, peers.me().node_id), None);
+    let request = VoteRequest::<TypeConfig>::new(Vote::new(0, peers.node_id()), None);
     let reply = call(MessageKind::PreVote, codec::encode(&request)).await.map_err(|error| error.to_string())?;
     let refusal: VoteResponse<TypeConfig> = codec::decode(&reply).map_err(|error| error.to_string())?;
     Ok(VoteReport { vote: refusal.vote, disk_is_prompt: false })
-}
-
-impl Replica {
-    /// This node's answer in a round; `None` if Raft has stopped.
-    pub(crate) async fn report_vote(&self) -> Option<VoteReport> {
-        let vote = self.proposer().confirmation().own_vote().await?;
-        Some(VoteReport { vote, disk_is_prompt: self.disk().is_prompt(monotonic()) })
-    }
 }
 
 #[cfg(test)]

@@ -5,12 +5,13 @@
 //! entries after its own last one, or after the end of the snapshot that it is receiving: if those were purged, it
 //! would need another snapshot, and during constant writes yet another after that. So the leader keeps them until the
 //! member has caught up, as long as the log does not exceed its disk budget.
+//! Every node does the same for the continuous backups that read from it, within half of that budget.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -21,6 +22,7 @@ use quorate_runtime::telemetry::{METRICS, PartLabels};
 use quorate_runtime::{log_info, log_warn};
 use tokio::sync::watch;
 
+use crate::NodeId;
 use crate::openraft_types::TypeConfig;
 use crate::replication_lag::LogEndHistory;
 use crate::snapshot::SnapshotFolder;
@@ -33,13 +35,17 @@ const MEASURE_EVERY: u32 = 10;
 /// Nothing is kept for a member that has not answered for this long.
 const MAX_SILENCE: Duration = Duration::from_secs(10);
 
+/// Nothing is kept for a backup that has not read for this long, nor for more than so many.
+const MAX_READER_SILENCE: Duration = Duration::from_secs(600);
+const MAX_READERS: usize = 32;
+
 /// The snapshots that are being sent to other nodes, by receiver, with their last index.
 #[derive(Debug, Default)]
-pub(crate) struct SnapshotTransfers(Mutex<BTreeMap<u64, u64>>);
+pub(crate) struct SnapshotTransfers(Mutex<BTreeMap<NodeId, u64>>);
 
 impl SnapshotTransfers {
     /// Records that a snapshot up to `index` is being sent to `node_id`, until the returned value is dropped.
-    pub(crate) fn begin(self: &Arc<Self>, node_id: u64, index: u64) -> SnapshotTransfer {
+    pub(crate) fn begin(self: &Arc<Self>, node_id: NodeId, index: u64) -> SnapshotTransfer {
         self.0.lock().insert(node_id, index);
         SnapshotTransfer { all: Arc::clone(self), node_id }
     }
@@ -48,7 +54,7 @@ impl SnapshotTransfers {
 /// A snapshot that is being sent.
 pub(crate) struct SnapshotTransfer {
     all: Arc<SnapshotTransfers>,
-    node_id: u64,
+    node_id: NodeId,
 }
 
 impl Drop for SnapshotTransfer {
@@ -60,7 +66,7 @@ impl Drop for SnapshotTransfer {
 /// The part of the log that is kept for a member that catches up.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct CatchUpRetention {
-    node_id: u64,
+    node_id: NodeId,
     /// The last entry that the member does not need.
     after: u64,
     /// The disk space that the log uses, and its limit.
@@ -94,6 +100,10 @@ pub(crate) struct LogRetention {
     pub(crate) budget: u64,
     /// The folder of the log.
     pub(crate) dir: PathBuf,
+    /// The member for which more is kept than usual.
+    pub(crate) kept: watch::Sender<Option<CatchUpRetention>>,
+    /// The backups that read the log: when each did so last, and the last entry that it does not need.
+    pub(crate) readers: Mutex<BTreeMap<u64, (Instant, u64)>>,
 }
 
 /// A member that catches up.
@@ -106,6 +116,21 @@ pub(crate) struct CatchUpNeed {
 }
 
 impl LogRetention {
+    /// Keeps the entries after `after` for a backup.
+    pub(crate) fn keep_for(&self, reader: u64, after: u64) {
+        let mut readers = self.readers.lock();
+        if readers.len() < MAX_READERS || readers.contains_key(&reader) {
+            readers.insert(reader, (monotonic(), after));
+        }
+    }
+
+    /// The last entry that no backup needs, in a log of so many bytes that begins after `purged`.
+    pub(crate) fn needless_for_backups(&self, bytes: u64, purged: u64) -> u64 {
+        let (mut readers, now) = (self.readers.lock(), monotonic());
+        readers.retain(|_, (read, after)| *after >= purged && now.duration_since(*read) < MAX_READER_SILENCE);
+        readers.values().map(|(_, after)| *after).min().filter(|_| bytes <= self.budget / 2).unwrap_or(u64::MAX)
+    }
+
     /// The member that needs the most of the log now; `None` if the log has exceeded its budget.
     pub(crate) fn need(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<CatchUpNeed> {
         let purged = metrics.purged.as_ref().map_or(0, |id| id.index);
@@ -122,8 +147,6 @@ pub(crate) struct LogPurger {
     pub(crate) snapshots: Arc<SnapshotFolder>,
     /// The number of entries that are always kept behind a snapshot.
     pub(crate) entries: u64,
-    /// Publishes the member for which more is kept.
-    pub(crate) kept: watch::Sender<Option<CatchUpRetention>>,
 }
 
 impl LogPurger {
@@ -162,6 +185,7 @@ impl LogPurger {
             let kept = needed.filter(|(_, after)| *after < ordinary);
             let kept = kept.map(|(node_id, after)| CatchUpRetention { node_id, after, bytes, budget: self.log.budget });
             let upto = kept.as_ref().filter(|kept| kept.bytes <= kept.budget).map_or(ordinary, |kept| kept.after);
+            let upto = upto.min(self.log.needless_for_backups(bytes, purged));
             self.publish_retention(kept);
             if upto > purged && self.raft.trigger().purge_log(upto).await.is_err() {
                 return;
@@ -174,7 +198,7 @@ impl LogPurger {
     }
 
     fn publish_retention(&self, kept: Option<CatchUpRetention>) {
-        self.kept.send_if_modified(|known| {
+        self.log.kept.send_if_modified(|known| {
             let whom =
                 |kept: &Option<CatchUpRetention>| kept.as_ref().map(|kept| (kept.node_id, kept.bytes > kept.budget));
             if whom(known) != whom(&kept) {
@@ -192,22 +216,22 @@ impl LogPurger {
 }
 
 /// The members that answer this leader, with the last index that each is known to have.
-fn catching_up(metrics: &RaftMetrics<TypeConfig>) -> BTreeMap<u64, u64> {
+fn catching_up(metrics: &RaftMetrics<TypeConfig>) -> BTreeMap<NodeId, u64> {
     let Some(matched) = &metrics.replication else { return BTreeMap::new() };
-    let answers = |id: u64| silence(metrics, id).is_some_and(|silence| silence < MAX_SILENCE);
+    let answers = |id: NodeId| silence(metrics, id).is_some_and(|silence| silence < MAX_SILENCE);
     let others = matched.iter().filter(|(id, _)| **id != metrics.id && answers(**id));
     others.map(|(id, matched)| (*id, matched.map_or(0, |id| id.index))).collect()
 }
 
 /// The time since this leader sent the last question that the member has answered.
-fn silence(metrics: &RaftMetrics<TypeConfig>, node_id: u64) -> Option<Duration> {
+fn silence(metrics: &RaftMetrics<TypeConfig>, node_id: NodeId) -> Option<Duration> {
     let heard = metrics.heartbeat.as_ref()?.get(&node_id).copied().flatten()?;
     Some(heard.elapsed())
 }
 
 /// The member that needs the most of the log, and the last entry that it does not need. A member whose next entry is
 /// already purged gets the newest snapshot, and needs nothing else until that is being sent.
-fn needed(members: &BTreeMap<u64, u64>, transfers: &BTreeMap<u64, u64>, purged: u64) -> Option<(u64, u64)> {
+fn needed(members: &BTreeMap<NodeId, u64>, transfers: &BTreeMap<NodeId, u64>, purged: u64) -> Option<(NodeId, u64)> {
     let needs = members.iter().filter_map(|(id, matched)| match transfers.get(id) {
         Some(end) => Some((*id, *end.max(matched))),
         None => (*matched >= purged).then_some((*id, *matched)),
@@ -216,7 +240,7 @@ fn needed(members: &BTreeMap<u64, u64>, transfers: &BTreeMap<u64, u64>, purged: 
 }
 
 /// The size of the files in a folder; 0 if it does not exist, as in a simulation.
-fn size_of(dir: &Path) -> u64 {
+pub(crate) fn size_of(dir: &Path) -> u64 {
     let Ok(entries) = fs::read_dir(dir) else { return 0 };
     entries.filter_map(|entry| entry.ok()?.metadata().ok()).filter(fs::Metadata::is_file).map(|file| file.len()).sum()
 }
@@ -249,16 +273,20 @@ mod tests {
     #[test]
     fn what_is_on_its_way_is_followed_by_the_log_that_comes_after_it() {
         let transfers = Arc::new(SnapshotTransfers::default());
-        let members = |matched: &[(u64, u64)]| matched.iter().copied().collect::<BTreeMap<u64, u64>>();
+        let members = |matched: &[(u64, u64)]| BTreeMap::from_iter(matched.iter().map(|&(id, at)| (NodeId(id), at)));
         let needed = |matched: &[(u64, u64)], purged| needed(&members(matched), &transfers.0.lock(), purged);
         assert_eq!(needed(&[], 0), None);
-        assert_eq!(needed(&[(2, 900), (3, 500)], 100), Some((3, 500)));
-        assert_eq!(needed(&[(2, 900), (3, 50)], 100), Some((2, 900)), "what it needs is gone, and a snapshot comes");
-        let under_way = transfers.begin(3, 700);
-        assert_eq!(needed(&[(2, 900), (3, 50)], 100), Some((3, 700)));
-        assert_eq!(needed(&[(2, 900), (3, 800)], 100), Some((3, 800)), "it went on since");
-        assert_eq!(needed(&[(2, 900)], 100), Some((2, 900)), "it does not answer any more");
+        assert_eq!(needed(&[(2, 900), (3, 500)], 100), Some((NodeId(3), 500)));
+        assert_eq!(
+            needed(&[(2, 900), (3, 50)], 100),
+            Some((NodeId(2), 900)),
+            "what it needs is gone, and a snapshot comes"
+        );
+        let under_way = transfers.begin(NodeId(3), 700);
+        assert_eq!(needed(&[(2, 900), (3, 50)], 100), Some((NodeId(3), 700)));
+        assert_eq!(needed(&[(2, 900), (3, 800)], 100), Some((NodeId(3), 800)), "it went on since");
+        assert_eq!(needed(&[(2, 900)], 100), Some((NodeId(2), 900)), "it does not answer any more");
         drop(under_way);
-        assert_eq!(needed(&[(2, 900), (3, 50)], 100), Some((2, 900)));
+        assert_eq!(needed(&[(2, 900), (3, 50)], 100), Some((NodeId(2), 900)));
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
+use crate::NodeId;
 use crate::network::CallError;
 use crate::replica::Replica;
 
@@ -13,7 +14,7 @@ use crate::replica::Replica;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberReport {
     /// Its id.
-    pub node_id: u64,
+    pub node_id: NodeId,
     /// Its report, or why there is none.
     pub report: Result<Vec<u8>, CallError>,
 }
@@ -24,7 +25,7 @@ impl Replica {
         let me = self.node_id();
         let others = self.status().members.into_iter().filter(|member| member.node_id != me);
         let asked = others.map(|member| async move {
-            let report = self.peers().ask_status(&member.address.peer, member.node_id, timeout).await;
+            let report = self.peers.ask_status(&member.address.peer, member.node_id, timeout).await;
             MemberReport { node_id: member.node_id, report }
         });
         join_all(asked).await

@@ -9,8 +9,8 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -22,15 +22,17 @@ use quorate_runtime::telemetry::{METRICS, Warning, WarningKind};
 use quorate_runtime::{log_info, log_warn};
 use serde::{Deserialize, Serialize};
 
-use crate::replica::Replica;
-use crate::{blocking, codec};
+use crate::leader::LeaderWatch;
+use crate::network::Peers;
+use crate::state_machine::AppliedTables;
+use crate::{NodeId, blocking, codec};
 
 /// The file in the data folder that exists while a jump ahead is doubted.
 const JUMP_FILE: &str = "clock-jump";
 /// An empty file beside it, if that jump was a startup step.
 const STARTUP_STEP_FILE: &str = "clock-jump.startup";
 /// A startup step comes within this time after the start of the process.
-const STARTUP_PERIOD: Duration = Duration::from_secs(600);
+pub(crate) const STARTUP_PERIOD: Duration = Duration::from_secs(600);
 /// And is no larger than this. A clock that is further behind the log's time is followed at once, so a larger correction needs
 /// a longer downtime; a wrong time server is more likely.
 const MAX_STARTUP_STEP_MS: i64 = 31 * 86_400_000;
@@ -211,17 +213,26 @@ fn jump_warning(jump: ClockJump, wall: TimestampMs) -> Warning {
     ))
 }
 
-impl Replica {
+/// Watches the clock of a node, beside those of the others and the time of the log.
+#[derive(Clone)]
+pub(crate) struct ClockMonitor {
+    pub(crate) clock: Arc<NodeClock>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) leader: LeaderWatch,
+    pub(crate) tables: AppliedTables,
+}
+
+impl ClockMonitor {
     /// The warning that this node doubts a jump of its clock, or else that the log's time is ahead of that clock.
     pub(crate) fn time_warning(&self) -> Option<Warning> {
-        let clock = self.node_clock();
+        let clock = &self.clock;
         if let Some(jump) = clock.jump() {
             return Some(jump_warning(jump, clock.wall()));
         }
-        let log_time = self.applied().borrow().cluster_time;
+        let log_time = self.tables.applied.borrow().cluster_time;
         // A leader may be ahead of the majority by one tolerance.
         let is_ahead = log_time.0 > clock.now().0.saturating_add(2 * ClockGuard::TOLERANCE_MS);
-        (is_ahead && self.wrong_clock().is_none()).then(|| {
+        (is_ahead && self.peers.wrong_clock().is_none()).then(|| {
             WarningKind::LogTimeAhead.says(format_args!(
                 "the time of the log is {}, ahead of the clocks: what expires before then counts as expired. If the clocks \
                  are right, see: quorate cluster repair-time --dry-run",
@@ -231,16 +242,14 @@ impl Replica {
     }
 
     /// Follows jumps that are corrections, and reports the others, for as long as the replica lives.
-    pub(crate) async fn monitor_clock(replica: Weak<Self>) {
+    pub(crate) async fn run(self) {
         // The jump in the file, in steps of the tolerance; unknown at first.
         let mut saved = None;
         let mut logged = None;
         loop {
-            let Some(now) = replica.upgrade() else { return };
-            now.follow_correction();
-            let clock = Arc::clone(now.node_clock());
-            let warning = now.time_warning();
-            drop(now);
+            self.follow_correction();
+            let clock = Arc::clone(&self.clock);
+            let warning = self.time_warning();
             let kind = warning.as_ref().map(|warning| warning.kind);
             if std::mem::replace(&mut logged, kind) != kind {
                 match warning {
@@ -264,15 +273,15 @@ impl Replica {
 
     /// Follows a jump to the time of the log, or to the time that more than half of the other voters trust.
     fn follow_correction(&self) {
-        let clock = self.node_clock();
-        let log_time = self.applied().borrow().cluster_time;
+        let clock = &self.clock;
+        let log_time = self.tables.applied.borrow().cluster_time;
         let trusted = clock.with_guard(|guard, reading| guard.observe_beside(reading, log_time));
         let Some(jump) = clock.jump() else { return };
-        let mut others: Vec<u64> =
-            self.leader().voters().into_iter().flatten().filter(|id| *id != self.node_id()).collect();
+        let mut others: Vec<NodeId> =
+            self.leader.voters().into_iter().flatten().filter(|id| *id != self.peers.node_id()).collect();
         others.sort_unstable();
         others.dedup();
-        let ahead = others.iter().filter_map(|id| self.peers().clock_ahead_of(*id));
+        let ahead = others.iter().filter_map(|id| self.peers.clock_ahead_of(*id));
         let agreeing = ahead.filter(|ahead| ahead.abs_diff(jump.ahead_ms) <= ClockGuard::TOLERANCE_MS / 2).count();
         if 2 * agreeing > others.len() {
             clock.follow_to(TimestampMs(trusted.0.saturating_add_signed(jump.ahead_ms)));

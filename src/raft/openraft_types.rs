@@ -1,12 +1,16 @@
-//! The openraft type configuration, its short names, and how a command is shown in openraft's log lines. No other crate
-//! names openraft's types.
+//! The openraft type configuration, its short names, and the conversions to and from the types of the state machine. No other
+//! crate names openraft's types.
 
-use std::fmt;
+use std::borrow::Cow;
 
 use openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf};
+use openraft::{EntryPayload, Membership};
 
+use crate::apply::AppliedState;
+use crate::disk_fault::Cause;
+use crate::entry::{self, LogPosition, Members, Payload};
 use crate::snapshot::SnapshotFiles;
-use crate::{Applied, Command, CommandBody, NodeAddress};
+use crate::{Applied, Command, NodeAddress, NodeId, codec};
 
 openraft::declare_raft_types!(
     /// The types that this product replicates. Standard leader ids: one leader a term, as in the Raft paper (section
@@ -14,10 +18,11 @@ openraft::declare_raft_types!(
     pub TypeConfig:
         D = Command,
         R = Applied,
-        NodeId = u64,
+        NodeId = NodeId,
         Node = NodeAddress,
-        LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
+        LeaderId = openraft::impls::leader_id_std::LeaderId<u64, NodeId>,
         AsyncRuntime = openraft::impls::TokioRuntime,
+        ErrorSource = Cause,
 );
 
 pub(crate) type Entry = <TypeConfig as openraft::RaftTypeConfig>::Entry;
@@ -27,37 +32,39 @@ pub(crate) type Snapshot = SnapshotOf<TypeConfig, SnapshotFiles>;
 pub(crate) type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
 pub(crate) type Vote = VoteOf<TypeConfig>;
 
-impl fmt::Display for Command {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = match self.body.change() {
-            CommandBody::WriteTuples(_) => "write tuples",
-            CommandBody::DeleteTuples(_) => "delete tuples",
-            CommandBody::WriteSchema(_) => "write schema",
-            CommandBody::ChangeCounter(_) => "change counter",
-            CommandBody::AdmitNode(_) => "admit node",
-            CommandBody::AdvanceWatermark { .. } => "advance the watermark",
-            CommandBody::SetFloors(_) => "set floors",
-            CommandBody::RaiseLevel(_) => "raise the feature level",
-            CommandBody::PlaceNode { .. } => "place node",
-            CommandBody::SetHomeRegion { .. } => "set the home region",
-            CommandBody::RepairTime(_) => "repair the log's time",
-            CommandBody::AnnounceMemberChange => "announce a change to the members",
-            CommandBody::ChangeReadLeases(_) => "change the read leases",
-            CommandBody::RemoveExpired(_) => "remove what has expired",
-            CommandBody::DeleteStep(_) => "delete some tuples",
-            CommandBody::Prescanned(_) => "change tuples, prescanned",
-            CommandBody::CreateStore(_) => "create a store",
-            CommandBody::DeleteStore(_) => "delete a store",
-            CommandBody::SetShadow(_) => "set a shadow",
-            CommandBody::ChangeSuspensions(_) => "change suspensions",
-            CommandBody::ChangeReleases(_) => "change the versions of a schema",
-            CommandBody::Ingest(_) => "take rows of a source",
-            CommandBody::ChangeSource(_) => "change a source",
-            CommandBody::ChangePoints(_) => "change the enforcement points",
-            CommandBody::Modelled(_) => "change a store with models",
-            CommandBody::Authored(_) => "change with an author",
-            CommandBody::UndoTuples(_) | CommandBody::GuardedUndo(_) => "undo a write",
-        };
-        write!(f, "{kind} (operation {:032x})", self.op_id)
+pub(crate) fn position_of(id: LogId) -> LogPosition {
+    LogPosition { term: id.leader_id.term, index: id.index }
+}
+
+pub(crate) fn log_id_at(LogPosition { term, index }: LogPosition) -> LogId {
+    LogId::new(term.into(), index)
+}
+
+/// The entry as the state machine takes it.
+pub(crate) fn to_apply(entry: Entry) -> entry::Entry {
+    let payload = match entry.payload {
+        EntryPayload::Blank => Payload::Blank,
+        EntryPayload::Normal(command) => Payload::Command(command),
+        EntryPayload::Membership(members) => Payload::Members(Members {
+            voters: members.get_joint_config().clone(),
+            nodes: members.nodes().map(|(id, address)| (*id, address.clone())).collect(),
+        }),
+    };
+    entry::Entry { position: position_of(entry.log_id), payload }
+}
+
+/// The last entry of a state, and its members.
+pub(crate) fn meta_of(state: &AppliedState) -> SnapshotMeta {
+    let Members { voters, nodes } = state.members.clone();
+    let members = Membership::new(voters, nodes).expect("these members were openraft's before");
+    let last_membership = StoredMembership::new(state.members_since.map(log_id_at), members);
+    SnapshotMeta { last_log_id: state.last.map(log_id_at), last_membership }
+}
+
+/// The record of `entry`: the same bytes as [`codec::encode`] returns.
+pub(crate) fn record_of(entry: &Entry) -> Cow<'_, [u8]> {
+    match &entry.payload {
+        EntryPayload::Normal(command) => command.record(position_of(entry.log_id), entry),
+        EntryPayload::Blank | EntryPayload::Membership(_) => codec::encode(entry).into(),
     }
 }

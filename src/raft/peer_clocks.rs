@@ -12,6 +12,7 @@ use quorate_core::model::{ClockJump, TimestampMs};
 use quorate_runtime::clock::monotonic;
 use quorate_wire::quorate::peer::Announcement;
 
+use crate::NodeId;
 use crate::node_clock::{ClockReport, NodeClock};
 
 /// How long a reported time is used, counted from the message that it answers. A leader hears from each member several
@@ -22,7 +23,7 @@ const CURRENT: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(crate) struct PeerClocks {
     own: OnceLock<Arc<NodeClock>>,
-    heard: Mutex<BTreeMap<u64, (Instant, TimestampMs)>>,
+    heard: Mutex<BTreeMap<NodeId, (Instant, TimestampMs)>>,
 }
 
 impl PeerClocks {
@@ -59,7 +60,7 @@ impl PeerClocks {
     }
 
     /// Records the time that `node_id` reported in answer to a message sent at `asked`.
-    pub(crate) fn record_answer(&self, node_id: u64, asked: Instant, announcement: Option<&Announcement>) {
+    pub(crate) fn record_answer(&self, node_id: NodeId, asked: Instant, announcement: Option<&Announcement>) {
         let said = report_of(announcement);
         let now = monotonic();
         let mut heard = self.heard.lock();
@@ -71,7 +72,7 @@ impl PeerClocks {
     }
 
     /// The recently reported times of the others; of one that doubts a jump, the earlier of its two.
-    pub(crate) fn heard(&self) -> BTreeMap<u64, TimestampMs> {
+    pub(crate) fn heard(&self) -> BTreeMap<NodeId, TimestampMs> {
         let now = monotonic();
         let heard = self.heard.lock();
         let current = heard.iter().filter(|(_, (asked, _))| now.saturating_duration_since(*asked) < CURRENT);
@@ -96,9 +97,13 @@ mod tests {
         let ago = |seconds| now.checked_sub(Duration::from_secs(seconds)).expect("the machine has run for so long");
         for (node_id, asked, said) in [(1, ago(1), 500), (1, ago(2), 400), (2, ago(11), 600), (3, now, 0), (4, now, 7)]
         {
-            clocks.record_answer(node_id, asked, Some(&Announcement { clock_ms: said, ..Announcement::default() }));
+            clocks.record_answer(
+                NodeId(node_id),
+                asked,
+                Some(&Announcement { clock_ms: said, ..Announcement::default() }),
+            );
         }
-        assert_eq!(clocks.heard(), BTreeMap::from([(1, TimestampMs(500)), (4, TimestampMs(7))]));
+        assert_eq!(clocks.heard(), BTreeMap::from([(NodeId(1), TimestampMs(500)), (NodeId(4), TimestampMs(7))]));
         assert_eq!(clocks.reported_time(), 0, "nobody has said which clock is this node's");
     }
 
@@ -107,7 +112,7 @@ mod tests {
         let clocks = PeerClocks::default();
         for (node_id, clock_jump_ms) in [(1, 300), (2, -300), (3, i64::MIN)] {
             let said = Announcement { clock_ms: 500, clock_jump_ms, ..Announcement::default() };
-            clocks.record_answer(node_id, monotonic(), Some(&said));
+            clocks.record_answer(NodeId(node_id), monotonic(), Some(&said));
         }
         assert_eq!(Vec::from_iter(clocks.heard().into_values()), [500, 200, 0].map(TimestampMs));
     }

@@ -3,29 +3,10 @@
 use std::time::Instant;
 
 use futures::future::BoxFuture;
-use quorate_core::model::{Effect, Error, ErrorCode, Revision};
+use quorate_core::model::{Effect, Error, ErrorCode};
 use serde::{Deserialize, Serialize};
 
-use crate::{CommandBody, DiskShortage, Outcome};
-
-/// The result of an entry that was committed and applied. The same on every node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Applied {
-    /// The log index of its effect: the zookie of the write. For a repetition, the index of the first request's effect.
-    pub revision: Revision,
-    /// Its outcome.
-    pub outcome: Outcome,
-    /// Whether it repeats a request that already took effect, and so changed nothing.
-    pub repeated: bool,
-}
-
-impl Applied {
-    /// The result of an entry that repeats no earlier request.
-    #[must_use]
-    pub fn first(revision: Revision, outcome: Outcome) -> Self {
-        Self { revision, outcome, repeated: false }
-    }
-}
+use crate::{Applied, CommandBody, DiskShortage};
 
 /// Why a proposal has no outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

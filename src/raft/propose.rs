@@ -36,10 +36,10 @@ use crate::leader_confirmation::LeaderConfirmation;
 use crate::network::{Peers, Rejection};
 use crate::node_clock::NodeClock;
 use crate::overload::OverloadDetector;
-use crate::proposal::{Applied, Propose, ProposeError};
+use crate::proposal::{Propose, ProposeError};
 use crate::read_leases::StableIndex;
 use crate::state_machine::Raft;
-use crate::{Command, CommandBody, DiskShortage, FeatureLevel, codec};
+use crate::{Applied, Command, CommandBody, DiskShortage, FeatureLevel, codec};
 
 /// Pause before asking the same leader again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -297,7 +297,7 @@ impl Proposer {
             return Attempt::GivenUp(ProposeError::NotProposed(NOBODY.into()));
         };
         let left = deadline.saturating_duration_since(monotonic());
-        if leader == self.peers.me().node_id {
+        if leader == self.peers.node_id() {
             let proposal = self.propose_for_client(op_id, Arc::clone(body));
             let late = || ProposeError::Unknown("no majority confirmed it before the deadline".into());
             return tokio::time::timeout(left, proposal).await.unwrap_or_else(|_| Attempt::GivenUp(late()));
@@ -381,7 +381,7 @@ impl Propose for Proposer {
     }
 
     fn disk_shortage(&self) -> Option<DiskShortage> {
-        self.peers.disks().shortage(self.peers.me().node_id, || self.leader.voters())
+        self.peers.disks().shortage(self.peers.node_id(), || self.leader.voters())
     }
 }
 

@@ -12,14 +12,14 @@ use quorate_core::model::{Error, ErrorCode, Revision};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::part_of_trace;
 use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::watch;
 use tracing::{Instrument as _, Span};
 
-use crate::codec;
 use crate::leader::LeaderWatch;
 use crate::leader_confirmation::LeaderConfirmation;
 use crate::network::{CallError, MessageKind, Peers, Rejection, Rpc};
 use crate::shared_calls::{Answer, SharedCalls};
-use crate::tasks;
+use crate::{AppliedMark, codec, tasks};
 
 /// Time limit for one confirmation, before the leader is looked up again. It covers the round trip to the leader, and the
 /// leader's time limit for its voters.
@@ -70,6 +70,23 @@ impl ReadIndex {
     pub async fn get(&self, deadline: Instant) -> Result<Revision, Error> {
         let span = part_of_trace!("read index");
         self.ask(deadline, &span).instrument(span.clone()).await
+    }
+
+    /// Waits until this node has applied everything that was committed before the call.
+    pub(crate) async fn catch_up(
+        &self,
+        applied: &watch::Receiver<AppliedMark>,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let index = self.get(deadline).await?;
+        let mut applied = applied.clone();
+        let reached = applied.wait_for(|mark| mark.revision >= index);
+        match tokio::time::timeout_at(deadline.into(), reached).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) | Err(_) => {
+                Err(Error::new(ErrorCode::Unavailable, "the node did not catch up with the cluster in time"))
+            }
+        }
     }
 
     async fn ask(&self, deadline: Instant, span: &Span) -> Result<Revision, Error> {
@@ -148,12 +165,12 @@ mod tests {
     use tracing::Level;
 
     use super::*;
-    use crate::{Connections, NodeAddress, NodeIdentity, Replica, quick_replica};
+    use crate::{Connections, Lineage, NodeAddress, NodeId, NodeIdentity, Replica, quick_replica};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn nobody_asks_a_leader_that_has_stopped() {
         let dir = tempfile::tempdir().unwrap();
-        let options = quick_replica(dir.path(), NodeIdentity { lineage: 7, node_id: NodeIdentity::FIRST_NODE_ID });
+        let options = quick_replica(dir.path(), NodeIdentity { lineage: Lineage(7), node_id: NodeId::FIRST });
         Replica::format(dir.path(), options.membership, &options.store).await.unwrap();
         let replica = Replica::open(options, Arc::new(Connections::default())).await.unwrap();
         replica.bootstrap(NodeAddress::default()).await.unwrap();

@@ -1,92 +1,89 @@
 //! One member of the cluster: its log, its state, its Raft instance, and its interfaces.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
-use openraft::async_runtime::watch::WatchReceiver;
-use openraft::metrics::RaftMetrics;
+use openraft::errors::{ErrorSource as _, Fatal};
 use openraft::storage::RaftLogStorage;
-use quorate_core::model::SuspensionHistory;
 use quorate_runtime::clock::{SystemClock, WallClock, monotonic};
 use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::WarningKind;
 use quorate_storage::graph::Graphs;
 use quorate_storage::recent_changes::RecentChanges;
-use quorate_storage::store::{CheckpointStore, Footprint, MetaKey, RocksStore, StateStore, StoreOptions};
+use quorate_storage::store::{CheckpointStore, Footprint, RocksStore, StateStore, StoreOptions};
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::apply::{ClusterSettings, FloorTable, HolderTable, RunningShadows};
+use crate::apply::ClusterSettings;
+use crate::disk_fault::Cause;
 use crate::disk_health::DiskHealth;
-use crate::election::{heartbeats, timeouts};
-use crate::enforcement::EnforcementPoints;
+use crate::election::{Elections, heartbeats, timeouts};
+use crate::enforcement::{EnforcementPoints, PointDependencies};
 use crate::expiration::ExpirationTask;
-use crate::fencing::{RecentHashes, Standing};
+use crate::fencing::{Fencing, Standing};
 use crate::history_retention::{HistoryOptions, WatermarkTask};
 use crate::leader::LeaderWatch;
-use crate::log::{LogCounters, LogStore};
-use crate::log_retention::{CatchUpRetention, LogPurger, LogRetention, SnapshotTransfers};
-use crate::network::{ActiveDelegations, AdmitReply, Network, PeerIdentity, Peers, Transport};
-use crate::node_clock::NodeClock;
-use crate::openraft_types::TypeConfig;
-use crate::proposal::{Applied, Propose};
+use crate::log::LogStore;
+use crate::log_retention::{LogPurger, LogRetention, SnapshotTransfers};
+use crate::members::{Discovery, LocalityTask, MemberChangeError, MemberChanges, StallTask};
+use crate::network::{ActiveDelegations, Network, Peers, Transport};
+use crate::node_clock::{ClockMonitor, NodeClock};
 use crate::propose::Proposer;
 use crate::read_index::ReadIndex;
 use crate::read_leases::{LeaseDependencies, ReadLeases, StableIndex};
-use crate::replica_error::{ReplicaError, cause_of};
-use crate::replica_options::{NodeIdentity, ReplicaOptions};
-use crate::snapshot::SnapshotFolder;
-use crate::state_machine::{AppliedMark, Raft, StateMachine};
+use crate::recovery::LogExport;
+use crate::replica_error::ReplicaError;
+use crate::replica_options::ReplicaOptions;
+use crate::snapshot::{SnapshotFolder, Snapshots};
+use crate::state_machine::{AppliedMark, AppliedTables, Raft, StateMachine, election_timeout, metrics_of};
 use crate::status::{LocalStatus, ReplicaStatus};
+use crate::store_counting::CountingTask;
 use crate::tasks;
+use crate::time_repair::TimeRepair;
 use crate::{
-    CommandBody, NodeAddress, Outcome, SourceSummary, blocking, enforcement, graph_loader, history_retention, identity,
+    Lineage, NodeAddress, NodeId, NodeIdentity, SourceSummary, blocking, graph_loader, history_retention, identity,
     suspension_expiry,
 };
 
-type Metrics = RaftMetrics<TypeConfig>;
+/// A part or a task, from clones of the handles that it names, and other fields after the `;`.
+macro_rules! assemble {
+    ($part:ident { $($handle:ident),+ $(; $($field:ident: $value:expr),+)? }) => {
+        $part { $($handle: $handle.clone(),)+ $($($field: $value),+)? }
+    };
+}
 
-/// A running member of a cluster.
+/// A running member of a cluster. It assembles its parts, and starts their tasks; none of them knows it.
 pub struct Replica {
-    peers: Arc<Peers>,
-    raft: Raft,
-    log: LogStore,
-    hashes: Arc<RecentHashes>,
+    pub(crate) raft: Raft,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) leader: LeaderWatch,
+    pub(crate) tables: AppliedTables,
     store: Arc<dyn StateStore>,
     graphs: Arc<Graphs>,
     recent_changes: Arc<RecentChanges>,
-    checkpoints: Arc<dyn CheckpointStore>,
-    snapshots: Arc<SnapshotFolder>,
+    history: HistoryOptions,
     proposer: Arc<Proposer>,
     read_index: ReadIndex,
-    applied: watch::Receiver<AppliedMark>,
-    floors: watch::Receiver<Arc<FloorTable>>,
-    shadows: Arc<RunningShadows>,
-    suspensions: watch::Receiver<Arc<SuspensionHistory>>,
     points: Arc<EnforcementPoints>,
     read_leases: Arc<ReadLeases>,
-    holders: watch::Receiver<Arc<HolderTable>>,
-    retired: watch::Receiver<Arc<BTreeSet<u64>>>,
-    settings: watch::Receiver<Arc<ClusterSettings>>,
-    counters: Arc<LogCounters>,
-    history: HistoryOptions,
-    clock: Arc<NodeClock>,
-    disk: DiskHealth,
-    leader: LeaderWatch,
-    /// When this node last accepted a message from a leader.
-    heard_leader: parking_lot::Mutex<Instant>,
-    /// The lock for changes to the members or of the leader: one at a time.
-    changing: Mutex<()>,
-    delegations: ActiveDelegations,
-    kept_log: Arc<LogRetention>,
-    /// The member for which more of the log is kept than usual.
-    kept: watch::Receiver<Option<CatchUpRetention>>,
+    pub(crate) members: Arc<MemberChanges>,
+    pub(crate) fencing: Arc<Fencing>,
+    pub(crate) elections: Arc<Elections>,
+    pub(crate) snapshots: Arc<Snapshots>,
+    pub(crate) disk: Arc<DiskHealth>,
+    clock_monitor: ClockMonitor,
+    time_repair: TimeRepair,
+    log_export: LogExport,
     /// Stops the tasks of the replica.
     stopping: CancellationToken,
+}
+
+impl Drop for Replica {
+    fn drop(&mut self) {
+        self.stopping.cancel();
+    }
 }
 
 impl Replica {
@@ -117,7 +114,7 @@ impl Replica {
         let replica = Self::start(options, log, Arc::clone(&state), transport, Arc::new(SystemClock)).await?;
         replica.run_beside(history_retention::collect(state, look_every));
         replica.watch_disk(&dir, disk, device);
-        replica.check_own_address().await;
+        replica.fencing.check_own_address().await;
         Ok(replica)
     }
 
@@ -129,203 +126,179 @@ impl Replica {
         transport: Arc<dyn Transport>,
         clock: Arc<dyn WallClock>,
     ) -> Result<Arc<Self>, ReplicaError> {
-        let NodeIdentity { lineage, node_id } = options.membership;
+        let node_id = options.membership.node_id;
         identity::check(&log, &*state, options.membership)?;
-        let snapshots = SnapshotFolder::open(&options.dir.join("snapshots")).map_err(ReplicaError::Snapshots)?;
-        let snapshots = Arc::new(snapshots);
+        let folder = SnapshotFolder::open(&options.dir.join("snapshots")).map_err(ReplicaError::Snapshots)?;
+        let folder = Arc::new(folder);
         let (graphs, wanted) = graph_loader::graphs_of(&*state, options.graph_bytes);
         let recent_changes = RecentChanges::follow(&*state, Some(Arc::clone(&graphs) as _));
         let supported = options.announcement.levels;
-        let identity = PeerIdentity { lineage, node_id };
         let fence = log.fence()?;
         if let Some(fence) = &fence {
             log_warn!("this node is fenced: {fence}");
         }
         let standing = Standing::new(fence, options.peer_address.clone());
-        let peers = Arc::new(Peers::new(identity, options.announcement.clone(), transport).with_standing(standing));
-        let machine = StateMachine::open(Arc::clone(&state), Arc::clone(&snapshots), supported)?;
+        let peers =
+            Arc::new(Peers::new(options.membership, options.announcement.clone(), transport).with_standing(standing));
+        let machine = StateMachine::open(Arc::clone(&state), Arc::clone(&folder), supported)?;
         let machine = machine.recording(Arc::clone(&recent_changes));
-        let settings = machine.watch_settings();
-        let level = settings.borrow().level;
+        let tables = machine.watch();
+        let level = tables.settings().level;
         if !supported.include(level) {
             return Err(ReplicaError::Level { level, supported });
         }
-        let applied = machine.watch();
-        let hashes = machine.recent_hashes();
-        let floors = machine.watch_floors();
-        let retired = machine.watch_retired();
-        let shadows = machine.shadows();
-        let counters = log.counters();
         let time_of_day = Arc::clone(&clock);
         let clock = Arc::new(NodeClock::open(clock, &options.dir));
         let state_writes = machine.write_timer();
         let disk = DiskHealth { dir: options.dir.clone(), log: log.counters(), log_device: log.device(), state_writes };
-        let table = machine.watch_points();
-        let holders = machine.watch_holders();
-        let suspensions = machine.watch_suspensions();
-        cover_state(&log, &machine, &state, &snapshots).await?;
-        let home = settings.borrow().home_region.clone();
+        cover_state(&log, &machine, &state, &folder).await?;
+        let home = tables.settings().home_region.clone();
         let abroad = home.is_some() && options.announcement.locality.region != home;
         let config = timeouts::raft_config(&options, abroad)?;
         let transfers = Arc::new(SnapshotTransfers::default());
         let network = Network::new(Arc::clone(&peers), Arc::clone(&transfers));
         let raft = Raft::new(node_id, Arc::new(config), network, log.clone(), machine)
             .await
-            .map_err(|error| ReplicaError::Start(error.to_string()))?;
+            .map_err(|fatal| ReplicaError::Start(Cause::of(&fatal)))?;
         let leader = LeaderWatch::new(raft.server_metrics());
         tasks::spawn(leader.clone().log_changes(node_id));
         tasks::spawn(leader.clone().publish_addresses(Arc::clone(&peers)));
-        let calls = Arc::clone(&peers);
-        let stamps = Arc::clone(&clock);
-        let known = settings.clone();
-        let stable = Arc::new(StableIndex::new(peers.process(), applied.clone(), holders.clone()));
-        let awaited = Arc::clone(&stable);
+        let stable = Arc::new(StableIndex::new(peers.process(), tables.applied.clone(), tables.holders.clone()));
+        let (calls, stamps, awaited) = (Arc::clone(&peers), Arc::clone(&clock), Arc::clone(&stable));
+        let known = tables.settings.clone();
         let proposer =
             Proposer::new(raft.clone(), calls, leader.clone(), stamps, known, awaited, options.waiting_writes);
         let proposer = Arc::new(proposer);
         let read_index = ReadIndex::start(Arc::clone(proposer.confirmation()), Arc::clone(&peers), leader.clone());
-        let points = EnforcementPoints::start(enforcement::PointDependencies {
-            raft: raft.clone(),
-            peers: Arc::clone(&peers),
-            leader: leader.clone(),
-            proposer: Arc::clone(&proposer),
-            applied: applied.clone(),
-            table,
-            retired: retired.clone(),
-        });
         let stopping = CancellationToken::new();
-        let for_leases = LeaseDependencies {
-            peers: Arc::clone(&peers),
-            leader: leader.clone(),
-            proposer: Arc::clone(&proposer),
-            read_index: read_index.clone(),
-            stable,
-            applied: applied.clone(),
-            table: holders.clone(),
-            settings: settings.clone(),
-            snapshots: Arc::clone(&snapshots),
-            time_of_day,
-        };
+        let points = EnforcementPoints::start(assemble!(PointDependencies {
+            raft, peers, leader, proposer;
+            applied: tables.applied.clone(), table: tables.points.clone(), retired: tables.retired.clone()
+        }));
+        let for_leases = assemble!(LeaseDependencies {
+            peers, leader, proposer, read_index, stable, time_of_day;
+            applied: tables.applied.clone(), table: tables.holders.clone(), settings: tables.settings.clone(),
+            snapshots: Arc::clone(&folder)
+        });
         let read_leases = ReadLeases::start(for_leases, &stopping);
-        let (keeping, kept) = watch::channel(None);
-        let kept_log = LogRetention { transfers, budget: options.keep_log_bytes, dir: log_dir(&options.dir) };
-        let kept_log = Arc::new(kept_log);
-        let keeper = LogPurger {
-            raft: raft.clone(),
-            log: Arc::clone(&kept_log),
-            snapshots: Arc::clone(&snapshots),
-            entries: options.keep_entries,
-            kept: keeping,
-        };
-        tasks::spawn_until(&stopping, keeper.run());
-        let beating = heartbeats::send_heartbeats(raft.clone(), leader.clone(), options.heartbeat);
-        tasks::spawn_until(&stopping, beating);
-        let advance = WatermarkTask {
-            options: options.history,
-            node_id,
-            store: Arc::clone(&state) as _,
-            applied: applied.clone(),
-            leader: leader.clone(),
-            proposer: Arc::clone(&proposer),
-        };
-        tasks::spawn_until(&stopping, advance.run());
-        if options.graph_bytes > 0 {
-            let graphs = Arc::clone(&graphs);
-            let store = Arc::clone(&state) as Arc<dyn StateStore>;
-            let filling = graph_loader::fill_graphs(graphs, store, wanted, stopping.clone());
-            tasks::spawn_until(&stopping, filling);
-        }
-        let removal = ExpirationTask {
-            options: options.history,
-            store: Arc::clone(&state) as _,
-            applied: applied.clone(),
-            settings: settings.clone(),
-            leader: leader.clone(),
-            proposer: Arc::clone(&proposer),
-        };
-        tasks::spawn_until(&stopping, removal.run());
-        let expiry = suspension_expiry::run(suspensions.clone(), leader.clone(), Arc::clone(&proposer));
-        tasks::spawn_until(&stopping, expiry);
-        let checkpoints: Arc<dyn CheckpointStore> = Arc::clone(&state) as _;
-        let store: Arc<dyn StateStore> = state;
-        let changing = Mutex::new(());
+        let (budget, dir) = (options.keep_log_bytes, log_dir(&options.dir));
+        let kept_log = Arc::new(LogRetention {
+            transfers,
+            budget,
+            dir,
+            kept: watch::Sender::default(),
+            readers: parking_lot::Mutex::default(),
+        });
+        let store = Arc::clone(&state) as Arc<dyn StateStore>;
+        let fencing = Arc::new(assemble!(Fencing { raft, peers, leader, tables, log, stopping }));
+        let discovery = Arc::new(assemble!(Discovery { raft, peers, leader, fencing; listed: OnceLock::new() }));
         let replica = Arc::new(Self {
-            peers,
+            members: Arc::new(assemble!(MemberChanges {
+                raft, peers, leader, tables, proposer, read_index, read_leases, fencing, discovery; turn: Mutex::default()
+            })),
+            elections: Arc::new(assemble!(Elections { raft, peers, leader, tables })),
+            log_export: assemble!(LogExport {
+                log, kept_log, store, tables, read_index, proposer, fencing;
+                lineage: options.membership.lineage, clock: Arc::clone(&clock) as _
+            }),
+            snapshots: Arc::new(assemble!(Snapshots {
+                raft, peers, tables, folder, kept_log, stopping; checkpoints: state, delegations: ActiveDelegations::default()
+            })),
+            clock_monitor: assemble!(ClockMonitor { clock, peers, leader, tables }),
+            time_repair: assemble!(TimeRepair { clock, peers, leader, tables, proposer, read_index, store }),
+            disk: Arc::new(disk),
+            history: options.history,
             raft,
-            log,
-            hashes,
+            peers,
+            leader,
+            tables,
             store,
             graphs,
             recent_changes,
-            checkpoints,
-            snapshots,
             proposer,
             read_index,
-            applied,
-            floors,
-            shadows,
-            suspensions,
             points,
             read_leases,
-            holders,
-            retired,
-            settings,
-            counters,
-            history: options.history,
-            clock,
-            disk,
-            leader,
-            heard_leader: parking_lot::Mutex::new(monotonic()),
-            changing,
-            delegations: ActiveDelegations::default(),
-            kept_log,
-            kept,
+            fencing,
             stopping,
         });
-        replica.check_address().await;
-        replica.run_beside(Self::run_comparisons(Arc::downgrade(&replica)));
-        if let Some(own) = replica.standing().peer_address() {
-            replica.run_beside(Self::run_discovery(Arc::downgrade(&replica), own.to_owned()));
+        replica.start_upkeep(&options);
+        if options.graph_bytes > 0 {
+            let (graphs, store) = (Arc::clone(&replica.graphs), Arc::clone(&replica.store));
+            replica.run_beside(graph_loader::fill_graphs(graphs, store, wanted, replica.stopping.clone()));
         }
-        replica.run_beside(Self::finish_joint_changes(Arc::downgrade(&replica), replica.leader.clone()));
-        replica.run_beside(Self::run_leader_placement(Arc::downgrade(&replica), replica.leader.clone()));
-        replica.run_beside(Self::measure_round_trips(Arc::downgrade(&replica), replica.leader.clone()));
-        replica.run_beside(Self::replicate_localities(Arc::downgrade(&replica), replica.leader.clone()));
-        replica.run_beside(Self::watch_leader_exit(Arc::downgrade(&replica), replica.leader.clone()));
-        replica.run_beside(Self::hand_over_on_stall(Arc::downgrade(&replica)));
-        replica.run_beside(Self::monitor_clock(Arc::downgrade(&replica)));
-        if !abroad {
-            replica.run_beside(Self::run_first_candidacy(Arc::downgrade(&replica), replica.leader.clone()));
-        }
+        replica.fencing.check_address().await;
+        replica.start_watching_members(abroad);
         Ok(replica)
+    }
+
+    /// Starts the tasks that keep the log, the leader's followers and the state in order.
+    fn start_upkeep(&self, options: &ReplicaOptions) {
+        let Self { raft, leader, tables, store, proposer, stopping, .. } = self;
+        let AppliedTables { applied, settings, suspensions, .. } = tables;
+        let Snapshots { kept_log: log, folder: snapshots, .. } = &*self.snapshots;
+        self.run_beside(assemble!(LogPurger { raft, log, snapshots; entries: options.keep_entries }).run());
+        self.run_beside(heartbeats::send_heartbeats(raft.clone(), leader.clone(), options.heartbeat));
+        let advance = assemble!(WatermarkTask { store, applied, leader, proposer; options: self.history, node_id: self.node_id() });
+        self.run_beside(advance.run());
+        self.run_beside(
+            assemble!(ExpirationTask { store, applied, settings, leader, proposer; options: self.history }).run(),
+        );
+        self.run_beside(assemble!(CountingTask { store, tables, leader, proposer, stopping }).run());
+        self.run_beside(suspension_expiry::run(suspensions.clone(), leader.clone(), Arc::clone(proposer)));
+    }
+
+    /// Starts the tasks that look at the other members, and at who should lead.
+    fn start_watching_members(&self, abroad: bool) {
+        let Self { raft, peers, leader, tables, proposer, members, elections, disk, .. } = self;
+        self.run_beside(Arc::clone(&self.fencing).run_comparisons());
+        if let Some(own) = peers.standing().peer_address() {
+            self.run_beside(Arc::clone(&members.discovery).run(own.to_owned()));
+        }
+        self.run_beside(Arc::clone(members).finish_joint_changes());
+        self.run_beside(Arc::clone(members).run_leader_placement());
+        self.run_beside(Arc::clone(elections).measure_round_trips());
+        self.run_beside(assemble!(LocalityTask { peers, leader, tables, proposer }).run());
+        self.run_beside(Arc::clone(elections).watch_leader_exit());
+        self.run_beside(assemble!(StallTask { raft, peers, leader, tables, proposer, disk }).run());
+        self.run_beside(self.clock_monitor.clone().run());
+        if !abroad {
+            self.run_beside(Arc::clone(elections).run_first_candidacy());
+        }
     }
 
     /// Makes this node the only voter of a new cluster. Does nothing if the cluster has already begun.
     pub async fn bootstrap(&self, address: NodeAddress) -> Result<(), ReplicaError> {
-        let start = |error: String| ReplicaError::Start(error);
-        if self.raft.is_initialized().await.map_err(|error| start(error.to_string()))? {
+        if self.raft.is_initialized().await.map_err(|fatal| ReplicaError::Start(Cause::of(&fatal)))? {
             return Ok(());
         }
-        let members = std::collections::BTreeMap::from([(self.peers.me().node_id, address)]);
-        self.raft.initialize(members).await.map_err(|error| start(error.to_string()))
+        let members = std::collections::BTreeMap::from([(self.peers.node_id(), address)]);
+        let begun = self.raft.initialize(members).await;
+        begun.map_err(|error| ReplicaError::Start(error.fatal().map_or_else(|| Cause::from_string(&error), Cause::of)))
     }
 
     /// Reports to the cluster, from now on, that this node is reached at `address`, if the cluster knows another
     /// address.
-    pub fn announce_address(self: &Arc<Self>, address: NodeAddress) {
-        self.run_beside(Self::keep_address(Arc::downgrade(self), self.leader.clone(), address));
+    pub fn announce_address(&self, address: NodeAddress) {
+        self.run_beside(Arc::clone(&self.members).keep_address(address));
+    }
+
+    /// Reports the condition of the disk in the log and the metrics, from now on. Must not be called on the threads of
+    /// Raft: they may all be waiting for the disk.
+    pub fn monitor_disk(&self) {
+        self.run_beside(Arc::clone(&self.disk).report(Arc::clone(&self.snapshots.checkpoints)));
     }
 
     /// The cluster's lineage.
     #[must_use]
-    pub fn lineage(&self) -> u64 {
+    pub fn lineage(&self) -> Lineage {
         self.peers.me().lineage
     }
 
     /// This node's id in it.
     #[must_use]
-    pub fn node_id(&self) -> u64 {
-        self.peers.me().node_id
+    pub fn node_id(&self) -> NodeId {
+        self.peers.node_id()
     }
 
     /// The state store.
@@ -367,39 +340,49 @@ impl Replica {
     /// This node's wall clock, without the jumps that it doubts.
     #[must_use]
     pub fn clock(&self) -> Arc<dyn WallClock> {
-        Arc::clone(&self.clock) as _
-    }
-
-    pub(crate) fn node_clock(&self) -> &Arc<NodeClock> {
-        &self.clock
-    }
-
-    pub(crate) fn disk(&self) -> &DiskHealth {
-        &self.disk
+        Arc::clone(&self.clock_monitor.clock) as _
     }
 
     /// Follows what this node has applied.
     #[must_use]
     pub fn applied(&self) -> watch::Receiver<AppliedMark> {
-        self.applied.clone()
+        self.tables.applied.clone()
     }
 
-    /// Follows the floors that this node has applied. Never behind [`Replica::applied`].
+    /// Follows the tables that this node has applied.
     #[must_use]
-    pub fn floors(&self) -> watch::Receiver<Arc<FloorTable>> {
-        self.floors.clone()
+    pub fn tables(&self) -> &AppliedTables {
+        &self.tables
     }
 
-    /// Follows the suspensions that this node has applied. Never behind [`Replica::applied`].
+    /// For changes to the members, and of the leader.
     #[must_use]
-    pub fn suspensions(&self) -> watch::Receiver<Arc<SuspensionHistory>> {
-        self.suspensions.clone()
+    pub fn members(&self) -> &Arc<MemberChanges> {
+        &self.members
     }
 
-    /// The running shadows, as far as this node has applied.
+    /// This node's fence.
     #[must_use]
-    pub fn shadows(&self) -> Arc<RunningShadows> {
-        Arc::clone(&self.shadows)
+    pub fn fencing(&self) -> &Arc<Fencing> {
+        &self.fencing
+    }
+
+    /// This node's snapshots.
+    #[must_use]
+    pub fn snapshots(&self) -> &Snapshots {
+        &self.snapshots
+    }
+
+    /// For continuous backups.
+    #[must_use]
+    pub fn log_export(&self) -> &LogExport {
+        &self.log_export
+    }
+
+    /// For wrong clocks.
+    #[must_use]
+    pub fn time_repair(&self) -> &TimeRepair {
+        &self.time_repair
     }
 
     /// The enforcement points.
@@ -414,33 +397,10 @@ impl Replica {
         &self.read_leases
     }
 
-    /// Follows the regions with local reads, and the holders of read leases. Never behind [`Replica::applied`].
-    #[must_use]
-    pub fn watch_holders(&self) -> watch::Receiver<Arc<HolderTable>> {
-        self.holders.clone()
-    }
-
     /// The cluster's settings, as far as this node has applied.
     #[must_use]
     pub fn settings(&self) -> Arc<ClusterSettings> {
-        Arc::clone(&self.settings.borrow())
-    }
-
-    /// Follows the cluster's settings.
-    #[must_use]
-    pub fn watch_settings(&self) -> watch::Receiver<Arc<ClusterSettings>> {
-        self.settings.clone()
-    }
-
-    /// Whether this program can continue from the state in `folder`.
-    pub(crate) fn snapshot_fits(&self, folder: &Path) -> Result<(), ReplicaError> {
-        let settings = match self.checkpoints.peek(folder, MetaKey::Settings)? {
-            Some(record) => ClusterSettings::decode(&record)?,
-            None => ClusterSettings::default(),
-        };
-        let level = settings.level;
-        let supported = self.peers.announcement().levels;
-        if supported.include(level) { Ok(()) } else { Err(ReplicaError::Level { level, supported }) }
+        self.tables.settings()
     }
 
     /// Follows whether this node was removed from its cluster. Then it does not know later writes, and must not answer
@@ -453,19 +413,19 @@ impl Replica {
     /// The status of this node and the cluster, as this node knows it.
     #[must_use]
     pub fn status(&self) -> ReplicaStatus {
-        let metrics = self.metrics();
-        let entries = self.counters.entries.load(Ordering::Relaxed);
-        let fsyncs = self.counters.fsyncs.load(Ordering::Relaxed);
+        let metrics = metrics_of(&self.raft);
+        let entries = self.disk.log.entries.load(Ordering::Relaxed);
+        let fsyncs = self.disk.log.fsyncs.load(Ordering::Relaxed);
         let [graph, graph_relationships] = self.graphs.size().map(|size| size as u64);
         let footprint = Footprint { graph, graph_relationships, ..self.store.footprint() };
         let oldest = self.store.oldest();
-        let applied = *self.applied.borrow();
+        let applied = *self.tables.applied.borrow();
         let removed = *self.peers.removed().borrow();
-        let too_far = self.too_far().map(|found| WarningKind::TooFar.says(found));
-        let kept = self.kept.borrow().as_ref().map(|kept| WarningKind::CatchingUp.says(kept));
-        let not_made =
-            self.snapshots.build_status().watch().borrow().as_ref().map(|why| WarningKind::SnapshotFails.says(why));
-        let wrong_clock = self.wrong_clock().map(|wrong| WarningKind::ClockWrong.says(wrong));
+        let too_far = self.elections.too_far().map(|found| WarningKind::TooFar.says(found));
+        let kept = self.snapshots.kept_log.kept.borrow().as_ref().map(|kept| WarningKind::CatchingUp.says(kept));
+        let folder = &self.snapshots.folder;
+        let not_made = folder.build_status().watch().borrow().as_ref().map(|why| WarningKind::SnapshotFails.says(why));
+        let wrong_clock = self.peers.wrong_clock().map(|wrong| WarningKind::ClockWrong.says(wrong));
         let gone = removed.then(|| WarningKind::Removed.says(REMOVED));
         let warnings = gone.into_iter().chain(too_far).chain(kept).chain(not_made).chain(wrong_clock).collect();
         let local = LocalStatus {
@@ -481,18 +441,18 @@ impl Replica {
             log_fsyncs: fsyncs,
         };
         let mut status = ReplicaStatus::new(self.lineage(), removed, &metrics, local);
-        status.warnings.extend(self.disk.warning(monotonic()).into_iter().chain(self.time_warning()));
-        status.warn_of_silence(self.election_timeout());
-        status.warnings.extend(self.snapshots.damage().get().map(|damage| WarningKind::FileDamaged.says(damage)));
+        status.warnings.extend(self.disk.warning(monotonic()).into_iter().chain(self.clock_monitor.time_warning()));
+        status.warn_of_silence(election_timeout(&self.raft));
+        status.warnings.extend(folder.damage().get().map(|damage| WarningKind::FileDamaged.says(damage)));
         status.warnings.extend(self.peers.disks().warning());
-        self.add_standing(&mut status);
+        self.fencing.add_standing(&mut status, self.members.discovery.move_warnings());
         status
     }
 
     /// The sources of all stores, as far as this node has applied.
     #[must_use]
     pub fn source_summary(&self) -> SourceSummary {
-        let now = self.clock.now().max(self.applied.borrow().cluster_time);
+        let now = self.clock().now().max(self.tables.applied.borrow().cluster_time);
         // A store that cannot be read stops the node by itself.
         SourceSummary::read(&*self.store, now).unwrap_or_default()
     }
@@ -504,17 +464,22 @@ impl Replica {
         let mut changes = self.leader.clone();
         loop {
             let lives = changes.changed().await;
-            if let Err(fatal) = self.metrics().running_state {
+            if let Err(fatal) = metrics_of(&self.raft).running_state {
                 return match fatal {
-                    openraft::errors::Fatal::Stopped => None,
-                    other => Some(ReplicaError::Stopped(cause_of(&other))),
+                    Fatal::Stopped => None,
+                    other => Some(ReplicaError::Stopped(Cause::of(&other))),
                 };
             }
             // A clean stop is reported before the metrics end; an end without a report means a panic.
             if !lives {
-                return Some(ReplicaError::Stopped("the replica stopped unexpectedly".into()));
+                return Some(ReplicaError::Stopped(Cause::from_string("the replica stopped unexpectedly")));
             }
         }
+    }
+
+    /// For a node that is about to stop: see [`MemberChanges::hand_over`].
+    pub async fn hand_over(&self) -> Result<Option<NodeId>, MemberChangeError> {
+        self.members.hand_over().await
     }
 
     /// Stops the replica. Everything acknowledged is already on disk.
@@ -526,82 +491,9 @@ impl Replica {
         }
     }
 
-    pub(crate) fn identity(&self) -> PeerIdentity {
-        self.peers.me()
-    }
-
-    pub(crate) fn peers(&self) -> &Arc<Peers> {
-        &self.peers
-    }
-
-    pub(crate) fn raft(&self) -> &Raft {
-        &self.raft
-    }
-
-    pub(crate) fn log(&self) -> &LogStore {
-        &self.log
-    }
-
-    pub(crate) fn standing(&self) -> &Standing {
-        self.peers.standing()
-    }
-
-    pub(crate) fn recent_hashes(&self) -> &RecentHashes {
-        &self.hashes
-    }
-
-    /// The removed members, as far as this node has applied.
-    pub(crate) fn retired(&self) -> Arc<BTreeSet<u64>> {
-        Arc::clone(&self.retired.borrow())
-    }
-
-    pub(crate) fn leader(&self) -> &LeaderWatch {
-        &self.leader
-    }
-
-    pub(crate) fn changing(&self) -> &Mutex<()> {
-        &self.changing
-    }
-
-    pub(crate) fn heard_leader(&self) -> &parking_lot::Mutex<Instant> {
-        &self.heard_leader
-    }
-
-    pub(crate) fn delegations(&self) -> &ActiveDelegations {
-        &self.delegations
-    }
-
     /// Runs `task` until the replica is shut down.
     pub(crate) fn run_beside(&self, task: impl Future<Output = ()> + Send + 'static) {
         tasks::spawn_until(&self.stopping, task);
-    }
-
-    pub(crate) fn kept_log(&self) -> &LogRetention {
-        &self.kept_log
-    }
-
-    /// Returns a copy of the metrics: holding the reference would block openraft's writer.
-    pub(crate) fn metrics(&self) -> Metrics {
-        self.raft.metrics().borrow_watched().clone()
-    }
-
-    /// The same store as [`Replica::store`].
-    pub(crate) fn checkpoints(&self) -> &Arc<dyn CheckpointStore> {
-        &self.checkpoints
-    }
-
-    pub(crate) fn snapshots(&self) -> &Arc<SnapshotFolder> {
-        &self.snapshots
-    }
-
-    pub(crate) async fn admit(&self, address: NodeAddress, deadline: Instant) -> Result<AdmitReply, String> {
-        match self.proposer.propose(self.authored(CommandBody::AdmitNode(address)), deadline).await {
-            Ok(Applied { outcome: Outcome::Admitted { node_id }, .. }) => {
-                Ok(AdmitReply { lineage: self.lineage(), node_id })
-            }
-            Ok(Applied { outcome, .. }) => Err(format!("the cluster answered an admission with {outcome:?}")),
-            Err(error) => Err(error.to_string()),
-        }
     }
 }
 

@@ -5,23 +5,10 @@ use std::time::Duration;
 
 use quorate_storage::store::StoreOptions;
 
+use crate::NodeIdentity;
 use crate::disk::DiskOptions;
 use crate::history_retention::HistoryOptions;
 use crate::network::Announcement;
-
-/// A node's cluster, and its id there.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct NodeIdentity {
-    /// The cluster's lineage.
-    pub lineage: u64,
-    /// The node's id in it, never used before and never again.
-    pub node_id: u64,
-}
-
-impl NodeIdentity {
-    /// The id of the node that a cluster begins with.
-    pub const FIRST_NODE_ID: u64 = 1;
-}
 
 /// What a replica needs to know of its node.
 #[derive(Debug, Clone)]

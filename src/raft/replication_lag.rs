@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use quorate_runtime::telemetry::{METRICS, MemberLabels, seconds};
 
+use crate::NodeId;
+
 /// The number of remembered moments: one a second for a busy log.
 const MAX_SAMPLES: usize = 4096;
 
@@ -41,12 +43,12 @@ impl LogEndHistory {
     }
 
     /// Publishes the lateness of the members whose last index is known.
-    pub(crate) fn publish(&self, now: Instant, matched: &BTreeMap<u64, u64>) {
+    pub(crate) fn publish(&self, now: Instant, matched: &BTreeMap<NodeId, u64>) {
         // Removes the values of former members.
         METRICS.member_lateness.clear();
         for (member, matched) in matched {
             let late = seconds(self.late(now, *matched));
-            METRICS.member_lateness.get_or_create(&MemberLabels { member: *member }).set(late);
+            METRICS.member_lateness.get_or_create(&MemberLabels { member: member.0 }).set(late);
         }
     }
 }

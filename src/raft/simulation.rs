@@ -19,8 +19,8 @@ pub use crate::network::{MessageStream, RequestQueue};
 use crate::openraft_types::Entry;
 use crate::replica::Replica;
 use crate::replica_error::ReplicaError;
-use crate::replica_options::{NodeIdentity, ReplicaOptions};
-use crate::{Command, identity};
+use crate::replica_options::ReplicaOptions;
+use crate::{Command, NodeId, NodeIdentity, identity};
 
 /// The dependencies of a replica.
 pub struct ReplicaDependencies<S> {
@@ -73,7 +73,7 @@ pub struct LoggedEntry {
     /// Its command; `None` for entries that Raft appends for itself.
     pub command: Option<Command>,
     /// The members from this entry on, if it changes them.
-    pub members: Option<BTreeSet<u64>>,
+    pub members: Option<BTreeSet<NodeId>>,
 }
 
 impl LoggedEntry {

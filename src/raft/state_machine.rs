@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::{FutureExt, Stream, StreamExt};
-use openraft::EntryPayload;
-use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::metrics::RaftMetrics;
+use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use quorate_core::model::{Revision, SubjectRelationFilter, SuspensionHistory, TimestampMs, TupleFilter, limits};
 use quorate_runtime::log_info;
 use quorate_runtime::telemetry::{METRICS, seconds};
@@ -17,13 +18,16 @@ use quorate_storage::store::{CheckpointStore, StoreError};
 use tokio::sync::watch;
 
 use crate::apply::{
-    AppliedState, Applier, Apply, ApplyError, ClusterSettings, FloorTable, HolderTable, PointTable, RunningShadows,
+    AppliedState, Applier, Apply, ApplyError, ClusterSettings, FloorTable, HolderTable, PointTable, RecentHashes,
+    RunningShadows,
 };
 use crate::disk_health::DiskTimer;
-use crate::fencing::RecentHashes;
-use crate::openraft_types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::entry::Entry;
+use crate::openraft_types::{
+    LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, log_id_at, meta_of, to_apply,
+};
 use crate::snapshot::{SnapshotFiles, SnapshotFolder, is_damage};
-use crate::{CommandBody, SupportedLevels, blocking};
+use crate::{CommandBody, NodeId, SupportedLevels, blocking};
 
 /// The maximum number of entries in one batch: limits the memory of a batch, and how long readers wait for the first.
 const BATCH_ENTRIES: usize = 512;
@@ -51,8 +55,48 @@ impl AppliedMark {
     }
 }
 
+/// Follows what a node has applied. No table is ever behind `applied`.
+#[derive(Clone)]
+pub struct AppliedTables {
+    /// The position.
+    pub applied: watch::Receiver<AppliedMark>,
+    /// The floors in force.
+    pub floors: watch::Receiver<Arc<FloorTable>>,
+    /// The running shadows.
+    pub shadows: Arc<RunningShadows>,
+    /// The suspensions.
+    pub suspensions: watch::Receiver<Arc<SuspensionHistory>>,
+    /// The cluster's settings.
+    pub settings: watch::Receiver<Arc<ClusterSettings>>,
+    pub(crate) points: watch::Receiver<Arc<PointTable>>,
+    pub(crate) holders: watch::Receiver<Arc<HolderTable>>,
+    /// The removed members.
+    pub(crate) retired: watch::Receiver<Arc<BTreeSet<NodeId>>>,
+    pub(crate) hashes: Arc<RecentHashes>,
+}
+
+impl AppliedTables {
+    pub(crate) fn settings(&self) -> Arc<ClusterSettings> {
+        Arc::clone(&self.settings.borrow())
+    }
+
+    pub(crate) fn is_retired(&self, node_id: NodeId) -> bool {
+        self.retired.borrow().contains(&node_id)
+    }
+}
+
 /// openraft's interface to the Raft instance of one node.
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
+
+/// A copy of the metrics: holding the reference would block openraft's writer.
+pub(crate) fn metrics_of(raft: &Raft) -> RaftMetrics<TypeConfig> {
+    raft.metrics().borrow_watched().clone()
+}
+
+/// How long followers keep a leader that they do not hear from, and how long a leader counts a silent member as answering.
+pub(crate) fn election_timeout(raft: &Raft) -> Duration {
+    Duration::from_millis(raft.config().election_timeout_max)
+}
 
 /// The state machine of one node.
 pub struct StateMachine {
@@ -65,9 +109,10 @@ pub struct StateMachine {
     points: watch::Sender<Arc<PointTable>>,
     holders: watch::Sender<Arc<HolderTable>>,
     suspensions: watch::Sender<Arc<SuspensionHistory>>,
-    retired: watch::Sender<Arc<BTreeSet<u64>>>,
+    retired: watch::Sender<Arc<BTreeSet<NodeId>>>,
     settings: watch::Sender<Arc<ClusterSettings>>,
     levels: SupportedLevels,
+    commits: Arc<DiskTimer>,
     recent_changes: Option<Arc<RecentChanges>>,
     /// How long the last batch took to apply. Decides on which thread the next one is applied, never its result.
     took: Duration,
@@ -81,7 +126,8 @@ impl StateMachine {
         snapshots: Arc<SnapshotFolder>,
         levels: SupportedLevels,
     ) -> Result<Self, StoreError> {
-        let applier = Box::new(Applier::open(Arc::clone(&store))?.supporting(levels));
+        let commits = Arc::<DiskTimer>::default();
+        let applier = Box::new(Applier::open(Arc::clone(&store))?.supporting(levels).timed(Arc::clone(&commits) as _));
         let mark = AppliedMark::of(applier.state());
         let floors = watch::Sender::new(Arc::clone(applier.floors()));
         let shadows = Arc::<RunningShadows>::default();
@@ -106,6 +152,7 @@ impl StateMachine {
             retired,
             settings,
             levels,
+            commits,
             recent_changes: None,
             took,
         })
@@ -123,58 +170,28 @@ impl StateMachine {
     }
 
     /// Follows what is applied.
-    pub(crate) fn watch(&self) -> watch::Receiver<AppliedMark> {
-        self.applied.subscribe()
-    }
-
-    /// Follows the floors in force. Never behind the index of [`StateMachine::watch`].
-    pub(crate) fn watch_floors(&self) -> watch::Receiver<Arc<FloorTable>> {
-        self.floors.subscribe()
-    }
-
-    /// The running shadows, always up to date.
-    pub(crate) fn shadows(&self) -> Arc<RunningShadows> {
-        Arc::clone(&self.shadows)
-    }
-
-    /// Follows the enforcement points. Never behind the index of [`StateMachine::watch`].
-    pub(crate) fn watch_points(&self) -> watch::Receiver<Arc<PointTable>> {
-        self.points.subscribe()
-    }
-
-    /// Follows the holders of read leases. Never behind the index of [`StateMachine::watch`].
-    pub(crate) fn watch_holders(&self) -> watch::Receiver<Arc<HolderTable>> {
-        self.holders.subscribe()
-    }
-
-    /// Follows the suspensions. Never behind the index of [`StateMachine::watch`].
-    pub(crate) fn watch_suspensions(&self) -> watch::Receiver<Arc<SuspensionHistory>> {
-        self.suspensions.subscribe()
-    }
-
-    /// Follows the removed members of the cluster.
-    pub(crate) fn watch_retired(&self) -> watch::Receiver<Arc<BTreeSet<u64>>> {
-        self.retired.subscribe()
-    }
-
-    /// Follows the cluster's settings. Never behind the index of [`StateMachine::watch`].
-    pub(crate) fn watch_settings(&self) -> watch::Receiver<Arc<ClusterSettings>> {
-        self.settings.subscribe()
-    }
-
-    /// The hash chain at the last entries, always up to date.
-    pub(crate) fn recent_hashes(&self) -> Arc<RecentHashes> {
-        Arc::clone(self.applier.recent_hashes())
+    pub(crate) fn watch(&self) -> AppliedTables {
+        AppliedTables {
+            applied: self.applied.subscribe(),
+            floors: self.floors.subscribe(),
+            shadows: Arc::clone(&self.shadows),
+            suspensions: self.suspensions.subscribe(),
+            settings: self.settings.subscribe(),
+            points: self.points.subscribe(),
+            holders: self.holders.subscribe(),
+            retired: self.retired.subscribe(),
+            hashes: Arc::clone(self.applier.recent_hashes()),
+        }
     }
 
     /// The timer of the writes to the state.
     pub(crate) fn write_timer(&self) -> Arc<DiskTimer> {
-        Arc::clone(self.applier.commits())
+        Arc::clone(&self.commits)
     }
 
     /// The last applied entry.
     pub(crate) fn last_applied(&self) -> Option<LogId> {
-        self.applier.state().last
+        self.applier.state().last.map(log_id_at)
     }
 
     fn publish(&self) {
@@ -196,13 +213,13 @@ impl StateMachine {
         self.applied.send_replace(AppliedMark::of(self.applier.state()));
     }
 
-    fn apply_chunk(&mut self, chunk: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+    fn apply_chunk(&mut self, chunk: Vec<(Entry, Option<ApplyResponder<TypeConfig>>)>) -> io::Result<()> {
         let (entries, responders): (Vec<_>, Vec<_>) = chunk.into_iter().unzip();
         let begin = Instant::now();
         if let Some(recent_changes) = &self.recent_changes
             && let Some(entry) = entries.iter().rfind(|entry| concerns_every_check(entry))
         {
-            recent_changes.note_change_of_everything(Revision::new(entry.log_id.index));
+            recent_changes.note_change_of_everything(Revision::new(entry.position.index));
         }
         let applied = self.applier.apply(&entries).map_err(io::Error::other)?;
         self.publish();
@@ -221,10 +238,7 @@ impl StateMachine {
 
 /// The first entry of a leader and a change of the members concern no check.
 fn concerns_every_check(entry: &Entry) -> bool {
-    match &entry.payload {
-        EntryPayload::Normal(command) => command.body.concerns_every_check(),
-        EntryPayload::Blank | EntryPayload::Membership(_) => false,
-    }
+    entry.command().is_some_and(|command| command.body.concerns_every_check())
 }
 
 /// Publishes `value` to the watchers of the channel, if it has changed.
@@ -243,14 +257,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotBuilder = StateSnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        let state = self.applier.state();
-        Ok((state.last, state.membership.clone()))
+        let SnapshotMeta { last_log_id, last_membership } = meta_of(self.applier.state());
+        Ok((last_log_id, last_membership))
     }
 
-    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + Send,
     {
+        let mut entries = entries.map(|next| next.map(|(entry, responder)| (to_apply(entry), responder)));
         while let Some(first) = entries.next().await {
             let mut chunk = vec![first?];
             let mut tuples = tuples_of(&chunk[0].0);
@@ -286,7 +301,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         };
         blocking::run_blocking(install).await?;
         self.applier.reload().map_err(io::Error::other)?;
-        let installed = self.applier.state().last;
+        let installed = self.last_applied();
         if installed != meta.last_log_id {
             let what = format!("the snapshot says {:?} and its files say {installed:?}", meta.last_log_id);
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
@@ -348,10 +363,7 @@ const INLINE_TUPLES: usize = 200;
 pub(crate) fn are_brief<'a>(entries: impl Iterator<Item = &'a Entry>) -> bool {
     let mut tuples = 0;
     for entry in entries {
-        let more = match &entry.payload {
-            EntryPayload::Normal(command) => named_tuples(&command.body),
-            EntryPayload::Blank | EntryPayload::Membership(_) => Some(0),
-        };
+        let more = entry.command().map_or(Some(0), |command| named_tuples(&command.body));
         tuples += more.unwrap_or(usize::MAX).min(INLINE_TUPLES + 1);
         if tuples > INLINE_TUPLES {
             return false;
@@ -363,10 +375,7 @@ pub(crate) fn are_brief<'a>(entries: impl Iterator<Item = &'a Entry>) -> bool {
 /// How many tuples an entry contains, which are held in memory while it is applied. An entry that works on scanned
 /// tuples is a batch by itself.
 pub(crate) fn tuples_of(entry: &Entry) -> usize {
-    match &entry.payload {
-        EntryPayload::Normal(command) => named_tuples(&command.body).unwrap_or(0),
-        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
-    }
+    entry.command().and_then(|command| named_tuples(&command.body)).unwrap_or(0)
 }
 
 /// How many tuples a command names, if it works on no others; `None` if it works on scanned tuples.
@@ -391,6 +400,8 @@ pub(crate) fn named_tuples(body: &CommandBody) -> Option<usize> {
         | CommandBody::SetHomeRegion { .. }
         | CommandBody::RepairTime(_)
         | CommandBody::AnnounceMemberChange
+        | CommandBody::ChangeBackups(_)
+        | CommandBody::AlterStore(_)
         | CommandBody::ChangeReadLeases(_)
         | CommandBody::CreateStore(_)
         | CommandBody::DeleteStore(_)
@@ -433,7 +444,7 @@ mod tests {
     use quorate_storage::store::{RocksStore, StoreOptions};
 
     use super::*;
-    use crate::openraft_types::{Entry, LogId};
+    use crate::openraft_types::Entry;
     use crate::{
         Command, CommandBody, DeleteTuples, FeatureLevel, NodeAddress, RaiseLevel, RemoveExpired, WriteSchema,
         WriteTuples,
@@ -455,11 +466,11 @@ mod tests {
             let keys = vec![key.clone(); BATCH_TUPLES / 2];
             let remove = RemoveExpired { store: StoreId::DEFAULT, until: TimestampMs(0), keys };
             let body = Arc::new(CommandBody::RemoveExpired(remove));
-            let log_id = LogId { leader_id: LeaderId::new(1, 1).to_committed(), index };
+            let log_id = LogId { leader_id: LeaderId::new(1, NodeId(1)).to_committed(), index };
             let payload = EntryPayload::Normal(Command::new(1, TimestampMs(0), body));
             Ok((Entry { log_id, payload }, None))
         };
-        let applied = machine.watch();
+        let applied = machine.watch().applied;
         let mut before_each = Vec::new();
         let entries = stream::iter((1..=5).map(entry));
         let entries = entries.inspect(|_| before_each.push(applied.borrow().revision.index()));
@@ -468,7 +479,7 @@ mod tests {
     }
 
     fn entry(body: CommandBody) -> Entry {
-        let log_id = LogId { leader_id: LeaderId::new(1, 1).to_committed(), index: 1 };
+        let log_id = LogId { leader_id: LeaderId::new(1, NodeId(1)).to_committed(), index: 1 };
         let command = Command::new(1, TimestampMs(0), Arc::new(body));
         Entry { log_id, payload: EntryPayload::Normal(command) }
     }
@@ -521,7 +532,7 @@ mod tests {
             subject(SubjectFilter { relation: SubjectRelationFilter::Any, ..named }),
         ];
         let brief = |bodies: Vec<CommandBody>| {
-            let entries: Vec<Entry> = bodies.into_iter().map(entry).collect();
+            let entries: Vec<_> = bodies.into_iter().map(entry).map(to_apply).collect();
             are_brief(entries.iter())
         };
         assert!(brief(vec![write(INLINE_TUPLES - 1, &[&one]), CommandBody::AdmitNode(NodeAddress::default())]));
@@ -550,7 +561,7 @@ mod tests {
                 request: None,
             }),
             CommandBody::AdvanceWatermark { oldest: Revision::new(1) },
-            CommandBody::RaiseLevel(RaiseLevel { to: FeatureLevel::EXPIRATION, members: [1].into() }),
+            CommandBody::RaiseLevel(RaiseLevel { to: FeatureLevel::EXPIRATION, members: [NodeId(1)].into() }),
         ] {
             assert!(!brief(vec![write(1, &[]), body.clone()]), "{body:?}");
         }

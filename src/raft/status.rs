@@ -13,7 +13,7 @@ use crate::apply::ClusterSettings;
 use crate::network::RoundTrips;
 use crate::openraft_types::TypeConfig;
 use crate::state_machine::AppliedMark;
-use crate::{LocalReadStatus, NodeAddress, SupportedLevels};
+use crate::{Lineage, LocalReadStatus, NodeAddress, NodeId, SupportedLevels};
 
 /// The role of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub enum Role {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
     /// Its id.
-    pub node_id: u64,
+    pub node_id: NodeId,
     /// Its addresses.
     pub address: NodeAddress,
     /// Whether it votes.
@@ -55,15 +55,15 @@ pub struct MemberStatus {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaStatus {
     /// The cluster's lineage.
-    pub lineage: u64,
+    pub lineage: Lineage,
     /// This node.
-    pub node_id: u64,
+    pub node_id: NodeId,
     /// Its role.
     pub role: Role,
     /// The term it is in.
     pub term: u64,
     /// The leader that it follows.
-    pub leader: Option<u64>,
+    pub leader: Option<NodeId>,
     /// If this node leads others: the time since it sent the last request that a majority of the voters has answered.
     pub confirmed: Option<Duration>,
     /// End of its log.
@@ -123,7 +123,7 @@ impl ReplicaStatus {
         }
     }
 
-    pub(crate) fn new(lineage: u64, removed: bool, metrics: &RaftMetrics<TypeConfig>, local: LocalStatus) -> Self {
+    pub(crate) fn new(lineage: Lineage, removed: bool, metrics: &RaftMetrics<TypeConfig>, local: LocalStatus) -> Self {
         let LocalStatus {
             oldest,
             applied,
@@ -138,9 +138,9 @@ impl ReplicaStatus {
         } = local;
         let index = |id: &Option<super::openraft_types::LogId>| id.as_ref().map_or(0, |id| id.index);
         let membership = metrics.membership_config.membership();
-        let voters: std::collections::BTreeSet<u64> = membership.voter_ids().collect();
+        let voters: std::collections::BTreeSet<NodeId> = membership.voter_ids().collect();
         // The leader does not know the last index of a member that it has not heard from.
-        let matched = |id: &u64| Some(metrics.replication.as_ref()?.get(id)?.as_ref()?.index);
+        let matched = |id: &NodeId| Some(metrics.replication.as_ref()?.get(id)?.as_ref()?.index);
         let members = membership.nodes().map(|(id, address)| MemberStatus {
             node_id: *id,
             address: address.clone(),

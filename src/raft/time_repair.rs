@@ -13,11 +13,16 @@ use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::{ExpiredPage, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
 
+use crate::authors::authored;
+use crate::leader::LeaderWatch;
 use crate::leader_confirmation::is_quorum;
-use crate::network::{MessageKind, Rpc};
+use crate::network::{MessageKind, Peers, Rpc};
+use crate::node_clock::NodeClock;
 use crate::proposal::Propose as _;
-use crate::replica::Replica;
-use crate::{CommandBody, FeatureLevel, RepairTime, blocking, codec};
+use crate::propose::Proposer;
+use crate::read_index::ReadIndex;
+use crate::state_machine::AppliedTables;
+use crate::{CommandBody, FeatureLevel, NodeId, RepairTime, blocking, codec};
 
 /// Time limit for a member to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -51,13 +56,13 @@ pub struct ClockSurvey {
     /// The wall clock of the node that asked.
     pub time: TimestampMs,
     /// By member; `None` if it does not answer, or runs an earlier version.
-    pub answers: BTreeMap<u64, Option<ClockAnswer>>,
+    pub answers: BTreeMap<NodeId, Option<ClockAnswer>>,
 }
 
 impl ClockSurvey {
     /// The members that gave this answer.
     #[must_use]
-    pub fn members(&self, answer: Option<ClockAnswer>) -> Vec<u64> {
+    pub fn members(&self, answer: Option<ClockAnswer>) -> Vec<NodeId> {
         self.answers.iter().filter(|(_, given)| **given == answer).map(|(id, _)| *id).collect()
     }
 }
@@ -114,10 +119,21 @@ impl TimeRepairPlan {
     }
 }
 
-impl Replica {
+/// Confirms jumps of the clocks, and sets the time of the log back.
+pub struct TimeRepair {
+    pub(crate) clock: Arc<NodeClock>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) leader: LeaderWatch,
+    pub(crate) tables: AppliedTables,
+    pub(crate) proposer: Arc<Proposer>,
+    pub(crate) read_index: ReadIndex,
+    pub(crate) store: Arc<dyn StateStore>,
+}
+
+impl TimeRepair {
     /// Makes every member whose wall clock agrees with this node's stop doubting it.
     pub fn confirm_time(&self) -> BoxFuture<'_, ClockSurvey> {
-        Box::pin(self.survey_clocks(ClockQuestion { time: self.node_clock().wall(), confirm: true }))
+        Box::pin(self.survey_clocks(ClockQuestion { time: self.clock.wall(), confirm: true }))
     }
 
     /// Sets the log's time back to this node's wall clock, if it is ahead; with `dry_run`, only says what that would do.
@@ -135,8 +151,9 @@ impl Replica {
                 let message = "nothing was changed: the clock of this node jumped back meanwhile; try again";
                 return Err(Error::new(ErrorCode::WrongState, message).with_effect(Effect::None));
             }
-            let repair = self.authored(CommandBody::RepairTime(RepairTime { from: plan.from, to }));
-            if self.proposer().propose(repair, deadline).await?.outcome.refusal().is_some() {
+            let repair =
+                authored(self.tables.settings().level, CommandBody::RepairTime(RepairTime { from: plan.from, to }));
+            if self.proposer.propose(repair, deadline).await?.outcome.refusal().is_some() {
                 let message = "nothing was changed: the time of the log was repaired meanwhile";
                 return Err(Error::new(ErrorCode::WrongState, message).with_effect(Effect::None));
             }
@@ -148,8 +165,8 @@ impl Replica {
 
     async fn plan_time_repair(&self, dry_run: bool, deadline: Instant) -> Result<TimeRepairPlan, Error> {
         let refused = |why: String| Err(Error::new(ErrorCode::WrongState, why));
-        self.catch_up(deadline).await?;
-        let level = self.settings().level;
+        self.read_index.catch_up(&self.tables.applied, deadline).await?;
+        let level = self.tables.settings().level;
         // A dry run needs only the index of expirations, and helps to decide on the upgrade.
         let needed = if dry_run { FeatureLevel::EXPIRATION } else { FeatureLevel::TIME_REPAIR };
         if level < needed {
@@ -159,17 +176,17 @@ impl Replica {
                 FeatureLevel::TIME_REPAIR
             ));
         }
-        let from = self.applied().borrow().cluster_time;
-        let store = Arc::clone(self.store());
-        let to = self.node_clock().wall();
+        let from = self.tables.applied.borrow().cluster_time;
+        let store = Arc::clone(&self.store);
+        let to = self.clock.wall();
         let plan = blocking::run_blocking(move || Ok::<_, io::Error>(TimeRepairPlan::read(&*store, from, to))).await;
         let plan = plan.map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))??;
         if dry_run || !plan.is_needed || Mutant::RepairByOneClock.is_on() {
             return Ok(plan);
         }
         // A repair brings access back, so no single clock decides it.
-        let survey = self.survey_clocks(ClockQuestion { time: self.node_clock().wall(), confirm: false }).await;
-        let voters = self.leader().voters();
+        let survey = self.survey_clocks(ClockQuestion { time: self.clock.wall(), confirm: false }).await;
+        let voters = self.leader.voters();
         let time = survey.time.to_rfc3339();
         let differing = survey.members(Some(ClockAnswer::Differs));
         if let Some(id) = differing.iter().find(|id| voters.iter().any(|set| set.contains(*id))) {
@@ -177,7 +194,7 @@ impl Replica {
                 "it is {time} on this node, but not on node {id}: synchronise the clocks of all voters"
             ));
         }
-        let agreeing: BTreeSet<u64> = survey.members(Some(ClockAnswer::Agrees)).into_iter().collect();
+        let agreeing: BTreeSet<NodeId> = survey.members(Some(ClockAnswer::Agrees)).into_iter().collect();
         if !is_quorum(&voters, &agreeing) {
             return refused(format!(
                 "no majority of the voters confirmed that it is {time}; see `quorate cluster status`"
@@ -187,24 +204,29 @@ impl Replica {
     }
 
     async fn survey_clocks(&self, question: ClockQuestion) -> ClockSurvey {
-        let asked = self.peers().others().into_iter().map(|(id, address)| self.ask_about_clock(id, address, question));
+        let asked = self.peers.others().into_iter().map(|(id, address)| self.ask_about_clock(id, address, question));
         let asked: Vec<_> = asked.collect();
-        let mut answers: BTreeMap<u64, Option<ClockAnswer>> = join_all(asked).await.into_iter().collect();
-        answers.insert(self.node_id(), Some(self.answer_about_clock(question)));
+        let mut answers: BTreeMap<NodeId, Option<ClockAnswer>> = join_all(asked).await.into_iter().collect();
+        answers.insert(self.peers.node_id(), Some(self.answer_about_clock(question)));
         ClockSurvey { time: question.time, answers }
     }
 
-    async fn ask_about_clock(&self, id: u64, address: String, question: ClockQuestion) -> (u64, Option<ClockAnswer>) {
+    async fn ask_about_clock(
+        &self,
+        id: NodeId,
+        address: String,
+        question: ClockQuestion,
+    ) -> (NodeId, Option<ClockAnswer>) {
         let payload = codec::encode(&question);
         // An earlier version refuses the message.
         let reply =
-            self.peers().call(Rpc::Heartbeat, &address, id, MessageKind::CompareClock, payload, ANSWER_TIMEOUT).await;
+            self.peers.call(Rpc::Heartbeat, &address, id, MessageKind::CompareClock, payload, ANSWER_TIMEOUT).await;
         (id, reply.ok().and_then(|reply| codec::decode(&reply).ok()))
     }
 
     /// This node's answer to a question about its clock.
     pub(crate) fn answer_about_clock(&self, ClockQuestion { time, confirm }: ClockQuestion) -> ClockAnswer {
-        let clock = self.node_clock();
+        let clock = &self.clock;
         if confirm && clock.follow_to(time) {
             log_warn!(time = time.to_rfc3339(), "an operator has confirmed the jump of the clock");
             ClockAnswer::Confirmed

@@ -20,6 +20,10 @@ pub enum Mutant {
     CopiesTakePart,
     /// A process at a new address counts for a majority, even if its original may have another one.
     CopyJoinsMinority,
+    /// The first listed node takes a silent one for empty, and forms a cluster.
+    FormsBesideSilence,
+    /// A voter is removed for an empty node while another one is still being replaced.
+    ReplacesTwoAtOnce,
     /// A conflict proves the loss of entries that were acknowledged only after the append was sent.
     OvertakingFences,
     /// The appends of a stream do not wait for their turn to enter Raft.
@@ -44,6 +48,8 @@ pub enum Mutant {
     WatchOffByOne,
     /// The trail of changes skips one entry in fifty.
     TrailSkipsEntry,
+    /// The log that a node gives to a continuous backup lacks one entry in fifty.
+    BackupSkipsEntry,
     /// Decisions are cached by question only: the key lacks the index that they were made at.
     CacheWithoutIndex,
     /// Each question of a bulk check is answered from a snapshot of its own.
@@ -106,8 +112,22 @@ pub enum Mutant {
     UndoForgetsVersions,
     /// A write that was taken back, and its undo, keep an earlier write from being taken back.
     UndosAreLaterChanges,
+    /// An undo overlooks that the schema gives more than it did before the write.
+    UndoIgnoresWiderSchema,
+    /// An undo takes an attribute without a value for unknown, although it has a default or is asked for with `has`.
+    UndoIgnoresDefaults,
+    /// A filter has the NULL of SQL. The engine looks for it itself.
+    FilterNullAsInSql,
+    /// A filter forgets the suspensions. The engine looks for it itself.
+    FilterIgnoresSuspensions,
     /// A move to another cluster leaves the suspensions behind. The command line looks for it itself.
     MoveWithoutSuspensions,
+    /// A move to another cluster goes on during the rollout of a schema. The command line looks for it itself.
+    MoveIgnoresRollout,
+    /// An edge continues from its index without proving that the cluster has the same history. Edges look for it themselves.
+    EdgeProvesNoHistory,
+    /// An edge whose store or key is gone takes that for an outage. Edges look for it themselves.
+    RejectionIsOutage,
     /// An awaited write waits for no node.
     AwaitSkipsNodes,
     /// An awaited write does not wait for a node that was removed a moment ago.
@@ -168,6 +188,8 @@ impl Mutant {
             "fence-in-memory" => Self::FenceInMemory,
             "copies-take-part" => Self::CopiesTakePart,
             "copy-joins-minority" => Self::CopyJoinsMinority,
+            "forms-beside-silence" => Self::FormsBesideSilence,
+            "replaces-two-at-once" => Self::ReplacesTwoAtOnce,
             "overtaking-fences" => Self::OvertakingFences,
             "appends-out-of-turn" => Self::AppendsOutOfTurn,
             "confirm-waits-for-disk" => Self::ConfirmWaitsForDisk,
@@ -180,6 +202,7 @@ impl Mutant {
             "repair-by-one-clock" => Self::RepairByOneClock,
             "watch-off-by-one" => Self::WatchOffByOne,
             "trail-skips-entry" => Self::TrailSkipsEntry,
+            "backup-skips-entry" => Self::BackupSkipsEntry,
             "cache-without-index" => Self::CacheWithoutIndex,
             "mixed-snapshots" => Self::MixedSnapshots,
             "index-before-data" => Self::IndexBeforeData,
@@ -211,7 +234,14 @@ impl Mutant {
             "undo-ignores-later-grants" => Self::UndoIgnoresLaterGrants,
             "undo-forgets-versions" => Self::UndoForgetsVersions,
             "undos-are-later-changes" => Self::UndosAreLaterChanges,
+            "undo-ignores-wider-schema" => Self::UndoIgnoresWiderSchema,
+            "undo-ignores-defaults" => Self::UndoIgnoresDefaults,
+            "filter-null-as-in-sql" => Self::FilterNullAsInSql,
+            "filter-ignores-suspensions" => Self::FilterIgnoresSuspensions,
             "move-without-suspensions" => Self::MoveWithoutSuspensions,
+            "move-ignores-rollout" => Self::MoveIgnoresRollout,
+            "edge-proves-no-history" => Self::EdgeProvesNoHistory,
+            "rejection-is-outage" => Self::RejectionIsOutage,
             "await-skips-nodes" => Self::AwaitSkipsNodes,
             "await-skips-removed" => Self::AwaitSkipsRemoved,
             "reads-do-not-wait" => Self::ReadsDoNotWait,

@@ -1,9 +1,12 @@
 //! Backups as a use case: what a node provides of its state.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use futures::stream::BoxStream;
-use quorate_core::model::{Error, Revision};
+use quorate_core::model::{Error, Revision, TimestampMs};
+
+use crate::{BackupTable, Lineage, NodeId};
 
 /// The request for a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,9 +32,9 @@ pub struct BackupFile {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupManifest {
     /// The lineage of the cluster.
-    pub lineage: u64,
+    pub lineage: Lineage,
     /// The node that made the backup.
-    pub node_id: u64,
+    pub node_id: NodeId,
     /// The index of the state.
     pub revision: Revision,
     /// The term of the entry at this index.
@@ -52,4 +55,37 @@ pub struct BackupStream {
     pub manifest: BackupManifest,
     /// The bytes of the requested files, one after another. Ends after the last one, or after an error.
     pub chunks: BoxStream<'static, Result<Vec<u8>, Error>>,
+}
+
+/// How far the continuous backup to a place is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContinuousBackup {
+    /// The address of the place.
+    pub place: String,
+    /// The last entry that can be restored from it; `None` until its first base is complete.
+    pub through: Option<Revision>,
+    /// For how long it may lack writes.
+    pub lag: Duration,
+    /// The entry of the last report.
+    pub reported_at: Revision,
+    /// Whether its process has ended in order.
+    pub is_stopped: bool,
+}
+
+impl ContinuousBackup {
+    /// Those of `table`, at the time `now`.
+    #[must_use]
+    pub fn all(table: BackupTable, now: TimestampMs) -> Vec<Self> {
+        let each = table.into_iter().map(|(place, record)| Self {
+            place,
+            through: record.progress.map(|progress| progress.through),
+            // A report from the future, by a clock that was wrong, must not look current.
+            lag: Duration::from_millis(
+                now.0.abs_diff(record.progress.map_or(record.since, |progress| progress.until).0),
+            ),
+            reported_at: record.reported_at,
+            is_stopped: record.process.is_none(),
+        });
+        each.collect()
+    }
 }

@@ -58,7 +58,7 @@ pub enum StalenessBound {
 
 impl StalenessBound {
     /// The bound as a requirement of its own.
-    pub(crate) fn requirement(self) -> Result<Option<Requirement>, Error> {
+    pub fn requirement(self) -> Result<Option<Requirement>, Error> {
         match self {
             Self::None => Ok(None),
             Self::Within { bound, local_only } => Ok(Some(Requirement::MaxStaleness { bound, local_only })),

@@ -6,21 +6,21 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use quorate_core::model::{Error, ErrorCode, Locality, PlaceName, Revision};
+use quorate_core::model::{Error, ErrorCode, Locality, PlaceName, Revision, StoreUlid};
 use quorate_runtime::telemetry::{Sample, Warning};
 
 use crate::{
-    BackupRequest, BackupStream, ClockSurvey, FeatureLevel, Fence, Footprint, MemberChange, MemberChangeResult,
-    MemberReport, SnapshotProgress, SourceSummary, TimeRepairPlan,
+    BackupRequest, BackupStream, ClockSurvey, ContinuousBackup, FeatureLevel, Fence, Footprint, Lineage, LogExport,
+    MemberChange, MemberChangeResult, MemberReport, NodeId, SnapshotProgress, SourceSummary, StoreSize, TimeRepairPlan,
 };
 
 /// A cluster was formed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClusterFormed {
     /// Its lineage.
-    pub lineage: u64,
+    pub lineage: Lineage,
     /// The id of its first member.
-    pub node_id: u64,
+    pub node_id: NodeId,
 }
 
 /// The stage of a join.
@@ -51,13 +51,13 @@ pub struct JoinProgress {
     /// The stage.
     pub stage: JoinStage,
     /// This node's id.
-    pub node_id: u64,
+    pub node_id: NodeId,
     /// The revision that this node has applied.
     pub applied: Revision,
     /// The revision that the leader had committed when last heard.
     pub target: Revision,
     /// The leader, which sends the log; `None` before it was heard.
-    pub leader_id: Option<u64>,
+    pub leader_id: Option<NodeId>,
     /// The received part of a snapshot, if one is sent instead of the log.
     pub snapshot: Option<SnapshotProgress>,
 }
@@ -87,7 +87,7 @@ pub enum NodeState {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
     /// Its id.
-    pub node_id: u64,
+    pub node_id: NodeId,
     /// `host:port` of its public API.
     pub client_address: String,
     /// `host:port` for the other nodes.
@@ -118,7 +118,7 @@ pub struct LocalReadStatus {
     /// Those by a read index.
     pub reads_by_read_index: u64,
     /// On a leader: the nodes that writes wait for, with the index that each has confirmed.
-    pub awaited: BTreeMap<u64, Revision>,
+    pub awaited: BTreeMap<NodeId, Revision>,
 }
 
 /// What a node knows of itself and its cluster.
@@ -127,13 +127,13 @@ pub struct ClusterStatus {
     /// Its state.
     pub state: NodeState,
     /// Its id; 0 while it has none.
-    pub node_id: u64,
+    pub node_id: NodeId,
     /// The cluster's lineage; `None` while it has none.
-    pub lineage: Option<u64>,
+    pub lineage: Option<Lineage>,
     /// The Raft term.
     pub term: u64,
     /// The leader, if one is known.
-    pub leader_id: Option<u64>,
+    pub leader_id: Option<NodeId>,
     /// The end of its log.
     pub last_log: Revision,
     /// The last index that is committed.
@@ -168,6 +168,8 @@ pub struct ClusterStatus {
     pub home_region: Option<PlaceName>,
     /// `None` while no region has local reads, and no write waits for an earlier lease.
     pub local_reads: Option<LocalReadStatus>,
+    /// The continuous backups, as far as it has applied.
+    pub backups: Vec<ContinuousBackup>,
     /// On a leader: the age of its latest request that a majority of the voters has answered.
     pub confirmed: Option<Duration>,
     /// What an operator should look at.
@@ -182,7 +184,7 @@ impl ClusterStatus {
     pub fn waiting(work: Work, highest_level: FeatureLevel) -> Self {
         Self {
             state: NodeState::Waiting,
-            node_id: 0,
+            node_id: NodeId::NONE,
             lineage: None,
             term: 0,
             leader_id: None,
@@ -203,6 +205,7 @@ impl ClusterStatus {
             highest_level,
             home_region: None,
             local_reads: None,
+            backups: Vec::new(),
             confirmed: None,
             warnings: Vec::new(),
             last_hour: Vec::new(),
@@ -234,7 +237,7 @@ pub struct SnapshotTaken {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodePosition {
     /// Its id.
-    pub node_id: u64,
+    pub node_id: NodeId,
     /// The last log index that it has applied.
     pub applied: Revision,
 }
@@ -263,6 +266,11 @@ pub trait ClusterAdmin: Send + Sync {
     /// The sources of relationships in all stores, as far as this node knows.
     fn source_summary(&self) -> SourceSummary {
         SourceSummary::default()
+    }
+
+    /// This node's settings in TOML, without secrets.
+    fn settings(&self) -> String {
+        String::new()
     }
 
     /// Asks each other member for its status, for at most `timeout`. The reports are messages of the API.
@@ -305,6 +313,16 @@ pub trait ClusterAdmin: Send + Sync {
 
     /// Streams this node's whole state, except files that the client has.
     fn backup(&self, request: BackupRequest) -> BoxFuture<'_, Result<BackupStream, Error>>;
+
+    /// What serves continuous backups.
+    fn log_export(&self) -> Result<&LogExport, Error> {
+        Err(Error::new(ErrorCode::WrongState, "this server keeps no log, so it has no continuous backup"))
+    }
+
+    /// The sizes of the first stores, as far as this node has applied. Must be quick: a scrape needs no key.
+    fn store_sizes(&self) -> Vec<(StoreUlid, StoreSize)> {
+        Vec::new()
+    }
 
     /// Writes a snapshot and removes the log that it covers.
     fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotTaken, Error>>;

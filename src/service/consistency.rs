@@ -1,6 +1,7 @@
 //! The freshness that a client asks for, and the requirement on a view that follows from it and from its zookie.
 
-use quorate_consistency::{Requirement, Zookie, ZookieError, ZookieOrigin};
+use quorate_consistency::{Requirement, Zookie, ZookieOrigin};
+use quorate_convert::ZookieList;
 use quorate_core::model::{Error, ErrorCode, Revision};
 
 /// The freshness that a client asks for. The default is for requests that ask for none.
@@ -11,7 +12,7 @@ pub enum Consistency {
     MinimizeLatency,
     /// Everything acknowledged before the request began.
     FullyConsistent,
-    /// Everything up to this token.
+    /// Everything up to this token, or up to each of several with commas between them.
     AtLeastAsFresh(String),
     /// The state at this token.
     AtExactSnapshot(String),
@@ -30,18 +31,12 @@ impl Consistency {
         match self {
             Self::MinimizeLatency => Ok(Requirement::MinimizeLatency),
             Self::FullyConsistent => Ok(Requirement::FullyConsistent),
-            Self::AtLeastAsFresh(token) => {
-                let zookie = match Zookie::decode(token) {
-                    Err(ZookieError::OfSpicedb) => return Ok(Requirement::FullyConsistent),
-                    decoded => decoded?,
-                };
-                match zookie_origin(zookie)? {
-                    ZookieOrigin::Shared => Ok(Requirement::AtLeastAsFresh(zookie.revision)),
-                    ZookieOrigin::Foreign => Ok(Requirement::FullyConsistent),
-                    ZookieOrigin::Lost { through } => Err(lost(zookie, through)),
-                }
+            Self::AtLeastAsFresh(tokens) => {
+                let LowerBound { revision, has_foreign } = LowerBound::from_tokens(tokens, zookie_origin)?;
+                Ok(revision.filter(|_| !has_foreign).map_or(Requirement::FullyConsistent, Requirement::AtLeastAsFresh))
             }
             Self::AtExactSnapshot(token) => {
+                ZookieList::refuse_several(token)?;
                 let zookie = Zookie::decode(token)?;
                 match zookie_origin(zookie)? {
                     ZookieOrigin::Shared => Ok(Requirement::AtExactSnapshot(zookie.revision)),
@@ -54,6 +49,33 @@ impl Consistency {
                 }
             }
         }
+    }
+}
+
+/// What the zookies of `at_least_as_fresh` demand of this cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct LowerBound {
+    /// The highest revision that they name in its history.
+    pub(crate) revision: Option<Revision>,
+    /// Whether one of them is from elsewhere.
+    pub(crate) has_foreign: bool,
+}
+
+impl LowerBound {
+    pub(crate) fn from_tokens(
+        tokens: &str,
+        zookie_origin: impl Fn(Zookie) -> Result<ZookieOrigin, Error>,
+    ) -> Result<Self, Error> {
+        let list = ZookieList::decode(tokens)?;
+        let mut bound = Self { revision: None, has_foreign: list.has_token_of_spicedb() };
+        for &zookie in list.newest() {
+            match zookie_origin(zookie)? {
+                ZookieOrigin::Shared => bound.revision = bound.revision.max(Some(zookie.revision)),
+                ZookieOrigin::Foreign => bound.has_foreign = true,
+                ZookieOrigin::Lost { through } => return Err(lost(zookie, through)),
+            }
+        }
+        Ok(bound)
     }
 }
 
@@ -82,11 +104,18 @@ mod tests {
         let lost = token(3);
         let spicedb = "GhUKEzE2OTM1NDA5NDAzNzMwNDU3Mjc=".to_owned();
         let zookie_origin = |zookie: Zookie| match zookie.lineage {
-            1 => Ok(ZookieOrigin::Shared),
+            1 | 4 => Ok(ZookieOrigin::Shared),
             2 => Ok(ZookieOrigin::Foreign),
             _ => Ok(ZookieOrigin::Lost { through: Revision::new(4) }),
         };
+        let restored = Zookie { lineage: 4, shard: 0, revision: Revision::new(9), store: StoreId::DEFAULT }.encode();
+        let beside_own = |other: &str| Consistency::AtLeastAsFresh(format!("{other},{own}"));
         let cases = [
+            (beside_own(&restored), Ok(Requirement::AtLeastAsFresh(Revision::new(9)))),
+            (beside_own(&foreign), Ok(Requirement::FullyConsistent)),
+            (beside_own(&spicedb), Ok(Requirement::FullyConsistent)),
+            (beside_own(&format!("{foreign},{lost}")), Err(ErrorCode::ZookieFromFuture)),
+            (Consistency::AtExactSnapshot(format!("{own},{own}")), Err(ErrorCode::InvalidZookie)),
             (Consistency::default(), Ok(Requirement::MinimizeLatency)),
             (Consistency::FullyConsistent, Ok(Requirement::FullyConsistent)),
             (Consistency::AtLeastAsFresh(own.clone()), Ok(Requirement::AtLeastAsFresh(Revision::new(5)))),

@@ -17,6 +17,7 @@ use quorate_core::model::{
     Error, ErrorCode, ObjectRef, RelationName, Revision, SchemaVersionId, StoreId, SubjectRef, TimestampMs, Tuple,
     TupleKey, limits,
 };
+use quorate_raft::Lineage;
 
 use crate::request_digest::PagedRead;
 
@@ -101,7 +102,7 @@ pub(crate) enum StreamPosition {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Cursor {
     /// The lineage of the cluster that made it.
-    pub(crate) lineage: u64,
+    pub(crate) lineage: Lineage,
     /// The state that the stream reads.
     pub(crate) revision: Revision,
     /// The request that it belongs to.
@@ -113,7 +114,7 @@ pub(crate) struct Cursor {
 impl Cursor {
     /// A cursor that continues after `after`, in the state that `zookie` names.
     pub(crate) fn after(zookie: Zookie, digest: Digest, after: StreamPosition) -> Self {
-        Self { lineage: zookie.lineage, revision: zookie.revision, digest, after }
+        Self { lineage: Lineage(zookie.lineage), revision: zookie.revision, digest, after }
     }
 
     pub(crate) fn encode(&self) -> String {
@@ -126,7 +127,7 @@ impl Cursor {
     fn body(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(USUAL_BYTES);
         bytes.push(VERSION);
-        bytes.extend(self.lineage.to_be_bytes());
+        bytes.extend(self.lineage.0.to_be_bytes());
         bytes.extend(self.revision.index().to_be_bytes());
         bytes.extend(self.digest.0);
         self.after.encode(&mut bytes);
@@ -154,7 +155,7 @@ impl Cursor {
             return None;
         }
         let mut rest = body.get(1..)?;
-        let lineage = u64::from_be_bytes(read_array(&mut rest)?);
+        let lineage = Lineage(u64::from_be_bytes(read_array(&mut rest)?));
         let revision = Revision::new(u64::from_be_bytes(read_array(&mut rest)?));
         let digest = Digest(read_array(&mut rest)?);
         let after = StreamPosition::parse(&mut rest)?;
@@ -162,7 +163,7 @@ impl Cursor {
     }
 
     /// Refuses a cursor of another cluster or another request.
-    pub(crate) fn belongs(&self, lineage: u64, digest: Digest) -> Result<(), Error> {
+    pub(crate) fn belongs(&self, lineage: Lineage, digest: Digest) -> Result<(), Error> {
         if self.lineage != lineage {
             return Err(invalid("it is from another cluster; start again without it"));
         }
@@ -318,7 +319,7 @@ mod tests {
     fn cursor(subject_relation: &str) -> Cursor {
         let filter = TupleFilter { resource_type: TypeName::new("document").ok(), ..TupleFilter::default() };
         Cursor {
-            lineage: 11,
+            lineage: Lineage(11),
             revision: Revision::new(12),
             digest: Digest::new(StoreId::DEFAULT, PagedRead::Export { filter: Some(&filter) }),
             after: StreamPosition::Tuple(TupleKey {
@@ -372,8 +373,8 @@ mod tests {
     fn a_cursor_belongs_to_one_cluster_and_one_request() {
         let cursor = cursor("");
         let other = Digest::new(StoreId::new(2), EVERYTHING);
-        assert_eq!(cursor.belongs(11, cursor.digest), Ok(()));
-        for refused in [cursor.belongs(12, cursor.digest), cursor.belongs(11, other)] {
+        assert_eq!(cursor.belongs(Lineage(11), cursor.digest), Ok(()));
+        for refused in [cursor.belongs(Lineage(12), cursor.digest), cursor.belongs(Lineage(11), other)] {
             assert_eq!(refused.expect_err("foreign").code, ErrorCode::InvalidCursor);
         }
         assert_ne!(Digest::new(StoreId::DEFAULT, EVERYTHING), other);

@@ -51,7 +51,7 @@ mod tuples;
 mod watch;
 
 pub use backend::{QuestionState, ServiceLimits, WriteReceipt, with_author};
-pub use backup::{BackupFile, BackupManifest, BackupRequest, BackupStream};
+pub use backup::{BackupFile, BackupManifest, BackupRequest, BackupStream, ContinuousBackup};
 pub use call::{Call, Past, StalenessBound};
 pub use check::{BulkCheckAnswer, CheckAnswer, CheckService, Explain};
 pub use cluster::{
@@ -72,7 +72,8 @@ pub use history::{
 };
 pub use load_shedding::AdmissionControl;
 pub use lookup::{
-    ExpandAnswer, LookupResources, LookupService, LookupSubjects, ResourceStream, ResourceWithCursor, SubjectStream,
+    ExpandAnswer, FilterAnswer, LookupResources, LookupService, LookupSubjects, ResourceStream, ResourceWithCursor,
+    SubjectCursors, SubjectStream,
 };
 pub use playground::PlaygroundService;
 pub use quorate_consistency::RaisedFloor;
@@ -82,8 +83,9 @@ pub use quorate_core::engine::{
 };
 pub use quorate_core::model::{RolloutShare, SchemaVersionId};
 pub use quorate_raft::{
-    CallError, ClockAnswer, ClockSurvey, Enforcement, FeatureLevel, Fence, MemberChange, MemberChangeResult,
-    MemberReport, SnapshotProgress, TimeRepairPlan,
+    BackupOverview, BackupProgress, BackupRecord, BackupTable, CallError, ChangeBackups, ClockAnswer, ClockSurvey,
+    Enforcement, FeatureLevel, Fence, HistoryPosition, Lineage, LogExport, LogPiece, LogRead, MemberChange,
+    MemberChangeResult, MemberReport, NodeId, SnapshotProgress, StoreSize, TimeRepairPlan,
 };
 pub use quorate_storage::store::Footprint;
 pub use schema::{

@@ -4,20 +4,23 @@
 //! before the first batch, on the thread that serves the request: see [`batches`].
 
 mod batches;
+mod filter;
+mod subject_pages;
 
 use std::sync::Arc;
 
+pub use filter::FilterAnswer;
 use futures::future::BoxFuture;
 use quorate_consistency::{AnswerTypes, RaisedFloor, Zookie};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{
     self, BatchContext, CancelToken, ExpandedTree, FoundResource, FoundSubject, LookupBudget, ResourceLookup,
-    ResourceQuestion, SubjectLookup, SubjectQuestion,
+    ResourceQuestion, SubjectQuestion,
 };
-use quorate_core::model::{Decision, Error, ObjectId, ObjectRef, RelationName, SuspendedSubjects, Tuple, limits};
-use quorate_runtime::mutants::Mutant;
+use quorate_core::model::{Decision, Error, ObjectId, ObjectRef, RelationName, Tuple, limits};
 use quorate_storage::store::TupleReader;
-use tokio::sync::mpsc;
+pub use subject_pages::SubjectCursors;
+use tokio::sync::{mpsc, watch};
 
 use crate::backend::{Backend, QuestionState, ReadPath};
 use crate::cursor::{Digest, LookupCursors, StreamPosition};
@@ -66,6 +69,14 @@ pub struct ResourceStream {
     pub raised: Option<RaisedFloor>,
     /// Each resource once. It ends after the last batch, or after an error. Dropping it ends the lookup.
     pub batches: mpsc::Receiver<Result<Vec<ResourceWithCursor>, Error>>,
+    is_of_known_objects: watch::Receiver<Option<bool>>,
+}
+
+impl ResourceStream {
+    /// Whether objects without any relationship may have the permission too, and cannot be named. Waits for the first batch.
+    pub async fn is_of_known_objects(&mut self) -> bool {
+        self.is_of_known_objects.wait_for(Option::is_some).await.is_ok_and(|known| *known == Some(true))
+    }
 }
 
 /// Which subjects of a kind have a permission on an object?
@@ -92,6 +103,8 @@ pub struct SubjectStream {
     pub raised: Option<RaisedFloor>,
     /// Each subject once. It ends after the last batch, or after an error. Dropping it ends the lookup.
     pub batches: mpsc::Receiver<Result<Vec<FoundSubject>, Error>>,
+    /// The cursors of the results.
+    pub cursors: SubjectCursors,
 }
 
 /// The answer to an expansion.
@@ -163,11 +176,14 @@ impl LookupService {
             // Results beyond the limit must not be evaluated.
             let mut left = if limit == 0 { usize::MAX } else { limit };
             let cursors = LookupCursors::new(zookie, digest, walked_at);
+            let (scope, is_of_known_objects) = watch::channel(None);
             let next = move |mut lookup: ResourceLookup,
                              ready: &ReadySchema,
                              tuples: &dyn TupleReader,
                              turn: &BatchContext| {
-                let Some(found) = lookup.next_batch(&ready.plan, tuples, turn, left)? else { return Ok(None) };
+                let found = lookup.next_batch(&ready.plan, tuples, turn, left)?;
+                scope.send_replace(Some(lookup.is_of_known_objects()));
+                let Some(found) = found else { return Ok(None) };
                 left -= found.len();
                 let with_cursor = |FoundResource { id, decision, position }| ResourceWithCursor {
                     id,
@@ -179,36 +195,13 @@ impl LookupService {
             };
             let advice = "continue after the last cursor";
             let batches = self.stream_lookup(call, read_context, version, advice, begin, next).await?;
-            Ok(ResourceStream { zookie, raised, batches })
+            Ok(ResourceStream { zookie, raised, batches, is_of_known_objects })
         })
     }
 
-    /// Looks up subjects.
+    /// Looks up all subjects.
     pub fn lookup_subjects(&self, call: Call, request: LookupSubjects) -> BoxFuture<'_, Result<SubjectStream, Error>> {
-        Box::pin(async move {
-            let scope = AnswerTypes::Type(&request.question.resource.object_type);
-            let state = QuestionState { consistency: &request.consistency, contextual: &request.contextual };
-            let read_context = self.backend.read_context_of_question(call, state, scope, ReadPath::Local).await?;
-            let zookie = read_context.zookie;
-            let raised = read_context.raised.clone();
-            let LookupSubjects { question, context, wildcards, .. } = request;
-            let version = read_context.version_of_list(&question.resource);
-            let mut check_context = read_context.check_context(context);
-            if Mutant::SuspendedAreListed.is_on() {
-                check_context.suspended = SuspendedSubjects::NONE;
-            }
-            let begin = move |ready: &ReadySchema, bounds: LookupBudget| {
-                SubjectLookup::new(&ready.plan, question.clone(), check_context.clone(), bounds)
-            };
-            let next =
-                move |mut lookup: SubjectLookup, ready: &ReadySchema, tuples: &dyn TupleReader, turn: &BatchContext| {
-                    let Some(mut batch) = lookup.next_batch(&ready.plan, tuples, turn)? else { return Ok(None) };
-                    batch.retain(|found| wildcards || !found.id.is_wildcard());
-                    Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
-                };
-            let batches = self.stream_lookup(call, read_context, version, "ask again", begin, next).await?;
-            Ok(SubjectStream { zookie, raised, batches })
-        })
+        self.page_of_subjects(call, request, 0, None)
     }
 
     /// Expands a permission on an object.

@@ -40,6 +40,8 @@ pub(crate) enum PagedRead<'a> {
     Read { consistency: &'a Consistency, filter: &'a TupleFilter, limit: usize },
     /// A lookup of resources: their type, the permission, and the three names of the subject.
     Resources { names: [&'a str; 5], consistency: &'a Consistency, context: &'a str, limit: usize },
+    /// A lookup of subjects: the two names of the resource, the permission, and the subjects' type and relation.
+    Subjects { names: [&'a str; 5], consistency: &'a Consistency, context: &'a str, wildcards: bool, limit: usize },
     /// An export.
     Export { filter: Option<&'a TupleFilter> },
     /// The changes to objects of one type, or of all types.
@@ -81,6 +83,9 @@ impl PagedRead<'_> {
             Self::Resources { names, consistency, context, limit } => {
                 let consistency = consistency.into();
                 json(&(store, Resources { lookup_resources: names, consistency, context, limit }))
+            }
+            Self::Subjects { names, consistency, context, wildcards, limit } => {
+                json(&(store, ("lookup_subjects", names, Freshness::from(consistency), context, wildcards, limit)))
             }
             Self::Export { filter } => json(&(store, Export { filter: filter.map(Filter::from) })),
             Self::Changes { object_type } => json(&(store, ("changes", object_type))),

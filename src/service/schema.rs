@@ -25,6 +25,7 @@ use crate::backend::{Backend, Precheck, ReadContext, keyed};
 use crate::openfga::OpenfgaService;
 use crate::request_digest::RepeatableWrite;
 use crate::schema_text::{read_written, shown, unreadable_at};
+use crate::sources::unmarked_value;
 use crate::tuples::prescan::advance_scan;
 use crate::{Call, Consistency, WriteReceipt, openfga};
 
@@ -181,7 +182,8 @@ impl SchemaService {
             ExpirationClock::LogTime => self.backend.views()?.log_time(),
         };
         let new = Arc::clone(new);
-        let level = self.backend.views()?.level();
+        let views = Arc::clone(self.backend.views()?);
+        let level = views.level();
         let changes = self.backend.changes()?;
         let validate = move || {
             if let Some(reason) = unreadable_at(level, &new) {
@@ -210,6 +212,9 @@ impl SchemaService {
             if let Some(refused) = never_allowed(current.schema(), &new).into_iter().next() {
                 let message = format!("the schema was not changed: {}", refused.what);
                 return Ok(Precheck::Refused(in_use(message, refused.details)));
+            }
+            if let Some(reason) = unmarked_value(views.key_values(), call.store, current.schema(), &new)? {
+                return Ok(Precheck::Refused(in_use(format!("the schema was not changed: {reason}"), Vec::new())));
             }
             let guards = orphaning(current.schema(), &new);
             let bounds = SearchBounds { rows: usize::MAX, until: call.deadline };

@@ -15,6 +15,7 @@ use crate::backend::{Backend, Precheck, ReadContext, keyed, proposal_result};
 use crate::request_digest::RepeatableWrite;
 use crate::schema::{ExpirationClock, Predecessor, ValidSchemaChange, under_way, would_orphan};
 use crate::schema_text::{read_written, to_stored, unreadable_at};
+use crate::sources::unmarked_value;
 use crate::{Call, SchemaService, VersionService, WriteReceipt, WriteSchema};
 
 /// How often a rollout is validated at most, if other changes keep coming first.
@@ -90,11 +91,18 @@ impl ReleaseService {
             self.require_releases(call).await?;
             refuse_models(call)?;
             // A version that is or was in force expires from history some day, so its text is kept.
-            let text = match self.latest(call).await?.kept(id) {
-                Some(_) => None,
-                None => Some(self.versions.read_schema_version(call, id).await?.as_ref().to_owned()),
+            let latest = self.latest(call).await?;
+            let text = self.versions.read_schema_version(call, id).await?;
+            let to_keep = latest.kept(id).is_none().then(|| text.as_ref().to_owned());
+            let views = Arc::clone(self.backend.views()?);
+            let find = move || {
+                let new = quorate_core::schema::read(call.language, &text)?;
+                unmarked_value(views.key_values(), call.store, latest.active_schema()?.schema(), &new)
             };
-            self.change_version(call, id, ReleaseChange::Release { version: id, text }).await
+            if let Some(reason) = self.backend.pool.run(call.deadline, find).await? {
+                return Err(Error::new(ErrorCode::SchemaInUse, format!("the version was not released: {reason}")));
+            }
+            self.change_version(call, id, ReleaseChange::Release { version: id, text: to_keep }).await
         })
     }
 

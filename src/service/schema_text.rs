@@ -40,6 +40,13 @@ pub(crate) fn unreadable_at(level: FeatureLevel, new: &Schema) -> Option<String>
             "`use attributes` needs feature level {needed}, but the cluster is at {level}; see `quorate cluster upgrade`"
         ));
     }
+    if new.outline.uses_defaults && level < FeatureLevel::ATTRIBUTE_DEFAULTS {
+        let needed = FeatureLevel::ATTRIBUTE_DEFAULTS;
+        return Some(format!(
+            "a default of an attribute, or `has`, needs feature level {needed}, but the cluster is at {level}; see `quorate \
+             cluster upgrade`"
+        ));
+    }
     let needed = FeatureLevel::PREFIXED_ANNOTATIONS;
     let name = new.outline.prefixed_annotation.as_ref().filter(|_| level < needed)?;
     Some(format!(

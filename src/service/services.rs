@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_consistency::{ChangeSource, ViewSource};
 use quorate_raft::{EnforcementPoints, Propose};
+use quorate_runtime::config::OpenfgaSection;
 use tokio::sync::watch;
 
 use crate::backend::Backend;
@@ -103,12 +104,19 @@ impl Services {
         self
     }
 
+    /// Sets the limits of OpenFGA's protocol.
+    #[must_use]
+    pub fn with_openfga_limits(mut self, limits: OpenfgaSection) -> Self {
+        self.openfga.limits = limits;
+        self
+    }
+
     /// The use cases of another store in the same process, on the same threads.
     #[must_use]
     pub fn beside(&self) -> Self {
         let mut other = Self::with_backend(Backend::with_pool(self.backend.limits, self.backend.pool.clone()));
         other.playground = self.playground.beside(&other.backend);
-        other
+        other.with_openfga_limits(self.openfga.limits.clone())
     }
 
     /// Connects the node's own parts, once it is a member of a cluster. Only the first call has an effect: a node never

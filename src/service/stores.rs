@@ -6,7 +6,9 @@ use std::time::Instant;
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, Language, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid, limits};
-use quorate_raft::{CreateStore, CreateStoreRefusal, DeleteStore, FeatureLevel};
+use quorate_raft::{
+    AlterStore, CreateStore, CreateStoreRefusal, DeleteStore, FeatureLevel, Refusal, StoreAlteration, StoreSize,
+};
 
 use crate::Call;
 use crate::backend::{Backend, proposal_result};
@@ -105,9 +107,32 @@ impl StoreService {
         name: StoreName,
         language: Language,
     ) -> BoxFuture<'_, Result<CreatedStore, Error>> {
+        self.create(call, Some(name), language)
+    }
+
+    /// Creates an empty store that decides nothing until [`Self::complete_store`].
+    pub fn create_incomplete_store(
+        &self,
+        call: Call,
+        language: Language,
+    ) -> BoxFuture<'_, Result<CreatedStore, Error>> {
+        self.create(call, None, language)
+    }
+
+    fn create(
+        &self,
+        call: Call,
+        name: Option<StoreName>,
+        language: Language,
+    ) -> BoxFuture<'_, Result<CreatedStore, Error>> {
         Box::pin(async move {
             self.require_language(call, language).await?;
+            if name.is_none() {
+                let needed = FeatureLevel::CONTINUOUS_BACKUP;
+                self.backend.require_level(call.deadline, needed, "no store was created: a restore needs").await?;
+            }
             let ulid = StoreUlid::new(self.backend.views()?.now(), rand::random());
+            let name = name.unwrap_or_else(|| StoreRecord::name_while_incomplete(ulid));
             let create = CreateStore { ulid, name: name.clone(), language };
             let created = proposal_result::<CreateStore>(self.backend.propose(call, create.into()).await?)?;
             match created.outcome {
@@ -129,6 +154,63 @@ impl StoreService {
                 }
             }
         })
+    }
+
+    /// The size of a store, as far as this node has applied. A node that is no member yet has the default store too, and knows none.
+    pub fn size(&self, store: StoreId) -> Result<StoreSize, Error> {
+        let Ok(views) = self.backend.views() else { return Ok(StoreSize::default()) };
+        Ok(StoreSize::read(views.key_values(), store)?)
+    }
+
+    /// Gives an incomplete store its name. Succeeds also if it has that name already.
+    pub fn complete_store<'a>(
+        &'a self,
+        call: Call,
+        called: &'a StoreRef,
+        name: StoreName,
+    ) -> BoxFuture<'a, Result<Zookie, Error>> {
+        Box::pin(async move {
+            let (store, zookie, refusal) =
+                self.alter(call, called, StoreAlteration::Complete { name: name.clone() }).await?;
+            match refusal {
+                None => Ok(zookie),
+                Some(Refusal::StoreExists) => {
+                    let message = format!("the store stays incomplete: the name {name} is already in use");
+                    Err(Error::new(ErrorCode::StoreExists, message).with("name", name))
+                }
+                Some(_) if store.name == name && !store.is_incomplete() => Ok(zookie),
+                Some(_) => Err(Error::new(ErrorCode::WrongState, format!("{called} is complete, and keeps its name"))),
+            }
+        })
+    }
+
+    /// Replaces the limit of a store's relationships.
+    pub fn set_limit<'a>(
+        &'a self,
+        call: Call,
+        called: &'a StoreRef,
+        relationships: Option<u64>,
+    ) -> BoxFuture<'a, Result<StoreRecord, Error>> {
+        Box::pin(async move { Ok(self.alter(call, called, StoreAlteration::SetLimit { relationships }).await?.0) })
+    }
+
+    async fn alter(
+        &self,
+        call: Call,
+        called: &StoreRef,
+        change: StoreAlteration,
+    ) -> Result<(StoreRecord, Zookie, Option<Refusal>), Error> {
+        self.backend.require_level(call.deadline, FeatureLevel::STORE_SIZES, "nothing was changed: that needs").await?;
+        let store = if called.is_default() {
+            StoreRecord::of_default()
+        } else {
+            self.find_newest_store(called, call.deadline).await?
+        };
+        let applied = self.backend.propose(call, AlterStore { store: store.id, change }.into()).await?;
+        match applied.outcome.refusal() {
+            Some(Refusal::UnknownStore) => Err(unknown(called)),
+            refusal => Ok((store.clone(), self.backend.zookie(store.id, applied.revision)?, refusal.cloned())),
+        }
     }
 
     /// Refuses a new store if the cluster does not support this language yet.

@@ -14,7 +14,7 @@ use quorate_core::model::{
     TimestampMs, Tuple, TupleKey, TupleUpdate, UpdateKind,
 };
 use quorate_raft::{
-    Applied, CommandBody, DiskShortage, FeatureLevel, Propose, ProposeError, RaiseLevel, Shadow, WriteSchema,
+    Applied, CommandBody, DiskShortage, FeatureLevel, Lineage, Propose, ProposeError, RaiseLevel, Shadow, WriteSchema,
     apply_alone, floors_of, level_of, log_time_of, shadow_of, suspensions_of,
 };
 use quorate_runtime::clock::wall_clock;
@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use crate::backend::Backend;
 use crate::{Call, Past, ServiceLimits, Services, StalenessBound};
 
-/// The lineage of every [`TestNode`].
+/// The lineage of every [`TestNode`], as its zookies carry it.
 pub const LINEAGE: u64 = 0x51;
 /// The age up to which the node answers without asking.
 pub const CEILING: Duration = Duration::from_secs(10);
@@ -246,8 +246,8 @@ impl ViewSource for TestNode {
         Some(Duration::ZERO)
     }
 
-    fn lineage(&self) -> u64 {
-        LINEAGE
+    fn lineage(&self) -> Lineage {
+        Lineage(LINEAGE)
     }
 
     fn level(&self) -> FeatureLevel {

@@ -15,6 +15,7 @@ use quorate_core::model::{
     Error, ErrorCode, Revision, StoreId, Tuple, TupleFilter, TupleKey, TupleUpdate, TypeName, UpdateKind, WriteRecord,
     limits,
 };
+use quorate_raft::Lineage;
 use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::{ChangeRecord, ReadView, history_hashes};
 use tokio::sync::mpsc;
@@ -198,7 +199,9 @@ fn start_zookie(token: &str, store: StoreId) -> Result<Zookie, Error> {
                            snapshot, or without a token";
     let zookie = Zookie::decode(token).map_err(|error| match error {
         ZookieError::OfSpicedb => Error::new(ErrorCode::InvalidZookie, MESSAGE),
-        ZookieError::NotAZookie | ZookieError::Damaged | ZookieError::NewerVersion(_) => error.into(),
+        ZookieError::NotAZookie | ZookieError::Damaged | ZookieError::OfShard(_) | ZookieError::NewerVersion(_) => {
+            error.into()
+        }
     })?;
     if zookie.store == store { Ok(zookie) } else { Err(Error::new(ErrorCode::InvalidZookie, OF_ANOTHER)) }
 }
@@ -221,7 +224,7 @@ struct Watcher {
     stopping: CancellationToken,
     changes: Arc<dyn ChangeSource>,
     store: StoreId,
-    lineage: u64,
+    lineage: Lineage,
     wanted: Watch,
     /// Provides the time by which relationships of a snapshot have expired, and whether the store still exists.
     views: Arc<dyn ViewSource>,
@@ -369,7 +372,7 @@ impl Watcher {
     }
 
     fn zookie(&self, revision: Revision) -> Zookie {
-        Zookie { lineage: self.lineage, shard: 0, revision, store: self.store }
+        Zookie { lineage: self.lineage.0, shard: 0, revision, store: self.store }
     }
 
     async fn send(&self, events: &Events, event: WatchEvent) -> Result<(), StreamError> {

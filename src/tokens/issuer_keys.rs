@@ -19,11 +19,8 @@ use tracing::Level;
 
 use crate::discovery::IssuerAddress;
 use crate::keys::Keys;
-use crate::now_s;
 use crate::verify::{LEEWAY_S, UnverifiedToken};
-
-/// The name by which filters of the log know this module.
-pub(crate) const LOG_TARGET: &str = "quorate_gate::jwt::issuer_keys";
+use crate::{LOG_TARGET, now_s};
 
 /// How long keys count without contact.
 const MAX_KEY_AGE_S: u64 = 24 * 3600;

@@ -10,7 +10,7 @@ use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde_json::Value;
 
-use crate::issuer_keys::LOG_TARGET;
+use crate::LOG_TARGET;
 
 /// The most keys that a token is tried with, and so the most in PEM, which has no ids.
 pub(crate) const MAX_KEYS: usize = 100;

@@ -24,6 +24,9 @@ pub use keys::{Keys, KeysError};
 pub use settings::{JwtSettings, token_type};
 pub use verify::{ALGORITHMS, TokenFault, UnverifiedToken, claims, find_claim, verify_token};
 
+/// The name by which filters of the log know this crate.
+const LOG_TARGET: &str = "quorate_gate::jwt::issuer_keys";
+
 /// The time in seconds since 1970.
 #[must_use]
 pub fn now_s() -> u64 {

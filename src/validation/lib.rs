@@ -34,7 +34,8 @@ use loaded_schema::LoadedSchema;
 pub use openfga::{OpenfgaFileKind, kind as openfga_kind, model_text, tuples_of};
 pub use problem::{Evidence, ValidationProblem, expired_already};
 use proofs::Claims;
-pub use proofs::{ComparedMember, Counterexample, JudgedInvariant, Judgement, Presence, SchemaComparison, compare};
+pub use proofs::{ClaimVerdict, ComparedMember, Counterexample, InvariantVerdict, Presence, SchemaComparison, compare};
+use quorate_core::model::Tuple;
 pub use schema_source::{SchemaFileError, with_imports};
 pub use sections::{Sections, sections};
 pub use store_data::{StoreData, store_data};
@@ -42,6 +43,7 @@ use validation_file::ValidationFile;
 pub use validation_file::{checks_of, relationships_of};
 
 use crate::text_format::file_kind::FileKind;
+use crate::text_format::plain_values::spell_tuple;
 
 /// The stack that a validation needs, since checks may nest deeply.
 pub const STACK_BYTES: usize = 24 << 20;
@@ -56,8 +58,8 @@ pub struct Report {
     /// What was checked; `None` if a problem prevented that.
     pub counts: Option<Counts>,
     /// The valid invariants with their answers. Those that are not proved are among the problems too.
-    pub invariants: Vec<JudgedInvariant>,
-    /// The number of assumptions that they were judged under.
+    pub invariants: Vec<InvariantVerdict>,
+    /// The number of assumptions that they were decided under.
     pub assumptions: usize,
     /// The answer to [`Questions::check`], if the file can have relationships, and they and the schema are valid.
     pub check: Option<Result<ExplainedCheck, ValidationProblem>>,
@@ -124,7 +126,7 @@ pub fn validate(environment: &Environment<'_>, path: &Path, text: &str) -> Repor
 #[must_use]
 pub fn validate_and_answer(environment: &Environment<'_>, path: &Path, text: &str, questions: &Questions) -> Report {
     let mut report = Report::default();
-    let Evaluated { loaded, claims, counts } =
+    let Evaluated { loaded, claims, tuples, counts } =
         match evaluate(environment, path, text, questions.check.as_deref(), &mut report) {
             Ok(evaluated) => evaluated,
             Err(problem) => return problem.into(),
@@ -134,11 +136,12 @@ pub fn validate_and_answer(environment: &Environment<'_>, path: &Path, text: &st
         Err(problem) => report.problems = vec![problem],
     }
     // Proofs need no relationships. They come last, since they can do with whatever time is left.
-    proofs::judge(environment, &loaded, &claims, &mut report);
+    proofs::decide_invariants(environment, &loaded, &claims, &tuples, &mut report);
+    proofs::drop_silenced(environment, (path, text), &mut report.warnings);
     let old = questions.compare_with.as_deref();
     report.comparison = old.map(|old| proofs::compare_with_text(environment, old, &loaded.schema));
     if environment.in_time().is_ok() {
-        report.warnings.splice(0..0, proofs::warnings(environment, &loaded));
+        report.warnings.splice(0..0, proofs::warnings(environment, &loaded, (path, text)));
     }
     report.problems.sort_by_key(|problem| problem.line);
     report
@@ -148,6 +151,7 @@ pub fn validate_and_answer(environment: &Environment<'_>, path: &Path, text: &st
 struct Evaluated {
     loaded: LoadedSchema,
     claims: Claims,
+    tuples: Vec<Tuple>,
     /// What was checked, or the problem that prevented it.
     counts: Result<Counts, ValidationProblem>,
 }
@@ -155,7 +159,7 @@ struct Evaluated {
 impl Evaluated {
     fn of_schema_alone(loaded: LoadedSchema) -> Self {
         let counts = Ok(Counts::Schema { definitions: loaded.schema.definitions.len() });
-        Self { loaded, claims: Claims::default(), counts }
+        Self { loaded, claims: Claims::default(), tuples: Vec::new(), counts }
     }
 }
 
@@ -191,8 +195,12 @@ fn evaluate(
             let missing = || ValidationProblem::whole("there is no schema; give `schema` or `schemaFile`");
             let loaded =
                 LoadedSchema::compile(document.schema.take().ok_or_else(missing)?.load(environment.files, path)?)?;
+            for (line, tuple) in &mut document.tuples {
+                spell_tuple(&loaded.schema, tuple, None).map_err(|why| ValidationProblem::at_line(*line, why))?;
+            }
             let counts = assertions::run(environment, &loaded.schema, &document, check, report);
-            Ok(Evaluated { loaded, claims: document.claims, counts })
+            let tuples = document.tuples.into_iter().map(|(_, tuple)| tuple).collect();
+            Ok(Evaluated { loaded, claims: document.claims, tuples, counts })
         }
     }
 }

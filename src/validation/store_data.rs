@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use quorate_core::model::{Qualifiers, Tuple, TupleKey};
+use quorate_convert::to_tuple;
+use quorate_core::model::{Error, Language, Qualifiers, StoreName, Tuple, TupleKey};
 use quorate_core::schema::spicedb::{self, ImportError, Imported};
 use quorate_core::schema::{Position, Schema};
 
 use crate::schema_source::SchemaSource;
 use crate::text_format::file_kind::FileKind;
 use crate::text_format::line_reader::{Lines, Records};
+use crate::text_format::plain_values::spell_tuple;
+use crate::text_format::relationship_syntax::relationship_to_wire;
 use crate::text_format::table::Table;
 use crate::validation_file::{ValidationFile, expiration_warning};
 use crate::{Environment, ValidationProblem, openfga};
@@ -17,8 +20,10 @@ use crate::{Environment, ValidationProblem, openfga};
 /// A valid schema, and relationships that it allows, each once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreData {
-    /// The name of a new store for an OpenFGA model; `None` for the default store.
+    /// The name of a new store for an OpenFGA model.
     pub openfga_store: Option<String>,
+    /// The name of a new store in SpiceDB's language. Without either name, the data are those of the default store.
+    pub spicedb_store: Option<StoreName>,
     /// The schema or the model, as one text.
     pub schema: String,
     /// The relationships.
@@ -47,6 +52,12 @@ pub fn store_data(
     Ok(stores)
 }
 
+/// Checks `tuple` as a node does that is sent it: a file may have the names of either language, and a store takes only its own.
+pub(crate) fn check_as_sent(language: Language, schema: &Schema, tuple: &Tuple) -> Result<(), Error> {
+    to_tuple(language, Some(relationship_to_wire(tuple)))?;
+    schema.check_tuple(tuple)
+}
+
 /// Of tuples with the same key, keeps the last one.
 pub(crate) fn each_once(tuples: impl Iterator<Item = Tuple>) -> Vec<Tuple> {
     let mut by_key: BTreeMap<TupleKey, Qualifiers> = BTreeMap::new();
@@ -63,7 +74,8 @@ struct DefaultStore<'a> {
 
 impl<'a> DefaultStore<'a> {
     fn add(&mut self, environment: &Environment<'_>, path: &'a Path, text: &str) -> Result<(), ValidationProblem> {
-        let is_table = path.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("csv"));
+        let is_table =
+            path.extension().is_some_and(|ending| ["csv", "tsv"].iter().any(|it| ending.eq_ignore_ascii_case(it)));
         let (schema, tuples) = match FileKind::from_file(path, text) {
             Some(FileKind::Schema) => (Some(SchemaSource::from_file(environment.files, path, text)?), Vec::new()),
             _ if is_table => (None, all(Table::new(text.as_bytes(), 0))?),
@@ -85,7 +97,7 @@ impl<'a> DefaultStore<'a> {
 
     /// `None` if no file was for this store.
     fn finish(
-        self,
+        mut self,
         environment: &Environment<'_>,
         warnings: &mut Vec<ValidationProblem>,
     ) -> Result<Option<StoreData>, ValidationProblem> {
@@ -95,9 +107,11 @@ impl<'a> DefaultStore<'a> {
             return Err(ValidationProblem::whole(MESSAGE).in_file(first));
         }
         let (text, schema) = self.schema(warnings)?;
-        for (path, tuples) in &self.tuples {
-            for (line, tuple) in tuples {
-                schema.check_tuple(tuple).map_err(|error| {
+        for (path, tuples) in &mut self.tuples {
+            for (line, tuple) in tuples.iter_mut() {
+                spell_tuple(&schema, tuple, None)
+                    .map_err(|why| ValidationProblem::at_line(*line, why).in_file(path))?;
+                check_as_sent(Language::Spicedb, &schema, tuple).map_err(|error| {
                     let message = format!("relationship {}: {}", tuple.key, error.message);
                     ValidationProblem::at_line(*line, message).in_file(path)
                 })?;
@@ -105,7 +119,7 @@ impl<'a> DefaultStore<'a> {
             warnings.extend(expiration_warning(tuples, environment.now).map(|warning| warning.in_file(path)));
         }
         let tuples = each_once(self.tuples.into_iter().flat_map(|(_, tuples)| tuples).map(|(_, tuple)| tuple));
-        Ok(Some(StoreData { openfga_store: None, schema: text, tuples }))
+        Ok(Some(StoreData { openfga_store: None, spicedb_store: None, schema: text, tuples }))
     }
 
     /// Joins and compiles the schemas.

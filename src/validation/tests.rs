@@ -154,6 +154,18 @@ fn files_are_joined_to_the_data_of_stores() {
 }
 
 #[test]
+fn loaded_tables_are_read_as_an_import_reads_them() {
+    let schema = "use attributes\ndefinition user {\n relation boss: user\n attribute active: bool\n}";
+    let table = |row: &str| load(2, &[("s.zed", schema), ("t.csv", &format!("resource,relation,subject\n{row}"))]);
+    let loaded = table("user:a,active,bool:TRUE").expect("a value");
+    assert_eq!(loaded[0].tuples[0].key.to_string(), "user:a#active@bool:true");
+    for row in ["user:a,boss,user:ann@example.com", "user:ann@example.com,boss,user:a"] {
+        let problem = table(row).expect_err(row);
+        assert!(problem.starts_with("t.csv:2: ") && problem.contains("ann=40example=2Ecom"), "{problem}");
+    }
+}
+
+#[test]
 fn data_that_does_not_fit_is_refused_at_its_line() {
     for (second, expected) in [
         (
@@ -169,4 +181,21 @@ fn data_that_does_not_fit_is_refused_at_its_line() {
     }
     let refused = load(1, &[("d.txt", "doc:2#viewer@user:a")]).expect_err("no schema");
     assert!(refused.starts_with("d.txt: there is no schema"), "{refused}");
+}
+
+#[test]
+fn tests_of_openfga_are_read_as_its_tools_read_them() {
+    let tests = |expected: &str| {
+        format!(
+            "tuples:\n{TUPLE}tests:\n- name: a\n  check:\n  - user: {expected}\n    object: doc:1\n    assertions:\n      viewer:\n"
+        )
+    };
+    let with_model =
+        |user: &str| report(&[("a.yaml", &format!("model_file: a.fga\n{}", tests(user))), ("a.fga", MODEL)]);
+    let found = with_model("user:b");
+    assert!(found.problems.is_empty(), "{found:?}");
+    assert!(lines(&found.warnings, "a.yaml")[0].starts_with("a.yaml:10: nothing is expected of `viewer`"), "{found:?}");
+    assert_eq!(with_model("user:a").problems.len(), 1, "an empty expectation is false");
+    let found = report(&[("tests.yaml", &tests("user:a"))]);
+    assert!(found.problems[0].message.contains("give `model` or `model_file`"), "{found:?}");
 }

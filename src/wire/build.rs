@@ -20,6 +20,7 @@ const SERVICES: &[&str] = &[
     "quorate/v1/connector.proto",
     "quorate/v1/consistency.proto",
     "quorate/v1/edge.proto",
+    "quorate/v1/filter.proto",
     "quorate/v1/key.proto",
     "quorate/v1/history.proto",
     "quorate/v1/proof.proto",

@@ -14,7 +14,8 @@ TIMEOUT = 30.0
 class Browser:
     """A window. What it asked the network for, and what it complained of, is kept."""
 
-    def __init__(self, driver, chromium, folder):
+    def __init__(self, driver, chromium, folder, after_picture):
+        self.after_picture = after_picture
         self.requests = []
         self.complaints = []
         self.process = subprocess.Popen(
@@ -134,6 +135,7 @@ class Browser:
         shot = self.command("Page.captureScreenshot", {"format": "png", "captureBeyondViewport": True})
         with open(path, "wb") as file:
             file.write(base64.b64decode(shot["data"]))
+        self.after_picture(self, path)
 
     def gather(self):
         """Takes over what was logged since the last time."""

@@ -132,7 +132,8 @@ def invariants_get_four_answers_and_an_example_loads(browser: Browser) -> None:
     picture(browser, "invariants-1280-light")
 
     enter(browser, "invariants", f'{invariants}assumptions:\n  - "document: owner & banned => nil"\n')
-    validated(browser, "No assertions; invariants under 1 assumption: 2 proved")
+    validated(browser, "No assertions, 1 warning; invariants under 1 assumption: 2 proved")
+    assert any("so no proof covers such data" in it for it in texts(browser, ".findings li"))
     with open(saved(browser, "save", "playground.yaml"), "rb") as file:
         choose(browser, "open", {"promises.yaml": file.read()})
     assert value(browser, "invariants").startswith(invariants) and not value(browser, "assertions")

@@ -6,6 +6,7 @@ import subprocess
 import sys
 import traceback
 
+import contrast
 import playground
 import proofs
 import workbench
@@ -446,6 +447,7 @@ STEPS = (
     workbench.markup_stays_text_in_every_field,
     workbench.a_hundred_types_open_grouped_from_one_outwards,
     workbench.attributes_are_shown_with_plain_values,
+    workbench.escaped_ids_have_their_text_beside_them,
     workbench.nothing_jumps_on_a_telephone,
     workbench.each_node_has_its_last_hour,
     *playground.STEPS,
@@ -461,12 +463,13 @@ STEPS = (
     another_store_can_be_looked_at,
     an_openfga_model_is_a_graph_too,
     workbench.a_key_of_one_store_sees_all_but_the_cluster,
+    contrast.all_text_has_enough_contrast,
 )
 
 
 def main():
     failed = 0
-    browser = Browser("chromedriver", CHROMIUM, HOME)
+    browser = Browser("chromedriver", CHROMIUM, HOME, contrast.measure)
     try:
         browser.size(1280, 900)
         for step in STEPS:

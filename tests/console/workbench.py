@@ -380,6 +380,25 @@ def attributes_are_shown_with_plain_values(browser: Browser) -> None:
         browser.sees("default", "#store")
 
 
+def escaped_ids_have_their_text_beside_them(browser: Browser) -> None:
+    # The third would turn the text around, and the fourth is no text.
+    ids = ["ann=40example=2Ecom", "bo", "cy=E2=80=AE", "di=FF"]
+    touch([f"record:Q3=20plan#reader@user:{name}" for name in ids], "--store", "clinic")
+    try:
+        go(browser, "relationships?store=clinic&object=record:Q3=20plan")
+        browser.sees("user:ann=40example=2Ecom", "#own")
+        assert texts(browser, "#own bdi") == ["ann@example.com"]
+        go(browser, "access?resource=record:Q3=20plan&permission=reader")
+        rows_are(browser, [f"user:{name}" for name in ids])
+        assert texts(browser, ".entry > summary bdi") == ["ann@example.com"]
+        browser.click(".entry summary")
+        browser.sees("Q3 plan", ".way")
+        picture(browser, "escaped-1280-light")
+    finally:
+        go(browser, "cluster?store=default")
+        browser.sees("default", "#store")
+
+
 def nothing_jumps_on_a_telephone(browser: Browser) -> None:
     browser.size(390, 800)
     try:

@@ -27,6 +27,20 @@ tests:
         exp_alerts:
           - exp_labels: { severity: page, instance: b, job: quorate }
             exp_annotations: { summary: b does not answer., runbook_url: docs/runbook.md#a-node-is-down }
+  # One backup has stopped. About the other, only a node that is cut off hears nothing.
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_backup_lag_seconds{instance="a",place="gs://stopped"}', values: "0+60x20" }
+      - { series: 'quorate_backup_lag_seconds{instance="a",place="gs://well"}', values: "0+60x20" }
+      - { series: 'quorate_backup_lag_seconds{instance="b",place="gs://well"}', values: "4x20" }
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: QuorateBackupBehind
+        exp_alerts:
+          - exp_labels: { severity: ticket, place: "gs://stopped" }
+            exp_annotations:
+              summary: The backup to gs://stopped lacks the last minutes.
+              runbook_url: docs/runbook.md#a-backup-is-behind
   # One of two disks fills up.
   - interval: 15s
     input_series:
@@ -287,3 +301,34 @@ tests:
             exp_annotations:
               summary: "A file on the disk of a is damaged. Replace the node while the others are whole."
               runbook_url: docs/runbook.md#a-disk-is-corrupt
+  # Two clusters: production has no leader, loses a voter, and says so; staging is well, and grows.
+  - interval: 15s
+    input_series:
+      - { series: 'quorate_leader_known{cluster="production",instance="a"}', values: "0x200" }
+      - { series: 'quorate_leader_known{cluster="staging",instance="s"}', values: "1x200" }
+      - { series: 'quorate_state_age_seconds{cluster="staging",instance="s"}', values: "0.1x200" }
+      - { series: 'quorate_build_info{cluster="production",instance="a"}', values: "1x200" }
+      - { series: 'quorate_build_info{cluster="production",instance="b"}', values: "1x100 _x100" }
+      - { series: 'quorate_build_info{cluster="staging",instance="s"}', values: "1x200" }
+      - { series: 'quorate_build_info{cluster="staging",instance="t"}', values: "_x100 1x100" }
+      - series: 'quorate_problems{cluster="production",instance="a",code="NO_RESERVE",runbook="docs/runbook.md#the-voters-bear-no-loss"}'
+        values: "1x200"
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: QuorateNoLeader
+        exp_alerts:
+          - exp_labels: { severity: page, cluster: production }
+            exp_annotations:
+              summary: No leader reaches a majority of the voters. Writes and fully consistent reads fail.
+              runbook_url: docs/runbook.md#no-leader
+      - eval_time: 33m
+        alertname: QuorateNodeDown
+        exp_alerts:
+          - exp_labels: { severity: page, cluster: production }
+            exp_annotations: { summary: Fewer nodes answer than ten minutes ago., runbook_url: docs/runbook.md#a-node-is-down }
+      - { eval_time: 14m, alertname: QuorateProblem, exp_alerts: [] }
+      - eval_time: 16m
+        alertname: QuorateProblem
+        exp_alerts:
+          - exp_labels: { severity: ticket, cluster: production, code: NO_RESERVE, runbook: docs/runbook.md#the-voters-bear-no-loss }
+            exp_annotations: { summary: The status has the problem NO_RESERVE., runbook_url: docs/runbook.md#the-voters-bear-no-loss }

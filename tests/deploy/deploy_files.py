@@ -1,5 +1,6 @@
 """The files of deploy/ against the binary and against each other: keys, variables, commands, ports, paths, names."""
 
+import itertools
 import json
 import os
 import re
@@ -15,8 +16,9 @@ from tools import Skip, need, run, succeed
 DEPLOY = Path("deploy")
 COMPOSE = [DEPLOY / "compose/three-nodes.yaml", DEPLOY / "compose/two-regions.yaml"]
 KUBERNETES = DEPLOY / "kubernetes"
-GUIDES = [Path("docs/operate/deploying.md"), Path("docs/runbook.md")]
-ROLES = ("client", "gateway", "peer")
+GUIDES = [Path("docs/operate/deploying.md"), Path("docs/runbook.md"), Path("docs/operate/kubernetes.md")]
+CHART = DEPLOY / "helm"
+ROLES = ("client", "gateway", "peer", "metrics")
 
 
 class Product:
@@ -108,7 +110,7 @@ def port(address):
 
 
 def check_yaml_parses(_):
-    paths = sorted(DEPLOY.rglob("*.yaml"))
+    paths = sorted(path for path in DEPLOY.rglob("*.yaml") if "templates" not in path.parts)
     assert len(paths) >= 8, f"only {paths}"
     for path in paths:
         assert documents(path), f"{path} is empty"
@@ -153,7 +155,7 @@ def check_ports_agree(product):
             inside = {port(entry) for entry in service["ports"]}
             assert inside == {expected["client"], expected["gateway"]}, f"{path}: {name} publishes {inside}"
     containers = {entry["name"]: entry["containerPort"] for entry in pod()["containers"][0]["ports"]}
-    assert containers == {"grpc": expected["client"], "https": expected["gateway"], "peer": expected["peer"]}, containers
+    assert containers == dict(zip(("grpc", "https", "peer", "metrics"), expected.values(), strict=True)), containers
     for (kind, name), manifest in manifests().items():
         for entry in manifest["spec"].get("ports", []) if kind == "Service" else []:
             assert entry["port"] == containers[entry["targetPort"]], f"service {name}: {entry}"
@@ -180,7 +182,8 @@ def check_paths_agree(product):
 
 
 def check_variables_exist(product):
-    known = set(re.findall(r"QUORATE_[A-Z_]+", product.help("serve") + product.help("cluster")))
+    known = set(re.findall(r"QUORATE_[A-Z_]+", "".join(map(product.help, ("serve", "cluster", "restore")))))
+    known |= set(re.findall(r"QUORATE_[A-Z_]+", product.help("connect", "run") + product.help("connect", "out", "run")))
     assert "QUORATE_CONFIG" in known and "QUORATE_CA" in known, known
     # What building asks for.
     known |= set(re.findall(r"QUORATE_[A-Z_]+", Path("build/commit.rs").read_text()))
@@ -191,9 +194,9 @@ def check_variables_exist(product):
 
 def commands(text):
     """The calls of `quorate` in the examples of a page, as words; also those by `docker compose run operator`."""
-    for block in re.findall(r"^```\n(.*?)^```", text, re.M | re.S):
+    for block in re.findall(r"^```\w*\n(.*?)^```", text, re.M | re.S):
         for line in block.replace("\\\n", " ").splitlines():
-            for found in re.finditer(r"(?:^|(?<!-\w)[ (])(?:quorate|operator) ([a-z][^|>#;)&]*)", line):
+            for found in re.finditer(r"(?:^|(?<!-\w)(?<!helm install)[ (])(?:quorate|operator) ([a-z][^|>#;)&]*)", line):
                 yield found[1].split()
 
 
@@ -209,7 +212,7 @@ def check_commands_exist(product):
                 flag = word.split("=")[0]
                 known = not flag.startswith("--") or re.search(rf"{flag}\b(?!-)", shown)
                 assert known, f"{path}: `quorate {' '.join(words[:depth])}` has no {flag}"
-        assert count >= 3, f"{path}: found {count} commands"
+        assert count >= (1 if path == GUIDES[2] else 3), f"{path}: found {count} commands"
     assert list(commands("```\nkubectl -n quorate get x\ninstall -g quorate a b\na=$(quorate key create b --scope read) | c\n```\n")) == [
         ["key", "create", "b", "--scope", "read"]
     ]
@@ -220,6 +223,9 @@ def check_alerts_lead_to_runbooks(_):
     places = {re.sub(r"[^a-z -]", "", title.lower()).replace(" ", "-") for title in re.findall(r"^## (.+)$", runbook, re.M)}
     rules = [rule for group in documents(DEPLOY / "prometheus/alerts.yml")[0]["groups"] for rule in group["rules"]]
     for rule in rules:
+        # The status names the runbook of each problem.
+        if rule["annotations"]["runbook_url"] == "{{ $labels.runbook }}":
+            continue
         page, place = rule["annotations"]["runbook_url"].split("#")
         assert page == str(GUIDES[1]) and place in places, f"{rule['alert']}: there is no {place} in {page}"
     named = set(re.findall(r"\bQuorate[A-Z]\w+", runbook))
@@ -232,9 +238,9 @@ def check_alerts_fire_when_they_should(_):
 
 
 def check_guides_name_what_is_there(_):
-    guide, listing = GUIDES[0].read_text(), (DEPLOY / "README.md").read_text()
+    guide, listing = GUIDES[0].read_text() + GUIDES[2].read_text(), (DEPLOY / "README.md").read_text()
     for path in DEPLOY.rglob("*"):
-        if path.is_file() and path.suffix != ".md" and "secrets" not in path.parts:
+        if path.is_file() and path.suffix != ".md" and not {"secrets", "templates"} & set(path.parts):
             assert path.name in listing, f"deploy/README.md says nothing of {path}"
     for named in re.findall(r"\bdeploy/[\w./-]+\w", guide + GUIDES[1].read_text()):
         known = "secrets" in named or Path(named).exists()
@@ -266,6 +272,7 @@ def check_image(_):
     cargo = tomllib.loads(Path("Cargo.toml").read_text())["workspace"]["package"]
     assert releases == [f"rust:{cargo['rust-version']}-slim-trixie", "debian:trixie-slim"], releases
     last = text[text.rindex("\nFROM "):]
+    assert "ca-certificates" in last, "without authorities, the client of a bucket does not even start"
     user = re.search(r"^USER (\d+):(\d+)$", last, re.M)
     assert user and int(user[1]) > 0, "the image runs as root"
     security = pod()["securityContext"]
@@ -275,8 +282,11 @@ def check_image(_):
         assert Path(source).exists(), f"the image wants {source}"
     tag = f'newTag: "{cargo["version"]}"'
     assert tag in (KUBERNETES / "kustomization.yaml").read_text(), f"kustomization.yaml lacks {tag}"
-    job = manifests()["Job", "form-cluster"]["spec"]["template"]["spec"]["containers"][0]
-    assert job["image"] == f"quorate:{cargo['version']}", job["image"]
+    for name in ("form-cluster", "replace-pods"):
+        job = manifests()["Job", name]["spec"]["template"]["spec"]["containers"][0]
+        assert job["image"] == f"quorate:{cargo['version']}", job["image"]
+    chart = documents(CHART / "Chart.yaml")[0]
+    assert chart["version"] == chart["appVersion"] == cargo["version"], chart
 
 
 def check_kubernetes_schemas(_):
@@ -311,7 +321,7 @@ def check_kubernetes_holds_together(_):
     advertised = [pod_variables(f"quorate-{n}")["QUORATE_CLIENT_ADVERTISE"] for n in range(stateful["replicas"])]
     assert [f"{host}:50051" for host in job["args"]] == advertised, f"{job['args']} are not {advertised}"
     listed = documents(KUBERNETES / "kustomization.yaml")[0]["resources"]
-    there = {path.name for path in KUBERNETES.glob("*.yaml")} - {"kustomization.yaml", "form-cluster.yaml"}
+    there = {path.name for path in KUBERNETES.glob("*.yaml")} - {"kustomization.yaml", "form-cluster.yaml", "replace-pods.yaml"}
     assert set(listed) == there, f"kustomization.yaml lists {listed}, and there are {there}"
 
 
@@ -379,6 +389,39 @@ def check_kustomization_by_kubectl(_):
     job = manifests()["Job", "form-cluster"]["spec"]["template"]["spec"]["containers"][0]
     assert images == [job["image"]], f"nodes run {images}, and {job['image']} forms the cluster"
     assert all(d["metadata"].get("namespace", "quorate") == "quorate" for d in built)
+
+
+def check_chart_is_valid_and_like_the_kustomization(product):
+    need("helm")
+    values = {"backup": {"to": "s3://bucket/quorate"}, "learners": {"south": {}},
+              "edges": {"docs": {"keySecret": "key", "questions": ["doc#view"], "plaintext": True}},
+              "connectors": {"crm": {"keySecret": "key", "file": "a"}}, "outputs": {"db": {"keySecret": "key", "file": "a"}}}
+    settings = [f"--set-json={name}={json.dumps(value)}" for name, value in values.items()]
+    text = succeed("helm", "template", "quorate", str(CHART), "--namespace", "quorate", *settings)
+    rendered = {(d["kind"], d["metadata"]["name"]): d for d in yaml.safe_load_all(text) if d}
+    for (kind, _), manifest in rendered.items():
+        kubernetes_validate.validate(manifest, "1.37", strict=True)
+        for container in manifest["spec"]["template"]["spec"]["containers"] if kind in ("Deployment", "Job") else []:
+            words = container["args"]
+            shown = product.help(*itertools.takewhile(lambda word: word[0] not in "-/" and word != "quorate", words))
+            assert shown and all(word.split("=")[0] in shown for word in words if word.startswith("--")), words
+    for setting, why in (("restore.from=s3://b/q", "new generation"), ("backups.to=s3://b/q", "backups"),
+                         ("membership.formOnInstall=false", "tls.secret")):
+        code, _, said = run("helm", "template", "quorate", str(CHART), "--set", setting)
+        assert code != 0 and why in said, f"{setting}: {said}"
+
+    def essence(found):
+        spec = found["StatefulSet", "quorate"]["spec"]
+        node = spec["template"]["spec"]
+        same = ("ports", "startupProbe", "livenessProbe", "readinessProbe", "securityContext")
+        rules = found["NetworkPolicy", "quorate"]["spec"]["ingress"]
+        return ([spec["replicas"], spec["podManagementPolicy"], spec["updateStrategy"]["type"], node["securityContext"]],
+                [node["containers"][0][name] for name in same], found["Service", "quorate"]["spec"]["ports"],
+                [entry["port"] for rule in rules if "from" not in rule for entry in rule["ports"]])
+
+    assert essence(rendered) == essence(manifests()), f"{essence(rendered)} is not {essence(manifests())}"
+    configuration = rendered["StatefulSet", "quorate"]["spec"]["template"]["metadata"]["annotations"]["configuration"]
+    assert len(product.config(configuration, pod_variables("quorate-0") | {"QUORATE_KEYS": "key"})["cluster"]["peers"]) == 3
 
 
 def check_compose_by_docker(_):

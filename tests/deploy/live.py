@@ -54,7 +54,7 @@ class Cluster:
         host = HOSTS[number]
         region = "north" if number < 2 else "south"
         env = self.env | {"QUORATE_CONFIG": str(config), "QUORATE_NODE_REGION": region}
-        for role, port in (("CLIENT", self.client), ("PEER", self.peer), ("GATEWAY", self.gateway)):
+        for role, port in (("CLIENT", self.client), ("PEER", self.peer), ("GATEWAY", self.gateway), ("METRICS", 0)):
             env[f"QUORATE_{role}_LISTEN"] = f"{host}:{port}"
         log = open(self.folder / f"node-{number}.log", "a")
         self.environments[number] = env

@@ -79,8 +79,8 @@ async fn the_command_line_takes_and_shows_plain_values() {
     assert!(
         said(0, &["permission", "lookup-resources", "document", "view", "user:ann"]).await.starts_with("document:a\n")
     );
-    let refused = said(1, &["permission", "lookup-resources", "document", "any", "user:ann"]).await;
-    assert!(refused.contains("all objects of type `document`"), "{refused}");
+    let known = said(0, &["permission", "lookup-resources", "document", "any", "user:ann"]).await;
+    assert!(known.starts_with("document:a\n"), "{known}");
 
     let refused = cluster.client(0).write([touch("document:a#price@double:2.50")]).await.expect_err("not an id");
     assert!(refused.message().contains("write `double:2=2E5`"), "{refused}");

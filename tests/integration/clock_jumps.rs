@@ -239,6 +239,24 @@ async fn clocks_that_are_set_back_after_the_boot_end_no_suspension() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_is_elected_before_ntp_sets_its_clock_ends_no_suspension() {
+    let (mut cluster, clocks) = form(1, None).await;
+    done(&cluster, "subject suspend user:sue --until 30m --reason test").await;
+    cluster.nodes[0].kill();
+    clocks.set([0], TWO_HOURS_MS);
+    cluster.nodes[0].start().await;
+    write(&cluster).await;
+    // The leader looks at the clocks four times a second.
+    let began = std::time::Instant::now();
+    while began.elapsed() < std::time::Duration::from_secs(1) {
+        assert!(done(&cluster, "subject list").await.out.contains("user:sue"));
+    }
+    clocks.set([0], 0);
+    write(&cluster).await;
+    assert!(done(&cluster, "subject list").await.out.contains("user:sue"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_time_in_the_log_refuses_no_suspension() {
     let (mut cluster, clocks) = form(1, None).await;
     cluster.nodes[0].kill();

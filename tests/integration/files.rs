@@ -1,5 +1,7 @@
 //! Files as people save them, and commands that are given them: what is read, what is refused, and how one goes on.
 
+mod values;
+
 use std::fs;
 use std::io::Write as _;
 use std::net::TcpListener;

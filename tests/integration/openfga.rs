@@ -317,6 +317,43 @@ async fn a_store_moves_back_under_new_ids_that_are_kept() {
     assert_eq!(kept["stores"][id.as_str().expect("an id")]["id"], report["new_id"]);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_limits_of_requests_are_settings() {
+    let names = ["checks-per-batch-check", "tuples-per-write", "types-per-authorization-model"];
+    let flags = names.map(|name| format!("--openfga-max-{name}=200")).into();
+    let cluster = Cluster::form_with(1, Settings { gateway: true, flags, ..Settings::default() }).await;
+    let agent = Agent::config_builder().http_status_as_error(false).build().new_agent();
+    let mut client = Client { cluster: &cluster, agent, asked: 0 };
+    let created = client.done(Method::POST, "/stores", json!({ "name": "limits" }));
+    let store = format!("/stores/{}", created["id"].as_str().expect("it has one"));
+    client.done(Method::POST, &format!("{store}/authorization-models"), model("viewer"));
+    let tuple = |n: usize| json!({ "user": "user:ada", "relation": "viewer", "object": format!("document:{n}") });
+    for count in [201, 200] {
+        // Each check has a context of its own, and so is evaluated by itself.
+        let check = |n: usize| {
+            let contextual = json!({ "tuple_keys": [tuple(n - n % 2)] });
+            json!({ "tuple_key": tuple(n), "correlation_id": n.to_string(), "contextual_tuples": contextual })
+        };
+        let types: Value = (0..count).map(|n| json!({ "type": format!("kind{n}") })).collect();
+        let requests = [
+            ("batch-check", json!({ "checks": (0..count).map(check).collect::<Value>() })),
+            ("write", json!({ "writes": { "tuple_keys": (0..count).map(tuple).collect::<Value>() } })),
+            ("authorization-models", json!({ "schema_version": "1.1", "type_definitions": types })),
+        ];
+        for (name, (path, body)) in names.into_iter().zip(requests) {
+            let (code, answer) = client.ask(Method::POST, &format!("{store}/{path}"), body);
+            if count > 200 {
+                assert!(code == 400 && answer["message"].as_str().is_some_and(|it| it.contains(name)), "{answer}");
+                continue;
+            }
+            assert!(code < 300, "{path}: {answer}");
+            if path == "batch-check" {
+                assert!((0..count).all(|n| answer["result"][n.to_string()]["allowed"] == (n % 2 == 0)), "{answer}");
+            }
+        }
+    }
+}
+
 /// What a server for tests answers over HTTP.
 fn ask(server: &Server, verb: Method, path: &str, body: Value) -> Value {
     let agent =

@@ -593,3 +593,81 @@ async fn rows_follow_by_statements_and_not_what_a_source_wrote() {
     let ran = tables.run("run", "all.toml", &["--once"]).await;
     assert_eq!((ran.code, tables.postgres.sql(all).as_str()), (Some(0), expected), "{ran:?}");
 }
+
+const BANS: &str = "
+caveat abroad(away bool) { away }
+definition user {}
+definition group {
+    relation member: user
+}
+definition folder {
+    relation viewer: group#member
+}
+definition document {
+    relation folder: folder
+    relation owner: user
+    relation viewer: user | user with abroad
+    relation banned: user | user:* | user with abroad | group#member
+    permission view = owner + (viewer + folder->viewer - banned)
+}
+";
+
+/// What earlier versions made of that permission: a row for each subject.
+const EARLIER_TABLE: &str = "
+CREATE SCHEMA quorate_pages;
+CREATE TABLE quorate_pages.document_view_rows (object_id text NOT NULL, who text NOT NULL, standing text NOT NULL,
+    until timestamptz, PRIMARY KEY (object_id, who, standing));
+INSERT INTO quorate_pages.document_view_rows VALUES ('300', 'user:1', 'allowed'), ('gone', 'user:1', 'allowed');
+";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_exclusion_keeps_sets_and_the_documented_query_finds_the_newest() {
+    let mut bench = Bench::new().await;
+    let (address, _) = bench.cluster.spare_addresses();
+    let Some(postgres) = Postgres::start(address).await else { return };
+    let tables = Tables { bench, postgres };
+    let client = tables.bench.cluster.client(0);
+    client.write_schema(BANS).await.expect("a valid schema");
+    let shared =
+        (1..=300).flat_map(|n| [format!("document:{n}#folder@folder:f"), format!("group:all#member@user:{n}")]);
+    let others = [
+        "folder:f#viewer@group:all#member",
+        "document:300#banned@user:1",
+        "document:299#banned@group:all#member",
+        "document:299#owner@user:2",
+        "document:298#banned@user:*",
+        "document:-900#viewer@user:old",
+    ];
+    client.write(shared.chain(others.map(str::to_owned)).map(|text| touch(&text))).await.expect("valid");
+    let conditional = ["document:297#banned@user:3[abroad]", "document:-1#viewer@user:3[abroad]"];
+    let ran = run_at(&tables.bench.cluster, 0, &["relationship", "touch", conditional[0], conditional[1]]).await;
+    assert_eq!(ran.code, Some(0), "{ran:?}");
+
+    tables.postgres.sql(EARLIER_TABLE);
+    tables.bench.write("pages.toml", "name = \"pages\"\npermissions = [\"document#view\"]\nmost_rows = 320");
+    let ran = tables.run("run", "pages.toml", &["--once"]).await;
+    assert_eq!(ran.code, Some(0), "{ran:?}");
+    let sql = |sql: &str| tables.postgres.sql(sql);
+    assert_eq!(sql("SELECT count(*) FROM quorate_pages.document_view_rows WHERE standing = 'allowed'"), "0");
+    let ids = |arguments: &str| {
+        let ids = format!("SELECT DISTINCT object_id::int FROM quorate_pages.document_view({arguments})");
+        sql(&format!("SELECT * FROM ({ids}) ids WHERE object_id NOT BETWEEN 1 AND 296 ORDER BY 1")).replace('\n', " ")
+    };
+    assert_eq!(ids("'user:1'"), "297");
+    assert_eq!(ids("'user:2'"), "297 299 300", "an owner is beyond the ban");
+    assert_eq!(ids("'user:3'"), "300");
+    assert_eq!(ids("'user:3', conditional => true"), "-1 297 300");
+
+    sql("CREATE TABLE documents AS SELECT n AS id, n AS created_at FROM generate_series(-1000, 300) n");
+    let mut examples =
+        include_str!("../../docs/integrate/outputs.md").split("```").filter_map(|it| it.strip_prefix("sql"));
+    sql(examples.find(|example| example.contains("CREATE INDEX")).expect("the page has indexes"));
+    let query = examples.next().expect("the query follows");
+    let newest = |user: &str| -> Vec<i32> {
+        let rows = sql(&query.replace("user:ada", user));
+        rows.lines().map(|row| row.split('|').next().and_then(|id| id.parse().ok()).expect("an id")).collect()
+    };
+    assert_eq!(newest("user:1"), (278..=297).rev().collect::<Vec<_>>());
+    assert_eq!(newest("user:old"), [-900]);
+    assert!(newest("user:nobody").is_empty());
+}

@@ -255,6 +255,47 @@ definition payment {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_review_names_whoever_lifted_or_shortened_a_suspension() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("keys.toml");
+    let (desk, reader) = (create_key(&file, "desk", "suspend").await, create_key(&file, "reader", "read").await);
+    let settings = Settings { flags: vec![format!("--key-file={}", file.display())], ..Settings::default() };
+    let cluster = &Cluster::form_with(1, settings).await;
+    std::fs::write(folder.path().join("schema.zed"), SCHEMA).unwrap();
+    done(cluster, KEY, &format!("schema write {}/schema.zed", folder.path().display())).await;
+    let grants = ["ann", "bob", "cat", "dan"].map(|who| format!("payment:5#approver@user:{who}")).join(" ");
+    done(cluster, KEY, &format!("relationship touch {grants}")).await;
+    for (key, line) in [
+        (KEY, "suspend user:ann user:bob --reason stolen"),
+        (KEY, "suspend user:ann --reason reworded"),
+        (KEY, "suspend user:dan --reason stolen --all-stores"),
+        (KEY, "suspend user:cat --reason pause --until 3s"),
+        (&desk, "resume user:ann"),
+        (&desk, "resume user:dan --all-stores"),
+        (&desk, "suspend user:bob --reason soon --until 3s"),
+    ] {
+        done(cluster, key, &format!("subject {line}")).await;
+    }
+    let review = eventually("the suspensions are over", SETTLE_LIMIT, async || {
+        let review = done(cluster, &reader, "permission review payment:5 --json").await;
+        if documents(&review).len() == 4 { Ok(review) } else { Err(review) }
+    })
+    .await;
+    let lifted = |grant: &Value| -> Value {
+        grant["lifted_suspensions"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|it| json!([it["write"]["key"], it["shortened"]]))
+            .collect()
+    };
+    let found: Value = documents(&review).iter().map(lifted).collect();
+    assert_eq!(found, json!([[["desk", false]], [["desk", true]], [], [["desk", false]]]), "{review:?}");
+    let table = done(cluster, &reader, "permission review --subject user:bob").await;
+    assert!(table.out.contains("shortened suspension of user:bob") && table.err.is_empty(), "{table:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_outlive_history_and_older_writes_have_none() {
     let folder = tempfile::tempdir().unwrap();
     let settings = Settings { history: Some((1_000, 1)), ..Settings::default() };

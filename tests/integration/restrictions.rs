@@ -440,6 +440,14 @@ async fn a_move_and_its_verification_fail_during_a_rollout() {
     fails(&target, &copy, "source").await;
     assert!(!target.done("schema read").await.out.contains("definition doc {"), "nothing was changed");
     fails(&source, &format!("migrate to-backup {}", source.path("old.zedbackup")), "source").await;
+    {
+        let mut command = binary();
+        command.args(copy.split(' ')).args(["--endpoint", target.address(), "--key", KEY]);
+        command.env("QUORATE_MUTANT", "move-ignores-rollout");
+        assert_eq!(run_command(command, LIMIT).await.code, Some(0));
+        let question = "doc:1 view user:tom";
+        assert!(target.allows(question).await && !source.allows(question).await, "the bug shows");
+    }
     source.done("schema rollout back").await;
     target.done(&copy).await;
 

@@ -325,3 +325,23 @@ async fn a_node_judges_compares_and_explains_what_it_is_sent() {
         assert_eq!(answer.pointer(pointer), Some(&expected), "{pointer}: {answer}");
     }
 }
+
+#[tokio::test]
+async fn an_example_for_a_userset_does_not_hide_that_users_may_gain() {
+    let folder = Folder::new();
+    for caveat in [
+        r#"fits(mail string) { mail.matches("^[a-z]+@example[.]org$") }"#,
+        r#"fits(claims map<any>) { claims.role == "admin" && claims.level > 3 }"#,
+    ] {
+        let old = format!(
+            "caveat {caveat}\ndefinition user {{}}
+            definition doc {{ relation guest: user with fits; relation owner: user; permission view = owner }}"
+        );
+        let new = folder.file("new.zed", &old.replace("= owner", "= owner + guest"));
+        let ran = run(&["schema", "diff", &folder.file("old.zed", &old), &new], LIMIT).await;
+        assert!(
+            ran.out.contains("for users and other objects too: not proved") || ran.out.contains("user:ann"),
+            "{ran:?}"
+        );
+    }
+}

@@ -13,8 +13,8 @@ use tonic::transport::Channel;
 
 use crate::harness::wire::cluster::{ReadTrailRequest, ReadTrailResponse};
 use crate::harness::{
-    Cluster, KEY, Load, Node, Ran, SCHEMA, SETTLE_LIMIT, Settings, binary, eventually, filter, fully, minimize, run,
-    run_at, run_command, touch,
+    Cluster, KEY, Load, Node, Ran, SCHEMA, SETTLE_LIMIT, Settings, binary, copy_folder, eventually, filter, fully,
+    minimize, put_back, run, run_at, run_command, touch,
 };
 
 const KEY_NAME: &str = "client.keys[0]";
@@ -351,5 +351,39 @@ async fn a_node_does_not_start_without_a_folder_of_its_own() {
         let serve = ["serve", "--key", KEY, "--data-dir", &data, "--audit-changes", folder.to_str().unwrap()];
         let ran = run(&[&serve[..], &listen[..]].concat(), Duration::from_secs(20)).await;
         assert!(ran.code != Some(0) && ran.err.contains(problem), "{ran:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_volume_is_set_back_the_trail_says_so_and_misses_no_change() {
+    // The new history ends before the old one, or beyond it.
+    for (lost, later) in [(9, 1), (1, 4)] {
+        let mut cluster = Cluster::form_each(1, Settings::default(), with_trail).await;
+        let write = async |cluster: &Cluster, name: &str, count: usize| {
+            for number in 0..count {
+                must(cluster, 0, &["relationship", "touch", &format!("document:{name}{number}#viewer@user:tom")]).await;
+            }
+        };
+        write(&cluster, "kept", 1).await;
+        let image = cluster.nodes[0].data.with_extension("image");
+        cluster.nodes[0].stop().await;
+        copy_folder(&cluster.nodes[0].data, &image);
+        cluster.nodes[0].start().await;
+        write(&cluster, "lost", lost).await;
+        whole(&cluster.nodes[0]).await;
+        cluster.nodes[0].stop().await;
+        put_back(&image, &cluster.nodes[0].data);
+        cluster.nodes[0].start().await;
+        write(&cluster, "later", later).await;
+        let found = eventually("the later changes are copied", SETTLE_LIMIT, async || {
+            let found = lines(&cluster.nodes[0]);
+            if relationships(&found).len() == 1 + lost + later { Ok(found) } else { Err(found) }
+        })
+        .await;
+        only(&found, &json!({ "event": "gap", "details": { "cause": "history_replaced" } }));
+        let trail = folder(&cluster.nodes[0]);
+        let searched =
+            run(&["audit", "search", trail.to_str().unwrap(), "--resource", "document:later0"], SETTLE_LIMIT).await;
+        assert!(searched.out.contains("later0") && searched.err.contains("volumes were set back"), "{searched:?}");
     }
 }

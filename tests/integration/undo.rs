@@ -119,6 +119,31 @@ async fn two_writes_are_taken_back_in_turn_and_what_remains_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_undo_of_one_write_of_an_import_names_the_others() {
+    let store = Store::with(Cluster::form(1).await).await;
+    let people = ["ann", "bob", "tom"];
+    std::fs::write(
+        store.folder.path().join("in.txt"),
+        people.map(|who| format!("account:1#signer@user:{who}\n")).concat(),
+    )
+    .unwrap();
+    let last = store.write("import in.txt --batch 1").await;
+    let undone = store.undo(&last).await;
+    let last_line = undone.out.lines().last().unwrap();
+    assert!(undone.code == Some(0) && last_line.starts_with("incomplete: this is one of several"), "{undone:?}");
+    let required = store.undo(&format!("{last} --require-complete --json")).await;
+    let summary: Value = serde_json::from_str(required.out.lines().last().unwrap()).unwrap();
+    assert_eq!((required.code, &summary["complete"]), (Some(1), &json!(false)));
+
+    let rest = summary["undo_operation"].as_str().unwrap().trim_start_matches("quorate ");
+    store.done(&format!("{rest} --yes --require-complete")).await;
+    for who in people {
+        assert!(store.denies(&format!("account:1 signer user:{who}")).await);
+    }
+    assert_eq!(store.undo(&format!("{last} --require-complete")).await.code, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_undo_restores_no_grant_without_its_ban() {
     let store = Store::with(Cluster::form(1).await).await;
     store.write(r#"touch account:1#signer@user:tom account:1#banned@user:tom[over:{"limit":100}]"#).await;
@@ -169,8 +194,17 @@ async fn a_ban_stays_while_a_request_can_name_a_version_that_reads_it() {
         let ban = store.write("touch account:1#banned@user:tom").await;
         store.write("touch account:1#banned@user:tom").await;
         let undone = store.undo(&format!("{ban} --require-complete")).await;
-        assert!(undone.code == Some(0) && undone.out.contains("speaks against the undo"), "{undone:?}");
+        assert!(
+            undone.code == Some(1) && undone.out.contains("speaks against the undo; access may remain"),
+            "{undone:?}"
+        );
         assert!(!store.denies("account:1 banned user:tom").await);
+
+        // Applications of the newer version may take it for a right, so it does not return against a revocation either.
+        let deletion = store.write("delete account:1#banned@user:tom").await;
+        store.write("delete account:1#banned@user:tom").await;
+        let undone = store.undo(&format!("{deletion} --require-complete")).await;
+        assert!(undone.code == Some(1) && store.denies("account:1 banned user:tom").await, "{undone:?}");
     }
 }
 

@@ -298,6 +298,12 @@ async fn metadata_is_obeyed_or_refused() {
         let seen =
             eventually("an answer", SETTLE_LIMIT, async || check_with(client, "quorate-consistency", "full").await);
         assert!(!seen.await);
+        // A node gave that answer for the edge, whose own state may still lack the deletion.
+        eventually("the deletion has arrived", SETTLE_LIMIT, async || {
+            let allowed = client.check("document:plan#view@user:tom", None).await.map(|answer| answer.allowed);
+            if matches!(allowed, Ok(false)) { Ok(()) } else { Err(allowed) }
+        })
+        .await;
         assert_eq!(check_with(client, "quorate-zookie", "").await, Ok(false), "an empty zookie is none");
     }
 }

@@ -79,6 +79,12 @@ def allows(stored: frozenset[str], variant: str, question: Question) -> bool:
         regions = values(f"user:{person}#regions")
         calls = [region in regions for region in values(f"document:{document}#region") if regions]
         is_viewer &= calls == [variant == "regional"]
+    if variant == "defaulted":
+        [have], [need] = (values(attribute) or ["2"] for attribute in [f"user:{person}#clearance", f"document:{document}#level"])
+        [region] = values(f"document:{document}#region") or ["eu"]
+        is_viewer &= int(have) >= int(need) and region not in values(f"user:{person}#regions")
+    if variant == "unplaced":
+        is_viewer &= not values(f"document:{document}#region")
     is_shut_out = holds(f"document:{document}#barred") or "true" in values(f"user:{person}#blocked")
     return (is_viewer or holds(f"document:{document}#owner")) and not is_shut_out
 
@@ -92,7 +98,9 @@ class Write:
     changed: set[str]  # slots
     touches: list[str]
     deletions: list[str]
-    selector: dict[str, str] | None = None
+    selector: dict[str, str] | None
+    variant: str  # the active one then
+    variants: set[str]  # all that a request could name then
     has_lapsed: bool = False
     undoes: int | None = None
 
@@ -157,8 +165,12 @@ class Model:
     # By person, origin, and whether it is for all stores: the end, in seconds since 1970.
     suspensions: dict[tuple[str, str, bool], float] = field(default_factory=dict)
 
+    def variants(self) -> set[str]:
+        """Those that a request can name."""
+        return {self.variant, *self.released.values()}
+
     def write(self, touches: list[str], deletions: list[str], selector: dict[str, str] | None = None) -> Write:
-        write = Write(self.relationships(), set(), set(), touches, deletions, selector)
+        write = Write(self.relationships(), set(), set(), touches, deletions, selector, self.variant, self.variants())
         self.written = {relationship for relationship in self.written if not write.asks_to_delete(relationship)}
         for touch in touches:
             self.written = {relationship for relationship in self.written if slot(relationship) != slot(touch)} | {touch}

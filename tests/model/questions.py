@@ -1,6 +1,8 @@
 """Every way of asking a cluster, each compared with the model."""
 
 import json
+import sqlite3
+from contextlib import closing
 from datetime import datetime
 
 from model import FOREVER, QUESTIONS, Model, Question, unqualified
@@ -123,6 +125,7 @@ class Lists:
     def __init__(self, cluster: Cluster, model: Model, focus: Question) -> None:
         self.cluster = cluster
         self.allowed = model.allowed()
+        self.stored = model.relationships()
         self.document, self.permission, self.person = focus
         self.documents = {document for document in DOCUMENTS if (document, self.permission, self.person) in self.allowed}
         self.people = {person for person in EVERYBODY if (self.document, self.permission, person) in self.allowed}
@@ -137,13 +140,28 @@ class Lists:
         compare("resources at the node", documents, self.documents)
         question = {"resource": reference(f"document:{self.document}"), "subjectObjectType": "user", "context": CONTEXT}
         people: set[str] = set()
-        for found in self.cluster.call(
-            "/v1/permissions/subjects", {**question, "permission": self.permission, "consistency": FULL}
-        ):
-            name = found["subject"]["subjectObjectId"]
-            people |= EVERYBODY - {other["subjectObjectId"] for other in found["excludedSubjects"]} if name == "*" else {name}
+        paged: Json = {**question, "permission": self.permission, "consistency": FULL, "optionalConcreteLimit": 2}
+        while page := self.cluster.call("/v1/permissions/subjects", paged):
+            for found in page:
+                name = found["subject"]["subjectObjectId"]
+                people |= EVERYBODY - {other["subjectObjectId"] for other in found["excludedSubjects"]} if name == "*" else {name}
+            paged["optionalCursor"] = page[-1]["afterResultCursor"]
         compare("subjects at the node", people, self.people)
         self.compare_authzen("node", self.cluster.gateway_port, {"Authorization": f"Bearer {KEY}"})
+
+    def compare_filter(self) -> None:
+        """The documents are the rows of a real table, with their attributes as columns."""
+        question = {"resourceObjectType": "document", "permission": self.permission, "context": CONTEXT}
+        subject = {"object": reference(f"user:{self.person}")}
+        body = {**question, "subject": subject, "columns": ["level", "region"], "format": "FILTER_FORMAT_SQLITE"}
+        sql = self.cluster.call("/quorate/v1/permissions/filter", {**body, "consistency": FULL})[0]["sql"]
+        values = {relation: value.partition(":")[2] for relation, _, value in (it.partition("@") for it in self.stored)}
+        rows = [(it, values.get(f"document:{it}#level"), values.get(f"document:{it}#region")) for it in DOCUMENTS]
+        with closing(sqlite3.connect(":memory:")) as table:
+            table.execute("CREATE TABLE documents (id TEXT, level INTEGER, region TEXT)")
+            table.executemany("INSERT INTO documents VALUES (?, ?, ?)", rows)
+            found = table.execute(f"SELECT id FROM documents WHERE {sql['condition']}", sql["parameters"])
+            compare("the filter", {document for (document,) in found}, self.documents)
 
     def compare_at_edge(self) -> None:
         self.compare_authzen("edge", self.cluster.edge_port, {})

@@ -27,13 +27,17 @@ VIEWS = {
     "cleared": "viewer & cleared(subject.clearance, level)",
     "regional": "viewer & among(region, subject.regions)",
     "embargoed": "viewer - among(region, subject.regions)",
+    "defaulted": "(viewer & cleared(subject.clearance, level)) - among(region, subject.regions)",  # with `DEFAULTS`
+    "unplaced": "viewer - has(region)",
     "private": "viewer",  # and no wildcard
     "unconditional": "viewer",  # and no ban with a caveat
     "unbanned": "viewer",  # and no permission reads the bans
 }
+DEFAULTS = {"clearance": "2", "level": "2", "regions": "[]", "region": '"eu"'}
 
 
 def schema_text(variant: str) -> str:
+    default = {name: f" = {value}" if variant == "defaulted" else "" for name, value in DEFAULTS.items()}
     wildcard = "" if variant == "private" else " | user:*"
     conditional = "" if variant == "unconditional" else " | user with over"
     banned = "nil" if variant == "unbanned" else "banned"
@@ -43,8 +47,8 @@ caveat cleared(have int, need int) {{ have >= need }}
 caveat over(amount int, limit int) {{ amount > limit }}
 caveat among(one string, all list<string>) {{ one in all }}
 definition user {{
-    attribute clearance: int
-    attribute regions: set<string>
+    attribute clearance: int{default["clearance"]}
+    attribute regions: set<string>{default["regions"]}
     attribute blocked: bool
     attribute title: string
 }}
@@ -56,8 +60,8 @@ definition document {{
     relation banned: user | user with expiration | group#member | team#member{conditional}
     relation owner: user
     relation barred: user
-    attribute level: int
-    attribute region: string
+    attribute level: int{default["level"]}
+    attribute region: string{default["region"]}
     permission view = ((({VIEWS[variant]}) + owner) - ({banned} + barred)) - subject.blocked
     permission edit = (viewer & among(subject.title, ["chief"])) - {banned}
 }}

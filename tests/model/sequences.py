@@ -102,10 +102,19 @@ class Generator:
                 [["write", [member], [grant, ban]], ["write", [ban], []], ["write", [grant], []]],
                 [both, ["write", [], [grant, ban]], ["write_schema", "unconditional"], ["write", [member], []]],
                 [both, ["write", [], [ban]], ["release"], ["write_schema", "unbanned"], both, both],
+                [both, ["release"], ["write_schema", "unbanned"], ["write", [], [ban]], ["write", [], [ban]]],
+                [both, ["write", [], [grant]], ["write_schema", "unbanned"], ["write", [member], []]],
                 [both, ["write", [], [grant, ban]], ["write", [], [unqualified(ban)]], ["undo", 1], ["lapse", f"{document}#banned@{person}"]],
             ]
         )
         return [["write_schema", "plain"], *story, ["undo", 0 if story[-1][0] == "lapse" else 1]]
+
+    def uncovered(self) -> list[Step]:
+        """A value that keeps somebody out only since it is stored, a grant that comes later, and the undo of the value."""
+        document, person = f"document:{self.random.choice(DOCUMENTS)}", f"user:{self.random.choice(PEOPLE)}"
+        values = [("defaulted", f"{person}#clearance@int:1"), ("defaulted", f"{document}#level@int:3")]
+        variant, value = self.random.choice([*values, ("unplaced", f"{document}#region@string:uk")])
+        return [["write_schema", variant], ["write", [value], []], ["write", [f"{document}#viewer@{person}"], []], ["undo", 1]]
 
     def steps(self) -> list[Step]:
         """One step, or the few of an accident, another write, and the undo of the accident."""
@@ -126,6 +135,7 @@ class Generator:
             (6, self.repetition),
             (3, self.in_turn),
             (4, self.outweighed),
+            (2, self.uncovered),
             (2, lambda: [["lapse", f"document:{choose(DOCUMENTS)}#{choose(['viewer', 'banned'])}@user:{person}"]]),
             (1, lambda: [["toggle_floor", choose(["document", "group"])]]),
             (4, lambda: [["undo", number]]),

@@ -15,6 +15,10 @@ def replaced(stored: set[str], place: str, value: set[str]) -> set[str]:
     return stored - in_slot(stored, place) | value
 
 
+def widens(old: set[str], new: set[str]) -> bool:
+    return any(len(holds_under(new, *it)) > len(holds_under(old, *it)) for it in CIRCUMSTANCES)
+
+
 def people(relationships: set[str]) -> set[str] | None:
     """Those whom relationships are about; `None` if they may be about anybody."""
     names = [re.search(r"user:(\w+)", relationship) for relationship in relationships]
@@ -51,25 +55,37 @@ class Undo:
         self.write = self.model.writes[self.index]
         self.later = later_writes(self.model.writes, self.index)
         self.current = self.model.relationships()
-        self.variants = {self.model.variant, *self.model.released.values()}
+        self.variants = self.model.variants()
 
     def allowed(self, stored: set[str]) -> set[tuple[str, int, int, Question]]:
         """By any version that a request can name, with any context, at any time to come."""
         cases = [(variant, *circumstances) for variant in self.variants for circumstances in CIRCUMSTANCES]
         return {(*case, question) for case in cases for question in allowed_by(stored, *case)}
 
-    def sign(self, place: str) -> int:
-        """1 for a grant and -1 for a ban, even if nobody uses it yet; 0 where only the answers tell."""
-        return 1 if "#viewer@" in place else -1 if "#banned@" in place and self.variants != {"unbanned"} else 0
+    def signs(self, place: str) -> set[int]:
+        """1 for a grant and -1 for a ban, even if nobody uses it yet; none where only the answers tell."""
+        if "#banned@" not in place:
+            return {1} if "#viewer@" in place else set()
+        # What the active version does not exclude, applications can ask about as a right.
+        is_right, is_ban = self.model.variant == "unbanned", self.variants | {self.write.variant} != {"unbanned"}
+        return ({1} if is_right else set()) | ({-1} if is_ban else set())
 
     def gives(self, place: str, old: set[str], new: set[str], beside: set[str]) -> bool:
-        if sign := self.sign(place):
-            return any(sign * (len(holds_under(new, *it)) - len(holds_under(old, *it))) > 0 for it in CIRCUMSTANCES)
+        if signs := self.signs(place):
+            return (1 in signs and widens(old, new)) or (-1 in signs and widens(new, old))
         return bool(self.allowed(replaced(beside, place, new)) - self.allowed(replaced(beside, place, old)))
+
+    def by_later_schemas(self, stored: set[str]) -> set[tuple[str, int, int, Question]]:
+        """Whom versions from after the write let in, and who got in neither before the write nor before the undo."""
+        admitted = self.allowed(stored) - self.allowed(self.current)
+        later = (case for case in admitted if case[0] not in self.write.variants)
+        return {case for case in later if case[3] not in allowed_by(self.write.before, self.write.variant, case[1], case[2])}
 
     def judge(self) -> None:
         if strangers := self.allowed(self.result) - self.allowed(self.write.before) - self.allowed(self.current):
             raise Violation("an undo lets somebody in", f"{sorted(strangers)[:3]}")
+        if strangers := self.by_later_schemas(self.result):
+            raise Violation("an undo lets somebody in by a later schema", f"{sorted(strangers)[:3]}")
         for place in self.write.changed | {slot(relationship) for relationship in self.result ^ self.current}:
             self.judge_slot(place)
 
@@ -81,17 +97,27 @@ class Undo:
         if result not in ([current] if is_changed else [old, current, set()]):
             raise Violation("an undo overwrites", detail)
         is_revoked = any(other.speaks_against(old, new) for other in self.later)
-        is_harmless = not self.sign(place) and self.allowed(self.result) <= self.allowed(self.current)
+        is_harmless = not self.signs(place) and self.allowed(self.result) <= self.allowed(self.current)
         if is_revoked and not is_harmless and self.gives(place, current, result, self.result):
             raise Violation("an undo ignores a revocation", detail)
         remains = self.gives(place, old, new, write.after) and self.gives(place, old, result, self.result)
+        # Any ban may be a right. So one that stays must be named, and one that returns against a revocation.
+        is_ban = self.signs(place) == {-1}
+        returns = is_ban and result == old and widens(current, result)
+        remains |= (is_ban and widens(old, new) and widens(old, result)) or (returns and is_revoked)
         if remains and place not in self.remaining:
             raise Violation("an undo is silent about what remains", detail)
-        # A ban that returns against a revocation is named, since it may be a right.
-        if result == old and place in self.remaining and (result == current or not result or self.sign(place) > 0):
+        # So may a membership, also of a group that no grant uses.
+        may_be_right = returns or (not self.signs(place) and result == old and widens(current, result))
+        if result == old and place in self.remaining and not (may_be_right and self.is_contested(place)):
             raise Violation("an undo names what does not remain", detail)
         if result != old and not is_changed and self.must_restore(place, old, current):
             raise Violation("an undo leaves too much", detail)
+
+    def is_contested(self, place: str) -> bool:
+        """Whether a later write has spoken of the place, or has taken back an earlier one that changed it."""
+        undone = [self.model.writes[other.undoes] for other in self.later if other.undoes is not None]
+        return any(other.mentions(place) for other in self.later) or any(place in other.changed for other in undone)
 
     def must_restore(self, place: str, old: set[str], current: set[str]) -> bool:
         """Where it only takes access; and where all that has happened since is taken back, or about other people."""
@@ -100,10 +126,16 @@ class Undo:
             return False
         # The deletion of what has expired is a change until the leader has removed it.
         has_lapsed = any(other.has_lapsed and place in other.changed for other in self.model.writes)
-        if self.sign(place) and not has_lapsed and not self.gives(place, current, old, self.current):
+        if self.signs(place) and not has_lapsed and not self.gives(place, current, old, self.current):
             return True
         own = write.before ^ write.after
         if not all(map(self.model.accepts, own)) or any(other.mentions(it) for other in self.later for it in own):
+            return False
+        if self.by_later_schemas(self.current - (write.after - write.before) | write.before - write.after):
+            return False
+        # An undo takes different caveats to be independent, so under a later schema it may fear what cannot happen.
+        caveats = {it.partition("[over")[2] for it in self.current | write.before} - {""}
+        if self.variants - write.variants and len(caveats) > 1:
             return False
         about, others = people(own), people(self.current ^ write.after)
         return self.current == write.after or (about is not None and others is not None and not about & others)

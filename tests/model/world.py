@@ -115,6 +115,7 @@ class World:
         self.past.append(Moment(rfc3339(time.time()), self.model.allowed()))
         lists = Lists(self.cluster, self.model, self.focus)
         lists.compare_at_node()
+        lists.compare_filter()
         lists.compare_at_edge()
         lists.compare_review()
         for moment in [self.past[choice % len(self.past)], *self.past[-2:-1]]:

@@ -38,6 +38,9 @@ def replay(channel, store):
     for number, call in enumerate(store, 1):
         now = ask(channel, key, number, call, tokens)
         recorded = {part: call[part] for part in now}
+        if call["call"].endswith("/LookupSubjects"):
+            # SpiceDB has no pages of subjects. Here each result has the cursor that the protocol provides for.
+            assert all(answer.pop("afterResultCursor") for answer in now["answers"]), now
         if now != recorded:
             yield number, call, recorded, now
 

@@ -19,6 +19,7 @@ mod history;
 mod invariants;
 mod local_reads;
 mod log_streams;
+mod lost_volumes;
 mod model;
 mod mutants;
 mod net;

@@ -8,8 +8,8 @@ use quorate::model::{
 };
 use quorate::raft::simulation::LoggedEntry;
 use quorate::raft::{
-    ChangeReleases, CommandBody, DeleteStep, DeleteTuples, FeatureLevel, FilterMatches, OpenfgaChange, PrescanResult,
-    PrescannedChange, TupleChange, WriteSchema, WriteTuples,
+    ChangeReleases, CommandBody, DeleteStep, DeleteTuples, FeatureLevel, FilterMatches, NodeId, OpenfgaChange,
+    PrescanResult, PrescannedChange, TupleChange, WriteSchema, WriteTuples,
 };
 
 use crate::history::{Seen, Verdict, WallClocks};
@@ -72,7 +72,7 @@ struct State {
     tuples: BTreeMap<TupleKey, Qualifiers>,
     schema: Option<Revision>,
     time: TimestampMs,
-    members: BTreeSet<u64>,
+    members: BTreeSet<NodeId>,
     level: FeatureLevel,
     /// The keys of the changes that took effect.
     keys: BTreeSet<String>,
@@ -335,6 +335,8 @@ impl State {
             | CommandBody::SetHomeRegion { .. }
             | CommandBody::RepairTime(_)
             | CommandBody::AnnounceMemberChange
+            | CommandBody::ChangeBackups(_)
+            | CommandBody::AlterStore(_)
             | CommandBody::ChangeReadLeases(_)
             | CommandBody::CreateStore(_)
             | CommandBody::DeleteStore(_)

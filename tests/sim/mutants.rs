@@ -8,9 +8,11 @@ use crate::seeds::Processes;
 use crate::trace::Tracing;
 
 /// Bugs, each with the invariant that finds it.
-const MUTANTS: [(&str, &str); 21] = [
+const MUTANTS: [(&str, &str); 23] = [
     ("fence-in-memory", "lost entries fence a node"),
     ("copies-take-part", "a member is one process"),
+    ("forms-beside-silence", "one cluster"),
+    ("replaces-two-at-once", "one voter at a time"),
     ("remove-early", "nothing too early"),
     ("remove-replaced", "watch completeness"),
     ("remove-untold", "watch completeness"),

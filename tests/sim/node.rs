@@ -15,8 +15,8 @@ use quorate::consistency::{ReplicaChanges, ReplicaViews, StalenessOptions};
 use quorate::model::{Locality, PlaceName, TimestampMs};
 use quorate::raft::simulation::{ReplicaDependencies, asks_for_vote, delegates_snapshot};
 use quorate::raft::{
-    Announcement, CallError, HistoryOptions, MemberChange, NodeAddress, NodeIdentity, PeerServer, Propose, Replica,
-    ReplicaOptions, ReplicaStatus, Rpc, SupportedLevels, request_admission, request_promotion,
+    Announcement, CallError, Enrollment, HistoryOptions, Lineage, MemberChange, NodeAddress, NodeId, NodeIdentity,
+    Opening, PeerServer, Propose, Replica, ReplicaOptions, ReplicaStatus, Rpc, SupportedLevels, request_admission,
 };
 use quorate::service::{ServiceLimits, Services};
 use quorate::store::{MemoryStore, StoreOptions};
@@ -35,7 +35,7 @@ use crate::local_reads::DRIFT;
 use crate::net::{Answered, CLIENTS, Net, Packet, Vote, Wire, address_of};
 use crate::volumes::copy_folder;
 
-const LINEAGE: u64 = 0x51e;
+const LINEAGE: Lineage = Lineage(0x51e);
 /// How long expired tuples are kept.
 pub const GRACE: Duration = Duration::from_millis(1000);
 /// The ceiling on staleness that the nodes are configured with.
@@ -82,6 +82,8 @@ pub struct Node {
     pub id: usize,
     /// Whether it becomes a voter; else it stays a learner.
     voter: bool,
+    /// Its `cluster.peers`; without them, it does what an operator would tell it.
+    listed: Vec<String>,
     net: Net,
     kept: DurableState,
     clock: Arc<Clock>,
@@ -126,6 +128,7 @@ impl Node {
         Self {
             id,
             voter,
+            listed: Vec::new(),
             net,
             kept,
             clock: Arc::default(),
@@ -139,6 +142,15 @@ impl Node {
             paused: false,
             runs_from_image: false,
         }
+    }
+
+    /// Gives its next processes the addresses of the first `voters` hosts.
+    pub fn list_voters(&mut self, voters: usize) {
+        self.listed = (1..=voters).map(address_of).collect();
+    }
+
+    pub fn lists_voters(&self) -> bool {
+        !self.listed.is_empty()
     }
 
     pub fn is_up(&self) -> bool {
@@ -203,11 +215,9 @@ impl Node {
     pub fn switch_local_reads(&self, regions: &[&str]) -> Option<JoinHandle<bool>> {
         let replica = self.replica()?;
         let regions = regions.iter().map(|region| PlaceName::new(region).expect("a name")).collect();
-        Some(
-            self.spawn(
-                async move { replica.set_local_reads(regions, monotonic() + Duration::from_secs(5)).await.is_ok() },
-            ),
-        )
+        Some(self.spawn(async move {
+            replica.read_leases().set_local_reads(regions, monotonic() + Duration::from_secs(5)).await.is_ok()
+        }))
     }
 
     pub fn has_joined(&self) -> bool {
@@ -274,7 +284,7 @@ impl Node {
 
     /// Gives a node that is down an empty volume.
     pub fn wipe(&mut self) {
-        let dir = self.kept.dir.with_extension("empty");
+        let dir = self.kept.dir.with_extension(format!("empty-{}", self.net.now()));
         self.kept = Self::new(self.id, self.voter, self.net.clone(), dir, self.settings).kept;
         self.runs_from_image = false;
     }
@@ -307,6 +317,7 @@ impl Node {
             clock: Arc::clone(&self.clock),
             membership: Arc::clone(&self.kept.membership),
             voter: self.voter,
+            listed: self.listed.clone(),
             region: self.region,
             joined: Arc::clone(&self.kept.joined),
             peers: peers.clone(),
@@ -447,6 +458,7 @@ struct Boot {
     clock: Arc<Clock>,
     membership: Arc<Mutex<Option<NodeIdentity>>>,
     voter: bool,
+    listed: Vec<String>,
     region: &'static str,
     joined: Arc<Mutex<bool>>,
     peers: PeerServer,
@@ -470,9 +482,29 @@ impl Boot {
         NodeAddress { client: format!("client-{}:1", self.id), peer: address_of(self.id) }
     }
 
-    async fn become_member(&self) -> NodeIdentity {
-        let membership = if self.id == 1 {
-            NodeIdentity { lineage: LINEAGE, node_id: NodeIdentity::FIRST_NODE_ID }
+    fn enrollment(&self) -> Option<Enrollment> {
+        let listed = Some(self.listed.clone()).filter(|listed| !listed.is_empty())?;
+        let enrollment =
+            Enrollment::new(self.foundation().transport, self.address(), announcement(self.region), listed);
+        self.peers.introduce_as(enrollment.introduction());
+        Some(enrollment)
+    }
+
+    async fn become_member(&self, enrollment: Option<&Enrollment>) -> NodeIdentity {
+        let membership = if let Some(enrollment) = enrollment {
+            loop {
+                let entered = match enrollment.await_opening(true).await {
+                    Opening::Form => {
+                        Some(NodeIdentity { lineage: Lineage(self.net.moment().number), node_id: NodeId::FIRST })
+                    }
+                    Opening::Join(cluster) => enrollment.enter(&cluster).await,
+                };
+                if let Some(membership) = entered {
+                    break membership;
+                }
+            }
+        } else if self.id == 1 {
+            NodeIdentity { lineage: LINEAGE, node_id: NodeId::FIRST }
         } else {
             let transport = Arc::new(Wire::new(self.net.clone(), self.id));
             loop {
@@ -496,10 +528,11 @@ impl Boot {
     }
 
     async fn run(self) {
+        let enrollment = self.enrollment();
         let known = *self.membership.lock();
         let membership = match known {
             Some(membership) => membership,
-            None => self.become_member().await,
+            None => self.become_member(enrollment.as_ref()).await,
         };
         let options = ReplicaOptions {
             dir: self.dir.clone(),
@@ -526,7 +559,7 @@ impl Boot {
             Ok(replica) => replica,
             Err(error) => return self.net.observe(|o| o.violation("start", format!("node {}: {error}", self.id))),
         };
-        if self.id == 1 {
+        if membership.node_id == NodeId::FIRST {
             replica.bootstrap(self.address()).await.expect("the first node begins the cluster");
         }
         self.peers.serve_for(Arc::clone(&replica));
@@ -552,7 +585,11 @@ impl Boot {
                 net.observe(|observer| observer.violation("no node stops by itself", format!("node {id}: {reason}")));
             }
         });
-        self.promote(&replica).await;
+        match enrollment {
+            Some(enrollment) => enrollment.complete(replica.members()).await,
+            None => self.promote(&replica).await,
+        }
+        *self.joined.lock() = true;
         self.raise_level(&replica).await;
     }
 
@@ -564,7 +601,7 @@ impl Boot {
             if self.net.now() >= at {
                 // This fails if a member does not answer, and is then repeated.
                 let deadline = monotonic() + Duration::from_secs(5);
-                let _ = replica.change_members(MemberChange::RaiseLevel { to }, deadline).await;
+                let _ = replica.members().change_members(MemberChange::RaiseLevel { to }, deadline).await;
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -575,11 +612,10 @@ impl Boot {
         while !first && !*self.joined.lock() {
             let seeds = [address_of(1)];
             let deadline = monotonic() + Duration::from_secs(20);
-            let joined = request_promotion(replica, &seeds, self.address(), self.voter, deadline).await;
+            let joined = replica.members().request_promotion(&seeds, self.address(), self.voter, deadline).await;
             *self.joined.lock() = joined.is_ok();
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        *self.joined.lock() = true;
     }
 }
 

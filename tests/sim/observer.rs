@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate::raft::simulation::LoggedEntry;
-use quorate::raft::{ReplicaStatus, Role};
+use quorate::raft::{Lineage, ReplicaStatus, Role};
 
 use crate::disk::Disk;
 use crate::history::WallClocks;
@@ -23,6 +23,8 @@ pub struct Observer {
     pub elections: Elections,
     pub log_matching: LogMatching,
     pub leases: Leases,
+    /// That of the first member.
+    lineage: Option<Lineage>,
     /// The entries that any node applied, by index: the log of the cluster.
     committed: BTreeMap<u64, Vec<u8>>,
     /// When each entry was first seen to be applied.
@@ -70,6 +72,9 @@ impl Observer {
 
     /// Observes a node that has just run, at the time `now`.
     pub fn look(&mut self, node: usize, now: u64, status: &ReplicaStatus, log: &Disk) {
+        if *self.lineage.get_or_insert(status.lineage) != status.lineage {
+            return self.violation("one cluster", format!("node {node} belongs to a second cluster"));
+        }
         if status.role == Role::Leader {
             self.elections.leads(node, status.term);
         }

@@ -36,6 +36,8 @@ const FORMING_MS: u64 = 60_000;
 const RECOVERY_MS: u64 = 60_000;
 /// How long the nodes get to have the same log, before their disks are slowed down.
 const SETTLING_MS: u64 = 2_000;
+/// In one of so many runs, all nodes have `cluster.peers` from the beginning.
+const LISTED_ONE_IN: u64 = 7;
 /// The longest step of the simulation; the next delivery may make it shorter.
 const STEP_MS: u64 = 5;
 
@@ -81,6 +83,10 @@ pub fn run(seed: u64, dir: &Path, tracing: Tracing) -> Outcome {
     let begun = clients.block_on(async { tokio::time::Instant::now() });
     let mut world =
         World { net: net.clone(), voters, nodes: (1..=voters + learners).map(node).collect(), clients, begun };
+    if scenario.is_none() && seed % LISTED_ONE_IN == 1 {
+        net.count("clusters that formed by themselves", 1);
+        world.nodes.iter_mut().for_each(|node| node.list_voters(voters));
+    }
     world.run(scenario);
     if settings.raise_at.is_none() && world.try_switch(&["west"]) {
         net.observe(|observer| observer.violation("feature levels", "local reads began at level 1".to_owned()));

@@ -54,7 +54,7 @@ fn number(name: &str) -> Option<u64> {
 }
 
 /// Counters that must not be 0 after many runs, or the runs prove nothing.
-const NEEDED: [&str; 52] = [
+const NEEDED: [&str; 54] = [
     "answers of points",
     "answers that hang on time",
     "appends that overlapped",
@@ -62,6 +62,7 @@ const NEEDED: [&str; 52] = [
     "bounded answers of learners",
     "bounded reads refused",
     "changes of region",
+    "clusters that formed by themselves",
     "copies",
     "members replaced",
     "models replaced",
@@ -104,6 +105,7 @@ const NEEDED: [&str; 52] = [
     "suspensions enforced",
     "transactions",
     "unsynced writes lost",
+    "volumes lost",
     "voters that lost power",
     "writes enforced",
     "zookies that went back",

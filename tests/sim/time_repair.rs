@@ -50,7 +50,7 @@ impl World {
         self.nodes.iter().for_each(|node| node.jump_clock(u64::MAX));
         let confirming = Arc::clone(&replica);
         let confirmed = self.nodes[leader - 1].spawn(async move {
-            confirming.confirm_time().await;
+            confirming.time_repair().confirm_time().await;
             // The leader's bound on the time of a command is a second old.
             tokio::time::sleep(Duration::from_secs(2)).await;
         });
@@ -64,11 +64,11 @@ impl World {
         }
         self.nodes.iter().for_each(Node::return_clock);
         let repaired = self.nodes[leader - 1].spawn(async move {
-            while replica.repair_time(false, monotonic() + Duration::from_secs(5)).await.is_err() {
+            while replica.time_repair().repair_time(false, monotonic() + Duration::from_secs(5)).await.is_err() {
                 tokio::time::sleep(PAUSE).await;
             }
             // Without a wrong time in the log, no repair has ended the doubt about the jump back.
-            replica.confirm_time().await;
+            replica.time_repair().confirm_time().await;
         });
         if !self.until(TIMEOUT_MS, &mut None, |_| repaired.is_finished()) {
             return self.stuck("the time is not repaired");

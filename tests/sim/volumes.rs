@@ -1,6 +1,6 @@
-//! What operators do to the volumes of members while clients work: they put an old image back, start a copy elsewhere, or
-//! replace a member by an empty node. A run has one of these at most, after its other faults: an old image is only found
-//! by the leader that the node acknowledged to, and a copy only while its original answers.
+//! What operators do to the volumes of members while clients work: they put an old image back, start a copy elsewhere,
+//! replace a member by an empty node, or lose volumes. A run has one of these at most, after its other faults: an old image is
+//! only found by the leader that the node acknowledged to, and a copy only while its original answers.
 
 use std::fs;
 use std::path::Path;
@@ -22,8 +22,8 @@ const FENCE_LIMIT_MS: u64 = 10_000;
 impl World {
     /// Does one of these things, or none.
     pub fn handle_volumes(&mut self) {
-        let choice = self.net.random(|rng| rng.random_range(0..8));
-        if choice > 2 {
+        let choice = if self.nodes[0].lists_voters() { 3 } else { self.net.random(|rng| rng.random_range(0..8)) };
+        if choice > 3 {
             return;
         }
         if !self.until(STEP_LIMIT_MS, &mut None, Self::is_calm) {
@@ -34,7 +34,8 @@ impl World {
         match choice {
             0 => self.put_back_old_image(host),
             1 => self.start_copy(host),
-            _ => self.replace(host),
+            2 => self.replace(host),
+            _ => self.lose_volumes(),
         }
     }
 
@@ -43,7 +44,7 @@ impl World {
     }
 
     fn fence_of(&self, host: usize) -> Option<Fence> {
-        let fence = self.nodes[host - 1].replica()?.fence();
+        let fence = self.nodes[host - 1].replica()?.fencing().fence();
         fence.borrow().clone()
     }
 
@@ -136,7 +137,7 @@ impl World {
         self.net.count("members replaced", 1);
         let change = MemberChange::Remove { node_id: status.node_id };
         let removal = self.nodes[0].spawn(async move {
-            while first.change_members(change, monotonic() + Duration::from_secs(5)).await.is_err() {
+            while first.members().change_members(change, monotonic() + Duration::from_secs(5)).await.is_err() {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         });

@@ -8,15 +8,17 @@ use toml::{Table, Value};
 use crate::{files, read, report};
 
 /// Dependencies that only these crates may have.
-const CONFINED: [(&str, &[&str]); 4] = [
+const CONFINED: [(&str, &[&str]); 5] = [
     ("openraft", &["raft"]),
     ("rocksdb", &["raft", "storage"]),
     ("quorate-raft", &["consistency", "server", "service"]),
-    ("quorate-storage", &["consistency", "raft", "server", "service"]),
+    ("quorate-state-machine", &["raft"]),
+    ("quorate-storage", &["consistency", "raft", "server", "service", "state-machine"]),
 ];
 
 /// Crates that only a node has. Every other crate must do without them, and so without RocksDB and Raft.
-pub(crate) const NODE: [&str; 7] = ["api", "consistency", "raft", "runtime", "server", "service", "storage"];
+pub(crate) const NODE: [&str; 8] =
+    ["api", "consistency", "raft", "runtime", "server", "service", "state-machine", "storage"];
 
 fn manifest(path: &str) -> Table {
     read(path).parse().unwrap_or_else(|error| panic!("{path}: {error}"))

@@ -24,7 +24,8 @@ class Notes:
     def __init__(self, permissions: Permissions, database: str) -> None:
         self.permissions = permissions
         self.db = sqlite3.connect(database, isolation_level=None)
-        self.db.execute("CREATE TABLE IF NOT EXISTS notes (id TEXT PRIMARY KEY, text TEXT NOT NULL, zookie TEXT NOT NULL)")
+        self.db.execute("""CREATE TABLE IF NOT EXISTS notes (number INTEGER PRIMARY KEY AUTOINCREMENT, id TEXT NOT NULL UNIQUE,
+            org TEXT NOT NULL, owner TEXT NOT NULL, text TEXT NOT NULL, zookie TEXT NOT NULL)""")
 
     def require(self, user: str, permission: str, resource: str, zookie: str | None = None) -> None:
         if not self.permissions.allows(user, permission, resource, zookie):
@@ -39,7 +40,7 @@ class Notes:
         # Relationships first, then the row. A crash in between leaves relationships of an id that is never used again.
         relationships = [(f"note:{note}", "org", f"organization:{org}"), (f"note:{note}", "owner", f"user:{user}")]
         zookie = self.permissions.grant(relationships)
-        self.db.execute("INSERT INTO notes VALUES (?, ?, ?)", [note, text, zookie])
+        self.db.execute("INSERT INTO notes VALUES (NULL, ?, ?, ?, ?, ?)", [note, org, user, text, zookie])
         return 201, {"id": note}
 
     def read(self, user: str, note: str) -> Answer:
@@ -48,6 +49,12 @@ class Notes:
         text, zookie = row
         self.require(user, "view", f"note:{note}", zookie)
         return 200, {"text": text}
+
+    def newest(self, user: str, size: int, before: float) -> Answer:
+        condition, parameters = self.permissions.visible_notes(user)
+        query = f"SELECT id, number FROM notes WHERE {condition} AND number < ? ORDER BY number DESC LIMIT ?"
+        rows = self.db.execute(query, [*parameters, before, size]).fetchall()
+        return 200, {"notes": [note for note, _ in rows], "cursor": rows[-1][1] if len(rows) == size else None}
 
     def route(self, user: str, method: str, path: list[str], query: dict[str, str], body: str) -> Answer:
         match method, path:
@@ -65,8 +72,7 @@ class Notes:
             case "POST", ["orgs", org, "notes"]:
                 return self.create(user, org, body)
             case "GET", ["notes"]:
-                ids, cursor = self.permissions.visible_notes(user, max(1, int(query.get("size", 20))), query.get("cursor"))
-                return 200, {"notes": [note for note in ids if self.row(note)], "cursor": cursor}
+                return self.newest(user, min(max(1, int(query.get("size", 20))), 1000), float(query.get("cursor", "inf")))
             case "GET", ["notes", note]:
                 return self.read(user, note)
             case "PUT", ["notes", note, "readers", reader]:

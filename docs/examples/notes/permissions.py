@@ -4,8 +4,11 @@ import json
 import uuid
 from collections.abc import Sequence
 
+import grpc
 from authzed.api import v1
-from authzed.api.v1.permission_service_pb2 import LOOKUP_PERMISSIONSHIP_HAS_PERMISSION
+from google.protobuf.descriptor_pool import DescriptorPool
+from google.protobuf.message_factory import GetMessageClass
+from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 from grpcutil import insecure_bearer_token_credentials
 
 # gRPC spreads the calls over the nodes, and repeats a call at the next node if one fails.
@@ -42,6 +45,9 @@ class Permissions:
     def __init__(self, endpoints: str, key: str, store: str) -> None:
         options = [("grpc.service_config", json.dumps(FAILOVER))]
         self.client = v1.SyncClient(f"ipv4:{endpoints}", insecure_bearer_token_credentials(key), options)
+        # SpiceDB's client does not know Quorate's own calls, so a node describes them.
+        self.channel = grpc.secure_channel(f"ipv4:{endpoints}", insecure_bearer_token_credentials(key), options)
+        self.descriptors = DescriptorPool(ProtoReflectionDescriptorDatabase(self.channel))
         self.store = [("quorate-store", store)]
 
     def once(self) -> list[tuple[str, str]]:
@@ -56,14 +62,17 @@ class Permissions:
         answer = self.client.CheckPermission(request, metadata=self.store, timeout=TIMEOUT_SECONDS)
         return answer.permissionship == v1.CheckPermissionResponse.PERMISSIONSHIP_HAS_PERMISSION
 
-    def visible_notes(self, user: str, size: int, cursor: str | None) -> tuple[list[str], str | None]:
-        """One page of ids, and the cursor of the next page if there may be one."""
-        request = v1.LookupResourcesRequest(
-            resource_object_type="note", permission="view", subject=subject(f"user:{user}"), optional_limit=size,
-            optional_cursor=v1.Cursor(token=cursor) if cursor else None, consistency=v1.Consistency(fully_consistent=True))
-        found = list(self.client.LookupResources(request, metadata=self.store, timeout=TIMEOUT_SECONDS))
-        ids = [one.resource_object_id for one in found if one.permissionship == LOOKUP_PERMISSIONSHIP_HAS_PERMISSION]
-        return ids, found[-1].after_result_cursor.token if len(found) == size else None
+    def visible_notes(self, user: str) -> tuple[str, list[str]]:
+        """A condition in SQL for the notes that the user may view, and its parameters."""
+        method = self.descriptors.FindServiceByName("quorate.v1.FilterService").methods_by_name["FilterResources"]
+        request, response = GetMessageClass(method.input_type), GetMessageClass(method.output_type)
+        path = "/quorate.v1.FilterService/FilterResources"
+        call = self.channel.unary_unary(path, request.SerializeToString, response.FromString)
+        question = request(
+            resource_object_type="note", permission="view", subject={"object": {"object_type": "user", "object_id": user}},
+            columns=["org", "owner"], format="FILTER_FORMAT_SQLITE", consistency={"fully_consistent": True})
+        sql = call(question, metadata=self.store, timeout=TIMEOUT_SECONDS).sql
+        return sql.condition, list(sql.parameters)
 
     def grant(self, relationships: Sequence[Relationship], if_new: str | None = None) -> str:
         """Writes all relationships or none, and returns the zookie. Fails if the object `if_new` already has a relationship."""

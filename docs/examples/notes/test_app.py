@@ -63,11 +63,12 @@ class NotesTest(unittest.TestCase):
         self.assertEqual(self.ask("eve", "POST /orgs/acme")[0], 409)
         self.assertEqual(self.ask("eve", "GET /notes")[1]["notes"], [])
 
-    def test_pages_have_each_note_once(self) -> None:
+    def test_pages_have_each_note_once_and_the_newest_first(self) -> None:
         notes = [self.note] + [self.ask("bob", "POST /orgs/acme/notes")[1]["id"] for _ in range(2)]
         first = self.ask("bob", "GET /notes?size=2")[1]
         second = self.ask("bob", f"GET /notes?size=2&cursor={first['cursor']}")[1]
-        self.assertCountEqual(first["notes"] + second["notes"], notes)
+        self.assertEqual(first["notes"] + second["notes"], notes[::-1])
+        self.assertEqual([len(self.ask(user, "GET /notes")[1]["notes"]) for user in ("ada", "cleo", "eve")], [3, 0, 0])
         self.assertEqual((len(first["notes"]), second["cursor"]), (2, None))
 
     def test_a_removed_member_loses_even_their_own_notes(self) -> None:
@@ -79,13 +80,13 @@ class NotesTest(unittest.TestCase):
         with mock.patch.object(self.app, "db") as db, self.assertRaises(OSError):
             db.execute.side_effect = OSError
             self.ask("bob", "POST /orgs/acme/notes", "lost")
-        self.assertEqual(len(self.app.permissions.visible_notes("bob", 20, None)[0]), 2)
+        self.assertTrue(self.app.permissions.allows("bob", "view", f"note:{db.execute.call_args.args[1][0]}"))
         self.assertEqual(self.ask("bob", "GET /notes")[1]["notes"], [self.note])
 
     def test_a_deleted_note_leaves_no_relationships(self) -> None:
         self.assertEqual(self.ask("bob", f"DELETE /notes/{self.note}")[0], 200)
         self.assertEqual(self.ask("bob", f"GET /notes/{self.note}")[0], 403)
-        self.assertEqual(self.app.permissions.visible_notes("ada", 20, None), ([], None))
+        self.assertFalse(self.app.permissions.allows("ada", "view", f"note:{self.note}"))
 
     def test_a_request_without_a_valid_user_is_refused(self) -> None:
         for user in ("", "*", "a:b"):

@@ -38,4 +38,5 @@ assertions:
     - document:payroll#view_as_agent@agent:ada-assistant  # Ada may, but has not delegated it
     - document:roadmap#edit@agent:ada-assistant
 invariants:
+  # quorate-ignore-warning: it is meant to hold by the types alone
   - "document: view_as_agent & (view + edit) => nil"  # an agent never has a person's permission by itself

@@ -23,4 +23,5 @@ assertions:
     - document:plan#edit@link:9f2c0a1b
     - document:plan#view@link:03be77d0
 invariants:
+  # quorate-ignore-warning: it is meant to hold by the types alone
   - "document: shared_link & edit => nil"  # no link can ever edit

@@ -1,6 +1,7 @@
 //! Makes a backup with the command line, restores it as a spare node, and reads all that this node has.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
@@ -8,6 +9,7 @@ use serde::Deserialize;
 use super::client::KEY;
 use super::formation::Cluster;
 use super::spare::Spare;
+use super::zookie::Zookie;
 use crate::history::{Answer, ListingDigest, Mode, Outcome, Request, RestoredBackup, Store};
 
 /// The longest that a command may take, and that a restored node may fail to answer.
@@ -20,6 +22,18 @@ const ATTEMPTS: usize = 3;
 #[derive(Deserialize)]
 struct CreatedBackup {
     name: String,
+    index: u64,
+}
+
+/// What `backup list` prints of a base with a log.
+#[derive(Deserialize)]
+struct ListedBase {
+    index: u64,
+    log: ListedLog,
+}
+
+#[derive(Deserialize)]
+struct ListedLog {
     index: u64,
 }
 
@@ -41,15 +55,71 @@ impl Cluster {
         let create = ["backup", "create", "--json", "--to", &folder, "--key", KEY, "--endpoint", &endpoint];
         let printed = self.command(&create).await?;
         let CreatedBackup { name, index } = serde_json::from_str(&printed).map_err(|error| error.to_string())?;
-        Ok(match self.restore(number, &name).await {
+        Ok(match self.restore(number, &self.backups(), &name).await {
             Ok(listings) => RestoredBackup { index, failure: None, listings },
             Err(failure) => RestoredBackup { index, failure: Some(failure), listings: Vec::new() },
         })
     }
 
-    async fn restore(&self, host: usize, name: &str) -> Result<Vec<ListingDigest>, String> {
+    pub(super) fn continuous_backup(&self) -> PathBuf {
+        self.spare_folder().join("continuous")
+    }
+
+    /// Kills the process of the continuous backup, and starts another, which runs through the faults that follow.
+    async fn replace_shipper(&self) -> Result<(), String> {
+        let endpoints: Vec<String> =
+            self.addresses()[..self.size()].iter().map(|address| format!("http://{address}")).collect();
+        let mut command = tokio::process::Command::new(&self.plan.binary);
+        command.args([
+            "backup",
+            "run",
+            "--key",
+            KEY,
+            "--keep",
+            "2m",
+            "--base-every",
+            "1m",
+            "--endpoint",
+            &endpoints.join(","),
+        ]);
+        command.arg("--to").arg(self.continuous_backup()).env("TMPDIR", &self.plan.folder).stderr(Stdio::null());
+        *self.shipper.lock().await = Some(command.kill_on_drop(true).spawn().map_err(|error| error.to_string())?);
+        Ok(())
+    }
+
+    /// Restores the continuous backup to an index that was committed after the call, then kills its process. Fails if the backup
+    /// does not get that far.
+    pub async fn restore_from_log(&self, host: usize, luck: u64) -> Result<RestoredBackup, String> {
+        let least =
+            self.statuses().await.iter().map(|(_, status)| status.last_logged).max().ok_or("no node answers")?;
+        if self.shipper.lock().await.is_none() {
+            self.replace_shipper().await?;
+        }
+        let (began, folder) = (Instant::now(), self.continuous_backup());
+        let index = loop {
+            let listed =
+                self.command(&["backup", "list", "--json", &folder.display().to_string()]).await.unwrap_or_default();
+            let bases = listed.lines().filter_map(|line| serde_json::from_str::<ListedBase>(line).ok());
+            let spans = bases.map(|base| (base.index.max(least), base.log.index));
+            if let Some((first, last)) = spans.filter(|(first, last)| first < last).max() {
+                break first + 1 + luck % (last - first);
+            }
+            if began.elapsed() > TIMEOUT {
+                return Err(format!("the continuous backup does not reach {least}"));
+            }
+            tokio::time::sleep(5 * AGAIN).await;
+        };
+        self.replace_shipper().await?;
+        let zookie = Zookie { lineage: self.lineage(), index, store: 0 }.encode();
+        Ok(match self.restore(host, &folder, &zookie).await {
+            Ok(listings) => RestoredBackup { index, failure: None, listings },
+            Err(failure) => RestoredBackup { index, failure: Some(failure), listings: Vec::new() },
+        })
+    }
+
+    async fn restore(&self, host: usize, from: &Path, name: &str) -> Result<Vec<ListingDigest>, String> {
         self.empty_spare_data();
-        let folder = self.backups().display().to_string();
+        let folder = from.display().to_string();
         let data = self.spare_data().display().to_string();
         self.command(&["restore", "--from", &folder, "--at", name, "--data-dir", &data]).await?;
         let mut spare = self.start_spare_node(host).map_err(|error| format!("no node starts from it: {error}"))?;

@@ -167,7 +167,7 @@ impl Client {
 
     /// Creates the store beside the default one. Returns its number.
     pub(super) async fn create_tenant(&self) -> Result<u32, Status> {
-        let message = CreateStoreRequest { name: TENANT.to_owned(), language: String::new() };
+        let message = CreateStoreRequest { name: TENANT.to_owned(), ..CreateStoreRequest::default() };
         let created = StoreServiceClient::new(self.channel.clone()).create_store(Self::rpc(message)).await?;
         let zookie = Zookie::decode(&created.get_ref().zookie).filter(|zookie| zookie.store != 0);
         Ok(zookie.ok_or_else(|| Status::data_loss("a store without a number"))?.store)

@@ -72,6 +72,8 @@ pub struct Cluster {
     pub(super) spare_port: u16,
     membership_lock: Mutex<()>,
     clock_lock: Mutex<Vec<usize>>,
+    /// The process of the continuous backup, from the first fault that needs it.
+    pub(super) shipper: Mutex<Option<tokio::process::Child>>,
 }
 
 impl Cluster {
@@ -156,6 +158,7 @@ impl Cluster {
             spare_port: SPARE_PORT,
             membership_lock: Mutex::new(()),
             clock_lock: Mutex::default(),
+            shipper: Mutex::default(),
         }
     }
 
@@ -383,7 +386,10 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         self.processes.clear();
+        self.shipper.get_mut().take();
         self.remove_backups();
+        // There may be none.
+        let _ = std::fs::remove_dir_all(self.continuous_backup());
         self.empty_spare_data();
         if let Some(folder) = &self.disks {
             remove_disks(folder);

@@ -65,7 +65,7 @@ const REMOVALS: Plan = Plan { faults: &[FaultKind::Replace], seconds: 70, ..CALM
 /// A holder goes on answering while it lacks what the others show.
 const LOCAL_READS: Plan = Plan { faults: &[FaultKind::HolderCut], seconds: 60, has_local_reads: true, ..CALM };
 
-pub(super) const MUTANTS: [Mutant; 45] = [
+pub(super) const MUTANTS: [Mutant; 46] = [
     Mutant {
         id: "M1",
         name: "skip-wait",
@@ -408,6 +408,15 @@ pub(super) const MUTANTS: [Mutant; 45] = [
         bug: "the trail of changes skips one entry in fifty",
         plan: CALM,
         meant: &[Property::Trail],
+        is_quick: false,
+    },
+    Mutant {
+        id: "M46",
+        name: "backup-skips-entry",
+        bug: "the log of a continuous backup lacks one entry in fifty",
+        // The first restore from the log starts the backup, and so replays only a few entries.
+        plan: Plan { faults: &[FaultKind::Backup], seconds: 90, ..CALM },
+        meant: &[Property::Backups],
         is_quick: false,
     },
     Mutant {

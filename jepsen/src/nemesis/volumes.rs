@@ -24,12 +24,18 @@ const LOST_ENTRIES: u64 = 20;
 /// What a node logs when its member was moved to its address.
 const MOVED: &str = "the cluster knows the new address";
 
-/// Makes a backup and restores it.
+/// Makes a backup and restores it; or restores the continuous one.
 pub(super) async fn backup(stage: &RunContext, victim: usize, luck: u64) -> Injection {
     if (luck / 64).is_multiple_of(4) {
         stage.cluster.remove_backups();
     }
-    match stage.cluster.back_up_and_restore(victim).await {
+    // Earlier programs have no continuous backup.
+    let restored = if (luck / 256).is_multiple_of(3) || stage.cluster.is_mixed() {
+        stage.cluster.back_up_and_restore(victim).await
+    } else {
+        stage.cluster.restore_from_log(victim, luck / 1_024).await
+    };
+    match restored {
         Ok(backup) => {
             Injection { nodes: vec![victim], effective: Some(true), detail: json!({ (FaultRecord::BACKUP): backup }) }
         }

@@ -2,17 +2,27 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use futures::stream::{self, BoxStream, StreamExt as _};
-use quorate_core::model::{Error, ErrorCode};
-use quorate_service::{BackupFile, BackupManifest, BackupRequest, BackupStream, ClusterAdmin};
+use quorate_audit::AdminRequest;
+use quorate_core::model::{Error, ErrorCode, Revision, TimestampMs, limits};
+use quorate_runtime::request_attributes::note_what;
+use quorate_service::{
+    BackupFile, BackupManifest, BackupProgress, BackupRequest, BackupStream, ChangeBackups, ClusterAdmin,
+    ContinuousBackup, HistoryPosition, Lineage, LogPiece, LogRead,
+};
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::backup_part::Part;
 use quorate_wire::quorate::v1::backup_service_server::BackupService;
+use quorate_wire::quorate::v1::read_log_response::Outcome;
 use tonic::{Request, Response, Status};
 
-use super::cluster::lineage_text;
+use super::cluster::{from_backup, lineage_text};
 use crate::to_status;
+
+/// Short: a backup that waits for one node could ask another.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Serves backups.
 pub(crate) struct Backup {
@@ -45,6 +55,87 @@ impl BackupService for Backup {
         let chunks = chunks.map(|chunk| chunk.map(|chunk| part(Part::Chunk(chunk))).map_err(to_status));
         Ok(Response::new(first.chain(chunks).boxed()))
     }
+
+    async fn read_log(
+        &self,
+        request: Request<wire::ReadLogRequest>,
+    ) -> Result<Response<wire::ReadLogResponse>, Status> {
+        let wire::ReadLogRequest { lineage, after, reader } = request.into_inner();
+        let after = after.map(|after| HistoryPosition { index: Revision::new(after.index), hash: after.hash });
+        let read = async { self.admin.log_export()?.read(reader, to_lineage(&lineage)?, after, deadline()).await };
+        let only =
+            |outcome: Outcome| wire::ReadLogResponse { outcome: outcome.into(), ..wire::ReadLogResponse::default() };
+        Ok(Response::new(match read.await.map_err(to_status)? {
+            LogRead::Piece(LogPiece { records, end, until, has_more, has_changes }) => {
+                let end = Some(wire::LogPosition { index: end.index.index(), hash: end.hash });
+                wire::ReadLogResponse { records, end, until_ms: until.0, has_more, has_changes, ..only(Outcome::Read) }
+            }
+            LogRead::Purged => only(Outcome::Purged),
+            LogRead::Diverged => only(Outcome::Diverged),
+        }))
+    }
+
+    async fn list_backups(
+        &self,
+        _: Request<wire::ListBackupsRequest>,
+    ) -> Result<Response<wire::ListBackupsResponse>, Status> {
+        let overview = async { self.admin.log_export()?.overview(deadline()).await }.await.map_err(to_status)?;
+        Ok(Response::new(wire::ListBackupsResponse {
+            lineage: lineage_text(overview.lineage),
+            ancestors: overview.ancestors.into_iter().map(lineage_text).collect(),
+            now_ms: overview.now.0,
+            backups: ContinuousBackup::all(overview.places, overview.now).into_iter().map(from_backup).collect(),
+        }))
+    }
+
+    async fn report_backup(
+        &self,
+        request: Request<wire::ReportBackupRequest>,
+    ) -> Result<Response<wire::ReportBackupResponse>, Status> {
+        let wire::ReportBackupRequest { place, process, replaces, progress, is_last, lineage } = request.into_inner();
+        let progress =
+            progress.map(|it| BackupProgress { through: Revision::new(it.index), until: TimestampMs(it.until_ms) });
+        let report = async {
+            let export = self.admin.log_export()?;
+            if export.lineage() != to_lineage(&lineage)? {
+                return Ok(false);
+            }
+            let (place, replaces) = (to_place(place)?, Revision::new(replaces));
+            export.change(ChangeBackups::Report { place, process, replaces, progress, is_last }, deadline()).await
+        };
+        Ok(Response::new(wire::ReportBackupResponse { active: report.await.map_err(to_status)? }))
+    }
+
+    async fn forget_backup(
+        &self,
+        request: Request<wire::ForgetBackupRequest>,
+    ) -> Result<Response<wire::ForgetBackupResponse>, Status> {
+        let place = to_place(request.into_inner().place).map_err(to_status)?;
+        note_what(|| AdminRequest::ForgetBackup { place: place.clone() });
+        let forget = async { self.admin.log_export()?.change(ChangeBackups::Forget { place }, deadline()).await };
+        forget.await.map(|_| Response::new(wire::ForgetBackupResponse {})).map_err(to_status)
+    }
+}
+
+fn deadline() -> Instant {
+    Instant::now() + TIMEOUT
+}
+
+fn to_lineage(text: &str) -> Result<Lineage, Error> {
+    let invalid =
+        |_| Error::new(ErrorCode::InvalidArgument, "`lineage` must be that of a cluster, as its status has it");
+    u64::from_str_radix(text, 16).map(Lineage).map_err(invalid)
+}
+
+fn to_place(text: String) -> Result<String, Error> {
+    let limit = limits::BACKUP_PLACE_BYTES;
+    if (1..=limit).contains(&text.len()) && !text.contains(char::is_control) {
+        return Ok(text);
+    }
+    Err(Error::new(
+        ErrorCode::InvalidArgument,
+        format!("`place` must have 1 to {limit} bytes, and no control character"),
+    ))
 }
 
 fn part(part: Part) -> wire::BackupPart {
@@ -55,7 +146,7 @@ fn from_manifest(manifest: BackupManifest) -> wire::BackupManifest {
     let file = |BackupFile { name, bytes, blake3 }| wire::BackupFile { name, bytes, blake3: blake3.to_vec() };
     wire::BackupManifest {
         lineage: lineage_text(manifest.lineage),
-        node_id: manifest.node_id,
+        node_id: manifest.node_id.0,
         index: manifest.revision.index(),
         term: manifest.term,
         oldest_index: manifest.oldest.index(),

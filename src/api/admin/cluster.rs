@@ -11,17 +11,19 @@ use quorate_audit::{AdminRequest, AnswerSummary};
 use quorate_convert::from_timestamp;
 use quorate_core::model::{Error, ErrorCode, PlaceName, Revision, limits};
 use quorate_runtime::request_attributes::{note_answer, note_what};
-use quorate_runtime::telemetry::{Latency, Sample};
+use quorate_runtime::telemetry::{Latency, METRICS, Sample};
 use quorate_service::{
-    ClockAnswer, ClusterAdmin, ClusterStatus, FeatureLevel, JoinAs, JoinProgress, JoinStage, LocalReadStatus,
-    MemberChange, MemberChangeResult, MemberReport, MemberStatus, NodeState,
+    ClockAnswer, ClusterAdmin, ClusterStatus, FeatureLevel, JoinAs, JoinProgress, JoinStage, Lineage, LocalReadStatus,
+    MemberChange, MemberChangeResult, MemberReport, MemberStatus, NodeId, NodeState,
 };
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::cluster_service_server::ClusterService;
+use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
 use crate::audit::summary;
 use crate::deadline::deadline;
+use crate::monitoring::observe;
 use crate::problems::{Observer, find_problems, source_problems};
 use crate::to_status;
 
@@ -37,11 +39,17 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Serves administration.
 pub(crate) struct Cluster {
     admin: Arc<dyn ClusterAdmin>,
+    readiness: watch::Receiver<bool>,
 }
 
 impl Cluster {
-    pub(crate) fn new(admin: Arc<dyn ClusterAdmin>) -> Self {
-        Self { admin }
+    pub(crate) fn new(admin: Arc<dyn ClusterAdmin>, readiness: watch::Receiver<bool>) -> Self {
+        Self { admin, readiness }
+    }
+
+    /// The problems of the cluster, as a node sees them.
+    pub(crate) async fn problems(admin: &dyn ClusterAdmin) -> Result<Vec<wire::Problem>, Error> {
+        Ok(overview(admin).await?.problems)
     }
 
     /// Changes a member, and returns whether anything had to be done.
@@ -51,7 +59,7 @@ impl Cluster {
         else {
             return Err(to_status(Error::new(ErrorCode::Internal, "a transfer is no change of one member")));
         };
-        note_what(|| AdminRequest::Member { node_id });
+        note_what(|| AdminRequest::Member { node_id: node_id.0 });
         let MemberChangeResult { changed, .. } =
             self.admin.change_members(change, deadline).await.map_err(to_status)?;
         note_answer(|| AnswerSummary::MemberChanged { changed });
@@ -65,8 +73,11 @@ impl ClusterService for Cluster {
 
     async fn init(&self, _: Request<wire::InitRequest>) -> Result<Response<wire::InitResponse>, Status> {
         let formed = self.admin.init().await.map_err(to_status)?;
-        note_answer(|| AnswerSummary::ClusterFormed { lineage: lineage_text(formed.lineage), node_id: formed.node_id });
-        Ok(Response::new(wire::InitResponse { lineage: lineage_text(formed.lineage), node_id: formed.node_id }))
+        note_answer(|| AnswerSummary::ClusterFormed {
+            lineage: lineage_text(formed.lineage),
+            node_id: formed.node_id.0,
+        });
+        Ok(Response::new(wire::InitResponse { lineage: lineage_text(formed.lineage), node_id: formed.node_id.0 }))
     }
 
     async fn join(&self, request: Request<wire::JoinRequest>) -> Result<Response<Self::JoinStream>, Status> {
@@ -90,16 +101,13 @@ impl ClusterService for Cluster {
         &self,
         request: Request<wire::OverviewRequest>,
     ) -> Result<Response<wire::OverviewResponse>, Status> {
-        let mut asked = from_status(self.admin.status().await.map_err(to_status)?);
-        let mut members: Vec<_> = self.admin.ask_members(MEMBER_TIMEOUT).await.into_iter().map(from_report).collect();
-        let mut problems = find_problems(&asked, &members, Observer::Node);
-        problems.extend(source_problems(&self.admin.source_summary()));
+        let mut answer = overview(self.admin.as_ref()).await.map_err(to_status)?;
         if !request.get_ref().with_last_hour {
-            for status in members.iter_mut().filter_map(|member| member.status.as_mut()).chain([&mut asked]) {
+            for status in answer.members.iter_mut().flat_map(|member| &mut member.status).chain(&mut answer.asked) {
                 status.last_hour.clear();
             }
         }
-        Ok(Response::new(wire::OverviewResponse { asked: Some(asked), members, problems }))
+        Ok(Response::new(answer))
     }
 
     async fn transfer_leader(
@@ -109,29 +117,33 @@ impl ClusterService for Cluster {
         let deadline = deadline(request.metadata(), CHANGE);
         let to = Some(request.into_inner().to).filter(|to| *to != 0);
         note_what(|| AdminRequest::TransferLeader { to });
-        let done = self.admin.change_members(MemberChange::TransferLeader { to }, deadline).await.map_err(to_status)?;
-        let MemberChangeResult { leader, term, changed } = done;
+        let done = self
+            .admin
+            .change_members(MemberChange::TransferLeader { to: to.map(NodeId) }, deadline)
+            .await
+            .map_err(to_status)?;
+        let MemberChangeResult { leader: NodeId(leader), term, changed } = done;
         note_answer(|| AnswerSummary::LeaderTransferred { leader, term, changed });
         Ok(Response::new(wire::TransferLeaderResponse { leader_id: leader, term, changed }))
     }
 
     async fn promote(&self, request: Request<wire::PromoteRequest>) -> Result<Response<wire::PromoteResponse>, Status> {
         let deadline = deadline(request.metadata(), CHANGE);
-        let change = MemberChange::Promote { node_id: request.into_inner().node_id };
+        let change = MemberChange::Promote { node_id: NodeId(request.into_inner().node_id) };
         let changed = self.change(change, deadline).await?;
         Ok(Response::new(wire::PromoteResponse { changed }))
     }
 
     async fn demote(&self, request: Request<wire::DemoteRequest>) -> Result<Response<wire::DemoteResponse>, Status> {
         let deadline = deadline(request.metadata(), CHANGE);
-        let change = MemberChange::Demote { node_id: request.into_inner().node_id };
+        let change = MemberChange::Demote { node_id: NodeId(request.into_inner().node_id) };
         let changed = self.change(change, deadline).await?;
         Ok(Response::new(wire::DemoteResponse { changed }))
     }
 
     async fn remove(&self, request: Request<wire::RemoveRequest>) -> Result<Response<wire::RemoveResponse>, Status> {
         let deadline = deadline(request.metadata(), CHANGE);
-        let change = MemberChange::Remove { node_id: request.into_inner().node_id };
+        let change = MemberChange::Remove { node_id: NodeId(request.into_inner().node_id) };
         let changed = self.change(change, deadline).await?;
         Ok(Response::new(wire::RemoveResponse { changed }))
     }
@@ -188,11 +200,12 @@ impl ClusterService for Cluster {
         _: Request<wire::ConfirmTimeRequest>,
     ) -> Result<Response<wire::ConfirmTimeResponse>, Status> {
         let survey = self.admin.confirm_time().await.map_err(to_status)?;
+        let members = |answer| survey.members(answer).iter().map(|id| id.0).collect();
         Ok(Response::new(wire::ConfirmTimeResponse {
             time: Some(from_timestamp(survey.time)),
-            confirmed: survey.members(Some(ClockAnswer::Confirmed)),
-            differing: survey.members(Some(ClockAnswer::Differs)),
-            unanswered: survey.members(None),
+            confirmed: members(Some(ClockAnswer::Confirmed)),
+            differing: members(Some(ClockAnswer::Differs)),
+            unanswered: members(None),
         }))
     }
 
@@ -226,10 +239,16 @@ impl ClusterService for Cluster {
             purged_index: taken.purged.index(),
         }))
     }
+
+    async fn report(&self, _: Request<wire::ReportRequest>) -> Result<Response<wire::ReportResponse>, Status> {
+        let is_ready = *self.readiness.borrow();
+        observe(self.admin.as_ref(), is_ready).await;
+        Ok(Response::new(wire::ReportResponse { settings: self.admin.settings(), metrics: METRICS.render() }))
+    }
 }
 
 /// The lineage for humans: 16 hexadecimal digits.
-pub(super) fn lineage_text(lineage: u64) -> String {
+pub(super) fn lineage_text(lineage: Lineage) -> String {
     format!("{lineage:016x}")
 }
 
@@ -254,13 +273,13 @@ fn from_progress(progress: JoinProgress) -> wire::JoinProgress {
     };
     wire::JoinProgress {
         stage: stage.into(),
-        node_id: progress.node_id,
+        node_id: progress.node_id.0,
         applied_index: progress.applied.index(),
         target_index: progress.target.index(),
-        leader_id: progress.leader_id.unwrap_or(0),
+        leader_id: progress.leader_id.unwrap_or_default().0,
         snapshot_bytes: progress.snapshot.map(|arrival| arrival.bytes),
         snapshot_total_bytes: progress.snapshot.map(|arrival| arrival.total),
-        snapshot_from: progress.snapshot.map_or(0, |arrival| arrival.from),
+        snapshot_from: progress.snapshot.map_or(0, |arrival| arrival.from.0),
     }
 }
 
@@ -280,7 +299,7 @@ fn from_state(state: NodeState) -> wire::status_response::State {
 
 fn from_member(member: MemberStatus) -> wire::Member {
     wire::Member {
-        node_id: member.node_id,
+        node_id: member.node_id.0,
         client_address: member.client_address,
         peer_address: member.peer_address,
         voter: member.voter,
@@ -292,8 +311,16 @@ fn from_member(member: MemberStatus) -> wire::Member {
 }
 
 /// Decodes the report of another member. The member may have another version; an invalid report counts as a failure.
+async fn overview(admin: &dyn ClusterAdmin) -> Result<wire::OverviewResponse, Error> {
+    let asked = from_status(admin.status().await?);
+    let members: Vec<_> = admin.ask_members(MEMBER_TIMEOUT).await.into_iter().map(from_report).collect();
+    let mut problems = find_problems(&asked, &members, Observer::Node);
+    problems.extend(source_problems(&admin.source_summary()));
+    Ok(wire::OverviewResponse { asked: Some(asked), members, problems })
+}
+
 fn from_report(said: MemberReport) -> wire::MemberReport {
-    let MemberReport { node_id, report } = said;
+    let MemberReport { node_id: NodeId(node_id), report } = said;
     let read = report.map_err(|error| error.to_string()).and_then(|bytes| {
         wire::StatusResponse::decode(bytes.as_slice()).map_err(|error| format!("it answered in another form: {error}"))
     });
@@ -330,7 +357,8 @@ fn from_sample(sample: Sample) -> wire::Sample {
 }
 
 fn from_local_reads(status: LocalReadStatus) -> wire::LocalReads {
-    let holder = |(node_id, applied): (u64, Revision)| wire::LeaseHolder { node_id, applied_index: applied.index() };
+    let holder =
+        |(NodeId(node_id), applied): (NodeId, Revision)| wire::LeaseHolder { node_id, applied_index: applied.index() };
     wire::LocalReads {
         regions: status.regions.into_iter().map(String::from).collect(),
         lease_ms: status.lease.map(millis),
@@ -342,13 +370,23 @@ fn from_local_reads(status: LocalReadStatus) -> wire::LocalReads {
     }
 }
 
+pub(super) fn from_backup(backup: quorate_service::ContinuousBackup) -> wire::ContinuousBackup {
+    wire::ContinuousBackup {
+        place: backup.place,
+        index: backup.through.map_or(0, Revision::index),
+        lag_ms: millis(backup.lag),
+        reported_index: backup.reported_at.index(),
+        stopped: backup.is_stopped,
+    }
+}
+
 fn from_status(status: ClusterStatus) -> wire::StatusResponse {
     wire::StatusResponse {
         state: from_state(status.state).into(),
-        node_id: status.node_id,
+        node_id: status.node_id.0,
         lineage: status.lineage.map(lineage_text).unwrap_or_default(),
         term: status.term,
-        leader_id: status.leader_id.unwrap_or_default(),
+        leader_id: status.leader_id.unwrap_or_default().0,
         last_log_index: status.last_log.index(),
         committed_index: status.committed.index(),
         applied_index: status.applied.index(),
@@ -368,6 +406,7 @@ fn from_status(status: ClusterStatus) -> wire::StatusResponse {
         highest_feature_level: status.highest_level.number(),
         home_region: place_text(status.home_region),
         local_reads: status.local_reads.map(from_local_reads),
+        backups: status.backups.into_iter().map(from_backup).collect(),
         confirmed_ms: status.confirmed.map(millis),
         warning_codes: status.warnings.iter().map(|warning| warning.kind.code().to_owned()).collect(),
         warnings: status.warnings.into_iter().map(|warning| warning.text).collect(),
@@ -386,7 +425,7 @@ mod tests {
     #[test]
     fn every_field_of_a_status_has_its_place() {
         let member = MemberStatus {
-            node_id: 2,
+            node_id: NodeId(2),
             client_address: "c:1".to_owned(),
             peer_address: "p:1".to_owned(),
             voter: true,
@@ -396,10 +435,10 @@ mod tests {
         };
         let status = ClusterStatus {
             state: NodeState::Leader,
-            node_id: 2,
-            lineage: Some(0xab),
+            node_id: NodeId(2),
+            lineage: Some(Lineage(0xab)),
             term: 3,
-            leader_id: Some(4),
+            leader_id: Some(NodeId(4)),
             last_log: Revision::new(5),
             committed: Revision::new(6),
             applied: Revision::new(7),
@@ -423,8 +462,15 @@ mod tests {
                 stable: Revision::new(28),
                 reads_by_lease: 29,
                 reads_by_read_index: 30,
-                awaited: [(31, Revision::new(32))].into(),
+                awaited: [(NodeId(31), Revision::new(32))].into(),
             }),
+            backups: vec![quorate_service::ContinuousBackup {
+                place: "s3://bucket".to_owned(),
+                through: Some(Revision::new(34)),
+                lag: Duration::from_millis(35),
+                reported_at: Revision::new(36),
+                is_stopped: true,
+            }],
             confirmed: Some(Duration::from_millis(19)),
             warnings: vec![WarningKind::ClockWrong.says("look")],
             last_hour: vec![Sample {
@@ -457,6 +503,11 @@ mod tests {
             awaited: vec![wire::LeaseHolder { node_id: 31, applied_index: 32 }],
         };
         assert_eq!(found.local_reads, Some(local_reads));
+        let place = "s3://bucket".to_owned();
+        assert_eq!(
+            found.backups,
+            [wire::ContinuousBackup { place, index: 34, lag_ms: 35, reported_index: 36, stopped: true }]
+        );
         assert_eq!(found.warning_codes, ["CLOCK_WRONG"]);
         assert_eq!(found.state(), wire::status_response::State::Leader);
         assert_eq!((found.node_id, found.term, found.leader_id), (2, 3, 4));
@@ -484,7 +535,7 @@ mod tests {
 
     #[test]
     fn a_report_that_is_none_is_no_answer() {
-        let said = |report| from_report(MemberReport { node_id: 2, report });
+        let said = |report| from_report(MemberReport { node_id: NodeId(2), report });
         let status = wire::StatusResponse { node_id: 2, ..wire::StatusResponse::default() };
         assert_eq!(said(Ok(status.encode_to_vec())).status, Some(status));
         for bad in [

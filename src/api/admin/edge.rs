@@ -15,7 +15,8 @@ use quorate_core::model::{
 };
 use quorate_runtime::request_attributes::note_what;
 use quorate_service::{
-    Follow, FollowedSchema, NewPoint, PointEvent, PointLimits, PointMessage, PointPosition, PointStatus, Services,
+    Follow, FollowedSchema, Lineage, NewPoint, PointEvent, PointLimits, PointMessage, PointPosition, PointStatus,
+    Services,
 };
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::edge_service_server::EdgeService;
@@ -64,7 +65,7 @@ impl EdgeService for Edge {
         };
         let questions = to_questions(call.language, scope.questions).map_err(to_status)?;
         let held = scope.held.map(|held| PointPosition {
-            lineage: held.lineage,
+            lineage: Lineage(held.lineage),
             index: Revision::new(held.index),
             history_hash: held.history_hash,
         });
@@ -135,7 +136,7 @@ impl EdgeService for Edge {
             missing: found.missing.iter().take(NAMES).map(ToString::to_string).collect(),
             unawaited_count: u32::try_from(found.unawaited.len()).unwrap_or(u32::MAX),
             unawaited: found.unawaited.iter().take(NAMES).map(ToString::to_string).collect(),
-            missing_nodes: found.missing_nodes,
+            missing_nodes: found.missing_nodes.iter().map(|id| id.0).collect(),
             max_node_wait_ms: millis(found.max_node_wait),
         }))
     }
@@ -227,7 +228,7 @@ fn from_event(services: &Services, event: PointEvent) -> Result<wire::FollowResp
     let hash = |index| services.watches.history_hash(index);
     let message = match event {
         PointEvent::Following { lineage, store, continues } => {
-            Message::Following(wire::Following { lineage, store: store.get(), continues })
+            Message::Following(wire::Following { lineage: lineage.0, store: store.get(), continues })
         }
         PointEvent::Schema(schema) => Message::Schema(from_schema(hash(schema.index)?, schema)),
         PointEvent::Relationships(rows) => Message::Relationships(wire::FollowedRelationships {
@@ -313,7 +314,7 @@ fn from_status(point: PointStatus) -> wire::PointStatus {
         lease_left_ms: u32::try_from(point.state.lease_left.as_millis()).unwrap_or(u32::MAX),
         fenced: point.fenced,
         max_staleness_ms: point.max_staleness.map_or(0, millis),
-        node: point.state.node,
+        node: point.state.node.0,
         shadow: point.is_shadow,
         clock_jump_ms: point.clock_jump_ms,
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_audit::{AnswerSummary, RequestSummary};
 use quorate_convert::{from_timestamp, from_tuple, to_check_item, with_metadata_consistency};
-use quorate_core::model::{Author, Error, ErrorCode, Revision, WriteRecord};
+use quorate_core::model::{Author, Error, ErrorCode, Revision, SuspensionScope, WriteRecord};
 use quorate_runtime::request_attributes::{note_answer, note_what};
 use quorate_service::{
     Deletion, ListDeleted, LoggedTuple, ReadLog, Services, TrailPage, TupleLog, Undo, UndoAnswer, UndoResult, Undone,
@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status};
 
 use crate::audit::summary;
 use crate::authzed::{call, cluster_call, to_consistency, to_filter};
+use crate::call_info::CallInfo;
 use crate::headers::{awaits, parse_operation, respond};
 use crate::key_binding::{binding, redact_error, require_checks};
 use crate::to_status;
@@ -64,11 +65,30 @@ impl HistoryService for History {
         let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
         let call = call(&self.services, &request).await?;
         let binding = binding(&request)?;
-        let wire::ListDeletedRelationshipsRequest { consistency, filter, all_versions, denying } = request.into_inner();
+        let is_bound = CallInfo::from_extensions(request.extensions()).map_err(to_status)?.bound.is_some();
+        let wire::ListDeletedRelationshipsRequest { consistency, filter, all_versions, denying, suspensions } =
+            request.into_inner();
+        let answer = wire::ListDeletedRelationshipsResponse { all_versions, suspensions, ..Default::default() };
         let consistency = to_consistency(consistency).map_err(to_status)?;
         let filter = to_filter(call.language, filter).map_err(to_status)?;
         note_what(|| summary::read(&filter));
         binding.require_named(filter.resource_type.as_ref()).map_err(to_status)?;
+        if suspensions {
+            let (lifted, truncated) =
+                self.services.history.list_lifted(call, consistency, filter).await.map_err(to_status)?;
+            let lifted = lifted.into_iter().map(|it| wire::LiftedSuspension {
+                index: it.at.index(),
+                // A key that is bound to stores does not learn who acts on all of them.
+                write: it.record.filter(|_| !is_bound || it.scope != SuspensionScope::AllStores).map(from_record),
+                shortened: it.is_shortened,
+            });
+            let lifted_suspensions = lifted.collect();
+            return Ok(Response::new(wire::ListDeletedRelationshipsResponse {
+                lifted_suspensions,
+                truncated,
+                ..answer
+            }));
+        }
         let denying = denying
             .map(|it| to_check_item(call.language, it.resource, &it.permission, it.subject, it.context.as_ref()));
         let denying = denying.transpose().map_err(to_status)?;
@@ -81,7 +101,7 @@ impl HistoryService for History {
         };
         let relationships = log.deletions.into_iter().map(from_deletion).collect();
         let truncated = log.is_truncated;
-        Ok(Response::new(wire::ListDeletedRelationshipsResponse { relationships, truncated, all_versions }))
+        Ok(Response::new(wire::ListDeletedRelationshipsResponse { relationships, truncated, ..answer }))
     }
 
     async fn undo_relationships(
@@ -92,7 +112,7 @@ impl HistoryService for History {
         let awaits = awaits(request.metadata())?;
         let undo = to_undo(request.into_inner()).map_err(to_status)?;
         note_what(|| RequestSummary::Undo { undo: undo.zookie.clone(), dry_run: undo.dry_run });
-        let UndoAnswer { tuples, write, cursor, zookie, is_traced } =
+        let UndoAnswer { tuples, write, cursor, zookie, is_traced, operation_since } =
             self.services.history.undo(call, undo).await.map_err(to_status)?;
         note_answer(|| changes(&tuples));
         let (index, record) = write.unwrap_or_default();
@@ -104,6 +124,7 @@ impl HistoryService for History {
             zookie: zookie.encode(),
             traced: is_traced,
             marks_remaining: true,
+            operation_since: operation_since.map(|since| since.encode()).unwrap_or_default(),
         };
         Ok(awaits.answer(&self.services, call, zookie, Response::new(answer)).await)
     }

@@ -4,8 +4,8 @@ use quorate_convert::from_explanation;
 use quorate_core::model::{Decision, Language, limits};
 use quorate_service::Services;
 use quorate_validation::{
-    ComparedMember, Counterexample, Counts, ExplainedCheck, JudgedInvariant, Judgement, Presence, Questions, Report,
-    SchemaComparison, Sections, SentFiles, ValidationProblem,
+    ClaimVerdict, ComparedMember, Counterexample, Counts, ExplainedCheck, InvariantVerdict, Presence, Questions,
+    Report, SchemaComparison, Sections, SentFiles, ValidationProblem,
 };
 use quorate_wire::quorate::v1 as wire;
 use tonic::{Request, Response, Status};
@@ -43,11 +43,11 @@ pub(super) async fn validate(
 /// The answer about the file named `file`.
 fn from_report(report: Report, file: &str) -> wire::ValidateFilesResponse {
     let Report { problems, warnings, counts, invariants, assumptions, check, comparison } = report;
-    let from_invariant = |JudgedInvariant { line, text, judgement }| wire::JudgedInvariant {
+    let from_invariant = |InvariantVerdict { line, text, verdict }| wire::JudgedInvariant {
         file: file.to_owned(),
         line: short(line),
         text: cut(text),
-        judgement: Some(from_judgement(judgement)),
+        judgement: Some(from_verdict(verdict)),
     };
     let assertions = match counts {
         None | Some(Counts::Schema { .. }) => 0,
@@ -129,22 +129,22 @@ fn from_member(member: ComparedMember) -> wire::ComparedPermission {
         definition: member.object_type.to_string(),
         name: member.name.to_string(),
         is_relation: member.is_relation,
-        gains: Some(from_judgement(member.gains)),
-        losses: Some(from_judgement(member.losses)),
+        gains: Some(from_verdict(member.gains)),
+        losses: Some(from_verdict(member.losses)),
     }
 }
 
-fn from_judgement(judgement: Judgement) -> wire::Judgement {
+fn from_verdict(verdict: ClaimVerdict) -> wire::Judgement {
     let of_kind = |kind: wire::JudgementKind| wire::Judgement { kind: kind.into(), ..Default::default() };
-    match judgement {
-        Judgement::Proved => of_kind(wire::JudgementKind::Proved),
-        Judgement::Example(example) => {
+    match verdict {
+        ClaimVerdict::Proved => of_kind(wire::JudgementKind::Proved),
+        ClaimVerdict::Example(example) => {
             wire::Judgement { example: Some(from_example(&example)), ..of_kind(wire::JudgementKind::Example) }
         }
-        Judgement::Bounded { objects_per_type, untried_values: _ } => {
+        ClaimVerdict::Bounded { objects_per_type, untried_values: _ } => {
             wire::Judgement { objects_per_type: short(objects_per_type), ..of_kind(wire::JudgementKind::Bounded) }
         }
-        Judgement::NotJudged { reason, message } => {
+        ClaimVerdict::Undecided { reason, message } => {
             wire::Judgement { reason: reason.to_owned(), message, ..of_kind(wire::JudgementKind::NotJudged) }
         }
     }
@@ -160,6 +160,8 @@ fn from_example(example: &Counterexample) -> wire::Counterexample {
         denied: example.checks(false),
         unaccepted: example.unaccepted.clone(),
         only_unaccepted_usersets: example.only_unaccepted_usersets,
+        open_for_objects: example.open_for_objects,
+        after_deletions: example.after_deletions,
     }
 }
 

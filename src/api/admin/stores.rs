@@ -23,6 +23,11 @@ impl Stores {
     pub(crate) fn new(services: Arc<Services>) -> Self {
         Self { services }
     }
+
+    fn with_size(&self, store: StoreRecord) -> Result<wire::Store, Error> {
+        let size = self.services.stores.size(store.id)?;
+        Ok(wire::Store { relationships: size.relationships(), relationship_limit: size.limit, ..from_store(store) })
+    }
 }
 
 #[tonic::async_trait]
@@ -34,7 +39,7 @@ impl StoreService for Stores {
         let asked = StoreSelector::from_request(request.metadata(), request.extensions());
         let call = cluster_call(&self.services, &request);
         let store = asked.find(&self.services, call).await.map_err(to_status)?;
-        Ok(Response::new(wire::GetStoreResponse { store: Some(from_store(store)) }))
+        Ok(Response::new(wire::GetStoreResponse { store: Some(self.with_size(store).map_err(to_status)?) }))
     }
 
     async fn list_stores(
@@ -47,7 +52,8 @@ impl StoreService for Stores {
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
         let StoreList { stores, zookie } =
             self.services.stores.list_stores(call, after, limit).await.map_err(to_status)?;
-        let stores = stores.into_iter().map(from_store).collect();
+        let stores =
+            stores.into_iter().map(|store| self.with_size(store)).collect::<Result<_, _>>().map_err(to_status)?;
         Ok(Response::new(wire::ListStoresResponse { stores, zookie: zookie.encode() }))
     }
 
@@ -56,14 +62,20 @@ impl StoreService for Stores {
         request: Request<wire::CreateStoreRequest>,
     ) -> Result<Response<wire::CreateStoreResponse>, Status> {
         let call = cluster_call(&self.services, &request);
-        let wire::CreateStoreRequest { name, language } = request.into_inner();
-        let name = to_name(&name).map_err(to_status)?;
+        let wire::CreateStoreRequest { name, language, incomplete } = request.into_inner();
+        if incomplete && !name.is_empty() {
+            return Err(to_status(Error::new(
+                ErrorCode::InvalidArgument,
+                "CompleteStore names an incomplete store; omit `name`",
+            )));
+        }
+        let valid = (!incomplete).then(|| to_name(&name)).transpose().map_err(to_status)?;
         let language = to_language(&language).map_err(to_status)?;
-        note_what(|| AdminRequest::CreateStore {
-            name: name.as_str().to_owned(),
-            language: language.name().to_owned(),
-        });
-        let created = self.services.stores.create_store(call, name, language).await;
+        note_what(|| AdminRequest::CreateStore { name, language: language.name().to_owned() });
+        let created = match valid {
+            Some(name) => self.services.stores.create_store(call, name, language).await,
+            None => self.services.stores.create_incomplete_store(call, language).await,
+        };
         let CreatedStore { store, zookie } = created.map_err(to_status)?;
         Ok(Response::new(wire::CreateStoreResponse { store: Some(from_store(store)), zookie: zookie.encode() }))
     }
@@ -77,6 +89,33 @@ impl StoreService for Stores {
         note_what(|| AdminRequest::DeleteStore { store: called.to_string() });
         let (store, zookie) = self.services.stores.delete_store(call, &called).await.map_err(to_status)?;
         Ok(Response::new(wire::DeleteStoreResponse { store: Some(from_store(store)), zookie: zookie.encode() }))
+    }
+
+    async fn complete_store(
+        &self,
+        request: Request<wire::CompleteStoreRequest>,
+    ) -> Result<Response<wire::CompleteStoreResponse>, Status> {
+        let call = cluster_call(&self.services, &request);
+        let wire::CompleteStoreRequest { store, name } = request.into_inner();
+        let called: StoreRef = store.parse().map_err(|error| to_status(Error::from(error)))?;
+        let name = to_name(&name).map_err(to_status)?;
+        note_what(|| AdminRequest::CompleteStore { store: called.to_string(), new_name: name.to_string() });
+        let zookie = self.services.stores.complete_store(call, &called, name).await.map_err(to_status)?;
+        Ok(Response::new(wire::CompleteStoreResponse { zookie: zookie.encode() }))
+    }
+
+    async fn set_store_limit(
+        &self,
+        request: Request<wire::SetStoreLimitRequest>,
+    ) -> Result<Response<wire::SetStoreLimitResponse>, Status> {
+        let call = cluster_call(&self.services, &request);
+        let wire::SetStoreLimitRequest { store, relationships } = request.into_inner();
+        let called: StoreRef = store.parse().map_err(|error| to_status(Error::from(error)))?;
+        note_what(|| AdminRequest::StoreLimit { store: called.to_string(), relationship_limit: relationships });
+        let store = self.services.stores.set_limit(call, &called, relationships).await.map_err(to_status)?;
+        // This node may not have applied the change yet.
+        let store = wire::Store { relationship_limit: relationships, ..self.with_size(store).map_err(to_status)? };
+        Ok(Response::new(wire::SetStoreLimitResponse { store: Some(store) }))
     }
 }
 
@@ -103,6 +142,8 @@ fn from_store(StoreRecord { id: _, ulid, name, label: _, language, created_at }:
         name: name.to_string(),
         language: language.name().to_owned(),
         created_at: created_at.index(),
+        relationships: None,
+        relationship_limit: None,
     }
 }
 

@@ -123,7 +123,7 @@ fn line(inner: &Inner, kind: Kind, caller: Caller, notes: RequestAttributes, end
     let CallOutcome { outcome, code, reason } = ending;
     let is_read = kind == Kind::Read;
     Line {
-        node: inner.node.position().map(|position| position.node_id),
+        node: inner.node.position().map(|position| position.node_id.0),
         store: notes.store.map(|store| store.to_string()),
         store_name: notes.store_name.map(|name| name.to_string()),
         what: notes.what.map(|what| *what),

@@ -6,7 +6,9 @@ use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt as _};
 use http::{Extensions, HeaderMap, HeaderName};
 use quorate_audit::{AnswerSummary, RequestSummary};
-use quorate_convert::{ProofForm, ProofRecipient, to_check_item, to_check_items, with_metadata_consistency};
+use quorate_convert::{
+    ProofForm, ProofRecipient, to_check_item, to_check_items, with_known_objects, with_metadata_consistency,
+};
 use quorate_core::model::{Error, KeyBinding};
 use quorate_runtime::request_attributes::{note_answer, note_what};
 use quorate_service::{Explain, QuestionState, Services};
@@ -192,11 +194,12 @@ impl PermissionsService for Permissions {
             convert::to_lookup_resources(call.language, request.into_inner(), contextual).map_err(to_status)?;
         note_what(|| summary::with_contextual(summary::resources(&lookup.question), &lookup.contextual));
         binding.require(&lookup.question.resource_type).map_err(to_status)?;
-        let answer = self.services.lookups.lookup_resources(call, lookup).await.map_err(redacted(&binding))?;
+        let mut answer = self.services.lookups.lookup_resources(call, lookup).await.map_err(redacted(&binding))?;
+        let is_of_known_objects = answer.is_of_known_objects().await;
         let zookie = answer.zookie.encode();
         let found = answer.batches;
         let results = flatten_batches(found, binding, move |found| convert::from_lookup_resources(&zookie, found));
-        Ok(respond(results, answer.raised.as_ref()))
+        Ok(with_known_objects(respond(results, answer.raised.as_ref()), is_of_known_objects))
     }
 
     type LookupSubjectsStream = BoxStream<'static, Result<LookupSubjectsResponse, Status>>;
@@ -209,13 +212,19 @@ impl PermissionsService for Permissions {
         let call = call(&self.services, &request).await?;
         let binding = binding(&request)?;
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
-        let lookup = convert::to_lookup_subjects(call.language, request.into_inner(), contextual).map_err(to_status)?;
+        let (lookup, limit, cursor) =
+            convert::to_lookup_subjects(call.language, request.into_inner(), contextual).map_err(to_status)?;
         note_what(|| summary::with_contextual(summary::subjects(&lookup.question), &lookup.contextual));
         binding.require(&lookup.question.resource.object_type).map_err(to_status)?;
-        let answer = self.services.lookups.lookup_subjects(call, lookup).await.map_err(redacted(&binding))?;
+        let answer =
+            self.services.lookups.page_of_subjects(call, lookup, limit, cursor).await.map_err(redacted(&binding))?;
         let zookie = answer.zookie.encode();
         let found = answer.batches;
-        let results = flatten_batches(found, binding, move |found| convert::from_lookup_subjects(&zookie, found));
+        let cursors = answer.cursors;
+        let results = flatten_batches(found, binding, move |found| {
+            let cursor = cursors.after(&found);
+            convert::from_lookup_subjects(&zookie, found, Some(cursor))
+        });
         Ok(respond(results, answer.raised.as_ref()))
     }
 

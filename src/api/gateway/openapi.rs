@@ -6,6 +6,7 @@ use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 use serde_json::{Map, Value, json};
 
 use super::json::status_descriptor;
+use super::openapi_headers;
 use super::routes::GatewayCall;
 
 /// The document for these calls.
@@ -25,6 +26,7 @@ pub(super) fn describe(methods: &[GatewayCall]) -> Value {
         "paths": paths,
         "components": {
             "securitySchemes": { "key": { "type": "http", "scheme": "bearer" } },
+            "parameters": openapi_headers::parameters(),
             "schemas": schemas(ends.chain([status_descriptor()])),
         },
     })
@@ -46,13 +48,15 @@ fn operation(method: &GatewayCall) -> Value {
         let line = json!({ "type": "object", "properties": { "error": status() }, "required": ["error"] });
         refusal = json!({ "anyOf": [line, refusal] });
     }
+    let headers = method.called.map(openapi_headers::of_answer).unwrap_or_default();
     json!({
         "operationId": format!("{}_{}", service.name(), descriptor.name()),
         "tags": [service.name()],
         "description": notes.join("\n"),
+        "parameters": method.called.map(openapi_headers::of_request).unwrap_or_default(),
         "requestBody": { "content": content(reference(&descriptor.input())) },
         "responses": {
-            "200": { "description": "The answer.", "content": content(answer) },
+            "200": { "description": "The answer.", "headers": headers, "content": content(answer) },
             "default": { "description": "Why the call failed.", "content": content(refusal) },
         },
     })
@@ -234,5 +238,25 @@ mod tests {
         let shape = |code: &str| &read[code]["content"]["application/json"]["schema"];
         assert!(shape("200").pointer("/properties/result/$ref").is_some(), "{read}");
         assert!(shape("default").pointer("/anyOf/0/properties/error/$ref").is_some(), "{read}");
+    }
+
+    #[test]
+    fn a_call_has_the_headers_that_it_obeys() {
+        let document = document();
+        let takes = |path: &str, name: &str| {
+            let reference = json!({ "$ref": format!("#/components/parameters/{name}") });
+            document["paths"][path]["post"]["parameters"].as_array().expect(path).contains(&reference)
+        };
+        for (name, by, not_by) in [
+            ("quorate-store", "/v1/permissions/resources", "/quorate/v1/stores/create"),
+            ("quorate-zookie", "/v1/permissions/check", "/v1/relationships/write"),
+            ("quorate-idempotency-key", "/v1/relationships/write", "/v1/relationships/importbulk"),
+            ("quorate-await", "/quorate/v1/subjects/suspend", "/quorate/v1/stores/delete"),
+        ] {
+            assert!(takes(by, name) && !takes(not_by, name), "{name}");
+            assert_eq!(document["components"]["parameters"][name]["in"], "header");
+        }
+        let answer = &document["paths"]["/v1/relationships/write"]["post"]["responses"]["200"];
+        assert!(answer["headers"]["quorate-enforced"].is_object(), "{answer}");
     }
 }

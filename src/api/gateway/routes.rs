@@ -14,13 +14,14 @@ const QUORATE: &str = "quorate.v1";
 /// Path, service, method.
 type Route = (&'static str, &'static str, &'static str);
 
-/// Calls of [`QUORATE`], without those that change a cluster.
+/// Calls of [`QUORATE`], without those that only operators, edges and connectors make.
 const OWN_ROUTES: &[Route] = &[
     ("/quorate/v1/cluster/status", "ClusterService", "Status"),
     ("/quorate/v1/cluster/overview", "ClusterService", "Overview"),
     ("/quorate/v1/contentchangecheck", "ConsistencyService", "ContentChangeCheck"),
     ("/quorate/v1/floors/get", "ConsistencyService", "GetFloors"),
     ("/quorate/v1/floors/set", "ConsistencyService", "SetFloors"),
+    ("/quorate/v1/permissions/filter", "FilterService", "FilterResources"),
     ("/quorate/v1/relationships/log", "HistoryService", "ReadRelationshipLog"),
     ("/quorate/v1/relationships/undo", "HistoryService", "UndoRelationships"),
     ("/quorate/v1/subjects/suspend", "SuspensionService", "Suspend"),
@@ -31,6 +32,15 @@ const OWN_ROUTES: &[Route] = &[
     ("/quorate/v1/validate", "SchemaPlanService", "ValidateFiles"),
     ("/quorate/v1/stores/get", "StoreService", "GetStore"),
     ("/quorate/v1/stores/list", "StoreService", "ListStores"),
+    ("/quorate/v1/stores/create", "StoreService", "CreateStore"),
+    ("/quorate/v1/stores/delete", "StoreService", "DeleteStore"),
+    ("/quorate/v1/relationships/deleted", "HistoryService", "ListDeletedRelationships"),
+    ("/quorate/v1/schema/plan", "SchemaPlanService", "PlanSchema"),
+    ("/quorate/v1/schema/replace", "SchemaVersionService", "ReplaceSchema"),
+    ("/quorate/v1/schema/versions/list", "SchemaVersionService", "ListSchemaVersions"),
+    ("/quorate/v1/schema/versions/read", "SchemaVersionService", "ReadSchemaVersion"),
+    ("/quorate/v1/sources/list", "ConnectorService", "ListSources"),
+    ("/quorate/v1/sources/wait", "ConnectorService", "WaitForSource"),
 ];
 
 /// Calls of [`AUTHZED`].
@@ -127,6 +137,7 @@ mod tests {
         let looks = [
             "quorate.v1.ClusterService.Status",
             "quorate.v1.ClusterService.Overview",
+            "quorate.v1.FilterService.FilterResources",
             "quorate.v1.HistoryService.ReadRelationshipLog",
             "quorate.v1.HistoryService.UndoRelationships",
             "quorate.v1.SuspensionService.Suspend",
@@ -137,6 +148,15 @@ mod tests {
             "quorate.v1.SchemaPlanService.ValidateFiles",
             "quorate.v1.StoreService.GetStore",
             "quorate.v1.StoreService.ListStores",
+            "quorate.v1.StoreService.CreateStore",
+            "quorate.v1.StoreService.DeleteStore",
+            "quorate.v1.HistoryService.ListDeletedRelationships",
+            "quorate.v1.SchemaPlanService.PlanSchema",
+            "quorate.v1.SchemaVersionService.ReplaceSchema",
+            "quorate.v1.SchemaVersionService.ListSchemaVersions",
+            "quorate.v1.SchemaVersionService.ReadSchemaVersion",
+            "quorate.v1.ConnectorService.ListSources",
+            "quorate.v1.ConnectorService.WaitForSource",
         ];
         let looks = looks.map(str::to_owned);
         let all: BTreeSet<String> = services

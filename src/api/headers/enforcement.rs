@@ -69,7 +69,7 @@ impl AwaitEnforcement {
                 metadata.insert(name, named);
             }
         }
-        let nodes: Vec<String> = enforcement.missing_nodes.iter().map(u64::to_string).collect();
+        let nodes: Vec<String> = enforcement.missing_nodes.iter().map(ToString::to_string).collect();
         if let Some(nodes) = nodes.join(",").parse().ok().filter(|_| !nodes.is_empty()) {
             metadata.insert(MISSING_NODES, nodes);
         }

@@ -13,8 +13,12 @@ pub(crate) use contextual_tuples::contextual_tuples;
 pub(crate) use enforcement::awaits;
 pub(crate) use history::{author, is_about_past, needed_scope, parse_operation, past, refuse_past, with_past};
 pub(crate) use idempotency::{answer, has_idempotency_key, idempotency_key};
-pub(crate) use names::refuse_unsupported_names;
-#[cfg(test)]
-pub(crate) use names::{NAMES, Treatment};
+pub(crate) use names::{NAMES, Treatment, refuse_malformed_freshness, refuse_unsupported_names};
 pub(crate) use raised_floor::respond;
 pub(crate) use staleness::staleness;
+
+/// The key of `authorization: Bearer KEY`; the scheme's case does not matter.
+pub(crate) fn bearer(headers: &http::HeaderMap) -> Option<&str> {
+    let (scheme, key) = headers.get(http::header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| key.trim())
+}

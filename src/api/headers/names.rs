@@ -4,8 +4,11 @@
 //! store or less enforced than the client has asked for, and the client would not know. So misspelled names are refused, too.
 
 use http::HeaderMap;
+use quorate_convert::check_consistency_metadata;
 use quorate_core::model::{Error, ErrorCode};
+use tonic::metadata::MetadataMap;
 
+use super::staleness;
 use crate::methods::{CallKind, Method, Property};
 
 const PREFIX: &str = "quorate-";
@@ -88,6 +91,17 @@ fn keyed(call: &Method) -> Treatment {
 fn with_snapshot(call: &Method) -> Treatment {
     const ADVICE: &str = "read the relationships first, or use Watch";
     if call.has(Property::NoSnapshot) { Treatment::Refused(ADVICE) } else { obeyed_if(call.kind == CallKind::Watch) }
+}
+
+/// Refuses a read whose demands on freshness are malformed. Many reads see the latest state anyway, and never look at them.
+pub(crate) fn refuse_malformed_freshness(headers: &mut HeaderMap, call: &Method) -> Result<(), Error> {
+    if of_reads(call) != Treatment::Obeyed {
+        return Ok(());
+    }
+    let metadata = MetadataMap::from_headers(std::mem::take(headers));
+    let checked = check_consistency_metadata(&metadata).and_then(|()| staleness(&metadata).requirement().map(drop));
+    *headers = metadata.into_headers();
+    checked
 }
 
 /// Refuses metadata with the prefix that `call` would ignore although it can matter, or that no call knows.

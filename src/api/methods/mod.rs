@@ -126,6 +126,11 @@ impl Method {
         self.properties.contains(&property)
     }
 
+    /// Whether the call evaluates permissions, or gives others what they need for that.
+    pub(crate) fn decides(&self) -> bool {
+        self.checks.is_some() || matches!(self.kind, CallKind::Evaluated | CallKind::Watch | CallKind::Follow)
+    }
+
     /// Whether a request may be about the past: if it can name an exact zookie, or reads the schema.
     pub(crate) fn takes_past(&self) -> bool {
         self.properties.contains(&Property::Past)

@@ -161,6 +161,9 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("GetFloors", Read, Store, NoObjects, &[]),
         ("SetFloors", Admin, Store, AllTypes, &[Await]),
     ]),
+    ("quorate.v1.FilterService", &[
+        ("FilterResources", Read, Store, Obeys, &[Kind(Evaluated), Contextual, Version, Past]),
+    ]),
     ("quorate.v1.HistoryService", &[
         ("ReadRelationshipLog", Read, Store, Obeys, &[Past, Unsampled]),
         ("ListDeletedRelationships", Read, Store, Obeys, &[Past, Unsampled]),
@@ -212,9 +215,16 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("ListStores", Read, Cluster, NoObjects, &[]),
         ("CreateStore", Admin, Cluster, AllTypes, &[DecidesNothing]),
         ("DeleteStore", Admin, Cluster, AllTypes, &[]),
+        ("CompleteStore", Admin, Cluster, AllTypes, &[]),
+        ("SetStoreLimit", Admin, Cluster, AllTypes, &[DecidesNothing]),
     ]),
     ("quorate.v1.BackupService", &[
         ("CreateBackup", Admin, Cluster, AllTypes, &[Unlogged]),
+        ("ReadLog", Admin, Cluster, AllTypes, &[ReadOnly, Unsampled]),
+        ("ListBackups", Admin, Cluster, AllTypes, &[ReadOnly]),
+        // A sign of life, every few seconds: it changes nothing that an auditor asks about.
+        ("ReportBackup", Admin, Cluster, AllTypes, &[ReadOnly]),
+        ("ForgetBackup", Admin, Cluster, AllTypes, &[DecidesNothing]),
     ]),
     ("quorate.v1.KeyService", &[
         ("ListKeyUse", Read, Cluster, AllTypes, &[]),
@@ -235,6 +245,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("ConfirmTime", Admin, Cluster, AllTypes, &[]),
         ("RepairTime", Admin, Cluster, AllTypes, &[]),
         ("Snapshot", Admin, Cluster, AllTypes, &[]),
+        ("Report", Admin, Cluster, AllTypes, &[ReadOnly]),
     ]),
     ("quorate.v1.ConnectorService", &[
         ("ListSources", Read, Store, Obeys, &[]),

@@ -5,7 +5,17 @@ use std::collections::BTreeSet;
 use super::*;
 
 const OPENFGA: &str = "openfga.v1.OpenFGAService";
-const READ_ONLY: [&str; 5] = ["ReadTrail", "PlanSchema", "ListShadowDifferences", "ReadSourceRows", "ListSuspensions"];
+const READ_ONLY: [&str; 9] = [
+    "Report",
+    "ReadLog",
+    "ListBackups",
+    "ReportBackup",
+    "ReadTrail",
+    "PlanSchema",
+    "ListShadowDifferences",
+    "ReadSourceRows",
+    "ListSuspensions",
+];
 
 fn at(path: &str) -> Option<&'static Method> {
     Method::at(path)
@@ -36,7 +46,7 @@ fn every_call_has_a_place() {
     let apart = |kind| all.iter().filter(|method| method.kind == kind).count();
     assert_eq!(
         [CallKind::Watch, CallKind::Follow, CallKind::Import, CallKind::Reports, CallKind::Evaluated].map(apart),
-        [1, 1, 2, 1, 10]
+        [1, 1, 2, 1, 11]
     );
     assert!(all.iter().filter(|method| method.is_administration()).count() >= 8);
     // A key that is bound to a store cannot make calls about others.
@@ -48,6 +58,8 @@ fn every_call_has_a_place() {
             "/ListStores",
             "/UpdateStore",
             "/DeleteStore",
+            "/CompleteStore",
+            "/SetStoreLimit",
             "KeyService/",
             "/ReadTrail",
         ];
@@ -71,9 +83,10 @@ fn a_key_to_read_changes_nothing_and_one_to_write_writes_relationships_only() {
     let all = || TABLE.iter().flat_map(|(of, rows)| rows.iter().map(|row| (*of, row.0)));
     let path = |(of, name): (&str, &str)| format!("/{of}/{name}");
     let calls = |wanted: Scope| all().filter(move |call| needed(&path(*call)) == wanted);
-    const READS: [&str; 14] = [
+    const READS: [&str; 15] = [
         "Check",
         "Lookup",
+        "Filter",
         "Read",
         "Export",
         "Expand",

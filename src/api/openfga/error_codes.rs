@@ -135,7 +135,7 @@ impl RequestKind {
 }
 
 /// The status of an error that is common to all protocols.
-pub(super) fn from_error(error: Error) -> Status {
+pub(crate) fn from_error(error: Error) -> Status {
     let number = number_of_error(error.code);
     let known = to_status(error);
     let status = Status::with_details(number.grpc_code(), known.message(), known.details().to_vec().into());

@@ -17,7 +17,7 @@ mod stores;
 mod tuples;
 mod validation;
 
-pub(super) use error_codes::{is_unread, number_instead_of_code, number_of};
+pub(super) use error_codes::{from_error, is_unread, number_instead_of_code, number_of};
 pub(super) use number::{ErrorNumber, HttpError};
 pub(super) use request_context::{MODEL, STORE, with_model};
 pub(super) use service::Openfga;

@@ -23,14 +23,16 @@ use super::request_context::{named_model, reach, with_model, with_state};
 
 const NAME: &str = "openfga.v1.AuthorizationModel";
 const MODEL_BYTES: usize = 256 << 10;
-const TYPES: usize = 100;
 
 /// The JSON of a new model, which has no id yet.
-pub(super) fn to_text(request: WriteAuthorizationModelRequest) -> Result<String, Status> {
+pub(super) fn to_text(request: WriteAuthorizationModelRequest, max_types: usize) -> Result<String, Status> {
     let WriteAuthorizationModelRequest { store_id: _, type_definitions, schema_version, conditions } = request;
-    if type_definitions.len() > TYPES {
-        let what = "type definitions in an authorization model";
-        return Err(too_many(what, TYPES));
+    if type_definitions.len() > max_types {
+        let message = format!(
+            "The number of type definitions in an authorization model exceeds the allowed limit of {max_types}; raise \
+             --openfga-max-types-per-authorization-model"
+        );
+        return Err(refuse(ErrorCode::ExceededEntityLimit, message));
     }
     let model = AuthorizationModel { id: String::new(), schema_version, type_definitions, conditions };
     // In OpenFGA, the measured model already has its id.
@@ -129,6 +131,8 @@ mod tests {
 
     use super::*;
 
+    const TYPES: usize = 100;
+
     /// A request with the empty fields that clients send.
     const REQUEST: &str = r#"{
         "schema_version": "1.1",
@@ -169,8 +173,8 @@ mod tests {
             .expect("there");
         let request = DynamicMessage::deserialize(request, &mut serde_json::Deserializer::from_str(REQUEST));
         let request: WriteAuthorizationModelRequest = request.expect("its JSON").transcode_to().expect("the same");
-        let text = to_text(request.clone()).expect("small enough");
-        assert_eq!(text, to_text(request.clone()).expect("small enough"), "one text for one model");
+        let text = to_text(request.clone(), TYPES).expect("small enough");
+        assert_eq!(text, to_text(request.clone(), TYPES).expect("small enough"), "one text for one model");
         assert!(text.contains("\"owner\"") && text.find("\"owner\"") < text.find("\"writer\""), "{text}");
         let schema = quorate_core::schema::openfga::parse(&text).expect("the language reads it");
         assert_eq!(schema.definitions.len(), 2);
@@ -198,9 +202,9 @@ mod tests {
                 ..Default::default()
             }
         };
-        let refused = to_text(of(TYPES + 1, "a")).expect_err("too many");
-        assert!(refused.message().ends_with("exceeds the allowed limit of 100"), "{}", refused.message());
-        let refused = to_text(of(TYPES, &"a".repeat(MODEL_BYTES / TYPES))).expect_err("too long");
+        let refused = to_text(of(TYPES + 1, "a"), TYPES).expect_err("too many");
+        assert!(refused.message().contains("exceeds the allowed limit of 100;"), "{}", refused.message());
+        let refused = to_text(of(TYPES, &"a".repeat(MODEL_BYTES / TYPES)), TYPES).expect_err("too long");
         assert!(refused.message().starts_with("model exceeds size limit"), "{}", refused.message());
     }
 }

@@ -29,7 +29,6 @@ use super::{ErrorNumber, names, number_of};
 use crate::audit::summary;
 use crate::key_binding::binding;
 
-const CHECKS: usize = 50;
 /// The maximum size of the names in a list that is sent as one message.
 const LIST_BYTES: usize = limits::MESSAGE_BYTES;
 const TOO_LONG: &str = "there are more objects than one answer can hold; use StreamedListObjects";
@@ -83,7 +82,7 @@ pub(super) async fn batch_check(
     let binding = binding(&request)?;
     let (call, message) = reach(services, request).await?;
     let BatchCheckRequest { store_id: _, checks, authorization_model_id, consistency: _ } = message;
-    validate_correlation_ids(&checks)?;
+    validate_batch(&checks, services.openfga.limits.max_checks_per_batch_check)?;
     let model = model(&authorization_model_id)?;
     let mut results = BTreeMap::new();
     let mut ids = Vec::new();
@@ -116,11 +115,14 @@ pub(super) async fn batch_check(
     }))
 }
 
-/// Checks that each question has an id, by which clients find its result.
-fn validate_correlation_ids(checks: &[BatchCheckItem]) -> Result<(), Status> {
-    if checks.len() > CHECKS {
+/// Checks the size of a batch, and that each question has an id, by which clients find its result.
+fn validate_batch(checks: &[BatchCheckItem], max_checks: usize) -> Result<(), Status> {
+    if checks.len() > max_checks {
         let count = checks.len();
-        return Err(invalid(format!("batchCheck received {count} checks, the maximum allowed is {CHECKS}")));
+        return Err(invalid(format!(
+            "batchCheck received {count} checks, the maximum allowed is {max_checks}; split the batch, or raise \
+             --openfga-max-checks-per-batch-check"
+        )));
     }
     let mut seen = HashSet::new();
     match checks.iter().find(|item| !seen.insert(item.correlation_id.as_str())) {

@@ -141,11 +141,12 @@ pub(super) fn named_model(id: &str) -> Result<ModelUlid, Status> {
 
 /// The consistency of an answer. By default, clients see all earlier writes, on any node.
 pub(super) fn consistency(metadata: &MetadataMap, preference: i32) -> Consistency {
-    // A value that is not understood gets the strongest consistency.
+    // The middleware has refused malformed values.
     if asks_for_full_consistency(metadata).unwrap_or(true) {
         return openfga::CONSISTENCY;
     }
-    match (ConsistencyPreference::try_from(preference), metadata.get(ZOOKIE)) {
+    let zookie = metadata.get_all(ZOOKIE).iter().find(|value| !value.is_empty());
+    match (ConsistencyPreference::try_from(preference), zookie) {
         (Ok(ConsistencyPreference::HigherConsistency), _) => openfga::CONSISTENCY,
         (_, Some(token)) => Consistency::AtLeastAsFresh(String::from_utf8_lossy(token.as_bytes()).into_owned()),
         (Ok(ConsistencyPreference::MinimizeLatency), None) => Consistency::MinimizeLatency,

@@ -93,7 +93,7 @@ pub(super) async fn write_model(
     let key = headers::idempotency_key(request.metadata())?;
     let awaits = headers::awaits(request.metadata())?;
     let (call, message) = reach(services, request).await?;
-    let text = models::to_text(message)?;
+    let text = models::to_text(message, services.openfga.limits.max_types_per_authorization_model)?;
     note_what(|| summary::schema(&text, key.as_ref()));
     let written = services.openfga.write_model_once(call, text, id, key).await;
     let ModelAnswer { value: replayed, model, zookie } =

@@ -59,8 +59,16 @@ async fn lookups_and_trees_over_the_wire() {
         found.sort();
         assert_eq!(found, expected);
     }
-    let limited = wire::LookupSubjectsRequest { optional_concrete_limit: 1, ..subjects };
-    assert_eq!(client.lookup_subjects(limited).await.expect_err("no limits").code(), Code::Unimplemented);
+    let mut cursor = None;
+    for expected in [Some("a"), Some("*"), None] {
+        let request =
+            wire::LookupSubjectsRequest { optional_concrete_limit: 1, optional_cursor: cursor, ..subjects.clone() };
+        let mut stream = client.lookup_subjects(request).await.expect("valid").into_inner();
+        let found = stream.message().await.expect("answers");
+        assert_eq!(found.as_ref().map(|found| found.subject_object_id.as_str()), expected);
+        assert!(stream.message().await.expect("ends").is_none());
+        cursor = found.and_then(|found| found.after_result_cursor);
+    }
 
     let request = wire::ExpandPermissionTreeRequest {
         consistency: full(),

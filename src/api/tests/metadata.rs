@@ -29,6 +29,9 @@ async fn error_of(server: &Server, call: &Method, name: &str, value: &str) -> St
 /// For the names that a handler reads: a value that it cannot understand, and words of its complaint.
 fn nonsense(name: &str) -> Option<(&'static str, &'static str)> {
     Some(match name {
+        "consistency" => ("banana", "quorate-consistency must be"),
+        "zookie" => ("banana", "quorate-zookie:"),
+        "max-staleness" | "max-lag" | "local-only" => ("banana", "the limit of staleness is invalid"),
         "await" => ("banana", "quorate-await has one value"),
         "idempotency-key" => ("", "quorate-idempotency-key:"),
         "write-times" => ("banana", "quorate-write-times:"),

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use quorate::node::Recovery;
-use quorate::raft::SurvivalReport;
+use quorate::raft::{Lineage, SurvivalReport};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::file_permissions;
 use quorate_cli_common::output::{note, print_line};
@@ -48,7 +48,7 @@ pub(super) async fn run(args: RecoverArgs) -> Result<Exit, Failure> {
     let recovery = Recovery::prepare(&args.data_dir).await.map_err(|error| Failure::new(error.to_string()))?;
     let report = recovery.report().clone();
     let old = format!("{:016x}", report.membership.lineage);
-    let print_result = |founded: Option<u64>| {
+    let print_result = |founded: Option<Lineage>| {
         if args.json { print_line(document(&report, founded)) } else { print_line(summary(&report)) }
     };
     match args.abandon_cluster.as_deref() {
@@ -125,7 +125,7 @@ fn summary(report: &SurvivalReport) -> String {
     lines.join("\n")
 }
 
-fn document(report: &SurvivalReport, founded: Option<u64>) -> Value {
+fn document(report: &SurvivalReport, founded: Option<Lineage>) -> Value {
     let lost = report
         .lost
         .iter()

@@ -36,6 +36,8 @@ impl From<CallError> for Failure {
             Fault::Refusal if error.detail("limit_of").as_deref() == Some("disk") => {
                 failure.hint("see \"A disk is full\" in the runbook")
             }
+            // The message says what to do, and waiting does not help.
+            Fault::Refusal if error.detail("limit_of").as_deref() == Some("relationships") => failure,
             // No zookie or backup has a time that a restore lost.
             Fault::Refusal if error.detail("unknown_after").is_some() => failure,
             Fault::Refusal => match hint(error.code(), reason.as_deref()) {

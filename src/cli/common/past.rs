@@ -31,8 +31,10 @@ pub struct ServedBackup {
     pub _server: Box<dyn Debug + Send + Sync>,
 }
 
-/// Serves a backup from a folder. That takes a node's code, which the commands do without: the program hands it in.
-pub type BackupOpener = for<'a> fn(&'a Path, BackupChoice<'a>) -> LocalBoxFuture<'a, Result<ServedBackup, Failure>>;
+/// Serves a backup from a folder or a bucket, with the private keys in a file if it is encrypted. That takes a node's code, which
+/// the commands do without: the program hands it in.
+pub type BackupOpener =
+    for<'a> fn(&'a Path, Option<&'a Path>, BackupChoice<'a>) -> LocalBoxFuture<'a, Result<ServedBackup, Failure>>;
 
 /// The time that a command asks about, and where it is looked up.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -40,9 +42,12 @@ pub struct PastArgs {
     /// Ask about the state at this time: 2026-12-01T10:00:00Z, in UTC if it has no zone. Types with a floor need a key of the scope audit
     #[arg(long, value_name = "TIME", value_parser = parse_past_time, help_heading = "The past")]
     at: Option<TimestampMs>,
-    /// Ask the first backup after that time in this folder, instead of a cluster
-    #[arg(long, value_name = "DIR", help_heading = "The past")]
+    /// Ask the first backup after that time in this folder or bucket, instead of a cluster
+    #[arg(long, value_name = "PLACE", help_heading = "The past")]
     backup: Option<PathBuf>,
+    /// File with the private key, if that backup is encrypted
+    #[arg(long, env = "QUORATE_DECRYPT_WITH", hide_env_values = true, value_name = "FILE", help_heading = "The past")]
+    decrypt_with: Option<PathBuf>,
 }
 
 /// Parses the time of `--at`.
@@ -53,7 +58,7 @@ pub fn parse_past_time(text: &str) -> Result<TimestampMs, &'static str> {
 impl PastArgs {
     /// The flags of a question to a cluster about this time.
     pub fn at(time: TimestampMs) -> Self {
-        Self { at: Some(time), backup: None }
+        Self { at: Some(time), ..Self::default() }
     }
 
     /// Whether a backup is asked.
@@ -70,7 +75,7 @@ impl PastArgs {
             (None, None) => return Ok(connection.clone()),
         };
         let backup = match (&self.backup, connection.backup_opener) {
-            (Some(folder), Some(open)) => Some(open(folder, choice).await?),
+            (Some(place), Some(open)) => Some(open(place, self.decrypt_with.as_deref(), choice).await?),
             (Some(_), None) => return Err(Failure::usage("this command cannot ask a backup: leave out --backup")),
             (None, _) => None,
         };

@@ -117,6 +117,7 @@ fn show(output: &mut Output, json: bool, outline: &OutputConfig, shape: &TablePl
     let permission = format!("{}#{}", shape.definition, shape.member);
     let kind = match shape.kind {
         TableKind::Sets => "sets",
+        TableKind::Exclusions(_) => "exclusions",
         TableKind::Each { .. } => "each",
     };
     if json {
@@ -124,6 +125,7 @@ fn show(output: &mut Output, json: bool, outline: &OutputConfig, shape: &TablePl
     }
     let rows = match shape.kind {
         TableKind::Sets => "a row for each set that has it",
+        TableKind::Exclusions(_) => "a row for each set that has it or is excluded",
         TableKind::Each { .. } => "a row for each subject that has it",
     };
     output.line(format_args!("{permission}: {function}(subject), {rows}"))

@@ -4,8 +4,8 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use quorate::config::{parse_origin, variable};
-use quorate::node::{TestServer, serve_tests};
+use quorate::config::{OpenfgaOverrides, parse_origin, variable};
+use quorate::node::TestServer;
 use quorate::telemetry::{LineFormat, start_logging};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::note;
@@ -62,12 +62,15 @@ pub struct ServeTestingArgs {
     /// relationships are loaded]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     stores: Option<u32>,
+    #[command(flatten)]
+    openfga: OpenfgaOverrides,
 }
 
 pub(super) async fn run(args: ServeTestingArgs) -> Result<Exit, Failure> {
     let mut stop = StopSignals::watch()?;
     let filter = variable("QUORATE_LOG").map_or_else(|| QUIET.into(), |filter| filter.to_string_lossy().into_owned());
     start_logging(&filter, LineFormat::Text, None).map_err(|error| Failure::usage(error.to_string()))?;
+    let openfga = args.openfga.validated().map_err(|error| Failure::usage(error.to_string()))?;
     let data = load(&args.load_configs)?;
     let relationships: usize = data.iter().map(|store| store.tuples.len()).sum();
     let fitting = (COPIED_RELATIONSHIPS / relationships.max(1)).clamp(FEWEST_STORES, STORES);
@@ -81,7 +84,7 @@ pub(super) async fn run(args: ServeTestingArgs) -> Result<Exit, Failure> {
         data,
     };
     tokio::select! {
-        served = serve_tests(server, CancellationToken::new()) => {
+        served = server.serve(openfga, CancellationToken::new()) => {
             served.map(|()| Exit::Done).map_err(|error| Failure::new(error.to_string()))
         }
         // Nothing needs a clean end: open requests are from abandoned tests.

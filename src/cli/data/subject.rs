@@ -1,19 +1,28 @@
 //! `quorate subject`: suspends subjects, resumes them, and lists who is suspended.
 
+use std::collections::HashSet;
 use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
 use jiff::Timestamp;
 use quorate_cli_common::await_enforced::AwaitArgs;
+use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::duration::parse_duration;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, counted, note, table};
-use quorate_core::model::{ObjectRef, SourceName, escaped_object, limits, unescaped_object};
+use quorate_cli_common::text_file;
+use quorate_core::model::{ObjectRef, SourceName, escape_id, escaped_object, limits, unescaped_object};
+use quorate_validation::FILE_BYTES;
+use quorate_validation::text_format::fields::FieldRules;
 use quorate_validation::text_format::relationship_syntax::{object_to_wire, parse_subject, wire_object_to_text};
+use quorate_validation::text_format::subject_list;
 use quorate_wire::authzed::v1::ObjectReference;
-use quorate_wire::quorate::v1::{ListSuspensionsRequest, ResumeRequest, SuspendRequest, Suspension};
+use quorate_wire::quorate::v1::{
+    ListSuspensionsRequest, ResumeRequest, ResumeResponse, SuspendRequest, SuspendResponse, Suspension,
+};
 use serde_json::{Value, json};
 
 const SUSPEND_EXAMPLES: &str = "\
@@ -21,9 +30,13 @@ Examples:
   quorate subject suspend user:tom --reason 'token stolen' --await-enforced
   quorate subject suspend user:tom user:eve --reason phished --all-stores
   quorate subject suspend user:tom --reason 'on leave' --until 30d
+  quorate subject suspend --file leavers.csv --reason left
 
 Every question about a suspended subject is denied, whatever relationships say; they stay as they are. To change the \
-reason or the end, repeat the command. The key needs the scope `suspend`.";
+reason or the end, repeat the command. The key needs the scope `suspend`.
+
+A file has one subject a line, or is a table with the column `subject`, or with `subject_type` and `subject_id`. If a \
+line cannot be read, nobody is suspended. More than 1,000 subjects are sent in parts.";
 const RESUME_EXAMPLES: &str = "\
 Examples:
   quorate subject resume user:tom
@@ -77,8 +90,14 @@ enum SubjectCommand {
 #[derive(Debug, clap::Args)]
 struct TargetArgs {
     /// type:id, for example user:tom
-    #[arg(required = true, value_name = "SUBJECT", value_parser = parse_suspendable)]
+    #[arg(required_unless_present = "file", value_name = "SUBJECT", value_parser = parse_suspendable)]
     subjects: Vec<ObjectRef>,
+    /// File with more subjects: lines, or a table; - is standard input
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Escape the ids in the file, as `relationship import --escape` does
+    #[arg(long, requires = "file")]
+    escape: bool,
     /// In every store, also in later ones
     #[arg(long)]
     all_stores: bool,
@@ -90,29 +109,72 @@ struct TargetArgs {
 }
 
 impl TargetArgs {
-    fn subjects(&self) -> Vec<ObjectReference> {
+    /// Adds the subjects of the file, each once.
+    fn with_file(mut self) -> Result<Self, Failure> {
+        if let Some(path) = &self.file {
+            self.subjects.extend(read_subjects(path, self.escape)?);
+            let mut seen = HashSet::new();
+            self.subjects.retain(|subject| seen.insert(subject.clone()));
+        }
+        Ok(self)
+    }
+
+    /// The subjects of each call.
+    fn parts(&self) -> impl Iterator<Item = &[ObjectRef]> {
+        let needs_room = self.all_stores && self.subjects.len() > limits::SUSPENDED_PER_CALL;
+        self.subjects.chunks(limits::SUSPENDED_PER_CALL / if needs_room { 2 } else { 1 })
+    }
+
+    /// Adds to the failure of a call how far the calls before it got.
+    fn after(&self, done: usize, failure: Failure) -> Failure {
+        match done {
+            0 => failure,
+            _ => failure.at(format_args!("after the first {done} of {} subjects", self.subjects.len())),
+        }
+    }
+
+    fn to_wire(&self, part: &[ObjectRef]) -> Vec<ObjectReference> {
         // Nodes add the names in the other language too, but those of earlier builds do not.
         let other_form = |subject: &ObjectRef| escaped_object(subject).or_else(|| unescaped_object(subject));
-        let mut others: Vec<ObjectRef> =
-            self.subjects.iter().filter(|_| self.all_stores).filter_map(other_form).collect();
-        if !others.is_empty() && self.subjects.len() + others.len() > limits::SUSPENDED_PER_CALL {
+        let mut others: Vec<ObjectRef> = part.iter().filter(|_| self.all_stores).filter_map(other_form).collect();
+        if !others.is_empty() && part.len() + others.len() > limits::SUSPENDED_PER_CALL {
             note(
                 "warning: with so many subjects in one command, nodes of earlier builds cover only the names as given",
             );
             others.clear();
         }
-        self.subjects.iter().cloned().chain(others).map(|subject| object_to_wire(&subject)).collect()
+        part.iter().cloned().chain(others).map(|subject| object_to_wire(&subject)).collect()
     }
 
-    /// The flags for the change and its wait. The zookie of a change in all stores is one of the default store.
-    fn connection(&self, flags: &ConnectionArgs) -> ConnectionArgs {
-        let flags = self.awaits.ask(flags);
-        if self.all_stores { flags.without_store() } else { flags }
+    /// The flags for earlier parts, and those for the last one, whose wait covers them all. The zookie of a change in all stores
+    /// is one of the default store.
+    fn connections(&self, flags: &ConnectionArgs) -> [ConnectionArgs; 2] {
+        let flags = if self.all_stores { flags.without_store() } else { flags.clone() };
+        [flags.clone(), self.awaits.ask(&flags)]
     }
 
     fn origin(&self) -> String {
         self.origin.as_ref().map(ToString::to_string).unwrap_or_default()
     }
+}
+
+fn read_subjects(path: &Path, escapes_ids: bool) -> Result<Vec<ObjectRef>, Failure> {
+    let refuse = |problem: String| Failure::usage(format!("{}: {problem}; nothing was changed", path.display()));
+    let text = text_file::read(path, FILE_BYTES).map_err(|error| refuse(error.to_string()))?;
+    let found = subject_list::read(&text, FieldRules { dates: None, escapes_ids });
+    let found = found.map_err(|error| refuse(error.to_string()))?;
+    if found.is_empty() {
+        return Err(refuse("there are no subjects in it".to_owned()));
+    }
+    let escape = |(line, subject): (u64, ObjectRef)| {
+        if !escapes_ids {
+            return Ok(subject);
+        }
+        let mut id = String::new();
+        escape_id(subject.object_id.as_str(), &mut id);
+        ObjectRef::new(subject.object_type.as_str(), &id).map_err(|error| refuse(format!("line {line}: {error}")))
+    };
+    found.into_iter().map(escape).collect()
 }
 
 fn parse_suspendable(text: &str) -> Result<ObjectRef, String> {
@@ -137,8 +199,10 @@ fn parse_until(text: &str) -> Result<Timestamp, &'static str> {
 pub(super) async fn run(args: SubjectArgs) -> Result<Exit, Failure> {
     let connection = &args.connection;
     match args.command {
-        SubjectCommand::Suspend { target, reason, until } => suspend(connection, target, reason, until).await,
-        SubjectCommand::Resume(target) => resume(connection, target).await,
+        SubjectCommand::Suspend { target, reason, until } => {
+            suspend(connection, target.with_file()?, reason, until).await
+        }
+        SubjectCommand::Resume(target) => resume(connection, target.with_file()?).await,
         SubjectCommand::List { all_stores } => list(connection, all_stores).await,
     }
 }
@@ -149,18 +213,17 @@ async fn suspend(
     reason: String,
     until: Option<Timestamp>,
 ) -> Result<Exit, Failure> {
-    let request = SuspendRequest {
-        subjects: target.subjects(),
+    let terms = SuspendRequest {
+        subjects: Vec::new(),
         reason,
         until: until
             .map(|until| prost_types::Timestamp { seconds: until.as_second(), nanos: until.subsec_nanosecond() }),
         all_stores: target.all_stores,
         origin: target.origin(),
     };
-    let connection = &target.connection(connection);
-    let cluster = connection.open(TIMEOUT)?;
-    let answer = cluster.write(async |node| node.suspensions().suspend(request.clone()).await).await;
-    let answer = answer.map_err(|error| {
+    let [unawaited, connection] = &target.connections(connection);
+    let clusters = [unawaited.open(TIMEOUT)?, connection.open(TIMEOUT)?];
+    let explain = |error: CallError| {
         if error.outcome_unknown() {
             Failure::from(error).hint("repeat the command: suspending twice does no harm")
         } else if error.detail("limit").as_deref() == Some("suspensions") {
@@ -168,7 +231,19 @@ async fn suspend(
         } else {
             Failure::from(error)
         }
-    })?;
+    };
+    let mut answer = SuspendResponse::default();
+    let mut done = 0;
+    for part in target.parts() {
+        let cluster = &clusters[usize::from(done + part.len() == target.subjects.len())];
+        let request = SuspendRequest { subjects: target.to_wire(part), ..terms.clone() };
+        let sent = cluster.write(async |node| node.suspensions().suspend(request.clone()).await).await;
+        let sent = sent.map_err(|error| target.after(done, explain(error)))?;
+        answer.zookie = sent.zookie;
+        answer.unknown_subjects.extend(sent.unknown_subjects);
+        answer.longer_suspended.extend(sent.longer_suspended);
+        done += part.len();
+    }
     let unknown: Vec<String> = answer.unknown_subjects.into_iter().map(|it| wire_object_to_text(Some(it))).collect();
     if !unknown.is_empty() && !connection.json {
         note(format_args!(
@@ -213,10 +288,21 @@ async fn suspend(
 }
 
 async fn resume(connection: &ConnectionArgs, target: TargetArgs) -> Result<Exit, Failure> {
-    let request = ResumeRequest { subjects: target.subjects(), all_stores: target.all_stores, origin: target.origin() };
-    let connection = &target.connection(connection);
-    let cluster = connection.open(TIMEOUT)?;
-    let answer = cluster.write(async |node| node.suspensions().resume(request.clone()).await).await?;
+    let [unawaited, connection] = &target.connections(connection);
+    let clusters = [unawaited.open(TIMEOUT)?, connection.open(TIMEOUT)?];
+    let mut answer = ResumeResponse::default();
+    let mut done = 0;
+    for part in target.parts() {
+        let cluster = &clusters[usize::from(done + part.len() == target.subjects.len())];
+        let subjects = target.to_wire(part);
+        let request = ResumeRequest { subjects, all_stores: target.all_stores, origin: target.origin() };
+        let sent = cluster.write(async |node| node.suspensions().resume(request.clone()).await).await;
+        let sent = sent.map_err(|error| target.after(done, error.into()))?;
+        answer.zookie = sent.zookie;
+        answer.ended += sent.ended;
+        answer.remaining.extend(sent.remaining);
+        done += part.len();
+    }
     let mut text = format!("{} ended", counted(answer.ended.into(), "suspension", "suspensions"));
     for Suspension { subject, store, origin, .. } in &answer.remaining {
         let place = if store.is_empty() { "--all-stores".to_owned() } else { format!("--store {store}") };

@@ -1,50 +1,55 @@
-//! Escapes the plain values of attributes that would also be ids in OpenFGA's language, such as `ipaddress:10.0.0.1`. Only
+//! Spells the values of attributes that would also be ids in some store, such as `ipaddress:10.0.0.1` and `bool:TRUE`. Only
 //! the schema of the store says which of the two they are.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::failure::Failure;
 use quorate_core::caveat::ValueType;
-use quorate_core::model::{ObjectId, SubjectRef, Tuple};
+use quorate_core::model::{SubjectRef, Tuple};
 use quorate_core::schema::{Schema, spicedb};
+use quorate_validation::text_format::dates::DateOrder;
+use quorate_validation::text_format::line_reader::{LineError, Records};
+use quorate_validation::text_format::plain_values::{spell_subject, spell_tuple, unspelled};
 use quorate_wire::authzed::v1::ReadSchemaRequest;
+use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 
-/// Escapes the value of `tuple` if it is still plain, and `schema` has an attribute there.
-pub(super) fn spell(schema: &Schema, tuple: &mut Tuple) {
-    let key = &mut tuple.key;
-    if schema.attribute(key.resource.object_type.as_str(), key.relation.as_str()).is_some()
-        && let Some(id) = spelled(&key.subject)
-    {
-        key.subject.object.object_id = id;
-    }
-}
-
-fn spelled(subject: &SubjectRef) -> Option<ObjectId> {
-    let plain = subject.object.object_id.as_str();
-    let of = ValueType::of_name(subject.object.object_type.as_str()).filter(|_| ObjectId::new(plain).is_err())?;
-    ObjectId::new(&of.spell(plain).ok()?).ok()
-}
-
-/// Escapes plain values for one store. Reads its schema once, and only if a relationship may have such a value.
-pub(super) struct ValueSpeller<'a> {
-    connection: &'a ConnectionArgs,
+/// Spells plain values for one store. Reads its schema once, and only if a subject may be such a value. Without the schema
+/// nothing is changed, and a node refuses a plain value with its spelling.
+pub(super) struct ValueSpeller {
+    connection: ConnectionArgs,
     schema: OnceCell<Option<Schema>>,
 }
 
-impl<'a> ValueSpeller<'a> {
-    pub(super) fn new(connection: &'a ConnectionArgs) -> Self {
-        Self { connection, schema: OnceCell::new() }
+impl ValueSpeller {
+    pub(super) fn new(connection: &ConnectionArgs) -> Self {
+        Self { connection: connection.clone(), schema: OnceCell::new() }
     }
 
-    /// Without the schema nothing is changed, and a node refuses a plain value with its spelling.
-    pub(super) async fn spell(&self, mut tuples: Vec<Tuple>) -> Vec<Tuple> {
-        if tuples.iter().any(|tuple| spelled(&tuple.key.subject).is_some())
-            && let Some(schema) = self.schema.get_or_init(|| self.read()).await
-        {
-            tuples.iter_mut().for_each(|tuple| spell(schema, tuple));
+    pub(super) async fn spell(&self, mut tuples: Vec<Tuple>) -> Result<Vec<Tuple>, Failure> {
+        for tuple in &mut tuples {
+            self.spell_tuple(tuple, None).await.map_err(Failure::new)?;
         }
-        tuples
+        Ok(tuples)
+    }
+
+    async fn spell_tuple(&self, tuple: &mut Tuple, dates: Option<DateOrder>) -> Result<(), String> {
+        self.schema_for(&tuple.key.subject).await.map_or(Ok(()), |schema| spell_tuple(schema, tuple, dates))
+    }
+
+    /// The subject of a question or a filter.
+    pub(super) async fn subject(&self, mut subject: SubjectRef) -> Result<SubjectRef, Failure> {
+        if let Some(schema) = self.schema_for(&subject).await {
+            spell_subject(schema, &mut subject, None).map_err(Failure::new)?;
+        }
+        Ok(subject)
+    }
+
+    async fn schema_for(&self, subject: &SubjectRef) -> Option<&Schema> {
+        unspelled(subject)?;
+        self.schema.get_or_init(|| self.read()).await.as_ref()
     }
 
     /// Leaves out the values of attributes that a later one replaces, so that they never count. Without the schema, a node
@@ -76,19 +81,31 @@ impl<'a> ValueSpeller<'a> {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use quorate_validation::text_format::relationship_syntax::parse_tuple;
+/// The relationships of a file, with their values spelled. Must be read outside of `runtime`.
+pub(super) struct SpelledValues<R> {
+    pub(super) records: R,
+    pub(super) speller: Arc<ValueSpeller>,
+    pub(super) dates: Option<DateOrder>,
+    pub(super) runtime: Handle,
+}
 
-    use super::*;
+impl<R: Records<Item = Tuple>> Records for SpelledValues<R> {
+    type Item = Tuple;
 
-    #[test]
-    fn an_id_of_another_language_is_a_value_only_where_the_schema_says_so() {
-        let schema = spicedb::parse("use attributes\ndefinition doc { attribute host: ipaddress }").expect("valid");
-        for (relation, id) in [("host", "10=2E0=2E0=2E1"), ("other", "10.0.0.1")] {
-            let mut tuple = parse_tuple(&format!("doc:a#{relation}@ipaddress:10.0.0.1")).expect("valid");
-            spell(&schema, &mut tuple);
-            assert_eq!(tuple.key.subject.object.object_id.as_str(), id);
+    fn next(&mut self) -> Result<Option<(u64, Tuple)>, LineError> {
+        let Some((line, mut tuple)) = self.records.next()? else { return Ok(None) };
+        if unspelled(&tuple.key.subject).is_some() {
+            let spelled = self.runtime.block_on(self.speller.spell_tuple(&mut tuple, self.dates));
+            spelled.map_err(|problem| LineError::Record { line, problem })?;
         }
+        Ok(Some((line, tuple)))
+    }
+
+    fn last_line(&self) -> u64 {
+        self.records.last_line()
+    }
+
+    fn bytes(&self) -> u64 {
+        self.records.bytes()
     }
 }

@@ -92,7 +92,7 @@ fn undecodable(error: &ZookieError) -> Failure {
     let exit = match error {
         ZookieError::NotAZookie | ZookieError::OfSpicedb => Exit::NotAZookie,
         ZookieError::Damaged => Exit::DamagedZookie,
-        ZookieError::NewerVersion(_) => Exit::NewerZookie,
+        ZookieError::NewerVersion(_) | ZookieError::OfShard(_) => Exit::NewerZookie,
     };
     Failure::with_exit(exit, error.to_string())
 }

@@ -16,7 +16,7 @@ use quorate_wire::authzed::v1::{
 };
 use quorate_wire::quorate::v1::{PlanSchemaRequest, PlanSchemaResponse};
 
-use super::backoff::Backoff;
+use super::retry_budget::RetryBudget;
 use super::source::Source;
 
 /// The time limit for a call.
@@ -65,7 +65,7 @@ impl Destination {
     pub(super) async fn plan(&self, schema: &str) -> Result<PlanSchemaResponse, Failure> {
         // Check the schema here first: this needs no cluster.
         spicedb::parse(schema).map_err(|error| not_usable(&error.to_string()))?;
-        let mut backoff = Backoff::new(self.retry_timeout);
+        let mut budget = RetryBudget::new(self.retry_timeout);
         let plan = loop {
             let call = self.cluster.read(async |node| {
                 node.schema_plans().plan_schema(PlanSchemaRequest { schema: schema.to_owned() }).await
@@ -75,7 +75,7 @@ impl Destination {
                 Err(error) if error.reason().is_some_and(|reason| reason.starts_with("SCHEMA_")) => {
                     return Err(not_usable(error.message()));
                 }
-                Err(error) => backoff.wait(error).await?,
+                Err(error) => budget.wait(error).await?,
             }
         };
         let Some(obstacle) = plan.obstacles.first() else { return Ok(plan) };
@@ -94,14 +94,14 @@ impl Destination {
     /// Writes `schema`, which must have been planned before.
     pub(super) async fn write_schema(&self, schema: &str) -> Result<(), Failure> {
         let key = WriteKey::random();
-        let mut backoff = Backoff::new(self.retry_timeout);
+        let mut budget = RetryBudget::new(self.retry_timeout);
         loop {
             let call = self.cluster.write_once(&key, async |node| {
                 node.schema().write_schema(WriteSchemaRequest { schema: schema.to_owned() }).await
             });
             match call.await {
                 Ok(_) => return Ok(()),
-                Err(error) => backoff.wait(error).await?,
+                Err(error) => budget.wait(error).await?,
             }
         }
     }
@@ -114,17 +114,17 @@ impl Destination {
         request: &WriteRelationshipsRequest,
         retries: &mut u64,
     ) -> Result<String, CallError> {
-        let mut backoff = Backoff::new(self.retry_timeout);
+        let mut budget = RetryBudget::new(self.retry_timeout);
         loop {
             let call = self
                 .cluster
                 .write_once(key, async |node| node.permissions().write_relationships(request.clone()).await);
             match call.await {
                 Ok(answer) => {
-                    *retries += backoff.retries;
+                    *retries += budget.retries;
                     return Ok(answer.written_at.unwrap_or_default().token);
                 }
-                Err(error) => backoff.wait(error).await?,
+                Err(error) => budget.wait(error).await?,
             }
         }
     }
@@ -171,14 +171,14 @@ impl Destination {
 
     async fn delete(&self, request: &DeleteRelationshipsRequest) -> Result<(i32, u64), Failure> {
         let key = WriteKey::random();
-        let mut backoff = Backoff::new(self.retry_timeout);
+        let mut budget = RetryBudget::new(self.retry_timeout);
         loop {
             let call = self
                 .cluster
                 .write_once(&key, async |node| node.permissions().delete_relationships(request.clone()).await);
             match call.await {
                 Ok(answer) => return Ok((answer.deletion_progress, answer.relationships_deleted_count)),
-                Err(error) => backoff.wait(error).await?,
+                Err(error) => budget.wait(error).await?,
             }
         }
     }

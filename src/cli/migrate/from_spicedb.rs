@@ -14,11 +14,11 @@ use quorate_convert::Zookie;
 use quorate_core::model::Language;
 use serde_json::json;
 
-use super::backoff::Backoff;
 use super::destination::{Destination, types_of};
 use super::initial_copy::CopyResult;
 use super::replication::{ReplicationResult, SchemaChanges, SourceReplication, StopCondition, schema_changed};
 use super::restrictions::{RestrictionArgs, RestrictionCopy};
+use super::retry_budget::RetryBudget;
 use super::single_attributes::SingleAttributes;
 use super::source::{Head, Source, SourceArgs, SourceStoreArgs, problem};
 use super::state_file::{MigrationProgress, StateFile};
@@ -132,14 +132,14 @@ fn restriction_copy(
 }
 
 async fn newest(source: &Source, args: &FromSpicedbArgs) -> Result<Head, Failure> {
-    let mut backoff = Backoff::new(args.patience);
+    let mut budget = RetryBudget::new(args.patience);
     loop {
         match source.head().await {
             Ok(Some(head)) => return Ok(head),
             Ok(None) => return Err(Failure::new(format!("the source at {} has no schema", args.source.from))),
             // Before the migration starts, an unreachable source is more likely a wrong address than a restart.
             Err(error) if error.reached_no_server() => return Err(problem(&args.source.from, error)),
-            Err(error) => backoff.wait(error).await.map_err(|error| problem(&args.source.from, error))?,
+            Err(error) => budget.wait(error).await.map_err(|error| problem(&args.source.from, error))?,
         }
     }
 }

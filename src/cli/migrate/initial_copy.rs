@@ -14,15 +14,15 @@ use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::progress;
 use tokio::sync::mpsc;
 
-use super::backoff::Backoff;
 use super::destination::Destination;
+use super::retry_budget::RetryBudget;
 use super::single_attributes::SingleAttributes;
 use super::source::{Page, Pages, Source, problem};
 use super::state_file::{MigrationProgress, StateFile};
 use super::updates::touches;
 
 /// The number of pages that are written at the same time.
-const IN_FLIGHT: usize = 8;
+pub(super) const IN_FLIGHT: usize = 8;
 /// The number of pages that are read ahead.
 const PAGES_AHEAD: usize = 2;
 
@@ -100,7 +100,7 @@ pub(super) async fn copy(
 }
 
 /// Writes a page. Returns it with the number of retries.
-async fn write(
+pub(super) async fn write(
     destination: &Destination,
     attributes: &SingleAttributes,
     start: String,
@@ -118,15 +118,15 @@ async fn write(
 pub(super) fn prefetch(mut pages: Pages, retry_timeout: Duration) -> mpsc::Receiver<Result<Page, CallError>> {
     let (sender, receiver) = mpsc::channel(PAGES_AHEAD);
     tokio::spawn(async move {
-        let mut backoff = Backoff::new(retry_timeout);
+        let mut budget = RetryBudget::new(retry_timeout);
         loop {
             let page = match pages.next().await {
                 Ok(None) => return,
                 Ok(Some(page)) => {
-                    backoff.reset();
+                    budget.reset();
                     Ok(page)
                 }
-                Err(error) => match backoff.wait(error).await {
+                Err(error) => match budget.wait(error).await {
                     Ok(()) => continue,
                     Err(error) => Err(error),
                 },

@@ -7,7 +7,6 @@
 // `println!` and `eprintln!` panic if nobody reads the output, which must not affect a command: see `output`.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
-mod backoff;
 mod destination;
 mod from_backup;
 mod from_spicedb;
@@ -16,9 +15,11 @@ mod openfga;
 mod order;
 mod replication;
 mod restrictions;
+mod retry_budget;
 mod single_attributes;
 mod source;
 mod state_file;
+mod store_restore;
 mod suspensions;
 mod to_backup;
 mod updates;
@@ -28,6 +29,7 @@ use clap::Subcommand;
 use quorate_cli_common::command::{CommandFuture, Run};
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};
+pub use store_restore::{copy_content, copy_restrictions};
 
 /// The arguments of `quorate migrate`.
 #[derive(Debug, clap::Args)]

@@ -19,10 +19,10 @@ use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Code, Status};
 
-use super::backoff::Backoff;
 use super::destination::{Destination, types_of};
 use super::order::{covers, lag};
 use super::restrictions::{RestrictionCopy, Restrictions, tighten_at_stop};
+use super::retry_budget::RetryBudget;
 use super::single_attributes::SingleAttributes;
 use super::source::{Head, Source, problem};
 use super::state_file::{MigrationProgress, StateFile};
@@ -117,7 +117,7 @@ impl SourceReplication<'_> {
     ) -> Result<(), Failure> {
         let probed = types_of(schema)?.into_iter().next().unwrap_or_default();
         let mut tail = ChangeStream::start(self.source, self.through(), &probed);
-        let mut backoff = Backoff::new(self.retry_timeout);
+        let mut budget = RetryBudget::new(self.retry_timeout);
         let mut heads = ChangeStream::heads(self.source, self.retry_timeout);
         let mut head: Option<Head> = None;
         let mut heard = Instant::now();
@@ -133,7 +133,7 @@ impl SourceReplication<'_> {
                 () = self.interrupt.asked() => return Ok(()),
                 message = tail.next() => match message {
                     Ok(message) => {
-                        backoff.reset();
+                        budget.reset();
                         heard = Instant::now();
                         match self.take_over(message, followed).await {
                             Ok(()) => {}
@@ -143,7 +143,7 @@ impl SourceReplication<'_> {
                         }
                     }
                     Err(error) => {
-                        backoff.wait(error).await.map_err(|error| problem(&self.saved.source, error))?;
+                        budget.wait(error).await.map_err(|error| problem(&self.saved.source, error))?;
                         followed.retries += 1;
                         tail = ChangeStream::start(self.source, self.through(), &probed);
                         heard = Instant::now();
@@ -329,15 +329,15 @@ impl ChangeStream {
         let (sender, receiver) = mpsc::channel(1);
         let source = source.clone();
         tokio::spawn(async move {
-            let mut backoff = Backoff::new(retry_timeout);
+            let mut budget = RetryBudget::new(retry_timeout);
             loop {
                 let head = match source.head().await {
                     Ok(Some(head)) => {
-                        backoff.reset();
+                        budget.reset();
                         Ok(head)
                     }
                     Ok(None) => Err(CallError::in_stream(Status::not_found("the source no longer has a schema"))),
-                    Err(error) => match backoff.wait(error).await {
+                    Err(error) => match budget.wait(error).await {
                         Ok(()) => continue,
                         Err(error) => Err(error),
                     },

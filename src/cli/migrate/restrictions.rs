@@ -24,8 +24,8 @@ use quorate_wire::quorate::v1::{
 };
 use tonic::{Code, Response, Status};
 
-use super::backoff::Backoff;
 use super::order::covers;
+use super::retry_budget::RetryBudget;
 use super::suspensions::{self, SuspensionDifferences};
 
 /// The shortest time between two comparisons while a source is followed, and as a multiple of the time that one takes.
@@ -36,7 +36,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const HINT: &str = "suspensions need the scope `suspend` on both sides, and floors `admin` at the target; \
                     --skip-restrictions goes on without them, and lets the suspended in there";
 
-#[derive(Debug, Clone, Copy, clap::Args)]
+#[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub(super) struct RestrictionArgs {
     /// Go on where suspensions or floors cannot come along
     #[arg(long)]
@@ -142,7 +142,7 @@ impl RestrictionCopy {
                 Err(error) if error.code() == Code::Unimplemented => Ok(None),
                 Err(error) => Err(Failure::from(error).at(format_args!("the rollout of the {name}"))),
             };
-            if let Some(rollout) = self.unless_skipped(rollout)? {
+            if let Some(rollout) = self.unless_skipped(rollout)?.filter(|_| !ignores_rollouts()) {
                 let message = format!(
                     "the {name} has a rollout of the schema version {}, so it decides checks by another schema than the other side",
                     rollout.version
@@ -156,7 +156,8 @@ impl RestrictionCopy {
         Ok(())
     }
 
-    async fn copy(&mut self) -> Result<Option<Restrictions>, Failure> {
+    /// Gives the target the restrictions that it lacks, whatever else either side has.
+    pub(super) async fn copy(&mut self) -> Result<Option<Restrictions>, Failure> {
         let Some(wanted) = self.read_source().await? else { return Ok(None) };
         // Also if the target lacks nothing: it may still have the copy of an earlier suspension of that subject.
         self.has_source_changed |= wanted.suspensions != self.last_read;
@@ -342,11 +343,11 @@ impl RestrictionCopy {
         F: Fn(NodeClient) -> Answer,
         Answer: Future<Output = Result<Response<T>, Status>>,
     {
-        let mut backoff = Backoff::new(self.retry_timeout);
+        let mut budget = RetryBudget::new(self.retry_timeout);
         loop {
             match side.call(CallKind::Read, &call).await {
                 Ok(answer) => return Ok(answer),
-                Err(error) => backoff.wait(error).await?,
+                Err(error) => budget.wait(error).await?,
             }
         }
     }
@@ -368,6 +369,11 @@ pub(super) async fn tighten_at_stop(copies: Vec<&mut RestrictionCopy>) -> Result
 /// A deliberate bug. See `src/runtime/mutants.rs`.
 fn leaves_suspensions_behind() -> bool {
     quorate_core::mutant::chosen() == Some("move-without-suspensions")
+}
+
+/// Another one.
+fn ignores_rollouts() -> bool {
+    quorate_core::mutant::chosen() == Some("move-ignores-rollout")
 }
 
 fn listed<'r>(restrictions: &'r Restrictions, side: &str) -> Result<&'r [Suspension], Failure> {

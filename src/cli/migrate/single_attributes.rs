@@ -13,7 +13,7 @@ use quorate_core::schema::{Schema, spicedb};
 use quorate_wire::authzed::v1::relationship_update::Operation;
 use quorate_wire::authzed::v1::{Relationship, RelationshipFilter, RelationshipUpdate};
 
-use super::backoff::Backoff;
+use super::retry_budget::RetryBudget;
 use super::source::Source;
 
 /// The attributes that are read from the source at the same time.
@@ -103,11 +103,11 @@ impl SingleAttributes {
             optional_relation: name.clone(),
             ..RelationshipFilter::default()
         };
-        let mut backoff = Backoff::new(self.retry_timeout);
+        let mut budget = RetryBudget::new(self.retry_timeout);
         let mut values = loop {
             match self.source.find(filter.clone(), 2).await {
                 Ok(values) => break values,
-                Err(error) => backoff.wait(error).await.map_err(|error| Failure::from(error).at("the source"))?,
+                Err(error) => budget.wait(error).await.map_err(|error| Failure::from(error).at("the source"))?,
             }
         };
         if values.len() > 1 {

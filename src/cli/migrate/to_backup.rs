@@ -15,10 +15,10 @@ use quorate_core::schema::spicedb;
 use quorate_io::atomic_file::{Access, AtomicFile, Durability};
 use serde_json::json;
 
-use super::backoff::Backoff;
 use super::destination::{Destination, types_of};
 use super::initial_copy::prefetch;
 use super::restrictions::{RestrictionArgs, RestrictionCopy};
+use super::retry_budget::RetryBudget;
 use super::source::{Head, Pages, Source};
 
 /// The number of attempts if the schema changes.
@@ -84,14 +84,14 @@ async fn begin(cluster: &Source, retry_timeout: Duration) -> Result<(Head, Pages
         let head = cluster.head().await?;
         head.ok_or_else(|| Failure::new("there is nothing to back up: the cluster has no schema"))
     };
-    let mut backoff = Backoff::new(retry_timeout);
+    let mut budget = RetryBudget::new(retry_timeout);
     let mut head = newest().await?;
     for _ in 0..ATTEMPTS {
         let mut pages = cluster.export(&head.token, &types_of(&head.schema)?, None).or_later();
         let token = loop {
             match pages.begin().await {
                 Ok(token) => break token.to_owned(),
-                Err(error) => backoff.wait(error).await?,
+                Err(error) => budget.wait(error).await?,
             }
         };
         if token == head.token {

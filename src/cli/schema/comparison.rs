@@ -2,18 +2,22 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::Failure;
 use quorate_core::engine::CancelToken;
 use quorate_core::schema::Schema;
-use quorate_validation::{ComparedMember, Counterexample, Judgement, Presence, compare};
+use quorate_validation::{ClaimVerdict, ComparedMember, Counterexample, Presence, compare};
 use quorate_wire::quorate::v1::ListSchemaVersionsRequest;
 use serde_json::{Value, json};
 
 use super::change_line::ChangeLine;
 use crate::schema_file::LoadedSchema;
-use crate::{large_stack, versions};
+use crate::{large_stack, version_text};
+
+/// With more members than this that are not proved to stay the same, a summary comes first.
+const WIDE_CHANGE: usize = 10;
 
 /// Two schemas, compared for all data.
 #[derive(Debug)]
@@ -27,12 +31,26 @@ pub(super) struct Comparison {
 
 impl Comparison {
     pub(super) async fn of(old: Schema, new: Schema, version: Option<String>) -> Result<Self, Failure> {
-        let found = large_stack::run(move || compare(&Arc::new(old), &Arc::new(new), CancelToken::default())).await?;
+        Self::within(None, old, new, version).await
+    }
+
+    async fn within(
+        limit: Option<Duration>,
+        old: Schema,
+        new: Schema,
+        version: Option<String>,
+    ) -> Result<Self, Failure> {
+        let waiting = limit.map(|limit| CancelToken::until(Instant::now() + limit)).unwrap_or_default();
+        let found = large_stack::run(move || compare(&Arc::new(old), &Arc::new(new), waiting)).await?;
         Ok(Self { version, rollout: None, members: found.members })
     }
 
-    /// Compares `source` with the version that is active now.
-    pub(super) async fn with_active(connection: &ConnectionArgs, source: &LoadedSchema) -> Result<Self, Failure> {
+    /// Compares `source` with the version that is active now. What is left after `limit` is not judged.
+    pub(super) async fn with_active(
+        connection: &ConnectionArgs,
+        source: &LoadedSchema,
+        limit: Option<Duration>,
+    ) -> Result<Self, Failure> {
         let (_, new) = source.compile()?;
         let cluster = connection.open(DEFAULT_TIMEOUT)?;
         let newest = ListSchemaVersionsRequest { before: String::new(), limit: 1 };
@@ -40,10 +58,13 @@ impl Comparison {
             cluster.read(async |node| node.schema_versions().list_schema_versions(newest.clone()).await).await?;
         let version = listed.versions.into_iter().next().map(|version| version.id);
         let old = match &version {
-            Some(id) => versions::compiled(connection, id).await?,
+            Some(id) => version_text::compiled(connection, id).await?,
             None => Schema::default(),
         };
-        Ok(Self { rollout: listed.rollout.map(|rollout| rollout.version), ..Self::of(old, new, version).await? })
+        Ok(Self {
+            rollout: listed.rollout.map(|rollout| rollout.version),
+            ..Self::within(limit, old, new, version).await?
+        })
     }
 
     pub(super) fn json(&self) -> Value {
@@ -99,7 +120,7 @@ pub(super) fn lines(changes: &[ChangeLine], outcome: Outcome<'_>) -> Vec<String>
     }
     let changed =
         changes.iter().zip(below).flat_map(|(change, answers)| [change.to_string()].into_iter().chain(answers));
-    let mut lines: Vec<String> = changed.chain(others).collect();
+    let mut lines: Vec<String> = summary(members).into_iter().chain(changed).chain(others).collect();
     if lines.is_empty() {
         return vec!["no changes".to_owned()];
     }
@@ -110,6 +131,21 @@ pub(super) fn lines(changes: &[ChangeLine], outcome: Outcome<'_>) -> Vec<String>
         (Ok(_), count) => Some(format!("{count} other permissions are the same for all data (proved)")),
     });
     lines
+}
+
+/// The first line about a wide change.
+fn summary(members: &[ComparedMember]) -> Option<String> {
+    let kept = || members.iter().filter(|member| member.presence == Presence::Kept && !member.is_same());
+    let tally = |verdict: fn(&ComparedMember) -> &ClaimVerdict| {
+        let certain = kept().filter(|member| matches!(verdict(member), ClaimVerdict::Example(_))).count();
+        (certain, kept().filter(|member| !verdict(member).is_proved()).count() - certain)
+    };
+    let ((gain, may_gain), (loss, may_lose)) = (tally(|member| &member.gains), tally(|member| &member.losses));
+    let count = Some(kept().count()).filter(|count| *count > WIDE_CHANGE)?;
+    Some(format!(
+        "this reaches {count} permissions and relations: {gain} allow more, and {may_gain} may; {loss} deny what is allowed now, \
+         and {may_lose} may"
+    ))
 }
 
 /// The words for one direction of a change.
@@ -137,12 +173,12 @@ fn answers(member: &ComparedMember) -> Vec<String> {
     }
 }
 
-fn answer(judgement: &Judgement, words: &Direction) -> Vec<String> {
-    match judgement {
-        Judgement::Proved => vec![format!("  {} (proved)", words.never)],
-        Judgement::Example(example) => example_lines(example, words),
-        Judgement::Bounded { .. } | Judgement::NotJudged { .. } => {
-            vec![format!("  {}: {}", words.perhaps, judgement.in_words())]
+fn answer(verdict: &ClaimVerdict, words: &Direction) -> Vec<String> {
+    match verdict {
+        ClaimVerdict::Proved => vec![format!("  {} (proved)", words.never)],
+        ClaimVerdict::Example(example) => example_lines(example, words),
+        ClaimVerdict::Bounded { .. } | ClaimVerdict::Undecided { .. } => {
+            vec![format!("  {}: {}", words.perhaps, verdict.in_words())]
         }
     }
 }
@@ -151,10 +187,16 @@ fn example_lines(example: &Counterexample, words: &Direction) -> Vec<String> {
     let relationships = example.relationships();
     let only = if example.only_unaccepted_usersets { ", but only for usersets that no relation accepts" } else { "" };
     let given = if relationships.is_empty() { "without any relationship" } else { "given" };
-    let mut lines = vec![format!("  {}{only}, for example {}, {given}", words.certainly, example.question())];
+    let after =
+        if example.after_deletions { " once the relationships are deleted that the write needs gone" } else { "" };
+    let mut lines = vec![format!("  {}{only}{after}, for example {}, {given}", words.certainly, example.question())];
     for text in relationships {
         let remark = if example.unaccepted.contains(&text) { "   (the new schema does not accept it)" } else { "" };
         lines.push(format!("    {text}{remark}"));
+    }
+    if example.open_for_objects {
+        lines
+            .push(format!("  {} for users and other objects too: not proved, and no example was found", words.perhaps));
     }
     lines
 }

@@ -48,10 +48,10 @@ pub(super) async fn run(connection: &ConnectionArgs, args: DiffArgs) -> Result<E
     let Some(to) = &args.to else {
         let source = schema_file::load(&args.file)?;
         if source.is_empty() {
-            note(format_args!("{} has no definitions: writing it would remove the whole schema", args.file.display()));
+            note_empty(&args.file);
         }
         let plan = write_plan::ask(connection, &source).await?;
-        let compared = Comparison::with_active(connection, &source).await;
+        let compared = Comparison::with_active(connection, &source, None).await;
         plan.print(connection.json, compared.as_ref())?;
         return conclude(&args.requirement, compared, connection.json);
     };
@@ -73,6 +73,10 @@ pub(super) async fn run(connection: &ConnectionArgs, args: DiffArgs) -> Result<E
     }
     output.flush()?;
     conclude(&args.requirement, compared, connection.json)
+}
+
+fn note_empty(file: &Path) {
+    note(format_args!("{} is empty, it has no definitions: writing it would remove the whole schema", file.display()));
 }
 
 /// Only a requirement makes the comparison matter for the exit code.
@@ -116,6 +120,9 @@ async fn files(from: &Path, to: &Path) -> Result<(Vec<ChangeLine>, Comparison), 
     let compile = |path: &Path| schema_file::load(path)?.compile().map_err(|failure| failure.at(path.display()));
     let (_, old) = compile(from)?;
     let (language, new) = compile(to)?;
+    if new.definitions.is_empty() {
+        note_empty(to);
+    }
     let changes = diff(&old, &new).map_err(|error| Failure::new(error.message))?;
     let changes =
         changes.into_iter().filter_map(|change| ChangeLine::from_planned(&from_planned(change, language))).collect();

@@ -13,6 +13,7 @@ mod schema_file;
 mod shadow;
 mod validate;
 mod version_state;
+mod version_text;
 mod versions;
 mod write;
 mod write_plan;

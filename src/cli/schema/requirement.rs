@@ -2,7 +2,7 @@
 
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::note;
-use quorate_validation::{ComparedMember, Judgement};
+use quorate_validation::{ClaimVerdict, ComparedMember};
 
 use crate::comparison::Comparison;
 
@@ -86,10 +86,10 @@ impl RequirementArgs {
     }
 
     fn is_met(&self, member: &ComparedMember, allows_usersets: bool) -> bool {
-        let suffices = |judgement: &Judgement| match judgement {
-            Judgement::Proved => true,
-            Judgement::Example(example) => allows_usersets && example.only_unaccepted_usersets,
-            Judgement::Bounded { .. } | Judgement::NotJudged { .. } => false,
+        let suffices = |verdict: &ClaimVerdict| match verdict {
+            ClaimVerdict::Proved => true,
+            ClaimVerdict::Example(example) => allows_usersets && example.only_unaccepted_usersets,
+            ClaimVerdict::Bounded { .. } | ClaimVerdict::Undecided { .. } => false,
         };
         suffices(&member.gains) && (!self.same || suffices(&member.losses))
     }
@@ -104,9 +104,9 @@ mod tests {
 
     #[test]
     fn what_is_unknown_is_not_proved() {
-        let not_judged = Judgement::NotJudged { reason: "OUT_OF_BUDGET", message: String::new() };
-        for unknown in [Judgement::Bounded { objects_per_type: 4, untried_values: false }, not_judged] {
-            let passes = |same: bool, gains: &Judgement, losses: &Judgement| {
+        let undecided = ClaimVerdict::Undecided { reason: "OUT_OF_BUDGET", message: String::new() };
+        for unknown in [ClaimVerdict::Bounded { objects_per_type: 4, untried_values: false }, undecided] {
+            let passes = |same: bool, gains: &ClaimVerdict, losses: &ClaimVerdict| {
                 let member = ComparedMember {
                     object_type: TypeName::new("doc").expect("valid"),
                     name: RelationName::new("view").expect("valid"),
@@ -120,9 +120,10 @@ mod tests {
                 required.check(&Comparison { version: None, rollout: None, members: vec![member] }).is_ok()
             };
             assert!(
-                passes(false, &Judgement::Proved, &unknown) && passes(true, &Judgement::Proved, &Judgement::Proved)
+                passes(false, &ClaimVerdict::Proved, &unknown)
+                    && passes(true, &ClaimVerdict::Proved, &ClaimVerdict::Proved)
             );
-            assert!(!passes(false, &unknown, &Judgement::Proved) && !passes(true, &Judgement::Proved, &unknown));
+            assert!(!passes(false, &unknown, &ClaimVerdict::Proved) && !passes(true, &ClaimVerdict::Proved, &unknown));
         }
     }
 }

@@ -4,13 +4,10 @@ use quorate_cli_common::await_enforced::AwaitArgs;
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, print_answer, table};
-use quorate_cli_common::store_schema;
 use quorate_cli_common::write_record::{to_cells, to_json};
 use quorate_core::model::SchemaVersionId;
-use quorate_core::schema::Schema;
 use quorate_wire::quorate::v1::{
-    DiffSchemaVersionsRequest, ListSchemaVersionsRequest, ReadSchemaVersionRequest, ReleaseSchemaRequest,
-    RetireSchemaRequest, SchemaVersion,
+    DiffSchemaVersionsRequest, ListSchemaVersionsRequest, ReleaseSchemaRequest, RetireSchemaRequest, SchemaVersion,
 };
 use serde_json::json;
 
@@ -18,6 +15,7 @@ use super::change_line::ChangeLine;
 use super::comparison::Comparison;
 use super::rollout::to_text;
 use super::version_state::{IN_FORCE, print_version_state};
+use super::version_text::{compiled, text};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -122,18 +120,6 @@ pub(super) struct ShowArgs {
 pub(super) async fn show(connection: &ConnectionArgs, args: ShowArgs) -> Result<Exit, Failure> {
     let schema = text(connection, &args.id).await?;
     print_answer(connection.json, json!({ "version": args.id, "schema": schema }), schema.trim_end())
-}
-
-async fn text(connection: &ConnectionArgs, id: &str) -> Result<String, Failure> {
-    let cluster = connection.open(DEFAULT_TIMEOUT)?;
-    let request = ReadSchemaVersionRequest { id: id.to_owned() };
-    Ok(cluster.read(async |node| node.schema_versions().read_schema_version(request.clone()).await).await?.schema)
-}
-
-/// The schema of a version.
-pub(super) async fn compiled(connection: &ConnectionArgs, id: &str) -> Result<Schema, Failure> {
-    let parsed = store_schema::parse(&text(connection, id).await?);
-    Ok(parsed.map_err(|error| Failure::new(format!("version {id} cannot be read: {error}")))?.1)
 }
 
 /// The changes from one version to another, and their comparison or why there is none.

@@ -1,6 +1,7 @@
 //! `quorate schema write`.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use quorate_cli_common::await_enforced::AwaitArgs;
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
@@ -22,6 +23,9 @@ use crate::schema_file::{self, LoadedSchema};
 
 /// The header of the answer with the id of the written model.
 const MODEL: &str = "openfga-authorization-model-id";
+
+/// How long a dry run waits for proofs that nobody requires.
+const UNASKED_PROOFS: Duration = Duration::from_secs(1);
 
 const WRITE_EXAMPLES: &str = "\
 Examples:
@@ -84,7 +88,8 @@ async fn write(connection: &ConnectionArgs, args: WriteArgs, source: &LoadedSche
     if args.dry_run {
         let plan = write_plan::ask(connection, source).await?;
         let refusal = plan.refusal();
-        let compared = Comparison::with_active(connection, source).await;
+        let limit = Some(UNASKED_PROOFS).filter(|_| !args.requirement.is_given());
+        let compared = Comparison::with_active(connection, source, limit).await;
         plan.print(connection.json, compared.as_ref())?;
         return refusal.map_or_else(|| diff::conclude(&args.requirement, compared, connection.json), Err);
     }
@@ -117,7 +122,7 @@ async fn write(connection: &ConnectionArgs, args: WriteArgs, source: &LoadedSche
 
 /// Proves what is required against the active version, and replaces that version and no other.
 async fn write_if_proved(connection: &ConnectionArgs, args: WriteArgs, source: &LoadedSchema) -> Result<Exit, Failure> {
-    let compared = Comparison::with_active(connection, source).await?;
+    let compared = Comparison::with_active(connection, source, None).await?;
     if let Err(failure) = args.requirement.check(&compared) {
         write_plan::ask(connection, source).await?.print(connection.json, Ok(&compared))?;
         return Err(failure.at("the schema was not changed"));

@@ -326,8 +326,8 @@ impl CallError {
 
     /// Whether the same call may succeed later. Only for calls that may be repeated whatever their outcome.
     pub fn is_transient(&self) -> bool {
-        // Disks get room when somebody makes it.
-        if self.detail("limit_of").as_deref() == Some("disk") {
+        // Disks and stores get room when somebody makes it.
+        if matches!(self.detail("limit_of").as_deref(), Some("disk" | "relationships")) {
             return false;
         }
         self.delivery != Delivery::Answered

@@ -6,7 +6,7 @@ use quorate_core::model::ObjectId;
 use quorate_core::schema::AttributeType;
 use serde_json::Value as Json;
 
-use super::RowError;
+use super::problem::RowError;
 use crate::row::{ColumnKind, ElementKind, elements, moment};
 
 /// The plain values in a column that is the whole value of an attribute. The type of a column that `is_looked_up` is not

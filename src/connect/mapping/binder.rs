@@ -11,7 +11,7 @@ use serde_json::{Map, Value as Json};
 
 use super::attribute_values::{plain_values, value_id};
 use super::condition::Condition;
-use super::problem::{Fault, Problem, Quoted};
+use super::problem::{Fault, Problem, Quoted, RowError};
 use super::template::{ColumnLookup, Filters, Part, Template, TupleTemplate};
 use super::{CaveatTemplate, ContextValue, Entry, Mapping, TableMapping};
 use crate::derived_row::{DerivedRow, UnusableAttribute};
@@ -70,11 +70,6 @@ enum BoundValue {
     /// A text that contains values of columns.
     Text(Vec<BoundPart>),
 }
-
-/// Why the relationships of a row cannot be derived.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct RowError(pub(crate) String);
 
 impl Mapping {
     /// Checks the mapping of a table against its columns.
@@ -351,6 +346,22 @@ impl BoundTable {
             self.add(entry, values, doubt, &mut row);
         }
         row
+    }
+
+    /// The marks of the attributes that would get their values from missing rows. `is_missing` says that of a column.
+    pub(crate) fn awaited_values(&self, values: &[ColumnValue], is_missing: impl Fn(usize) -> bool) -> Vec<Tuple> {
+        let mark = |entry: &BoundEntry| {
+            let of = entry.value?;
+            let is_awaited = |part: &BoundPart| matches!(part, BoundPart::Column { at, .. } if is_missing(*at));
+            let applies = |when: &Option<Condition>| self.holds(when.as_ref(), values) != Ok(false);
+            if !(entry.subject_id.iter().any(is_awaited) && applies(&self.when) && applies(&entry.when)) {
+                return None;
+            }
+            let object_id = self.id(&entry.resource_id, values).ok()??;
+            let holder = ObjectRef { object_type: entry.template.resource_type.clone(), object_id };
+            Some(of.mark(&holder, &entry.template.relation))
+        };
+        self.entries.iter().filter(|_| values.len() == self.columns.len()).filter_map(mark).collect()
     }
 
     /// Fails if the source left out the value of one of these columns.

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fmt::Write as _;
 
-pub use binder::{BoundLookup, BoundTable, RowError};
+pub use binder::{BoundLookup, BoundTable};
 pub(crate) use problem::Fault;
-pub use problem::Problem;
 use problem::Quoted;
+pub use problem::{Problem, RowError};
 use quorate_core::caveat::ValueType;
 use quorate_core::model::{CaveatName, Language, RelationName, TypeName};
 use quorate_core::schema::{AttributeType, Schema};

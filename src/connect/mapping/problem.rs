@@ -90,3 +90,8 @@ impl Quoted {
         Fault::new(if self.is_verbatim { self.start + offset } else { self.start }, message)
     }
 }
+
+/// Why the relationships of a row cannot be derived.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct RowError(pub(crate) String);

@@ -21,6 +21,7 @@ mod webhook;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_core::model::Backoff;
 use quorate_io::Proxy;
 use tokio_util::sync::CancellationToken;
 
@@ -39,11 +40,9 @@ use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
 use crate::postgres::{self, Address, OutputPosition};
 
-/// The first and the longest pause between two attempts, and the same for failures that somebody has to correct.
-const MIN_BACKOFF: Duration = Duration::from_millis(200);
-const MAX_BACKOFF: Duration = Duration::from_secs(10);
-const MIN_SETUP_BACKOFF: Duration = Duration::from_secs(10);
-const MAX_SETUP_BACKOFF: Duration = Duration::from_secs(300);
+/// The pauses between attempts, and the same for failures that somebody has to correct.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
+const SETUP_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(150));
 /// The time limit for work in progress after a stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -90,8 +89,8 @@ impl OutputConnector {
         stop: &CancellationToken,
     ) -> Result<(), ConnectorError> {
         let run = OutputRun { listener, metrics, stop, once: self.once };
-        let mut backoff = MIN_BACKOFF;
-        let mut setup_backoff = MIN_SETUP_BACKOFF;
+        let mut backoff = BACKOFF;
+        let mut setup_backoff = SETUP_BACKOFF;
         let mut has_worked = false;
         loop {
             let before = metrics.progress();
@@ -102,25 +101,19 @@ impl OutputConnector {
             };
             let Err(trouble) = ended else { return Ok(()) };
             if metrics.progress() != before {
-                backoff = MIN_BACKOFF;
-                setup_backoff = MIN_SETUP_BACKOFF;
+                backoff.reset();
+                setup_backoff.reset();
                 has_worked = true;
             }
             metrics.failures.inc();
             let wait = match &trouble {
                 ConnectorError::Setup(_) if !has_worked => return Err(trouble),
-                ConnectorError::Setup(_) => {
-                    setup_backoff = (setup_backoff * 2).min(MAX_SETUP_BACKOFF);
-                    setup_backoff / 2
-                }
+                ConnectorError::Setup(_) => setup_backoff.next_pause(),
                 ConnectorError::Held { .. }
                 | ConnectorError::Lost(_)
                 | ConnectorError::Replaced(_)
                 | ConnectorError::Altered(_)
-                | ConnectorError::Later(_) => {
-                    backoff = (backoff * 2).min(MAX_BACKOFF);
-                    backoff / 2
-                }
+                | ConnectorError::Later(_) => backoff.next_pause(),
             };
             listener(ConnectorEvent::Trouble(trouble.to_string()));
             tokio::select! {

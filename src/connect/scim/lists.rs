@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::attributes::{Attribute, is_marked_deleted, named, unwrapped_role};
+use super::edits::{Operation, merge, set};
 use super::filter::Path;
 use super::message::{ScimError, elements};
-use super::patch::{Operation, merge, set};
 
 /// The most elements of a list.
 const MAX_ELEMENTS: usize = 1_000;

@@ -15,6 +15,7 @@ mod batch;
 mod connector;
 mod directory;
 mod discovery;
+mod edits;
 mod filter;
 mod forward;
 mod leavers;

@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 use super::attributes::{
     Attribute, EMPLOYEE, ENTERPRISE, ResourceKind, is_marked_deleted, named, read_object, referenced_id, unwrapped_role,
 };
+use super::edits::{Operation, inner, set};
 use super::filter::{Filter, FilterError, Path};
 use super::lists::{changed_list, empty_removal, is_empty_list, keep_single_role, replace_list};
 use super::message::{ScimError, elements, field, shown};
@@ -33,13 +34,6 @@ pub(super) struct Draft {
     filtered: usize,
     /// The roles that were added in Entra's own spelling.
     wrapped_roles: Vec<String>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Operation {
-    Add,
-    Replace,
-    Remove,
 }
 
 /// The resource that a PATCH is about.
@@ -266,21 +260,6 @@ impl Draft {
     }
 }
 
-impl Operation {
-    fn read(operation: &Value) -> Result<Self, ScimError> {
-        let name = field(operation, "op").and_then(Value::as_str).unwrap_or_default();
-        match name.to_ascii_lowercase().as_str() {
-            "add" => Ok(Self::Add),
-            "replace" => Ok(Self::Replace),
-            "remove" => Ok(Self::Remove),
-            _ => {
-                let detail = format!("op must be add, replace or remove, not {:?}", shown(name));
-                Err(ScimError::invalid("invalidSyntax", detail))
-            }
-        }
-    }
-}
-
 impl Patched<'_> {
     /// An unknown member is gone already. But one that is named by something else than its id would stay.
     fn check_member_id(&self, text: &str) -> Result<(), ScimError> {
@@ -404,35 +383,4 @@ fn member_ids(
         ids.extend(member["value"].as_str().or_else(|| member["$ref"].as_str().map(referenced_id)).map(str::to_owned));
     }
     Ok(ids)
-}
-
-/// The value of a complex attribute, which is made if it has none.
-fn inner<'m>(object: &'m mut Map<String, Value>, attribute: &Attribute) -> &'m mut Map<String, Value> {
-    let value = object.entry(attribute.name).or_insert_with(|| Map::new().into());
-    value.as_object_mut().expect("only objects are stored for complex attributes")
-}
-
-/// Sets an attribute that is no list. The parts of a complex one that `value` does not name stay.
-pub(super) fn set(object: &mut Map<String, Value>, attribute: &Attribute, value: &Value) -> Result<(), ScimError> {
-    if let (Value::Object(parts), [_, ..]) = (value, attribute.parts()) {
-        if !attribute.is_manager() {
-            return merge(inner(object, attribute), attribute, value);
-        }
-        let says = |name: &str| parts.keys().any(|part| part.eq_ignore_ascii_case(name));
-        if !parts.is_empty() && !says("value") && !says("$ref") && object.contains_key(attribute.name) {
-            return Err(ScimError::invalid("invalidValue", "a manager needs its id as value, or a $ref"));
-        }
-    }
-    match attribute.read_one(value)? {
-        Some(value) => object.insert(attribute.name.to_owned(), value),
-        None => object.remove(attribute.name),
-    };
-    Ok(())
-}
-
-/// Sets the parts of a complex `attribute` that `value` names.
-pub(super) fn merge(object: &mut Map<String, Value>, attribute: &Attribute, value: &Value) -> Result<(), ScimError> {
-    let values = value.as_object().into_iter().flatten();
-    let mut known = values.filter_map(|(name, value)| Some((named(attribute.parts(), name)?, value)));
-    known.try_for_each(|(part, value)| set(object, part, value))
 }

@@ -98,7 +98,7 @@ fn sources(trace: &wire::CheckDebugTrace) -> Vec<String> {
 /// answers as a node does.
 fn redacted_sources(root: Proof, binding: &KeyBinding) -> Vec<String> {
     let explanation = whole(root);
-    let unbound = KeyBinding::default();
+    let unbound = KeyBinding::unlimited();
     let has_secret = |debug: &wire::DebugInformation| {
         let decoded = typed_explanation(debug).map(|explanation| explanation.encode_to_vec()).unwrap_or_default();
         [debug.encode_to_vec(), decoded].concat().windows(6).any(|part| part == b"secret")
@@ -122,7 +122,8 @@ fn a_trace_says_what_it_rests_on_and_when_that_was_written() {
     let viewer = with_context(proof("document:a#viewer", Verdict::Open, vec![leaf, led]), r#"{"n":1}"#);
     let banned = Step { exclusions: 1, ..step(None, Some(proof("document:a#banned", Verdict::True, Vec::new()))) };
     let root = proof("document:a#view", Verdict::False, vec![step(None, Some(viewer)), banned]);
-    let information = served(&Explanation { truncated: true, ..whole(root) }, &KeyBinding::default(), ProofForm::Trace);
+    let information =
+        served(&Explanation { truncated: true, ..whole(root) }, &KeyBinding::unlimited(), ProofForm::Trace);
     assert_eq!((information.schema_used.as_str(), typed_explanation(&information)), ("definition user {}", None));
     let root = information.check.expect("given");
     assert_eq!((root.result(), root.permission_type()), (Permissionship::NoPermission, PermissionType::Permission));
@@ -151,7 +152,7 @@ fn suspensions_calls_and_repetitions_have_their_notes() {
     let steps = vec![call("same(name)", "name is \"a; b\"", 1), call("late()", "now is 3", 2)];
     let root = Proof { shown_before: true, ..proof("document:a#view", Verdict::False, steps) };
     let suspended = Some(SuspensionStart { index: Revision::new(9), time: TimestampMs(61_500) });
-    let trace = served(&Explanation { suspended, ..whole(root) }, &KeyBinding::default(), ProofForm::Trace).check;
+    let trace = served(&Explanation { suspended, ..whole(root) }, &KeyBinding::unlimited(), ProofForm::Trace).check;
     let expected = "quorate:user:b is suspended since 1970-01-01T00:01:01Z (index 9); \
                     unless same(name): false (name is \"a;\\u0020b\"); late(): false (now is 3); shown before";
     assert_eq!(trace.expect("given").source, expected);
@@ -166,9 +167,9 @@ fn the_deepest_proof_can_be_decoded_whatever_its_context_holds() {
             root = proof("document:a#view", Verdict::True, vec![step(None, Some(root))]);
         }
         let explanation = whole(root);
-        assert!(typed_explanation(&served(&explanation, &KeyBinding::default(), ProofForm::Typed)).is_some());
-        assert!(served(&explanation, &KeyBinding::default(), ProofForm::Json).check.is_some(), "{levels}");
-        let debug_trace = Some(served(&explanation, &KeyBinding::default(), ProofForm::Trace));
+        assert!(typed_explanation(&served(&explanation, &KeyBinding::unlimited(), ProofForm::Typed)).is_some());
+        assert!(served(&explanation, &KeyBinding::unlimited(), ProofForm::Json).check.is_some(), "{levels}");
+        let debug_trace = Some(served(&explanation, &KeyBinding::unlimited(), ProofForm::Trace));
         let item = wire::CheckBulkPermissionsResponseItem { debug_trace, ..Default::default() };
         let response = wire::check_bulk_permissions_pair::Response::Item(item);
         let pair = wire::CheckBulkPermissionsPair { response: Some(response), ..Default::default() };
@@ -213,7 +214,7 @@ fn nothing_of_another_type_is_left() {
 fn of_the_trace_of_an_earlier_node_a_bound_key_gets_only_the_result() {
     let viewer = proof("document:a#viewer", Verdict::True, vec![step(tuple("document:a#viewer@user:b", None), None)]);
     let root = with_context(proof("document:a#view", Verdict::True, vec![step(None, Some(viewer))]), r#"{"n":1}"#);
-    let unbound = KeyBinding::default();
+    let unbound = KeyBinding::unlimited();
     let earlier = served(&whole(root), &unbound, ProofForm::Trace);
     for form in FORMS {
         assert_eq!(ProofRecipient { binding: &unbound, form }.relay(earlier.clone()), earlier);

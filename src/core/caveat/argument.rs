@@ -14,7 +14,7 @@ use super::value::{Value, compare_numbers};
 #[derive(Debug, Clone)]
 pub struct ArgumentValue(pub(super) Value);
 
-/// One side of a caveat that is a single `==`.
+/// One side of a caveat that is a single `==` or `in`.
 #[derive(Debug, Clone)]
 pub enum EqualitySide {
     /// A parameter, by its index in the order of names.
@@ -67,6 +67,12 @@ impl ArgumentValue {
     #[must_use]
     pub fn as_bool(&self) -> Option<bool> {
         if let Value::Bool(flag) = self.0 { Some(flag) } else { None }
+    }
+
+    /// The elements of a list; any other value is its own only element.
+    #[must_use]
+    pub fn elements(&self) -> Vec<Self> {
+        if let Value::List(list) = &self.0 { list.iter().cloned().map(Self).collect() } else { vec![self.clone()] }
     }
 
     /// The id that spells this value in an attribute of type `of`; `None` if no attribute of that type can have the value.

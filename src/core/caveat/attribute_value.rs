@@ -68,6 +68,9 @@ pub enum ValueError {
 }
 
 impl ValueType {
+    /// The id that marks an attribute whose value could not be read. It spells no value of any type.
+    pub const UNKNOWN_ID: &str = "=unknown";
+
     /// All types.
     pub const ALL: [Self; 8] = [
         Self::Bool,
@@ -123,9 +126,9 @@ impl ValueType {
         if id.len() > limits::OBJECT_ID_BYTES { Err(ValueError::TooLong(id.len())) } else { Ok(id) }
     }
 
-    /// Checks that `id` is the spelling of a value.
+    /// Checks that `id` is the spelling of a value, or [`ValueType::UNKNOWN_ID`].
     pub fn check(self, id: &str) -> Result<(), ValueError> {
-        if self.read(id).is_some() {
+        if id == Self::UNKNOWN_ID || self.read(id).is_some() {
             return Ok(());
         }
         let right = self.spell(&unescape(id).unwrap_or(Cow::Borrowed(id)))?;
@@ -268,6 +271,14 @@ mod tests {
             assert_eq!(of.check(id), Ok(()));
             assert_eq!(of.plain(id).as_deref(), Some(plain));
         }
+    }
+
+    #[test]
+    fn the_mark_can_be_stored_and_is_no_value() {
+        for of in ValueType::ALL {
+            assert_eq!((of.check(ValueType::UNKNOWN_ID), of.plain(ValueType::UNKNOWN_ID)), (Ok(()), None), "{of}");
+        }
+        assert_eq!(ValueType::String.spell(ValueType::UNKNOWN_ID).as_deref(), Ok("=3Dunknown"));
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub struct Caveat {
     parameters: BTreeMap<String, ParameterType>,
     expression: String,
     dialect: Dialect,
-    node: Node,
+    pub(super) node: Node,
     unused: Option<String>,
     bad_pattern: Option<CompileError>,
     unreadable: Option<CompileError>,
@@ -201,13 +201,27 @@ impl Caveat {
     /// The two sides, if the expression is a single `==` between parameters and constants.
     #[must_use]
     pub fn equality(&self) -> Option<[EqualitySide; 2]> {
-        let Node::Operator { operator: Operator::Equal, operands } = &self.node else { return None };
-        let side = |node: &Node| match node {
-            Node::Parameter(place) => Some(EqualitySide::Parameter(*place)),
-            Node::Constant(value) => Some(EqualitySide::Constant(ArgumentValue(value.clone()))),
-            _ => None,
+        self.sides(Operator::Equal)
+    }
+
+    /// The element and the list, if the expression is a single `in` between parameters and constants.
+    #[must_use]
+    pub fn membership(&self) -> Option<[EqualitySide; 2]> {
+        self.sides(Operator::In)
+    }
+
+    fn sides(&self, wanted: Operator) -> Option<[EqualitySide; 2]> {
+        let Node::Operator { operator, operands } = &self.node else { return None };
+        let constant = |node: &Node| if let Node::Constant(value) = node { Some(value.clone()) } else { None };
+        let side = |node: &Node| {
+            let value = match node {
+                Node::Parameter(place) => return Some(EqualitySide::Parameter(*place)),
+                Node::List(elements) => Value::list(elements.iter().map(|it| constant(&it.0)).collect::<Option<_>>()?),
+                other => constant(other)?,
+            };
+            Some(EqualitySide::Constant(ArgumentValue(value)))
         };
-        Some([side(operands.first()?)?, side(operands.get(1)?)?])
+        (*operator == wanted).then_some([side(operands.first()?)?, side(operands.get(1)?)?])
     }
 
     /// Whether a greater value of `parameter`, or a list with more elements, can only turn the result from false to true

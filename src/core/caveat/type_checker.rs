@@ -54,7 +54,8 @@ pub(super) fn check(
     };
     let (node, found) = checker.check(expr)?;
     if found != Type::Bool {
-        return Err(CompileError::whole(format!("the expression of a caveat must be a bool, but this one is {found}")));
+        let noun = dialect.noun();
+        return Err(CompileError::whole(format!("the expression of a {noun} must be a bool, but this one is {found}")));
     }
     let unused = checker.parameters.iter().find(|(_, (place, _))| !checker.mentioned[*place]);
     let unused = unused.map(|(name, _)| (*name).to_owned());

@@ -204,21 +204,6 @@ pub enum LookupError {
         /// The bound.
         max_excluded: usize,
     },
-    /// No relation and no index leads to the objects for which a call holds.
-    #[error(
-        "the list would have to name all objects of type `{definition}`, which the cluster does not know: in \
-         `{definition}#{permission}`, `{call}` {reason}; join it with a relation by `&`, or check single objects"
-    )]
-    AllObjects {
-        /// The type of the objects.
-        definition: TypeName,
-        /// The permission that has the call.
-        permission: RelationName,
-        /// The call, as the schema has it.
-        call: String,
-        /// Why it cannot lead the list.
-        reason: &'static str,
-    },
     /// Whether something belongs to the results depends on missing parameters, and the caller needs a definite answer.
     #[error("whether `{found}` belongs to the list depends on missing context parameters: {}", missing.join(", "))]
     Undecided {
@@ -249,9 +234,6 @@ impl From<LookupError> for Error {
             LookupError::ExcludedExceeded { max_excluded } => {
                 Self::new(ErrorCode::DepthExceeded, message).with("maximum_excluded_allowed", max_excluded)
             }
-            LookupError::AllObjects { definition, permission, .. } => Self::new(ErrorCode::InvalidArgument, message)
-                .with("definition_name", definition)
-                .with("permission_name", permission),
             LookupError::Undecided { .. } => Self::new(ErrorCode::CaveatEvaluation, message),
             LookupError::Store(error) => error.into(),
         }

@@ -10,6 +10,7 @@ mod error;
 mod expand;
 mod expanded_tree;
 mod explanation;
+mod filter;
 mod lookup;
 mod plan;
 #[cfg(any(test, feature = "testing"))]
@@ -28,6 +29,10 @@ pub use expand::{ExpandError, expand};
 pub use expanded_tree::{ExpandedBody, ExpandedTree};
 pub use explanation::{
     CallProof, CaveatProof, CaveatResult, Condition, Explanation, ExplanationLimits, Proof, Step, TupleProof, Verdict,
+};
+pub use filter::{
+    Column, ColumnNames, ColumnTest, Comparison, FilterError, FilterQuestion, Order, Placeholder, RowCondition,
+    RowFilter, Sql, SqlDialect, SqlOptions, elasticsearch_query, filter, listed_types,
 };
 pub use lookup::{
     BatchContext, ExcludedSubject, FoundResource, FoundSubject, LookupBudget, LookupError, ResourceLookup,

@@ -2,6 +2,8 @@
 
 mod attribute;
 mod attribute_property;
+mod filter;
+mod filter_property;
 mod language;
 mod property;
 mod time_bounds;

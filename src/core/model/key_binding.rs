@@ -10,7 +10,9 @@ use super::{Error, ErrorCode, Precondition, TypeName};
 /// The most types that a message lists.
 const TYPES_SHOWN: usize = 10;
 
-/// What a key is limited to in one scope. The default limits nothing. Cheap to clone.
+/// What a key is limited to in one scope. Cheap to clone.
+///
+/// The default is [`KeyBinding::unlimited`]. It exists for implementations of an edge's keyring that were written with it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeyBinding(Option<Arc<Limits>>);
 
@@ -23,6 +25,12 @@ struct Limits {
 }
 
 impl KeyBinding {
+    /// Admits all types and all calls.
+    #[must_use]
+    pub const fn unlimited() -> Self {
+        Self(None)
+    }
+
     /// Binds `holder`, such as `the key billing`, in `scope`. `None` stands for all types, or all calls.
     #[must_use]
     pub fn new(holder: &str, scope: &str, types: Option<Vec<TypeName>>, calls: Option<Vec<String>>) -> Self {

@@ -39,6 +39,8 @@ pub const CONCURRENT_IMPORTS: usize = 16;
 pub const EXPORT_PAGE: usize = 10_000;
 /// Largest `optional_limit` of a lookup of resources.
 pub const LOOKUP_LIMIT: usize = 1000;
+/// Ids and other values in one filter for the application's database.
+pub const FILTER_VALUES: usize = 50_000;
 /// Tuples that one delete without a limit may remove; more need a limit and several requests, so that one log entry
 /// never holds up the others for long.
 pub const DELETES_PER_ENTRY: usize = 100_000;
@@ -85,6 +87,12 @@ pub const RELATIONSHIP_CONTEXT_BYTES: usize = 25_000;
 pub const CURSOR_BYTES: usize = 102_400;
 /// Longest zookie that a client may send, in bytes. The ones made here are far shorter.
 pub const ZOOKIE_BYTES: usize = 1024;
+/// The most zookies in one value with commas.
+pub const ZOOKIES_PER_REQUEST: usize = 1000;
+/// The places that a cluster is continuously backed up to.
+pub const BACKUP_PLACES: usize = 8;
+/// The address of such a place, in bytes.
+pub const BACKUP_PLACE_BYTES: usize = 1_024;
 /// Largest message of the public API, in bytes.
 pub const MESSAGE_BYTES: usize = 16 << 20;
 /// Longest name of a region or of a zone, in bytes.

@@ -1,6 +1,7 @@
 //! The vocabulary of the product: names, references, tuples, filters, revisions, decisions, limits and the closed error
 //! code. Pure values: nothing here does IO or knows a wire format.
 
+mod backoff;
 mod clock_guard;
 mod consistency_floor;
 mod decision;
@@ -27,6 +28,7 @@ mod tuple_update;
 mod ulid;
 mod write_record;
 
+pub use backoff::Backoff;
 pub use clock_guard::{ClockGuard, ClockJump, ClockReading};
 pub use consistency_floor::{Floor, Floors};
 pub use decision::Decision;

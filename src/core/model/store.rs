@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Language, NameError, Revision, StoreId, StoreName, StoreUlid};
 
+const INCOMPLETE: &str = "incomplete-";
+
 /// A reference to a store by a client: its id or its name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
@@ -88,6 +90,18 @@ impl StoreRecord {
             language: Language::Spicedb,
             created_at: Revision::ZERO,
         }
+    }
+
+    /// The name of the store with this id while it is being filled. No other store has its own id in its name like this.
+    #[must_use]
+    pub fn name_while_incomplete(ulid: StoreUlid) -> StoreName {
+        StoreName::new(&format!("{INCOMPLETE}{}", ulid.to_string().to_lowercase())).expect("letters and digits")
+    }
+
+    /// Whether it is still being filled, and so decides nothing.
+    #[must_use]
+    pub fn is_incomplete(&self) -> bool {
+        self.name.as_str().starts_with(INCOMPLETE) && self.name == Self::name_while_incomplete(self.ulid)
     }
 
     /// Whether `called` refers to this store.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::call::{Argument, AttributeHolder, AttributeRef, AttributeType, Call};
-use super::{AllowedSubject, Definition, Member, Relation, Rewrite, Schema, TypeRestriction};
+use super::{AllowedSubject, AttributeDefault, Definition, Member, Relation, Rewrite, Schema, TypeRestriction};
 use crate::caveat::{ArgumentValue, ParameterType, ValueType};
 use crate::model::{ObjectId, ObjectRef, RelationName, SubjectRef, Tuple, TupleKey, TypeName};
 
@@ -37,27 +37,34 @@ impl AttributeType {
     }
 
     /// Makes this attribute of `holder` unknown among `tuples`: it loses all values. A `bool` without a value would be
-    /// false, so it gets both.
+    /// false, so it gets both. Any other needs its [mark](AttributeType::mark) as well, or it would have its default.
     pub fn make_unknown(self, holder: &ObjectRef, name: &RelationName, tuples: &mut Vec<Tuple>) {
         tuples.retain(|Tuple { key, .. }| key.resource != *holder || key.relation != *name);
         if self != Self::BOOL {
             return;
         }
-        for value in ["false", "true"] {
-            let object_id = ObjectId::new(value).expect("a constant");
-            let object = ObjectRef { object_type: self.subject_type(), object_id };
-            let subject = SubjectRef { object, relation: None };
-            tuples.push(Tuple::unqualified(TupleKey { resource: holder.clone(), relation: name.clone(), subject }));
-        }
+        tuples.extend(["false", "true"].map(|id| self.stored(holder, name, id)));
+    }
+
+    /// The relationship which says that this attribute of `holder` has a value that could not be read.
+    #[must_use]
+    pub fn mark(self, holder: &ObjectRef, name: &RelationName) -> Tuple {
+        self.stored(holder, name, ValueType::UNKNOWN_ID)
+    }
+
+    fn stored(self, holder: &ObjectRef, name: &RelationName, id: &'static str) -> Tuple {
+        let object = ObjectRef { object_type: self.subject_type(), object_id: ObjectId::new(id).expect("a constant") };
+        let subject = SubjectRef { object, relation: None };
+        Tuple::unqualified(TupleKey { resource: holder.clone(), relation: name.clone(), subject })
     }
 }
 
 impl Relation {
     /// The relation that an attribute is.
     #[must_use]
-    pub fn of_attribute(attribute: AttributeType) -> Self {
+    pub fn of_attribute(attribute: AttributeType, default: Option<AttributeDefault>) -> Self {
         let allowed = vec![TypeRestriction::plain(AllowedSubject::Direct(attribute.subject_type()))];
-        Self { allowed, attribute: Some(attribute) }
+        Self { allowed, attribute: Some(attribute), default }
     }
 }
 
@@ -70,10 +77,13 @@ impl Member {
 }
 
 impl Call {
+    /// The name of [`Call::Has`], in a schema that has no caveat of this name.
+    pub(super) const HAS: &str = "has";
+
     /// The attributes that it reads.
     pub fn attributes(&self) -> impl Iterator<Item = &AttributeRef> {
         let (flag, arguments) = match self {
-            Self::Flag(flag) => (Some(flag), &[][..]),
+            Self::Flag(flag) | Self::Has(flag) => (Some(flag), &[][..]),
             Self::Caveat { arguments, .. } => (None, &arguments[..]),
         };
         flag.into_iter().chain(arguments.iter().filter_map(|(_, argument)| match argument {
@@ -90,6 +100,31 @@ impl Schema {
         self.outline.uses_attributes.then(|| self.member(object_type, name)?.attribute()).flatten()
     }
 
+    /// The default that the attribute `name` of `object_type` declares. A `bool` without one is false.
+    #[must_use]
+    pub fn attribute_default(&self, object_type: &str, name: &str) -> Option<&AttributeDefault> {
+        self.member(object_type, name)?.written()?.default.as_ref()
+    }
+
+    /// Whether a permission asks `has` of the attribute `name` of `object_type`.
+    #[must_use]
+    pub fn asks_presence(&self, object_type: &str, name: &str) -> bool {
+        self.calls().any(|(definition, call)| match call {
+            Call::Has(read) => {
+                read.name.as_str() == name
+                    && (read.holder == AttributeHolder::Subject || definition.as_str() == object_type)
+            }
+            Call::Flag(_) | Call::Caveat { .. } => false,
+        })
+    }
+
+    /// Whether `key` is the mark of an attribute whose value could not be read.
+    #[must_use]
+    pub fn is_mark(&self, key: &TupleKey) -> bool {
+        key.subject.object.object_id.as_str() == ValueType::UNKNOWN_ID
+            && self.attribute(key.resource.object_type.as_str(), key.relation.as_str()).is_some()
+    }
+
     /// Whether the front end added the definition, for the values of attributes.
     #[must_use]
     pub fn is_value_type(&self, name: &str) -> bool {
@@ -98,11 +133,20 @@ impl Schema {
 
     /// Whether any permission has a call.
     pub(crate) fn has_calls(&self) -> bool {
-        let has_call = |member: &Member| match member {
-            Member::Relation(_) => false,
-            Member::Permission(it) => it.rewrite.leaves().iter().any(|leaf| matches!(leaf, Rewrite::Call(_))),
-        };
-        self.outline.uses_attributes && self.definitions.values().flat_map(|it| it.members.values()).any(has_call)
+        self.calls().next().is_some()
+    }
+
+    /// All calls, each with the definition that has it.
+    pub(super) fn calls(&self) -> impl Iterator<Item = (&TypeName, &Call)> {
+        self.definitions.values().filter(|_| self.outline.uses_attributes).flat_map(|definition| {
+            let leaves = definition.members.values().flat_map(|member| match member {
+                Member::Relation(_) => Vec::new(),
+                Member::Permission(it) => it.rewrite.leaves(),
+            });
+            leaves.filter_map(
+                |leaf| if let Rewrite::Call(call) = leaf { Some((&definition.name, &**call)) } else { None },
+            )
+        })
     }
 }
 
@@ -138,6 +182,7 @@ impl<'a> AttributeIndex<'a> {
     pub(super) fn check(&self, schema: &Schema, definition: &Definition, call: &Call) -> Result<(), String> {
         let (name, arguments) = match call {
             Call::Caveat { name, arguments } => (name, arguments),
+            Call::Has(read) => return self.type_of(definition, read).map(drop),
             Call::Flag(flag) => {
                 return match self.type_of(definition, flag)? {
                     AttributeType::BOOL => Ok(()),
@@ -147,7 +192,10 @@ impl<'a> AttributeIndex<'a> {
                 };
             }
         };
-        let caveat = schema.caveats.get(name).ok_or_else(|| format!("caveat `{name}` not found: define it"))?;
+        let caveat = schema.caveats.get(name).ok_or_else(|| match name.as_str() {
+            Call::HAS => "`has` takes one attribute, as in `has(deleted_at)` or `has(subject.team)`".to_owned(),
+            _ => format!("caveat `{name}` not found: define it"),
+        })?;
         let wanted = caveat.parameters().len();
         let given = arguments.len();
         if wanted != given {
@@ -233,6 +281,7 @@ impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Flag(flag) => flag.fmt(f),
+            Self::Has(read) => write!(f, "{}({read})", Self::HAS),
             Self::Caveat { name, arguments } => {
                 let arguments: Vec<String> = arguments.iter().map(|(_, argument)| argument.to_string()).collect();
                 write!(f, "{name}({})", arguments.join(", "))

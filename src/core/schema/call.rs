@@ -19,6 +19,8 @@ pub struct AttributeType {
 pub enum Call {
     /// `public`, `subject.admin`: an attribute of type `bool`, which stands for itself.
     Flag(AttributeRef),
+    /// `has(deleted_at)`: whether a value is stored. A default is not stored; what is stored but unusable is unknown.
+    Has(AttributeRef),
     /// `cleared(subject.clearance, level)`.
     Caveat {
         /// The caveat.

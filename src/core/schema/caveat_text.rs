@@ -3,12 +3,31 @@
 
 use std::ops::Range;
 
+use crate::caveat::Dialect;
+
 /// An expression without an end.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct UnclosedExpression {
     /// The byte at which the unclosed part begins.
     pub(super) offset: usize,
-    pub(super) message: &'static str,
+    part: Part,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Part {
+    Quote,
+    Comment,
+    Brace,
+}
+
+impl UnclosedExpression {
+    pub(super) fn message(&self, dialect: Dialect) -> String {
+        match self.part {
+            Part::Quote => "this quote is never closed".to_owned(),
+            Part::Comment => "this comment is never closed: expected `*/`".to_owned(),
+            Part::Brace => format!("expected `}}` at the end of the {}, found the end of the text", dialect.noun()),
+        }
+    }
 }
 
 /// The position of an expression.
@@ -36,7 +55,7 @@ pub(super) fn extent(text: &str) -> Result<Extent, UnclosedExpression> {
             '"' | '\'' => {
                 let prefix = if word.end == at { &text[word.clone()] } else { "" };
                 let start = expression.map_or(at, |known| known.start);
-                at += quoted(rest, next, is_raw(prefix)).ok_or(UnclosedExpression { offset: at, message: QUOTE })?;
+                at += quoted(rest, next, is_raw(prefix)).ok_or(UnclosedExpression { offset: at, part: Part::Quote })?;
                 expression = Some(start..at);
                 continue;
             }
@@ -45,7 +64,7 @@ pub(super) fn extent(text: &str) -> Result<Extent, UnclosedExpression> {
                 continue;
             }
             '/' if rest.starts_with("/*") => {
-                at += 4 + rest[2..].find("*/").ok_or(UnclosedExpression { offset: at, message: COMMENT })?;
+                at += 4 + rest[2..].find("*/").ok_or(UnclosedExpression { offset: at, part: Part::Comment })?;
                 continue;
             }
             _ => {}
@@ -59,7 +78,7 @@ pub(super) fn extent(text: &str) -> Result<Extent, UnclosedExpression> {
         }
         at = end;
     }
-    Err(UnclosedExpression { offset: text.len(), message: BRACE })
+    Err(UnclosedExpression { offset: text.len(), part: Part::Brace })
 }
 
 /// Removes comments and trailing blanks from the lines of `expression`.
@@ -92,10 +111,6 @@ pub(super) fn without_comments(expression: &str) -> String {
     text.truncate(text.trim_end().len());
     text
 }
-
-const QUOTE: &str = "this quote is never closed";
-const COMMENT: &str = "this comment is never closed: expected `*/`";
-const BRACE: &str = "expected `}` at the end of the caveat, found the end of the text";
 
 /// `r"…"`, `br"…"`: a backslash is an ordinary character.
 fn is_raw(prefix: &str) -> bool {

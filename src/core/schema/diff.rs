@@ -266,7 +266,7 @@ impl DefinitionDiff<'_> {
             }
             for allowed in removed {
                 changes.add(SchemaChange::SubjectTypeRemoved(
-                    RelationShape { attribute: was.attribute, ..shape.clone() },
+                    RelationShape { attribute: was.attribute, default: was.default.clone(), ..shape.clone() },
                     allowed.clone(),
                 ))?;
             }
@@ -291,10 +291,11 @@ fn is_permission(member: &Member) -> bool {
 }
 
 /// The subject types that `one` allows and `other` does not, in the order of the text. A set of values and a single value count
-/// as different types.
+/// as different types, and so do attributes with different defaults.
 fn only_in<'a>(one: &'a Relation, other: &Relation) -> Vec<&'a TypeRestriction> {
     let known: BTreeSet<&TypeRestriction> = other.allowed.iter().collect();
-    one.allowed.iter().filter(|allowed| one.attribute != other.attribute || !known.contains(allowed)).collect()
+    let is_retyped = one.attribute != other.attribute || one.default != other.default;
+    one.allowed.iter().filter(|allowed| is_retyped || !known.contains(allowed)).collect()
 }
 
 #[cfg(test)]

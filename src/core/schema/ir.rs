@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use super::{AttributeType, Call};
+use super::{AttributeDefault, AttributeType, Call};
 use crate::caveat::Caveat;
 use crate::model::{CaveatName, Language, ObjectId, Qualifiers, RelationName, SubjectRef, TypeName};
 
@@ -77,6 +77,9 @@ pub struct SchemaLayout {
     /// Whether the text says `use attributes`, without which it has no attributes and no calls. Earlier versions cannot
     /// read such a text.
     pub uses_attributes: bool,
+    /// Whether the text has a default, also in an unused partial, or a permission asks `has`. Earlier versions cannot read
+    /// such a text.
+    pub uses_defaults: bool,
 }
 
 /// The outline of one definition.
@@ -114,6 +117,8 @@ pub struct Relation {
     pub allowed: Vec<TypeRestriction>,
     /// Its type, if it is an attribute. It then allows the values of that type and nothing else.
     pub attribute: Option<AttributeType>,
+    /// The default that an attribute declares.
+    pub default: Option<AttributeDefault>,
 }
 
 /// A kind of subject that a relation allows, and the traits (caveat, expiration) that its tuples must have: no more and
@@ -224,7 +229,7 @@ impl Relation {
     /// A relation that is not an attribute.
     #[must_use]
     pub fn of(allowed: Vec<TypeRestriction>) -> Self {
-        Self { allowed, attribute: None }
+        Self { allowed, attribute: None, default: None }
     }
 
     /// Whether the relation allows this kind of subject, with any traits.

@@ -3,6 +3,7 @@
 //!
 //! Knows nothing of storage or wire formats.
 
+mod attribute_default;
 mod attributes;
 mod call;
 mod caveat_text;
@@ -22,6 +23,7 @@ mod tuple_validation;
 mod validate;
 mod warnings;
 
+pub use attribute_default::AttributeDefault;
 pub use call::{Argument, AttributeHolder, AttributeRef, AttributeType, Call};
 pub use compatibility::matters;
 pub use dependencies::{MemberRef, computable, dependencies, subject_types};

@@ -2,7 +2,7 @@
 //!
 //! Definitions and caveats are in the order of their names, members in the order of the text, as in SpiceDB.
 
-use super::{AttributeType, Definition, Member, Relation, Schema, TypeRestriction};
+use super::{AttributeDefault, AttributeType, Definition, Member, Relation, Schema, TypeRestriction};
 use crate::caveat::{Caveat, ParameterType};
 use crate::model::{Error, ErrorCode};
 
@@ -32,6 +32,8 @@ pub struct RelationShape {
     pub subject_types: Vec<TypeRestriction>,
     /// Its type, if it is an attribute.
     pub attribute: Option<AttributeType>,
+    /// The default that an attribute declares.
+    pub default: Option<AttributeDefault>,
 }
 
 /// A permission.
@@ -201,6 +203,7 @@ pub(super) fn member_shape(definition: &str, name: &str, comment: &str, member: 
                 definition,
                 subject_types,
                 attribute: relation.attribute,
+                default: relation.default.clone(),
             })
         }
         Member::Permission(_) => MemberShape::Permission(PermissionShape { name, comment, definition }),
@@ -212,7 +215,8 @@ pub(super) fn written_shape(definition: &str, name: &str, comment: &str, written
     let name = name.to_owned();
     let comment = comment.to_owned();
     let definition = definition.to_owned();
-    RelationShape { name, comment, definition, subject_types: written.allowed.clone(), attribute: written.attribute }
+    let Relation { allowed: subject_types, attribute, default } = written.clone();
+    RelationShape { name, comment, definition, subject_types, attribute, default }
 }
 
 pub(super) fn caveat_shape(schema: &Schema, caveat: &Caveat) -> CaveatShape {

@@ -519,6 +519,9 @@ pub trait StateBatch: ModelBatch {
     /// Adds a store.
     fn put_store(&mut self, store: &StoreRecord) -> Result<(), StoreError>;
 
+    /// Gives a store another name.
+    fn rename_store(&mut self, store: &StoreRecord, name: &StoreName) -> Result<(), StoreError>;
+
     /// Deletes a store at `at`. It can no longer be written or found. Its data is removed gradually, once no revision
     /// below `at` can be read.
     fn delete_store(&mut self, at: Revision, store: &StoreRecord) -> Result<(), StoreError>;

@@ -279,6 +279,11 @@ impl StateBatch for MemoryBatch<'_> {
         Ok(())
     }
 
+    fn rename_store(&mut self, store: &StoreRecord, name: &StoreName) -> Result<(), StoreError> {
+        self.staged.directory.insert(store.id, Some(StoreRecord { name: name.clone(), ..store.clone() }));
+        Ok(())
+    }
+
     fn delete_store(&mut self, at: Revision, store: &StoreRecord) -> Result<(), StoreError> {
         self.order.note(at);
         self.staged.directory.insert(store.id, None);

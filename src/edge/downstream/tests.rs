@@ -42,7 +42,7 @@ impl Keyring for Documents {
     fn edges(&self, key: &str) -> Result<(PointLimits, KeyBinding), Error> {
         let types = Some(Arc::from(["document".parse::<Question>().expect("valid").definition]));
         match key {
-            "edge" => Ok((PointLimits { types, ..PointLimits::default() }, KeyBinding::default())),
+            "edge" => Ok((PointLimits { types, ..PointLimits::default() }, KeyBinding::unlimited())),
             _ => Err(Error::new(ErrorCode::Unauthenticated, "the key is wrong")),
         }
     }

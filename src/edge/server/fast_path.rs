@@ -115,14 +115,14 @@ mod tests {
         fn may_ask(&self, key: &str) -> Result<KeyBinding, Error> {
             let is_valid = key == "key" && !self.is_withdrawn.load(Relaxed);
             if is_valid {
-                Ok(KeyBinding::default())
+                Ok(KeyBinding::unlimited())
             } else {
                 Err(Error::new(ErrorCode::Unauthenticated, "the key is wrong"))
             }
         }
 
         fn edges(&self, _: &str) -> Result<(PointLimits, KeyBinding), Error> {
-            Ok((PointLimits::default(), KeyBinding::default()))
+            Ok((PointLimits::default(), KeyBinding::unlimited()))
         }
     }
 

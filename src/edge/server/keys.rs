@@ -82,12 +82,12 @@ impl Keys {
     /// The binding of the key in a request, if the key is valid now.
     pub(super) fn admit(&self, headers: &HeaderMap) -> Option<KeyBinding> {
         if self.fixed.is_empty() && self.ring.is_none() {
-            return Some(KeyBinding::default());
+            return Some(KeyBinding::unlimited());
         }
         // Nobody has an empty key, even if a list of keys does.
         let key = presented_key(headers).filter(|key| !key.is_empty())?;
         if self.is_fixed(key) {
-            return Some(KeyBinding::default());
+            return Some(KeyBinding::unlimited());
         }
         self.ring.as_ref()?.may_ask(std::str::from_utf8(key).ok()?).ok()
     }
@@ -204,14 +204,14 @@ mod tests {
     impl Keyring for Ring {
         fn may_ask(&self, key: &str) -> Result<KeyBinding, Error> {
             if key == "third" {
-                Ok(KeyBinding::default())
+                Ok(KeyBinding::unlimited())
             } else {
                 Err(Error::new(ErrorCode::Unauthenticated, "it is another key"))
             }
         }
 
         fn edges(&self, _: &str) -> Result<(PointLimits, KeyBinding), Error> {
-            Ok((PointLimits::default(), KeyBinding::default()))
+            Ok((PointLimits::default(), KeyBinding::unlimited()))
         }
 
         fn ends_at_s(&self, _: &str) -> Option<u64> {
@@ -223,10 +223,11 @@ mod tests {
     async fn a_call_without_the_binding_of_its_key_is_refused() {
         let document = TypeName::new("document").expect("valid");
         let check = async move || require(CHECK, [&document]).map(drop).map_err(|error| error.code);
-        assert_eq!(with_binding(KeyBinding::default(), check()).await, Ok(()));
+        assert_eq!(with_binding(KeyBinding::unlimited(), check()).await, Ok(()));
         assert_eq!(check().await, Err(ErrorCode::Internal));
         let in_another_task = async { tokio::spawn(async { binding_for(CHECK) }).await.expect("no panic") };
-        let refused = with_binding(KeyBinding::default(), in_another_task).await.expect_err("the task has no binding");
+        let refused =
+            with_binding(KeyBinding::unlimited(), in_another_task).await.expect_err("the task has no binding");
         assert_eq!(refused.code, ErrorCode::Internal);
     }
 

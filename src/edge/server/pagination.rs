@@ -99,7 +99,7 @@ mod tests {
         let asking = QuestionContext { freshness: Freshness::Fast, headers: &headers };
         let decider = GatewayDecider(Arc::clone(&edge.shared));
         let page = decider.resources(question, CaveatContext::new(), Page { limit: Some(1), token }, &asking);
-        with_binding(KeyBinding::default(), page).await
+        with_binding(KeyBinding::unlimited(), page).await
     }
 
     async fn reach(edge: &Edge, index: u64) {

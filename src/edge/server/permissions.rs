@@ -8,8 +8,8 @@ use futures::{FutureExt as _, StreamExt as _};
 use http::{HeaderMap, HeaderName};
 use quorate_convert::{
     ExtraFreshness, ProofForm, ProofRecipient, Zookie, from_decision, from_found_resource, from_found_subject,
-    from_missing, from_object, from_subject, to_check_item, to_check_items, to_decision, to_resource_question,
-    to_rpc_status, to_status, to_subject_question, with_metadata_consistency,
+    from_missing, from_object, from_subject, is_of_known_objects, to_check_item, to_check_items, to_decision,
+    to_resource_question, to_rpc_status, to_status, to_subject_question, with_known_objects, with_metadata_consistency,
 };
 use quorate_core::engine::FoundResource;
 use quorate_core::model::{Decision, Error, ErrorCode, limits};
@@ -103,6 +103,23 @@ async fn forward_resources(
         answer => return answer,
     }
     client.lookup_resources(Request::from_parts(metadata, extensions, asked)).await
+}
+
+/// Asks a node for subjects, as [`forward_resources`] does for resources.
+async fn forward_subjects(
+    channel: Channel,
+    request: Request<LookupSubjectsRequest>,
+) -> Result<Response<Streaming<LookupSubjectsResponse>>, Status> {
+    let (metadata, extensions, asked) = request.into_parts();
+    let consistency = forwarded_consistency(asked.consistency.clone());
+    let may_be_of_node = asked.optional_cursor.is_some() && consistency != asked.consistency;
+    let raised = LookupSubjectsRequest { consistency, ..asked.clone() };
+    let mut client = node(channel);
+    match client.lookup_subjects(Request::from_parts(metadata.clone(), extensions.clone(), raised)).await {
+        Err(status) if may_be_of_node && status.code() == Code::InvalidArgument => {}
+        answer => return answer,
+    }
+    client.lookup_subjects(Request::from_parts(metadata, extensions, asked)).await
 }
 
 fn pair(item: CheckBulkPermissionsRequestItem, answer: Result<Decision, Error>) -> CheckBulkPermissionsPair {
@@ -261,10 +278,12 @@ impl PermissionsService for Permissions {
             }
             Err(why) => why,
         };
-        let ask = self
-            .shared
-            .forward(why, extra, request, |channel, request| forward_resources(channel, unlimited(request)).boxed());
-        Ok(relay_stream(ask.await?))
+        let ask = self.shared.forward(why, extra, request, |channel, request| {
+            forward_resources(channel, unlimited(request)).map(|answer| answer.map(Response::new)).boxed()
+        });
+        let answer = ask.await?;
+        let is_of_known_objects = is_of_known_objects(answer.metadata());
+        Ok(with_known_objects(relay_stream(answer.into_inner()), is_of_known_objects))
     }
 
     async fn lookup_subjects(
@@ -274,24 +293,25 @@ impl PermissionsService for Permissions {
         let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
         let extra =
             ExtraFreshness::from_metadata(request.metadata()).with_consistency(request.get_ref().consistency.as_ref());
-        let mut request = self.message(request)?;
+        let request = self.message(request)?;
         let (question, context, wildcards) =
             to_subject_question(self.shared.language(), &request).map_err(to_status)?;
         keys::require(keys::SUBJECTS, [&question.resource.object_type]).map_err(to_status)?;
-        let freshness = Freshness::from_consistency(request.consistency.as_ref());
+        let is_paged = request.optional_concrete_limit != 0 || request.optional_cursor.is_some();
+        let freshness =
+            if is_paged { Freshness::NodeOnly } else { Freshness::from_consistency(request.consistency.as_ref()) };
         let why = match self.shared.subjects(question, context, &freshness).await {
             Ok(ListResult { all, zookie, .. }) => {
                 self.shared.metrics.answered.inc();
                 let zookie = zookie.encode();
                 let wanted = all.into_iter().filter(|found| wildcards || !found.id.is_wildcard());
-                return Ok(listed(wanted.map(|found| from_found_subject(&zookie, found)).collect()));
+                return Ok(listed(wanted.map(|found| from_found_subject(&zookie, found, None)).collect()));
             }
             Err(why) => why,
         };
-        request.consistency = forwarded_consistency(request.consistency);
-        let ask = self.shared.forward(why, extra, request, |channel, request| {
-            async move { node(channel).lookup_subjects(unlimited(request)).await }.boxed()
-        });
+        let ask = self
+            .shared
+            .forward(why, extra, request, |channel, request| forward_subjects(channel, unlimited(request)).boxed());
         Ok(relay_stream(ask.await?))
     }
 
@@ -365,7 +385,7 @@ mod tests {
                 ..CheckPermissionRequest::default()
             };
             let check = permissions.check_permission(Request::new(request));
-            let refused = keys::with_binding(KeyBinding::default(), check).await.expect_err("it has no state");
+            let refused = keys::with_binding(KeyBinding::unlimited(), check).await.expect_err("it has no state");
             assert_eq!(refused.code(), expected, "{resource_type}: {refused:?}");
         }
     }

@@ -15,8 +15,8 @@ use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 
 use super::dependencies::{MemberName, self_excluding};
 use super::generator::{
-    Features, Scope, member_mut, minus, random_kind, random_operator, random_relation, relation_name, rewrite_of,
-    type_name, with_traits,
+    Features, Scope, member_mut, minus, random_attribute, random_kind, random_operator, random_relation, relation_name,
+    rewrite_of, type_name, with_traits,
 };
 use super::text::reread;
 
@@ -49,6 +49,13 @@ pub(super) fn changed_copy(rng: &mut StdRng, schema: &Schema) -> Option<Schema> 
 /// `None` if the change that was drawn does not apply.
 fn change(rng: &mut StdRng, schema: &mut Schema) -> Option<()> {
     let features = &Features::of(schema, rng);
+    if !features.calls.is_empty() && rng.random_bool(0.3) {
+        let Rewrite::Call(call) = features.calls.choose(rng)? else { return None };
+        let name = &call.attributes().choose(rng)?.name;
+        let declared = schema.definitions.values_mut().filter_map(|it| it.members.get_mut(name)).choose(rng)?;
+        *declared = random_attribute(rng, declared.attribute()?);
+        return Some(());
+    }
     match rng.random_range(0..100) {
         0..76 => return change_permission(rng, schema, features),
         76..90 => return change_relation(rng, schema, features),

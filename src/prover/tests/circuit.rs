@@ -11,8 +11,8 @@ use quorate_core::model::{
     CaveatUse, ObjectId, ObjectRef, Qualifiers, RelationName, SubjectRef, Tuple, TupleKey, TypeName,
 };
 use quorate_core::schema::{
-    AllowedSubject, Argument, ArrowKind, AttributeHolder, AttributeType, Call, InvalidTuples, Member, Rewrite, Schema,
-    TypeRestriction, WildcardSubjects,
+    AllowedSubject, Argument, ArrowKind, AttributeDefault, AttributeHolder, AttributeRef, AttributeType, Call,
+    InvalidTuples, Member, Rewrite, Schema, TypeRestriction, WildcardSubjects,
 };
 use serde_json::Value as Json;
 
@@ -267,7 +267,7 @@ impl<'a> Circuit<'a> {
                 self.all(operands)
             }
             Rewrite::Exclusion(base, removed) => {
-                let excludes = !at.excludes && !self.ignores_stale(at.side);
+                let excludes = !at.excludes && !self.schemas.all[at.side].outline.is_model;
                 let base = self.rewrite(at, own, base);
                 let removed = self.rewrite(&Place { excludes, ..at.clone() }, own, removed);
                 self.gate(Gate::Minus(base, removed))
@@ -389,6 +389,7 @@ impl<'a> Circuit<'a> {
 
     fn call(&mut self, at: &Place, call: &Call) -> Wire {
         let (caveat, arguments) = match call {
+            Call::Has(read) => (None, vec![self.presence(at, read)]),
             Call::Flag(flag) => (None, vec![self.values(at, &Argument::Attribute(flag.clone()), AttributeType::BOOL)]),
             Call::Caveat { name, arguments } => {
                 let caveat = &self.schemas.all[at.side].caveats[name];
@@ -423,35 +424,59 @@ impl<'a> Circuit<'a> {
 
     fn values(&mut self, at: &Place, argument: &Argument, of: AttributeType) -> Values {
         let from_json = |json: &Json| ArgumentValue::from_id(of.value, json.to_string().trim_matches('"'));
-        let places = match argument {
-            Argument::Constant(json) => return vec![(TRUE, from_json(json))],
+        match argument {
+            Argument::Constant(json) => vec![(TRUE, from_json(json))],
             Argument::Context(name) => {
                 let sent = ids(of.value).iter().map(|id| Alternative::Sent(name.clone(), json_of(of.value, id)));
-                self.parameters.entry(name.clone()).or_insert_with(|| self.space.add(None, sent.collect())).clone()
-            }
-            Argument::Attribute(read) => {
-                let holder = match read.holder {
-                    AttributeHolder::Object => Some(at.object.clone()),
-                    AttributeHolder::Subject => self.subject.relation.is_none().then(|| self.subject.object.clone()),
+                let places =
+                    self.parameters.entry(name.clone()).or_insert_with(|| self.space.add(None, sent.collect())).clone();
+                let value = |place: usize| {
+                    let Alternative::Sent(_, json) = &self.space.alternatives[place] else { panic!("it is sent") };
+                    let value = from_json(json);
+                    (self.input(vec![place]), value)
                 };
-                let schema = self.schemas.all[at.side];
-                match holder.filter(|it| schema.attribute(it.object_type.as_str(), read.name.as_str()).is_some()) {
-                    Some(holder) => self.attribute(holder, &read.name),
-                    None => return vec![(TRUE, stored_value(of, &[]))],
-                }
+                places.map(value).collect()
             }
-        };
-        let value = |place: usize| {
-            let value = match &self.space.alternatives[place] {
-                Alternative::Sent(_, json) => from_json(json),
-                Alternative::Stored(tuples) => stored_value(of, tuples),
-            };
-            (self.input(vec![place]), value)
-        };
-        places.map(value).collect()
+            Argument::Attribute(read) => self
+                .stored(at, read, |_, default, tuples| stored_value(of, default, tuples))
+                .unwrap_or_else(|| vec![(TRUE, stored_value(of, None, &[]))]),
+        }
     }
 
-    /// An attribute has no value, one, or two, of its type in any of the schemas.
+    fn presence(&mut self, at: &Place, read: &AttributeRef) -> Values {
+        let is_present = |of, _: Option<&AttributeDefault>, tuples: &[Tuple]| {
+            (tuples.is_empty() || stored_value(of, None, tuples).is_some())
+                .then(|| ArgumentValue::from_bool(!tuples.is_empty()))
+        };
+        self.stored(at, read, is_present).unwrap_or_else(|| vec![(TRUE, Some(ArgumentValue::from_bool(false)))])
+    }
+
+    /// What `value` makes of each way in which an attribute can be stored; `None` if the holder has no such attribute.
+    fn stored(
+        &mut self,
+        at: &Place,
+        read: &AttributeRef,
+        value: impl Fn(AttributeType, Option<&AttributeDefault>, &[Tuple]) -> Option<ArgumentValue>,
+    ) -> Option<Values> {
+        let holder = match read.holder {
+            AttributeHolder::Object => at.object.clone(),
+            AttributeHolder::Subject => self.subject.relation.is_none().then(|| self.subject.object.clone())?,
+        };
+        let schema = self.schemas.all[at.side];
+        let of = schema.attribute(holder.object_type.as_str(), read.name.as_str())?;
+        let default = schema.attribute_default(holder.object_type.as_str(), read.name.as_str());
+        let places = self.attribute(holder, &read.name);
+        let each = |place: usize| {
+            let Alternative::Stored(mut tuples) = self.space.alternatives[place].clone() else {
+                panic!("it is stored")
+            };
+            tuples.retain(|it| !self.ignores_stale(at.side) || schema.check_tuple(it).is_ok());
+            (self.input(vec![place]), value(of, default, &tuples))
+        };
+        Some(places.map(each).collect())
+    }
+
+    /// An attribute has no value, one, two, or the mark, of its type in any of the schemas.
     fn attribute(&mut self, holder: ObjectRef, name: &RelationName) -> Range<usize> {
         let types = self.schemas.all.iter().filter_map(|it| it.attribute(holder.object_type.as_str(), name.as_str()));
         let mut types: Vec<ValueType> = types.map(|it| it.value).collect();
@@ -463,7 +488,7 @@ impl<'a> Circuit<'a> {
                     let subject = SubjectRef::new(of.name(), id, "").expect("a valid value");
                     Tuple::unqualified(TupleKey { resource: holder.clone(), relation: name.clone(), subject })
                 };
-                let stored = ids(of).chunks(1).chain([&ids(of)[..2]]);
+                let stored = ids(of).chunks(1).chain([&ids(of)[..2], &[ValueType::UNKNOWN_ID]]);
                 alternatives.extend(stored.map(|ids| Alternative::Stored(ids.iter().map(tuple).collect())));
             }
             self.space.add(Some(name), alternatives)
@@ -472,12 +497,13 @@ impl<'a> Circuit<'a> {
     }
 }
 
-fn stored_value(of: AttributeType, tuples: &[Tuple]) -> Option<ArgumentValue> {
+fn stored_value(of: AttributeType, default: Option<&AttributeDefault>, tuples: &[Tuple]) -> Option<ArgumentValue> {
     let value = |it: &ObjectRef| {
         ArgumentValue::from_id(of.value, it.object_id.as_str()).filter(|_| it.object_type.as_str() == of.value.name())
     };
     let mut values: Vec<_> = tuples.iter().map(|it| value(&it.key.subject.object)).collect::<Option<_>>()?;
     match values.len() {
+        0 if default.is_some() => default.map(AttributeDefault::value),
         0 => (of == AttributeType::BOOL).then(|| ArgumentValue::from_bool(false)),
         _ if of.is_set => Some(ArgumentValue::from_set(values)),
         1 => values.pop(),

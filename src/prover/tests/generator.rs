@@ -4,14 +4,16 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use quorate_core::caveat::ValueType;
 use quorate_core::model::{CaveatName, RelationName, TypeName};
 use quorate_core::schema::{
-    AllowedSubject, ArrowKind, Call, Definition, Implication, Member, Permission, Relation, Rewrite, Schema,
-    TypeRestriction, spicedb,
+    AllowedSubject, ArrowKind, AttributeDefault, AttributeType, Call, Definition, Implication, Member, Permission,
+    Relation, Rewrite, Schema, TypeRestriction, spicedb,
 };
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
+use serde_json::json;
 
 use super::dependencies::self_excluding;
 use super::text::reread;
@@ -24,7 +26,7 @@ static DECLARED: LazyLock<Schema> = LazyLock::new(|| {
         use attributes
         caveat holds(flag bool) { flag }
         caveat at_least(have int, need int) { have >= need }
-        caveat has(many list<int>, one int) { one in many }
+        caveat among(many list<int>, one int) { one in many }
         definition user { attribute level: int; attribute flag: bool; attribute tags: set<int> }
         definition group { attribute flag: bool }
         definition folder {
@@ -32,7 +34,8 @@ static DECLARED: LazyLock<Schema> = LazyLock::new(|| {
             permission calls = flag + subject.flag + holds(flag) + holds(subject.flag) + holds(context.open) +
                 at_least(level, 1) + at_least(level, 2) + at_least(1, level) + at_least(subject.level, 1) +
                 at_least(subject.level, level) + at_least(level, subject.level) + at_least(context.hour, level) +
-                has(subject.tags, level) + has(subject.tags, 1)
+                among(subject.tags, level) + among(subject.tags, 1) +
+                has(level) + has(flag) + has(subject.level) + has(subject.flag) + has(subject.tags)
         }";
     spicedb::parse(text).expect("a valid schema")
 });
@@ -48,7 +51,7 @@ pub(super) struct Features {
     caveats: bool,
     expirations: bool,
     /// Few, so that the same call stands in several places.
-    calls: Vec<Rewrite>,
+    pub(super) calls: Vec<Rewrite>,
 }
 
 impl Features {
@@ -154,9 +157,9 @@ fn draft(rng: &mut StdRng, features: &Features, may_exclude_itself: bool) -> Sch
             relations.map(|it| (relation_name(it), Member::Relation(Relation::of(Vec::new())))).collect();
         let empty = Member::Permission(Permission::computed(Rewrite::Nil));
         members.extend(PERMISSIONS[..*permissions].iter().map(|it| (relation_name(it), empty.clone())));
-        let attributes = DECLARED.definitions[*name].members.iter().filter(|(_, it)| it.attribute().is_some());
+        let attributes = DECLARED.definitions[*name].members.iter().filter(|_| schema.outline.uses_attributes);
         members
-            .extend(attributes.filter(|_| schema.outline.uses_attributes).map(|(name, it)| (name.clone(), it.clone())));
+            .extend(attributes.filter_map(|(name, it)| Some((name.clone(), random_attribute(rng, it.attribute()?)))));
         schema.definitions.insert(type_name(name), Definition { name: type_name(name), members });
     }
     for definition in schema.clone().definitions.values() {
@@ -182,6 +185,17 @@ fn draft(rng: &mut StdRng, features: &Features, may_exclude_itself: bool) -> Sch
         }
     }
     schema
+}
+
+/// An attribute, of which half have a default.
+pub(super) fn random_attribute(rng: &mut StdRng, of: AttributeType) -> Member {
+    let constants = match of.value {
+        _ if of.is_set => [json!([]), json!([1]), json!([0, 2])],
+        ValueType::Bool => [json!(true), json!(true), json!(false)],
+        _ => [json!(0), json!(1), json!(2)],
+    };
+    let default = rng.random_bool(0.5).then(|| AttributeDefault::new(of, pick(rng, &constants)).ok());
+    Member::Relation(Relation::of_attribute(of, default.flatten()))
 }
 
 pub(super) fn member_mut<'a>(schema: &'a mut Schema, object_type: &TypeName, name: &RelationName) -> &'a mut Member {
@@ -306,7 +320,7 @@ impl Scope<'_> {
     fn steps(&self) -> Vec<(&RelationName, &Definition)> {
         let mut steps = Vec::new();
         for (name, member) in &self.schema.definitions[self.object_type].members {
-            let Member::Relation(Relation { allowed, attribute: None }) = member else { continue };
+            let Member::Relation(Relation { allowed, attribute: None, .. }) = member else { continue };
             let can_follow = allowed.iter().all(|it| match it.subject {
                 AllowedSubject::Direct(_) => true,
                 AllowedSubject::Wildcard(_) => false,

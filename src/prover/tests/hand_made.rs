@@ -81,9 +81,9 @@ fn each_case_has_its_verdicts() {
                 Verdict::Proved => &["proved", "true"],
                 Verdict::Example(_) => &["example", "unproved"],
                 Verdict::NoExample { .. } => &["true", "unproved"],
-                Verdict::NotJudged(Reason::ExcludesItself { .. }) => &["excludes itself", "unproved"],
-                Verdict::NotJudged(Reason::ChangedCaveat(_)) => &["changed caveat", "unproved"],
-                Verdict::NotJudged(Reason::OutOfBudget) => &[],
+                Verdict::Undecided(Reason::ExcludesItself { .. }) => &["excludes itself", "unproved"],
+                Verdict::Undecided(Reason::ChangedCaveat(_)) => &["changed caveat", "unproved"],
+                Verdict::Undecided(Reason::OutOfBudget) => &[],
             };
             if !words.contains(&word) {
                 complaints

@@ -11,6 +11,7 @@ use super::generator::{random_assumption, random_claim, random_schema};
 use super::search::Case;
 use super::trial::{Fault, FaultKind, Tally, Trial, false_warnings};
 use crate::Budget;
+use crate::comparison::after_deletions;
 
 /// How many batches of small worlds, and of random ones, are tried for a user.
 const BATCHES: usize = 48;
@@ -21,15 +22,18 @@ const SEEDS: u64 = 100;
 pub(super) fn cases(rng: &mut StdRng) -> (Schema, Vec<Case>) {
     let schema = random_schema(rng);
     let mut cases = Vec::new();
+    let mut cleared = Vec::new();
     for _ in 0..2 {
         let Some(copy) = changed_copy(rng, &schema) else { continue };
         let [old, new] = if rng.random() { [schema.clone(), copy] } else { [copy, schema.clone()] };
+        cleared.extend(after_deletions(&old, &new).map(|new| Case::of_change(old.clone(), new)));
         cases.push(Case::of_change(old, new));
     }
     let claims: Vec<_> = (0..8).map(|_| random_claim(rng, &schema)).collect();
     let assumptions = (0..rng.random_range(1..=2)).map(|_| random_assumption(rng, &schema)).collect();
     cases.push(Case::of_claims(schema.clone(), claims.clone(), assumptions));
     cases.push(Case::of_claims(schema.clone(), claims, Vec::new()));
+    cases.extend(cleared);
     (schema, cases)
 }
 
@@ -125,14 +129,14 @@ fn is_not_vacuous(tally: &Tally, seeds: usize) {
         ("example", 500),
         ("example for a userset", 10),
         ("example of four relationships or more", 10),
-        ("not judged: excludes itself", 1),
+        ("undecided: excludes itself", 1),
         ("warning: nobody can have it", 5),
         ("warning: an operand never matters", 20),
     ] {
         assert!(tally.get(what) * 100 >= per_hundred_seeds * seeds, "too few of: {what}");
     }
     for (what, per_hundred_seeds) in
-        [("example that the search missed", 15), ("no example", 60), ("not judged: out of budget", 60)]
+        [("example that the search missed", 15), ("no example", 60), ("undecided: out of budget", 60)]
     {
         assert!(tally.get(what) * 100 <= per_hundred_seeds * seeds, "too many of: {what}");
     }

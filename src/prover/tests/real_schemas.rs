@@ -1,14 +1,15 @@
 //! Compares real schemas with changed copies: each within a second, and with a verdict on everything. The bound is on steps,
 //! which do not depend on the machine; the processor time is printed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
 use quorate_core::model::Language;
-use quorate_core::schema::{self, Schema, spicedb};
+use quorate_core::schema::{self, Schema, openfga, spicedb};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use saphyr::{LoadableYamlNode as _, Yaml};
@@ -17,7 +18,7 @@ use super::changes::changed_copy;
 use super::random::setting;
 use super::search::Case;
 use super::text::schema_text;
-use crate::{Budget, Reason, Verdict};
+use crate::{Budget, Reason, Verdict, compare};
 
 const STEPS_PER_SECOND: u64 = 10_000_000;
 
@@ -81,13 +82,13 @@ fn compare_all(pairs: impl Iterator<Item = (String, Schema, Schema)>, seconds: u
         assert!(steps <= seconds * STEPS_PER_SECOND, "{name}: {steps} steps in {time:?}\n{case}");
         let mut unproved = 0;
         for (question, verdict) in case.questions.iter().zip(&verdicts).filter(|(_, it)| !it.is_proved()) {
-            assert_ne!(*verdict, Verdict::NotJudged(Reason::OutOfBudget), "{name}: {}\n{case}", question.name);
+            assert_ne!(*verdict, Verdict::Undecided(Reason::OutOfBudget), "{name}: {}\n{case}", question.name);
             if matches!(verdict, Verdict::NoExample { .. }) {
                 unsettled.push(format!("neither a proof nor an example: {name}: {}\n{case}", question.name));
             }
             unproved += 1;
             // The reference evaluator is slow on large schemas.
-            if unproved <= 2 || matches!(verdict, Verdict::NotJudged(_)) {
+            if unproved <= 2 || matches!(verdict, Verdict::Undecided(_)) {
                 assert_eq!(case.flaw(question, verdict), None, "{name}: {}\n{case}", question.name);
             }
         }
@@ -177,4 +178,70 @@ fn seven_hundred_permissions_are_compared_within_five_seconds() {
     let schemas = [(PathBuf::from("roles as data"), read(&text))];
     let pairs = changes.iter().map(|(name, changed)| ((*name).to_owned(), schemas[0].1.clone(), read(changed)));
     compare_all(pairs.chain(with_copies(&schemas, 1)), 5);
+}
+
+/// Types that inherit from each other and from their organization, each with a list of blocked subjects.
+fn tangled_model(types: usize) -> String {
+    const WHO: &str = "[user, service, group#member]";
+    let mut text = format!(
+        "model\n  schema 1.1\ntype user\ntype service\ntype group\n  relations\n    define member: [user, service]\n\
+         type organization\n  relations\n    define admin: {WHO}\n    define auditor: {WHO}\n"
+    );
+    for at in 0..types {
+        writeln!(text, "    define edit_{at}: {WHO} or admin\n    define view_{at}: {WHO} or edit_{at}")
+            .expect("it grows");
+    }
+    for at in 0..types {
+        let parents = BTreeSet::from([at + 1, at * 3 + 2, at * 7 + 5].map(|it| format!("item{}", it % types)));
+        writeln!(
+            text,
+            "type item{at}\n  relations\n    define organization: [organization]\n    define parent: [{}]\n    \
+             define blocked: {WHO}\n    define editor: {WHO} or edit_{at} from organization or can_edit from parent\n    \
+             define viewer: {WHO} or editor or view_{at} from organization or can_view from parent\n    \
+             define can_edit: editor but not blocked\n    define can_view: viewer but not blocked",
+            Vec::from_iter(parents).join(", ")
+        )
+        .expect("it grows");
+    }
+    text
+}
+
+#[test]
+fn types_that_inherit_from_each_other_are_compared_within_five_seconds() {
+    let text = tangled_model(75);
+    let read = |text: &str| Arc::new(openfga::parse(text).expect("a valid model"));
+    for (name, from, to, times) in [
+        ("five rights of the organization", "or admin", "or admin or auditor", 5),
+        (
+            "a right within the cycle",
+            "or can_edit from parent",
+            "or can_edit from parent or auditor from organization",
+            1,
+        ),
+        ("a ban is lifted", "viewer but not blocked", "viewer", 1),
+        ("a known type of subject", "define admin: [user, service,", "define admin: [user, service, organization,", 1),
+        (
+            "a new type of subject",
+            "define member: [user, service]",
+            "define member: [user, service, robot]\ntype robot",
+            1,
+        ),
+    ] {
+        let [narrow, wide] = [read(&text), read(&text.replacen(from, to, times))];
+        for (old, new, is_wider) in [(&narrow, &wide, true), (&wide, &narrow, false)] {
+            let start = processor_time();
+            let found = compare(old, new, &Budget::default());
+            println!("{name}: {} steps in {:?}", found.steps, processor_time() - start);
+            assert!(found.steps <= 5 * STEPS_PER_SECOND, "{name}: {} steps", found.steps);
+            for member in &found.members {
+                let (never, perhaps) =
+                    if is_wider { (&member.losses, &member.gains) } else { (&member.gains, &member.losses) };
+                let has_example = matches!(perhaps, Verdict::Example(it) if it.subject.relation.is_none());
+                assert!(
+                    never.is_proved() && (has_example || (perhaps.is_proved() && !member.is_edited)),
+                    "{name}: {member:?}"
+                );
+            }
+        }
+    }
 }

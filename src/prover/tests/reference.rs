@@ -149,12 +149,18 @@ pub(super) fn decisions(
     let store = MemoryStore::new();
     let at = Revision::new(1);
     let mut batch = store.batch();
-    for tuple in &world.relationships {
+    // A schema in SpiceDB's language ignores only what has been deleted.
+    let is_cleared = schema.strangers == InvalidTuples::Ignored && !schema.outline.is_model;
+    for tuple in world.relationships.iter().filter(|it| !is_cleared || schema.check_tuple(it).is_ok()) {
         batch.put(StoreId::DEFAULT, at, tuple).expect("memory does not fail");
     }
     batch.commit(at).expect("memory does not fail");
     let view = store.read(StoreId::DEFAULT, at).expect("memory does not fail");
-    let plan = Plan::beside(Arc::clone(schema), other);
+    let plan = if is_cleared {
+        Plan::new(Arc::new(Schema { strangers: InvalidTuples::Never, ..Schema::clone(schema) }))
+    } else {
+        Plan::beside(Arc::clone(schema), other)
+    };
     let context = CheckContext::without_suspensions(NOW, world.context.clone());
     let decide = |(resource, name): &(&ObjectRef, &RelationName)| match check(
         &plan,
@@ -202,6 +208,14 @@ impl Arguments<'_> {
     fn verdict(&self, call: &Call) -> Option<TupleVerdict> {
         let (name, arguments) = match call {
             Call::Caveat { name, arguments } => (name, arguments),
+            Call::Has(read) => {
+                let Some(of) = self.declared(read).and_then(|it| it.1.attribute) else { return Some(TupleVerdict::No) };
+                return if self.rows(read).is_empty() {
+                    Some(TupleVerdict::No)
+                } else {
+                    self.stored(read, of).map(|_| TupleVerdict::Yes)
+                };
+            }
             Call::Flag(flag) => {
                 let holds = self.stored(flag, AttributeType::BOOL)? == true;
                 return Some(if holds { TupleVerdict::Yes } else { TupleVerdict::No });
@@ -223,20 +237,34 @@ impl Arguments<'_> {
         Some(verdict(caveat.evaluate_within(&values, &CaveatContext::new(), &mut 1_000_000)))
     }
 
-    fn stored(&self, read: &AttributeRef, of: AttributeType) -> Option<Json> {
+    /// The object that has the attribute, and its declaration there.
+    fn declared(&self, read: &AttributeRef) -> Option<(&ObjectRef, &Relation)> {
         let holder = match read.holder {
-            AttributeHolder::Object => Some(self.object),
-            AttributeHolder::Subject => self.subject.relation.is_none().then_some(&self.subject.object),
+            AttributeHolder::Object => self.object,
+            AttributeHolder::Subject => self.subject.relation.is_none().then_some(&self.subject.object)?,
         };
-        let holder = holder.filter(|it| self.schema.attribute(it.object_type.as_str(), read.name.as_str()).is_some());
+        let relation = self.schema.member(holder.object_type.as_str(), read.name.as_str())?.written()?;
+        relation.attribute.map(|_| (holder, relation))
+    }
+
+    fn rows(&self, read: &AttributeRef) -> Vec<&ObjectRef> {
+        let holder = self.declared(read).map(|it| it.0);
         let own = self.tuples.iter().filter(|(key, _)| Some(&key.resource) == holder && key.relation == read.name);
+        own.map(|(key, _)| &key.subject.object).collect()
+    }
+
+    fn stored(&self, read: &AttributeRef, of: AttributeType) -> Option<Json> {
         let value = |it: &ObjectRef| {
-            (it.object_type.as_str() == of.value.name()).then(|| json_of(of.value, it.object_id.as_str()))
+            let id = it.object_id.as_str();
+            (it.object_type.as_str() == of.value.name() && id != ValueType::UNKNOWN_ID).then(|| json_of(of.value, id))
         };
-        let mut values: Vec<Json> = own.map(|(key, _)| value(&key.subject.object)).collect::<Option<_>>()?;
+        let mut values: Vec<Json> = self.rows(read).into_iter().map(value).collect::<Option<_>>()?;
         values.sort_by_key(ToString::to_string);
         match values.len() {
-            0 => (of == AttributeType::BOOL).then_some(Json::Bool(false)),
+            0 => match self.declared(read).and_then(|it| it.1.default.as_ref()) {
+                Some(default) => Some(default.to_json()),
+                None => (of == AttributeType::BOOL).then_some(Json::Bool(false)),
+            },
             _ if of.is_set => Some(Json::Array(values)),
             1 => values.pop(),
             _ => None,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use quorate_core::caveat::ValueType;
 use quorate_core::engine::reference_evaluator::Truth;
 use quorate_core::model::{ObjectRef, SubjectRef, TypeName};
-use quorate_core::schema::{AllowedSubject, ExclusionCycle, Implication, Member, Rewrite, Schema};
+use quorate_core::schema::{AllowedSubject, ExclusionCycle, Implication, InvalidTuples, Member, Rewrite, Schema};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
@@ -262,6 +262,9 @@ impl Refutation {
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.schemas.iter().try_for_each(|schema| writeln!(f, "{}", schema_text(schema)))?;
+        if self.schemas.iter().any(|it| it.strangers == InvalidTuples::Ignored && !it.outline.is_model) {
+            writeln!(f, "after the deletions that the new schema needs")?;
+        }
         self.assumptions.iter().try_for_each(|it| writeln!(f, "assume {}", claim_text(it, language(&self.schemas[0]))))
     }
 }

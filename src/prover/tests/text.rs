@@ -32,8 +32,9 @@ pub(super) fn claim_text(claim: &Implication, language: Language) -> String {
 
 fn definition_text(definition: &Definition, language: Language) -> String {
     let line = |(name, member): (_, &Member)| match (language, member) {
-        (Language::Spicedb, Member::Relation(Relation { attribute: Some(of), .. })) => {
-            format!("    attribute {name}: {of}\n")
+        (Language::Spicedb, Member::Relation(Relation { attribute: Some(of), default, .. })) => {
+            let default = default.as_ref().map(|it| format!(" = {it}")).unwrap_or_default();
+            format!("    attribute {name}: {of}{default}\n")
         }
         (Language::Spicedb, Member::Relation(it)) => format!("    relation {name}: {}\n", kinds(it, " | ")),
         (Language::Spicedb, Member::Permission(it)) => {

@@ -12,7 +12,7 @@ use super::generator::{member_mut, member_names};
 use super::search::{Case, Question, Refutation, Refutations, SubjectClass};
 use super::text::{claim_text, language};
 use super::worlds::World;
-use crate::{Budget, Example, Finding, FindingKind, Reason, Verdict, compare, findings, judge};
+use crate::{Budget, Example, Finding, FindingKind, Reason, Verdict, compare, decide_invariants, findings};
 
 /// How often each thing happened.
 #[derive(Debug, Default)]
@@ -93,15 +93,15 @@ impl Case {
             premise: has.1,
             conclusion: lacks.1,
         });
-        let judgement = judge(&self.schemas[0], &claims.collect::<Vec<_>>(), &self.assumptions, budget);
-        assert_eq!(judgement.verdicts.len(), self.questions.len());
-        (judgement.verdicts, judgement.steps)
+        let decided = decide_invariants(&self.schemas[0], &claims.collect::<Vec<_>>(), &self.assumptions, budget);
+        assert_eq!(decided.verdicts.len(), self.questions.len());
+        (decided.verdicts, decided.steps)
     }
 
     /// What is wrong with an example or a reason by itself, without a search.
     pub(super) fn flaw(&self, question: &Question, verdict: &Verdict) -> Option<(FaultKind, String)> {
         match verdict {
-            Verdict::Proved | Verdict::NoExample { .. } | Verdict::NotJudged(Reason::OutOfBudget) => None,
+            Verdict::Proved | Verdict::NoExample { .. } | Verdict::Undecided(Reason::OutOfBudget) => None,
             Verdict::Example(example) => {
                 let shown = refutation_of(example);
                 let stored = &shown.world.relationships;
@@ -111,12 +111,12 @@ impl Case {
                 let is_true = keys.len() == stored.len() && is_accepted && self.is_example(question, &shown);
                 (!is_true).then(|| (FaultKind::FalseExample, shown.to_string()))
             }
-            Verdict::NotJudged(reason @ Reason::ExcludesItself { object_type, name }) => {
+            Verdict::Undecided(reason @ Reason::ExcludesItself { object_type, name }) => {
                 let member = (object_type.clone(), name.clone());
                 let is_fair = self.self_excluding().contains(&member);
                 (!is_fair).then(|| (FaultKind::UnfairReason, format!("{reason:?}")))
             }
-            Verdict::NotJudged(reason @ Reason::ChangedCaveat(name)) => {
+            Verdict::Undecided(reason @ Reason::ChangedCaveat(name)) => {
                 let caveats: Vec<_> = self.schemas.iter().filter_map(|it| it.caveats.get(name)).collect();
                 let is_fair = matches!(caveats[..], [old, new] if old != new);
                 (!is_fair).then(|| (FaultKind::UnfairReason, format!("{reason:?}")))
@@ -143,7 +143,8 @@ impl Trial {
         let classes = match verdict {
             Verdict::Proved => 3,
             Verdict::Example(example) if example.is_only_for_unaccepted_usersets => 2,
-            Verdict::Example(_) | Verdict::NoExample { .. } | Verdict::NotJudged(_) => 0,
+            Verdict::Example(example) if example.subject.relation.is_some() && !example.is_open_for_objects => 1,
+            Verdict::Example(_) | Verdict::NoExample { .. } | Verdict::Undecided(_) => 0,
         };
         let refutation = self.refutations[question][..classes].iter().flatten().next()?;
         assert!(self.case.confirms(&self.case.questions[question], refutation), "{refutation}\n{}", self.case);
@@ -172,7 +173,7 @@ impl Trial {
         let found = self.refutations[place].iter().flatten().next();
         let rank = |it: &Refutation| (case.class(&it.subject), it.world.relationships.len());
         let (kind, better) = match verdict {
-            Verdict::Proved | Verdict::NotJudged(_) => return None,
+            Verdict::Proved | Verdict::Undecided(_) => return None,
             Verdict::NoExample { .. } => (FaultKind::MissedExample, vec![found?.clone()]),
             Verdict::Example(example) => {
                 let shown = refutation_of(example);
@@ -224,9 +225,9 @@ impl Trial {
             Verdict::Example(_) => "example",
 
             Verdict::NoExample { .. } => "no example",
-            Verdict::NotJudged(Reason::ExcludesItself { .. }) => "not judged: excludes itself",
-            Verdict::NotJudged(Reason::ChangedCaveat(_)) => "not judged: changed caveat",
-            Verdict::NotJudged(Reason::OutOfBudget) => "not judged: out of budget",
+            Verdict::Undecided(Reason::ExcludesItself { .. }) => "undecided: excludes itself",
+            Verdict::Undecided(Reason::ChangedCaveat(_)) => "undecided: changed caveat",
+            Verdict::Undecided(Reason::OutOfBudget) => "undecided: out of budget",
         }
     }
 }
@@ -234,7 +235,7 @@ impl Trial {
 /// Two kinds of warnings are proofs too: that no object has a permission, and that it is the same without an operand.
 pub(super) fn false_warnings(schema: &Schema, rng: &mut StdRng, batches: usize, tally: &mut Tally) -> Vec<Fault> {
     let mut faults = Vec::new();
-    for finding in findings(schema, &Budget::for_warnings()) {
+    for finding in findings(schema, &Budget::for_warnings()).found {
         let Finding { object_type, permission, leaf, kind } = &finding;
         let (case, last) = match kind {
             FindingKind::NobodyCanHave => {

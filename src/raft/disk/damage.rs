@@ -4,7 +4,7 @@
 //! stopping would cost the cluster a voter. But it sends nobody its state, so it must not lead: a leader sends snapshots.
 
 use std::fmt;
-use std::sync::Weak;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_runtime::telemetry::METRICS;
@@ -12,7 +12,7 @@ use quorate_runtime::{log_debug, log_error, log_info};
 use quorate_storage::store::StoreError;
 use tokio::sync::watch;
 
-use crate::replica::Replica;
+use crate::members::MemberChanges;
 
 /// Interval at which a damaged node looks whether it leads.
 const HAND_OVER_INTERVAL: Duration = Duration::from_millis(500);
@@ -71,18 +71,14 @@ impl DamageStatus {
     }
 }
 
-impl Replica {
-    /// Makes another voter the leader whenever this node leads with a damaged file.
-    pub(super) async fn hand_over_while_damaged(replica: Weak<Self>, mut damage: watch::Receiver<Option<Damage>>) {
-        while damage.wait_for(Option::is_some).await.is_ok() {
-            let Some(now) = replica.upgrade() else { return };
-            match now.hand_over().await {
-                Ok(Some(leader)) => log_info!(leader, "another node leads, since this one has a damaged file"),
-                Ok(None) => {}
-                Err(error) => log_debug!(%error, "this node leads although it has a damaged file"),
-            }
-            drop(now);
-            tokio::time::sleep(HAND_OVER_INTERVAL).await;
+/// Makes another voter the leader whenever this node leads with a damaged file.
+pub(super) async fn hand_over_while_damaged(members: Arc<MemberChanges>, mut damage: watch::Receiver<Option<Damage>>) {
+    while damage.wait_for(Option::is_some).await.is_ok() {
+        match members.hand_over().await {
+            Ok(Some(leader)) => log_info!(leader = leader.0, "another node leads, since this one has a damaged file"),
+            Ok(None) => {}
+            Err(error) => log_debug!(%error, "this node leads although it has a damaged file"),
         }
+        tokio::time::sleep(HAND_OVER_INTERVAL).await;
     }
 }

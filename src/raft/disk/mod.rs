@@ -44,16 +44,19 @@ pub(crate) fn space_of(dir: &Path) -> io::Result<DiskSpace> {
 
 impl Replica {
     /// Starts the tasks that look after the data folder `dir`, in which `log` lies.
-    pub(crate) fn watch_disk(self: &Arc<Self>, dir: &Path, options: DiskOptions, log: Weak<dyn LogDevice>) {
+    pub(crate) fn watch_disk(&self, dir: &Path, options: DiskOptions, log: Weak<dyn LogDevice>) {
         let scrubber = scrub::Scrubber {
             dir: dir.to_owned(),
-            state: Arc::downgrade(self.checkpoints()),
+            state: Arc::downgrade(&self.snapshots.checkpoints),
             log,
-            snapshots: Arc::clone(self.snapshots()),
+            snapshots: Arc::clone(&self.snapshots.folder),
         };
         self.run_beside(scrubber.run(options.scrub_interval));
-        self.run_beside(Self::hand_over_while_damaged(Arc::downgrade(self), self.snapshots().damage().watch()));
-        let peers = Arc::clone(self.peers());
+        self.run_beside(damage::hand_over_while_damaged(
+            Arc::clone(&self.members),
+            self.snapshots.folder.damage().watch(),
+        ));
+        let peers = Arc::clone(&self.peers);
         self.run_beside(reserve::watch_space(dir.to_owned(), options.reserve_percent, peers, self.applied()));
     }
 }

@@ -22,7 +22,7 @@ use super::ballast::{Ballast, MAX_GROWTH_BYTES};
 use super::space_of;
 use crate::network::Peers;
 use crate::tasks;
-use crate::{AppliedMark, blocking};
+use crate::{AppliedMark, NodeId, blocking};
 
 /// A larger disk has the reserve of one of this size: what writes and compactions need does not grow with it.
 const MAX_COUNTED_BYTES: u64 = 100 << 30;
@@ -58,12 +58,12 @@ pub fn disk_warning_bytes(total_bytes: u64, reserve_percent: u8) -> u64 {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiskShortage {
     /// The voters that are below their reserve.
-    pub nodes: BTreeSet<u64>,
+    pub nodes: BTreeSet<NodeId>,
 }
 
 impl fmt::Display for DiskShortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ids: Vec<String> = self.nodes.iter().map(u64::to_string).collect();
+        let ids: Vec<String> = self.nodes.iter().map(NodeId::to_string).collect();
         match ids.as_slice() {
             [id] => write!(f, "the disk of node {id} is nearly full"),
             ids => write!(f, "the disks of nodes {} are nearly full", ids.join(", ")),
@@ -82,7 +82,7 @@ struct DiskReport {
 #[derive(Debug, Default)]
 pub(crate) struct MemberDisks {
     own: AtomicBool,
-    others: Mutex<BTreeMap<u64, DiskReport>>,
+    others: Mutex<BTreeMap<NodeId, DiskReport>>,
 }
 
 impl MemberDisks {
@@ -97,7 +97,7 @@ impl MemberDisks {
     }
 
     /// Records what a node announces. A version without a reserve is never below it.
-    pub(crate) fn record(&self, node_id: u64, is_below_reserve: bool) {
+    pub(crate) fn record(&self, node_id: NodeId, is_below_reserve: bool) {
         let at = monotonic();
         let mut others = self.others.lock();
         if others.insert(node_id, DiskReport { at, is_below_reserve }).is_none() {
@@ -107,9 +107,9 @@ impl MemberDisks {
 
     /// The shortage, if some of the `voters` are below their reserve, and those with room are no majority. `voters` gives
     /// two sets while one replaces the other; `me` is this node.
-    pub(crate) fn shortage(&self, me: u64, voters: impl FnOnce() -> Vec<BTreeSet<u64>>) -> Option<DiskShortage> {
+    pub(crate) fn shortage(&self, me: NodeId, voters: impl FnOnce() -> Vec<BTreeSet<NodeId>>) -> Option<DiskShortage> {
         let now = monotonic();
-        let known: BTreeMap<u64, bool> = {
+        let known: BTreeMap<NodeId, bool> = {
             let others = self.others.lock();
             // Every write comes here, and nearly always no further.
             if !self.is_below_reserve() && others.values().all(|report| !report.is_below_reserve) {
@@ -120,7 +120,7 @@ impl MemberDisks {
         };
         voters().into_iter().find_map(|voters| {
             let with_room = voters.iter().filter(|id| known.get(*id) == Some(&false)).count();
-            let nodes: BTreeSet<u64> = voters.iter().copied().filter(|id| known.get(id) == Some(&true)).collect();
+            let nodes: BTreeSet<NodeId> = voters.iter().copied().filter(|id| known.get(id) == Some(&true)).collect();
             (!nodes.is_empty() && with_room * 2 <= voters.len()).then_some(DiskShortage { nodes })
         })
     }
@@ -169,6 +169,7 @@ async fn tell_members(peers: Arc<Peers>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::NodeId;
 
     #[test]
     fn the_reserve_is_a_share_within_bounds() {
@@ -181,19 +182,19 @@ mod tests {
     async fn a_majority_of_each_set_of_voters_must_have_room_and_answer() {
         let disks = MemberDisks::default();
         let short = |sets: &[&[u64]]| {
-            let voters = || sets.iter().map(|set| set.iter().copied().collect()).collect();
-            disks.shortage(1, voters).map(|shortage| shortage.to_string())
+            let voters = || sets.iter().map(|set| set.iter().copied().map(NodeId).collect()).collect();
+            disks.shortage(NodeId(1), voters).map(|shortage| shortage.to_string())
         };
         assert_eq!(short(&[&[1, 2, 3]]), None, "silence alone is no shortage");
-        disks.record(2, true);
-        disks.record(3, false);
-        disks.record(4, true);
+        disks.record(NodeId(2), true);
+        disks.record(NodeId(3), false);
+        disks.record(NodeId(4), true);
         assert_eq!(short(&[&[1, 2, 3]]), None, "one voter and a learner");
         assert_eq!(short(&[&[1, 2, 3], &[1, 2, 4]]).as_deref(), Some("the disks of nodes 2, 4 are nearly full"));
         tokio::time::advance(MAX_SILENCE).await;
-        disks.record(2, true);
+        disks.record(NodeId(2), true);
         assert_eq!(short(&[&[1, 2, 3]]).as_deref(), Some("the disk of node 2 is nearly full"), "3 is gone");
-        disks.record(2, false);
+        disks.record(NodeId(2), false);
         assert_eq!(short(&[&[1, 2, 3]]), None);
         disks.own.store(true, Ordering::Relaxed);
         assert!(short(&[&[1]]).is_some());

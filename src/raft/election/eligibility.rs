@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::sync::Weak;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -16,9 +16,9 @@ use openraft::Config;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::{log_info, log_warn};
 
-use crate::leader::LeaderWatch;
+use super::Elections;
+use crate::NodeId;
 use crate::network::RoundTrips;
-use crate::replica::Replica;
 
 /// Interval of the measurements, after the first ones.
 const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(10);
@@ -56,8 +56,8 @@ pub(crate) struct ExcessiveLatency {
 
 /// Checks whether `me` could lead `voters`. A voter that does not answer at all is not counted as distant.
 fn excessive_latency(
-    me: u64,
-    voters: &BTreeSet<u64>,
+    me: NodeId,
+    voters: &BTreeSet<NodeId>,
     round_trips: &RoundTrips,
     limit: Duration,
 ) -> Option<ExcessiveLatency> {
@@ -85,36 +85,36 @@ impl std::fmt::Display for ExcessiveLatency {
     }
 }
 
-impl Replica {
+impl Elections {
     /// Why this node could not lead, as far as was measured.
     pub(crate) fn too_far(&self) -> Option<ExcessiveLatency> {
-        let voters: BTreeSet<u64> = self.leader().voters().into_iter().flatten().collect();
-        let me = self.node_id();
+        let voters: BTreeSet<NodeId> = self.leader.voters().into_iter().flatten().collect();
+        let me = self.peers.node_id();
         let concerned = voters.contains(&me);
         concerned
-            .then(|| excessive_latency(me, &voters, &self.peers().round_trips(), limit(self.raft().config())))
+            .then(|| excessive_latency(me, &voters, &self.peers.round_trips(), limit(self.raft.config())))
             .flatten()
     }
 
     /// Measures the round-trip times to the other members, for as long as the replica lives. Logs why this node could
     /// not lead, and that its clock is wrong.
-    pub(crate) async fn measure_round_trips(replica: Weak<Self>, mut leader: LeaderWatch) {
+    pub(crate) async fn measure_round_trips(self: Arc<Self>) {
+        let mut leader = self.leader.clone();
         let mut told = None;
         let mut measured = 0;
         let mut members = Vec::new();
         let mut doubted = false;
         loop {
-            let Some(now) = replica.upgrade() else { return };
             if members != leader.members() {
                 (members, measured) = (leader.members(), 0);
             }
-            now.measure().await;
-            let wrong_clock = now.wrong_clock();
+            self.measure().await;
+            let wrong_clock = self.peers.wrong_clock();
             if let Some(wrong) = wrong_clock.filter(|_| !doubted) {
                 log_warn!("{wrong}");
             }
             doubted = wrong_clock.is_some();
-            let found = now.too_far();
+            let found = self.too_far();
             measured += 1;
             if measured >= INITIAL_MEASUREMENTS && found.as_ref().map(|found| found.voters.len()) != told {
                 told = found.as_ref().map(|found| found.voters.len());
@@ -123,7 +123,6 @@ impl Replica {
                     None => log_info!("all voters answer fast enough for a leader here"),
                 }
             }
-            drop(now);
             let pause =
                 if measured < INITIAL_MEASUREMENTS { INITIAL_MEASUREMENT_INTERVAL } else { MEASUREMENT_INTERVAL };
             if tokio::time::timeout(pause, leader.changed()).await == Ok(false) {
@@ -133,8 +132,8 @@ impl Replica {
     }
 
     async fn measure(&self) {
-        let others = self.peers().others();
-        join_all(others.iter().map(|(id, address)| self.peers().measure(address, *id, MEASUREMENT_TIMEOUT))).await;
+        let others = self.peers.others();
+        join_all(others.iter().map(|(id, address)| self.peers.measure(address, *id, MEASUREMENT_TIMEOUT))).await;
     }
 }
 
@@ -149,37 +148,39 @@ impl Replica {
 const ATTEMPTS: u32 = 4;
 
 /// The voter that stands first: the lowest id of those that may succeed `leader`.
-fn first(voters: impl IntoIterator<Item = u64>, leader: u64, may_lead: impl Fn(u64) -> bool) -> Option<u64> {
+fn first(
+    voters: impl IntoIterator<Item = NodeId>,
+    leader: NodeId,
+    may_lead: impl Fn(NodeId) -> bool,
+) -> Option<NodeId> {
     voters.into_iter().filter(|id| *id != leader && may_lead(*id)).min()
 }
 
-impl Replica {
+impl Elections {
     /// The time at which this node stands first, if nothing is heard from the leader until then; and the pause between
     /// two attempts. `None` if another node stands first.
     fn first_candidacy(&self) -> Option<(Instant, Duration)> {
-        let (leader, _) = self.leader().current()?;
-        let voters = self.leader().voters().into_iter().flatten();
-        let settings = self.settings();
-        let too_far = self.peers().cannot_lead();
+        let (leader, _) = self.leader.current()?;
+        let voters = self.leader.voters().into_iter().flatten();
+        let settings = self.tables.settings();
+        let too_far = self.peers.cannot_lead();
         let may_lead = |id| settings.is_home(id) && !too_far.contains_key(&id);
-        let is_first = first(voters, leader, may_lead) == Some(self.node_id());
-        let config = self.raft().config();
+        let is_first = first(voters, leader, may_lead) == Some(self.peers.node_id());
+        let config = self.raft.config();
         let lease = config.election_timeout_max;
         let pause = config.election_timeout_min / 2;
         // After the lease, no node stays with the leader; openraft's own turns begin two pauses later.
-        let turn = *self.heard_leader().lock() + Duration::from_millis(lease + pause);
+        let turn = self.leader.heard_at() + Duration::from_millis(lease + pause);
         let is_near = self.too_far().is_none_or(|found| !found.fatal);
-        (is_first && is_near && leader != self.node_id()).then_some((turn, Duration::from_millis(pause)))
+        (is_first && is_near && leader != self.peers.node_id()).then_some((turn, Duration::from_millis(pause)))
     }
 
     /// Stands for election first when this node is the first candidate, for as long as the replica lives.
-    pub(crate) async fn run_first_candidacy(replica: Weak<Self>, mut leader: LeaderWatch) {
+    pub(crate) async fn run_first_candidacy(self: Arc<Self>) {
+        let mut leader = self.leader.clone();
         let mut attempts = 0;
         loop {
-            let Some(now) = replica.upgrade() else { return };
-            let turn = now.first_candidacy();
-            let raft = now.raft().clone();
-            drop(now);
+            let turn = self.first_candidacy();
             let wait = match turn {
                 Some((at, _)) if at > monotonic() => {
                     attempts = 0;
@@ -189,14 +190,13 @@ impl Replica {
                 Some((_, pause)) if attempts == ATTEMPTS => Some(monotonic() + pause * ATTEMPTS),
                 Some((_, pause)) => {
                     attempts += 1;
-                    if raft.trigger().elect(true).await.is_err() {
+                    if self.raft.trigger().elect(true).await.is_err() {
                         return;
                     }
                     Some(monotonic() + pause)
                 }
                 None => None,
             };
-            drop(raft);
             let changed = leader.changed();
             let lives = match wait {
                 Some(at) => tokio::time::timeout_at(at.into(), changed).await.unwrap_or(true),
@@ -213,11 +213,12 @@ impl Replica {
 mod tests {
     use super::*;
     use crate::election::timeouts;
-    use crate::replica_options::NodeIdentity;
     use crate::testing::quick_replica;
+    use crate::{Lineage, NodeIdentity};
 
     fn limit_with(shortest: u64, longest: u64) -> Duration {
-        let mut options = quick_replica(std::path::Path::new(""), NodeIdentity { lineage: 1, node_id: 1 });
+        let mut options =
+            quick_replica(std::path::Path::new(""), NodeIdentity { lineage: Lineage(1), node_id: NodeId(1) });
         options.heartbeat = Duration::from_millis(100);
         options.election_timeout = (Duration::from_millis(shortest), Duration::from_millis(longest));
         limit(&timeouts::raft_config(&options, false).expect("a configuration that openraft takes"))
@@ -237,7 +238,7 @@ mod tests {
     #[test]
     fn a_leader_needs_a_majority_that_is_near() {
         let limit = Duration::from_millis(300);
-        let voters = |count| (1..=count).collect::<BTreeSet<u64>>();
+        let voters = |count| (1..=count).map(NodeId).collect::<BTreeSet<NodeId>>();
         // How many voters, the round trips of those after the first in milliseconds (0: not known), and who is too far,
         // for whom.
         for (count, away, late, fatal) in [
@@ -252,8 +253,8 @@ mod tests {
             (3, &[10, 10, 400, 400], 0, false),
         ] {
             let known = (2..).zip(away).filter(|(_, time)| **time > 0);
-            let known = known.map(|(id, time)| (id, Duration::from_millis(*time))).collect();
-            let found = excessive_latency(1, &voters(count), &known, limit);
+            let known = known.map(|(id, time)| (NodeId(id), Duration::from_millis(*time))).collect();
+            let found = excessive_latency(NodeId(1), &voters(count), &known, limit);
             assert_eq!(found.as_ref().map_or(0, |found| found.voters.len()), late, "{away:?}");
             assert_eq!(found.is_some_and(|found| found.fatal), fatal, "{away:?}");
         }
@@ -261,9 +262,10 @@ mod tests {
 
     #[test]
     fn it_says_who_is_too_far_and_what_to_set() {
-        let known = [(2, 410), (3, 20), (4, 350)].map(|(id, ms)| (id, Duration::from_millis(ms))).into();
-        let found = excessive_latency(1, &BTreeSet::from([1, 2, 3, 4]), &known, Duration::from_millis(316))
-            .expect("two are too far");
+        let known = [(2, 410), (3, 20), (4, 350)].map(|(id, ms)| (NodeId(id), Duration::from_millis(ms))).into();
+        let found =
+            excessive_latency(NodeId(1), &BTreeSet::from([1, 2, 3, 4].map(NodeId)), &known, Duration::from_millis(316))
+                .expect("two are too far");
         let text = found.to_string();
         for part in [
             "node 2 answers after 410 ms, node 4",
@@ -277,9 +279,13 @@ mod tests {
     #[test]
     fn all_agree_on_who_is_first() {
         let anywhere = |_| true;
-        assert_eq!(first([1, 2, 3], 1, anywhere), Some(2));
-        assert_eq!(first([3, 2, 1], 2, anywhere), Some(1));
-        assert_eq!(first([1, 2, 3], 1, |id| id > 2), Some(3), "the home region comes first");
-        assert_eq!(first([1], 1, anywhere), None);
+        assert_eq!(first([1, 2, 3].map(NodeId), NodeId(1), anywhere), Some(NodeId(2)));
+        assert_eq!(first([3, 2, 1].map(NodeId), NodeId(2), anywhere), Some(NodeId(1)));
+        assert_eq!(
+            first([1, 2, 3].map(NodeId), NodeId(1), |id| id.0 > 2),
+            Some(NodeId(3)),
+            "the home region comes first"
+        );
+        assert_eq!(first([1].map(NodeId), NodeId(1), anywhere), None);
     }
 }

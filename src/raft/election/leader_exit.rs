@@ -10,18 +10,18 @@
 //! each time.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::raft::TransferLeaderRequest;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_warn;
 
-use crate::leader::LeaderWatch;
+use super::Elections;
+use crate::NodeId;
 use crate::leader_confirmation::read_core;
 use crate::network::{CallError, Peers};
 use crate::openraft_types::Vote;
-use crate::replica::Replica;
 
 /// Time limit for the leader to answer.
 const LEADER_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ const ATTEMPT_PAUSE: Duration = Duration::from_millis(10);
 
 /// Returns once the process of node `id` at `address` has ended. A probe opens a connection to the node; the end of
 /// that connection is the sign.
-async fn ended(peers: &Peers, id: u64, address: &str) {
+async fn ended(peers: &Peers, id: NodeId, address: &str) {
     let mut soon = 0;
     let mut rested = monotonic();
     loop {
@@ -59,33 +59,31 @@ async fn ended(peers: &Peers, id: u64, address: &str) {
 }
 
 /// The voters that may succeed `leader`, in the order of their turns: those in the home region first, then by id.
-fn line(voters: impl IntoIterator<Item = u64>, leader: u64, is_home: impl Fn(u64) -> bool) -> Vec<u64> {
-    let others: BTreeSet<(bool, u64)> =
+fn line(voters: impl IntoIterator<Item = NodeId>, leader: NodeId, is_home: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
+    let others: BTreeSet<(bool, NodeId)> =
         voters.into_iter().filter(|id| *id != leader).map(|id| (!is_home(id), id)).collect();
     others.into_iter().map(|(_, id)| id).collect()
 }
 
-impl Replica {
+impl Elections {
     /// Checks whether the leader's process has ended, and then starts the succession, for as long as the replica lives.
-    pub(crate) async fn watch_leader_exit(replica: Weak<Self>, mut leader: LeaderWatch) {
+    pub(crate) async fn watch_leader_exit(self: Arc<Self>) {
+        let mut leader = self.leader.clone();
         let mut told = None;
         loop {
             let Some((id, address, vote)) = leader.followed() else {
                 if leader.changed().await { continue } else { return }
             };
-            let Some(peers) = replica.upgrade().map(|now| Arc::clone(now.peers())) else { return };
             tokio::select! {
-                () = ended(&peers, id, &address.peer) => {}
+                () = ended(&self.peers, id, &address.peer) => {}
                 lives = leader.changed() => if lives { continue } else { return },
             }
             if told.replace(vote) != Some(vote) {
-                log_warn!(leader = id, address = address.peer, "the leader's process has ended");
+                log_warn!(leader = id.0, address = address.peer, "the leader's process has ended");
             }
-            let Some(now) = replica.upgrade() else { return };
-            if now.follow_after(id, vote).await.is_none() {
+            if self.follow_after(id, vote).await.is_none() {
                 return;
             }
-            drop(now);
             // From here on openraft's timeouts handle the election, unless the leader is still alive.
             if tokio::time::timeout(PROBE_INTERVAL, leader.changed()).await == Ok(false) {
                 return;
@@ -95,20 +93,20 @@ impl Replica {
 
     /// Stops following the leader of `vote`, and stands for election when it is this node's turn. `None` if Raft has
     /// stopped on this node.
-    async fn follow_after(&self, leader: u64, vote: Vote) -> Option<()> {
-        let raft = self.raft();
+    async fn follow_after(&self, leader: NodeId, vote: Vote) -> Option<()> {
+        let raft = &self.raft;
         // The message that a leader sends on a hand-over to the nodes that are not chosen. The answer only confirms
         // receipt.
         let _ = raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await.ok()?;
-        let settings = self.settings();
-        let cannot_lead = self.peers().cannot_lead();
-        let able = self.leader().voters().into_iter().flatten().filter(|id| !cannot_lead.contains_key(id));
+        let settings = self.tables.settings();
+        let cannot_lead = self.peers.cannot_lead();
+        let able = self.leader.voters().into_iter().flatten().filter(|id| !cannot_lead.contains_key(id));
         let line = line(able, leader, |id| settings.is_home(id));
-        let Some(place) = line.iter().position(|id| *id == self.node_id()) else { return Some(()) };
+        let Some(place) = line.iter().position(|id| *id == self.peers.node_id()) else { return Some(()) };
         if self.too_far().is_some_and(|found| found.fatal) {
             return Some(());
         }
-        let round_trips = self.peers().round_trips();
+        let round_trips = self.peers.round_trips();
         let slowest = line.iter().filter_map(|id| round_trips.get(id)).max().copied().unwrap_or_default();
         let pause = ATTEMPT_PAUSE + slowest;
         let place = u32::try_from(place).expect("there are few voters");
@@ -131,8 +129,12 @@ mod tests {
 
     #[test]
     fn everybody_has_one_turn_and_those_at_home_come_first() {
-        assert_eq!(line([3, 1, 2, 4, 2], 1, |_| true), [2, 3, 4], "two sets of voters may share some");
-        assert_eq!(line([1, 2, 3, 4], 3, |id| id > 2), [4, 1, 2]);
-        assert!(line([1], 1, |_| true).is_empty());
+        assert_eq!(
+            line([3, 1, 2, 4, 2].map(NodeId), NodeId(1), |_| true),
+            [2, 3, 4].map(NodeId),
+            "two sets of voters may share some"
+        );
+        assert_eq!(line([1, 2, 3, 4].map(NodeId), NodeId(3), |id| id.0 > 2), [4, 1, 2].map(NodeId));
+        assert!(line([1].map(NodeId), NodeId(1), |_| true).is_empty());
     }
 }

@@ -16,15 +16,15 @@ use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::METRICS;
 
+use super::EnforcementPoints;
 use super::messages::{
     Confirmations, LeaseRemainder, MissingPoints, PointRequest, PointState, PointStates, Renewal, RenewalResult,
     RenewalResults,
 };
-use super::{ChangePoints, EnforcementPoints, PointChange};
 use crate::apply::PointTable;
 use crate::network::{MessageKind, Rejection, Rpc};
 use crate::tasks;
-use crate::{Propose as _, ProposeError, codec};
+use crate::{ChangePoints, NodeId, PointChange, Propose as _, ProposeError, codec};
 
 /// Time limit for applying what a majority has confirmed.
 pub(super) const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -48,9 +48,9 @@ pub(super) struct LeaderLeases {
     /// The revisions that writes wait for, each with the number of those writes.
     awaited: BTreeMap<(StoreId, Revision), usize>,
     /// The members that are being asked what their points confirm.
-    asked: BTreeSet<u64>,
+    asked: BTreeSet<NodeId>,
     /// The member that each point is connected to.
-    places: BTreeMap<u64, u64>,
+    places: BTreeMap<u64, NodeId>,
 }
 
 impl LeaderLeases {
@@ -63,7 +63,7 @@ impl LeaderLeases {
 
 impl EnforcementPoints {
     /// Answers a question from another node, or from this one.
-    pub(crate) async fn answer(self: &Arc<Self>, from: u64, asked: PointRequest) -> Vec<u8> {
+    pub(crate) async fn answer(self: &Arc<Self>, from: NodeId, asked: PointRequest) -> Vec<u8> {
         match asked {
             PointRequest::Renew(renewals) => codec::encode(&self.grant(from, &renewals).await),
             PointRequest::Await { store, at, timeout } => codec::encode(&self.missing_after(store, at, timeout).await),
@@ -92,7 +92,7 @@ impl EnforcementPoints {
         Ok(with(&mut leader_leases, now))
     }
 
-    async fn grant(&self, from: u64, renewals: &[Renewal]) -> RenewalResults {
+    async fn grant(&self, from: NodeId, renewals: &[Renewal]) -> RenewalResults {
         let term = self.leader.leads_in();
         let arrived = self.now();
         let confirmed = self.proposer.confirmation().confirm().await;
@@ -226,7 +226,7 @@ impl EnforcementPoints {
 
     /// Asks a member what its points confirm, as long as any write waits for points. The question for a later write
     /// does not wait for the answer about an earlier one, which a silent point may delay.
-    async fn poll_member(self: Arc<Self>, member: u64) {
+    async fn poll_member(self: Arc<Self>, member: NodeId) {
         let mut begun = self.begun_waiting.subscribe();
         let mut asked = Vec::new();
         let mut answers = FuturesUnordered::new();
@@ -258,7 +258,7 @@ impl EnforcementPoints {
 
     /// The last revisions that writes wait for, by store, for the task that asks `member`. `None` if no write waits:
     /// then the task ends, and the next write starts a new one.
-    fn awaited_revisions(&self, member: u64) -> Option<Vec<(StoreId, Revision)>> {
+    fn awaited_revisions(&self, member: NodeId) -> Option<Vec<(StoreId, Revision)>> {
         let mut leader_leases = self.leader_leases.lock();
         let wanted = leader_leases.wanted();
         if wanted.is_empty() {
@@ -268,8 +268,8 @@ impl EnforcementPoints {
         Some(wanted)
     }
 
-    async fn ask_member(&self, member: u64, wanted: Vec<(StoreId, Revision)>) -> Option<Confirmations> {
-        if member == self.peers.me().node_id {
+    async fn ask_member(&self, member: NodeId, wanted: Vec<(StoreId, Revision)>) -> Option<Confirmations> {
+        if member == self.peers.node_id() {
             return Some(self.here.ask(&wanted).await);
         }
         let address = self.leader.address_of(member)?.peer;
@@ -293,7 +293,7 @@ struct AwaitingWrite<'a> {
 impl<'a> AwaitingWrite<'a> {
     fn begin(points: &'a Arc<EnforcementPoints>, store: StoreId, at: Revision) -> Result<Self, Rejection> {
         let members = points.leader.members();
-        let new: Vec<u64> = points.as_leader(|leader_leases, _| {
+        let new: Vec<NodeId> = points.as_leader(|leader_leases, _| {
             *leader_leases.awaited.entry((store, at)).or_default() += 1;
             members.into_iter().filter(|member| leader_leases.asked.insert(*member)).collect()
         })?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_core::model::{Revision, StoreId};
 use serde::{Deserialize, Serialize};
 
+use crate::NodeId;
 use crate::network::Rejection;
 
 /// A request from one node to another.
@@ -47,7 +48,7 @@ pub(crate) enum PointRequest {
     /// long a node has been given no read index before an entry. The answer is [`NodeSilence`].
     Silence {
         /// The node.
-        node_id: u64,
+        node_id: NodeId,
         /// The entry.
         at: Revision,
     },
@@ -109,5 +110,5 @@ pub struct PointState {
     /// The remaining time of its lease.
     pub lease_left: Duration,
     /// The node that it is connected to; 0 if unknown.
-    pub node: u64,
+    pub node: NodeId,
 }

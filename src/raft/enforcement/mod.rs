@@ -2,7 +2,7 @@
 //!
 //! Reads downward: `wait` (a write waits, on any node) → `leases` (the leader knows which points are missing) →
 //! `connections` (the points that are connected to one node). `renewals` forwards requests for leases to the leader,
-//! `messages` has what nodes send each other, `registration` the log entries about points, and
+//! `messages` has what nodes send each other, and
 //! `quorate_core::enforcement` the rules. A point may connect to any node, and each node reports to the leader what its
 //! points confirm. `nodes` lets a write wait for the nodes, too, and `read_index_history` tells it for how long.
 
@@ -11,7 +11,6 @@ mod leases;
 pub(crate) mod messages;
 mod nodes;
 mod read_index_history;
-mod registration;
 mod renewals;
 mod wait;
 
@@ -30,7 +29,6 @@ use parking_lot::Mutex;
 use quorate_core::model::Revision;
 use quorate_runtime::clock::monotonic;
 use read_index_history::ReadIndexHistory;
-pub use registration::{ChangePoints, PointChange, PointRefusal, RegisterPoint};
 use tokio::sync::{mpsc, watch};
 pub use wait::Enforcement;
 
@@ -39,6 +37,7 @@ use super::leader::LeaderWatch;
 use super::network::Peers;
 use super::propose::Proposer;
 use super::state_machine::{AppliedMark, Raft};
+use crate::NodeId;
 use crate::tasks;
 
 /// One node's view of the enforcement points, and its service for them.
@@ -50,7 +49,7 @@ pub struct EnforcementPoints {
     applied: watch::Receiver<AppliedMark>,
     table: watch::Receiver<Arc<PointTable>>,
     /// The ids of the removed members.
-    retired: watch::Receiver<Arc<BTreeSet<u64>>>,
+    retired: watch::Receiver<Arc<BTreeSet<NodeId>>>,
     known_nodes: Mutex<KnownNodes>,
     read_indexes: Mutex<ReadIndexHistory>,
     /// The origin of the times that are passed to the rules in `quorate_core::enforcement`.
@@ -74,7 +73,7 @@ pub(super) struct PointDependencies {
     pub(super) proposer: Arc<Proposer>,
     pub(super) applied: watch::Receiver<AppliedMark>,
     pub(super) table: watch::Receiver<Arc<PointTable>>,
-    pub(super) retired: watch::Receiver<Arc<BTreeSet<u64>>>,
+    pub(super) retired: watch::Receiver<Arc<BTreeSet<NodeId>>>,
 }
 
 impl EnforcementPoints {

@@ -22,7 +22,7 @@ use super::{Enforcement, EnforcementPoints, leases};
 use crate::leader::LeaderWatch;
 use crate::leader_confirmation::read_core;
 use crate::network::{MessageKind, Peers, Rejection, Rpc};
-use crate::{FeatureLevel, codec};
+use crate::{FeatureLevel, NodeId, codec};
 
 /// How long a node waits for the entry before it reports that it lacks the entry.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -36,10 +36,10 @@ const DRIFT: u32 = 20;
 /// The nodes that this process has known as members or as removed, each with the time when it applied the removal.
 /// Removals from before its start count as of then: the log does not say how long ago they were.
 #[derive(Debug, Default)]
-pub(super) struct KnownNodes(BTreeMap<u64, Option<Duration>>);
+pub(super) struct KnownNodes(BTreeMap<NodeId, Option<Duration>>);
 
 impl KnownNodes {
-    fn update(&mut self, members: &[u64], retired: &BTreeSet<u64>, now: Duration) {
+    fn update(&mut self, members: &[NodeId], retired: &BTreeSet<NodeId>, now: Duration) {
         for member in members {
             self.0.entry(*member).or_default();
         }
@@ -50,7 +50,7 @@ impl KnownNodes {
 
     /// The nodes that may still answer. The leader gives read indexes to a removed node until it has applied the removal
     /// itself, which may be later than here: so such a node counts for twice `max_wait`.
-    fn answering(&self, max_wait: Duration, now: Duration) -> Vec<u64> {
+    fn answering(&self, max_wait: Duration, now: Duration) -> Vec<NodeId> {
         let is_recent = |removed: Duration| now < removed + 2 * max_wait && !Mutant::AwaitSkipsRemoved.is_on();
         self.0.iter().filter(|(_, removed)| removed.is_none_or(is_recent)).map(|(node_id, _)| *node_id).collect()
     }
@@ -60,7 +60,7 @@ impl KnownNodes {
 pub(super) async fn follow_cluster(
     points: Weak<EnforcementPoints>,
     mut leader: LeaderWatch,
-    mut retired: watch::Receiver<Arc<BTreeSet<u64>>>,
+    mut retired: watch::Receiver<Arc<BTreeSet<NodeId>>>,
 ) {
     loop {
         match points.upgrade() {
@@ -112,14 +112,14 @@ impl EnforcementPoints {
     }
 
     /// Records that a node asks for a read index. Must be called before that index is determined.
-    pub(crate) fn note_read_index_request(&self, node_id: u64) {
+    pub(crate) fn note_read_index_request(&self, node_id: NodeId) {
         let mut history = self.read_indexes.lock();
         // Read under the lock: once `silence` has seen an entry applied, no request is recorded with an earlier index.
         history.record(node_id, self.applied(), self.now());
     }
 
     /// As the leader: for how long a node has been given no read index before `at`. It gets none any more.
-    pub(super) async fn silence(&self, node_id: u64, at: Revision) -> NodeSilence {
+    pub(super) async fn silence(&self, node_id: NodeId, at: Revision) -> NodeSilence {
         if !self.has_applied(at, monotonic() + leases::APPLY_TIMEOUT).await {
             return Err(Rejection::NotConfirmed("the leader has not applied the write yet".into()));
         }
@@ -144,14 +144,14 @@ impl EnforcementPoints {
     }
 
     /// Whether a node is known to run a program that cannot answer [`PointRequest::Silence`] and later requests.
-    pub(super) fn lacks_reports(&self, node_id: u64) -> bool {
+    pub(super) fn lacks_reports(&self, node_id: NodeId) -> bool {
         self.peers.supports(node_id, FeatureLevel::POINT_REPORTS) == Some(false)
     }
 
     /// The nodes that may still answer from a state before `at` at the deadline.
-    async fn missing_nodes(self: &Arc<Self>, at: Revision, max_wait: Duration, deadline: Instant) -> Vec<u64> {
+    async fn missing_nodes(self: &Arc<Self>, at: Revision, max_wait: Duration, deadline: Instant) -> Vec<NodeId> {
         self.note_cluster();
-        let me = self.peers.me().node_id;
+        let me = self.peers.node_id();
         let nodes = self.known_nodes.lock().answering(max_wait, self.now());
         let others = nodes.into_iter().filter(|node_id| *node_id != me && !Mutant::AwaitSkipsNodes.is_on());
         let waits = others.map(|node_id| async move {
@@ -166,7 +166,7 @@ impl EnforcementPoints {
     }
 
     /// Returns once the state of a node is too old to answer from, if it lacks the entry at `at`.
-    async fn wait_out(self: &Arc<Self>, node_id: u64, at: Revision, max_wait: Duration) {
+    async fn wait_out(self: &Arc<Self>, node_id: NodeId, at: Revision, max_wait: Duration) {
         let latest = monotonic() + max_wait;
         let waited = async {
             sleep(SILENT_AFTER).await;
@@ -184,7 +184,7 @@ impl EnforcementPoints {
     }
 
     /// Returns once `member` has said that it has applied the entry at `at`.
-    async fn applied_by(&self, member: u64, at: Revision) {
+    async fn applied_by(&self, member: NodeId, at: Revision) {
         while ask_if_applied(&self.peers, &self.leader, member, at).await != Some(true) {
             sleep(RETRY_PAUSE).await;
         }
@@ -192,7 +192,7 @@ impl EnforcementPoints {
 }
 
 /// Whether `member` applies the entry at `at` within [`APPLY_TIMEOUT`]; `None` if it does not answer.
-pub(crate) async fn ask_if_applied(peers: &Peers, leader: &LeaderWatch, member: u64, at: Revision) -> Option<bool> {
+pub(crate) async fn ask_if_applied(peers: &Peers, leader: &LeaderWatch, member: NodeId, at: Revision) -> Option<bool> {
     let address = leader.address_of(member)?;
     let asked = codec::encode(&PointRequest::Applied { at, timeout: APPLY_TIMEOUT });
     let reply = peers.call(Rpc::Points, &address.peer, member, MessageKind::Points, asked, APPLY_TIMEOUT * 2).await;
@@ -207,13 +207,15 @@ mod tests {
     fn a_node_counts_until_some_time_after_its_removal_was_applied() {
         let second = Duration::from_secs(1);
         let mut known = KnownNodes::default();
-        known.update(&[1, 3, 4], &[2].into(), second);
+        known.update(&[1, 3, 4].map(NodeId), &[2].map(NodeId).into(), second);
         // The removal of 4 is in the log, but not committed.
-        known.update(&[1, 3], &[2].into(), 2 * second);
-        let answering = |known: &KnownNodes, now: u32| known.answering(10 * second, now * second);
+        known.update(&[1, 3].map(NodeId), &[2].map(NodeId).into(), 2 * second);
+        let answering = |known: &KnownNodes, now: u32| -> Vec<u64> {
+            known.answering(10 * second, now * second).iter().map(|id| id.0).collect()
+        };
         assert_eq!([answering(&known, 20), answering(&known, 60)], [vec![1, 2, 3, 4], vec![1, 3, 4]]);
-        known.update(&[1, 3], &[2, 4].into(), 60 * second);
-        known.update(&[1, 3], &[2, 4].into(), 70 * second);
+        known.update(&[1, 3].map(NodeId), &[2, 4].map(NodeId).into(), 60 * second);
+        known.update(&[1, 3].map(NodeId), &[2, 4].map(NodeId).into(), 70 * second);
         assert_eq!([answering(&known, 79), answering(&known, 80)], [vec![1, 3, 4], vec![1, 3]]);
     }
 }

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use quorate_core::model::Revision;
 
+use crate::NodeId;
+
 /// Requests within this time are recorded together, so a write may wait that much longer than it must.
 const SPAN: Duration = Duration::from_millis(250);
 /// The most spans of one node: over a minute. Older ones are merged.
@@ -20,7 +22,7 @@ pub(super) struct ReadIndexHistory {
     term: Option<u64>,
     /// Until this time, any node may have been given any index: by an earlier leader, for example.
     complete_from: Duration,
-    by_node: BTreeMap<u64, VecDeque<Requests>>,
+    by_node: BTreeMap<NodeId, VecDeque<Requests>>,
 }
 
 /// Consecutive requests of one node.
@@ -41,7 +43,7 @@ impl ReadIndexHistory {
     }
 
     /// Records a request that has arrived, and is going to get `min_index` or a later one.
-    pub(super) fn record(&mut self, node_id: u64, min_index: Revision, now: Duration) {
+    pub(super) fn record(&mut self, node_id: NodeId, min_index: Revision, now: Duration) {
         if self.by_node.len() >= MAX_NODES {
             self.by_node.clear();
             self.complete_from = now;
@@ -59,7 +61,7 @@ impl ReadIndexHistory {
     }
 
     /// For how long the node has been given no index before `at`.
-    pub(super) fn silence(&self, node_id: u64, at: Revision, now: Duration) -> Duration {
+    pub(super) fn silence(&self, node_id: NodeId, at: Revision, now: Duration) -> Duration {
         let span = self.by_node.get(&node_id).and_then(|spans| spans.iter().rfind(|span| span.min_index < at));
         now.saturating_sub(span.map_or(Duration::ZERO, |span| span.last).max(self.complete_from))
     }
@@ -78,10 +80,11 @@ mod tests {
         let mut history = ReadIndexHistory::default();
         history.lead(2, second(1));
         for (index, time) in [(5, 2), (5, 3), (7, 4), (9, 6)] {
-            history.record(3, Revision::new(index), second(time));
+            history.record(NodeId(3), Revision::new(index), second(time));
         }
         history.lead(2, second(7));
-        let silence = |history: &ReadIndexHistory, node, at| history.silence(node, Revision::new(at), second(10));
+        let silence =
+            |history: &ReadIndexHistory, node, at| history.silence(NodeId(node), Revision::new(at), second(10));
         assert_eq!([5, 6, 7, 8, 100].map(|at| silence(&history, 3, at)), [9, 7, 7, 6, 4].map(second));
         assert_eq!(silence(&history, 4, 100), second(9), "an earlier leader may have answered it");
         history.lead(4, second(8));
@@ -92,10 +95,10 @@ mod tests {
     fn what_is_forgotten_counts_as_later() {
         let mut history = ReadIndexHistory::default();
         for time in 1..=1_000 {
-            history.record(3, Revision::new(time), second(time));
+            history.record(NodeId(3), Revision::new(time), second(time));
         }
-        assert_eq!(history.by_node[&3].len(), MAX_SPANS);
-        assert_eq!(history.silence(3, Revision::new(2), second(1_000)), second(255));
-        assert_eq!(history.silence(3, Revision::new(991), second(1_000)), second(10));
+        assert_eq!(history.by_node[&NodeId(3)].len(), MAX_SPANS);
+        assert_eq!(history.silence(NodeId(3), Revision::new(2), second(1_000)), second(255));
+        assert_eq!(history.silence(NodeId(3), Revision::new(991), second(1_000)), second(10));
     }
 }

@@ -11,10 +11,10 @@ use quorate_core::model::{Error, ErrorCode, PointName, Revision, StoreId};
 use quorate_runtime::clock::monotonic;
 use serde::de::DeserializeOwned;
 
+use super::EnforcementPoints;
 use super::messages::{LeaseRemainder, MissingPoints, PointRequest, PointState, PointStates};
-use super::{ChangePoints, EnforcementPoints, PointChange};
 use crate::network::{MessageKind, Rpc};
-use crate::{Propose as _, codec};
+use crate::{ChangePoints, NodeId, PointChange, Propose as _, codec};
 
 /// Time limit for one question to the leader: after that, another node may lead.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,7 +31,7 @@ pub struct Enforcement {
     /// The points that no write waits for: they continue without the cluster, by older states.
     pub unawaited: Vec<PointName>,
     /// The nodes that may still answer without the write.
-    pub missing_nodes: Vec<u64>,
+    pub missing_nodes: Vec<NodeId>,
     /// The longest time for which a write waits for a node that does not respond.
     pub max_node_wait: Duration,
 }
@@ -104,18 +104,18 @@ impl EnforcementPoints {
     }
 
     /// The points that are in shadow by themselves, here and at those of `nodes` that answer.
-    pub async fn shadows(&self, nodes: &BTreeSet<u64>) -> BTreeSet<u64> {
+    pub async fn shadows(&self, nodes: &BTreeSet<NodeId>) -> BTreeSet<u64> {
         self.ask_others(nodes, &PointRequest::Shadows).await.into_iter().chain(self.here.shadows()).collect()
     }
 
     /// The same for the points that doubt a jump of their clock, each with that jump in milliseconds.
-    pub async fn clock_jumps(&self, nodes: &BTreeSet<u64>) -> BTreeMap<u64, i64> {
+    pub async fn clock_jumps(&self, nodes: &BTreeSet<NodeId>) -> BTreeMap<u64, i64> {
         self.ask_others(nodes, &PointRequest::ClockJumps).await.into_iter().chain(self.here.clock_jumps()).collect()
     }
 
     /// Joins the lists with which the other `nodes` answer.
-    async fn ask_others<T: DeserializeOwned>(&self, nodes: &BTreeSet<u64>, request: &PointRequest) -> Vec<T> {
-        let me = self.peers.me().node_id;
+    async fn ask_others<T: DeserializeOwned>(&self, nodes: &BTreeSet<NodeId>, request: &PointRequest) -> Vec<T> {
+        let me = self.peers.node_id();
         let others = nodes.clone().into_iter().filter(|node_id| *node_id != me && !self.lacks_reports(*node_id));
         let answers = others.map(|node_id| async move {
             let address = self.leader.address_of(node_id)?.peer;
@@ -179,7 +179,7 @@ impl EnforcementPoints {
     ) -> Option<T> {
         let (leader, address) = self.leader.wait(deadline).await?;
         let left = deadline.saturating_duration_since(monotonic()).min(REQUEST_TIMEOUT * 2);
-        let me = self.peers.me().node_id;
+        let me = self.peers.node_id();
         let reply = if leader == me {
             tokio::time::timeout(left, self.answer(me, asked.clone())).await.ok()?
         } else {

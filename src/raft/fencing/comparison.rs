@@ -8,8 +8,8 @@
 //! of date, then does no harm. Members of earlier versions do not know the message, and are left out.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -18,12 +18,13 @@ use quorate_runtime::{log_error, log_warn};
 use serde::{Deserialize, Serialize};
 
 use super::standing::AddressState;
-use super::{Fence, LogPosition};
+use super::{Fence, Fencing};
+use crate::NodeId;
 use crate::codec;
+use crate::entry::LogPosition;
 use crate::leader_confirmation::{is_quorum, read_core};
 use crate::network::{Acknowledgement, MessageKind, Rpc};
-use crate::openraft_types::{LogId, StoredMembership, Vote};
-use crate::replica::Replica;
+use crate::openraft_types::{LogId, StoredMembership, Vote, position_of};
 
 /// Pause between two rounds.
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
@@ -66,51 +67,48 @@ struct RaftView {
 }
 
 /// Whether a majority of each set of voters agrees on a hash other than `own`.
-pub(super) fn is_outvoted(own: [u8; 32], hashes: &BTreeMap<u64, [u8; 32]>, voters: &[BTreeSet<u64>]) -> bool {
+pub(super) fn is_outvoted(own: [u8; 32], hashes: &BTreeMap<NodeId, [u8; 32]>, voters: &[BTreeSet<NodeId>]) -> bool {
     hashes.values().filter(|hash| **hash != own).any(|hash| {
-        let agreeing: BTreeSet<u64> = hashes.iter().filter(|(_, other)| *other == hash).map(|(id, _)| *id).collect();
+        let agreeing: BTreeSet<NodeId> = hashes.iter().filter(|(_, other)| *other == hash).map(|(id, _)| *id).collect();
         is_quorum(voters, &agreeing)
     })
 }
 
-impl Replica {
+impl Fencing {
     /// Compares this node with the other members, for as long as the replica lives.
-    pub(crate) async fn run_comparisons(replica: Weak<Self>) {
+    pub(crate) async fn run_comparisons(self: Arc<Self>) {
         loop {
-            let Some(now) = replica.upgrade() else { return };
-            if now.standing().obstacle(MessageKind::Compare).is_none() {
-                now.compare_with_members().await;
+            if self.peers.standing().obstacle(MessageKind::Compare).is_none() {
+                self.compare_with_members().await;
             }
-            now.standing().first_comparison.cancel();
-            let acknowledgements = Arc::clone(now.peers().acknowledgements());
-            drop(now);
+            self.peers.standing().first_comparison.cancel();
             // A leader that has noticed a loss tells the node at once.
-            let _ = tokio::time::timeout(COMPARISON_INTERVAL, acknowledgements.loss_noticed()).await;
+            let _ = tokio::time::timeout(COMPARISON_INTERVAL, self.peers.acknowledgements().loss_noticed()).await;
         }
     }
 
     async fn raft_view(&self) -> Option<RaftView> {
-        let view = read_core(self.raft(), |state| RaftView {
+        let view = read_core(&self.raft, |state| RaftView {
             term: state.vote_ref().leader_id.term,
-            last_log: state.log_ids.last().copied().map(LogPosition::from),
+            last_log: state.log_ids.last().copied().map(position_of),
             membership: Arc::clone(state.membership_state.effective()),
         });
         view.await
     }
 
     async fn compare_with_members(&self) {
-        let newest = self.recent_hashes().newest();
+        let newest = self.tables.hashes.newest();
         let Some(RaftView { membership, .. }) = self.raft_view().await else { return };
-        let me = self.node_id();
+        let me = self.peers.node_id();
         let applied = newest.map(|link| link.position);
-        let since = membership.log_id().map(LogPosition::from);
+        let since = membership.log_id().map(position_of);
         let mut questions = Vec::new();
         for (member, address) in membership.nodes() {
             if *member != me {
                 questions.push(self.compare_with(*member, &address.peer, applied, since));
             }
         }
-        let hashes: BTreeMap<u64, [u8; 32]> = join_all(questions).await.into_iter().flatten().collect();
+        let hashes: BTreeMap<NodeId, [u8; 32]> = join_all(questions).await.into_iter().flatten().collect();
         let Some(own) = newest else { return };
         let index = own.position.index;
         METRICS.hash_comparisons.inc_by(hashes.len() as u64);
@@ -125,17 +123,17 @@ impl Replica {
         &self,
         index: u64,
         own: [u8; 32],
-        hashes: &BTreeMap<u64, [u8; 32]>,
+        hashes: &BTreeMap<NodeId, [u8; 32]>,
         membership: &StoredMembership,
     ) {
-        let mut differences = self.standing().differences.lock();
+        let mut differences = self.peers.standing().differences.lock();
         differences.retain(|member, _| membership.get_node(member).is_some());
         for (&member, hash) in hashes {
             if *hash == own {
                 differences.remove(&member);
             } else if differences.insert(member, index).is_none() {
                 log_error!(
-                    member,
+                    member = member.0,
                     index,
                     "the state of another member differs from this node's: keep both data folders"
                 );
@@ -148,30 +146,30 @@ impl Replica {
     /// of this node's membership.
     async fn compare_with(
         &self,
-        member: u64,
+        member: NodeId,
         address: &str,
         applied: Option<LogPosition>,
         membership: Option<LogPosition>,
-    ) -> Option<(u64, [u8; 32])> {
-        let acknowledgements = self.peers().acknowledgements();
+    ) -> Option<(NodeId, [u8; 32])> {
+        let acknowledgements = self.peers.acknowledgements();
         let question = codec::encode(&self.progress_for(member, applied));
-        let reply = self.peers().ask(Rpc::Heartbeat, address, member, MessageKind::Compare, question, ANSWER_TIMEOUT);
+        let reply = self.peers.ask(Rpc::Heartbeat, address, member, MessageKind::Compare, question, ANSWER_TIMEOUT);
         let answer: Comparison = codec::decode(&reply.await.ok()?.payload).ok()?;
         self.learn_commit(answer.progress.applied);
         // From answers only: a question may come from a copy.
-        self.standing().durable_entries.lock().extend(answer.durable.map(|entry| (member, entry)));
+        self.peers.standing().durable_entries.lock().extend(answer.durable.map(|entry| (member, entry)));
         if let Some((since, address)) =
             answer.membership.zip(answer.asker_address).filter(|_| answer.membership > membership)
         {
             self.yield_to_successor(since, address).await;
         }
         // A node that is not moved yet may be a copy. The advice for lost entries would have its original removed.
-        if self.standing().address_state() == AddressState::Current {
+        if self.peers.standing().address_state() == AddressState::Current {
             self.check_progress(answer.progress).await;
         }
         // In this order: openraft takes a conflict below an acknowledged entry for a bug, unless it was told before.
-        if answer.needs_resend && matches!(self.raft().trigger().allow_next_revert(&member, true).await, Ok(Ok(()))) {
-            log_warn!(member, "a member gets entries again that it had acknowledged");
+        if answer.needs_resend && matches!(self.raft.trigger().allow_next_revert(&member, true).await, Ok(Ok(()))) {
+            log_warn!(member = member.0, "a member gets entries again that it had acknowledged");
             acknowledgements.forget(member);
         }
         Some((member, answer.hash?))
@@ -180,15 +178,15 @@ impl Replica {
     /// Fences this node if the member was moved to `address` while this process was away, and runs there. `since` is the entry
     /// of a membership with that address.
     async fn yield_to_successor(&self, since: LogPosition, address: String) {
-        if self.standing().peer_address().is_none_or(|own| own == address) {
+        if self.peers.standing().peer_address().is_none_or(|own| own == address) {
             return;
         }
         {
-            let mut known = self.standing().successor.lock();
+            let mut known = self.peers.standing().successor.lock();
             *known = known.take().max(Some((since, address.clone())));
         }
-        let node_id = self.node_id();
-        if self.process_at(&address, node_id).await.is_some_and(|there| there != self.peers().process()) {
+        let node_id = self.peers.node_id();
+        if self.process_at(&address, node_id).await.is_some_and(|there| there != self.peers.process()) {
             self.raise_fence(Fence::Copy { node_id, original: address }).await;
         }
     }
@@ -196,8 +194,8 @@ impl Replica {
     /// The fence of a node that lacks `entry`. If the member was moved after this node's `membership`, it has lost nothing:
     /// this folder was left behind, also while the member is down.
     fn fence_for_lacking(&self, entry: LogPosition, membership: &StoredMembership) -> Fence {
-        let (node_id, standing) = (self.node_id(), self.standing());
-        let own = membership.log_id().map(LogPosition::from);
+        let (node_id, standing) = (self.peers.node_id(), self.peers.standing());
+        let own = membership.log_id().map(position_of);
         let successor = standing.successor.lock().clone();
         match successor.filter(|(since, _)| Some(*since) > own && !standing.replaces_successor.load(Ordering::SeqCst)) {
             Some((_, original)) => Fence::Copy { node_id, original },
@@ -206,45 +204,45 @@ impl Replica {
     }
 
     fn learn_commit(&self, applied: Option<LogPosition>) {
-        let mut known = self.standing().known_commit.lock();
+        let mut known = self.peers.standing().known_commit.lock();
         *known = applied.max(*known);
     }
 
     /// Answers the question of member `from`; `None` if Raft has stopped.
-    pub(crate) async fn answer_comparison(&self, from: u64, question: Progress) -> Option<Comparison> {
+    pub(crate) async fn answer_comparison(&self, from: NodeId, question: Progress) -> Option<Comparison> {
         self.learn_commit(question.applied);
         let needs_resend = self.check_progress(question).await;
         let mut hash = None;
         if let Some(LogPosition { index, .. }) = question.applied {
-            let mut applied = self.applied();
+            let mut applied = self.tables.applied.clone();
             // Without the entry, there is no hash below.
             let _ = tokio::time::timeout(APPLY_TIMEOUT, applied.wait_for(|mark| mark.revision.index() >= index)).await;
-            hash = self.recent_hashes().hash_at(index);
+            hash = self.tables.hashes.hash_at(index);
         }
         let RaftView { membership, .. } = self.raft_view().await?;
-        let applied = self.recent_hashes().newest().map(|link| link.position);
+        let applied = self.tables.hashes.newest().map(|link| link.position);
         Some(Comparison {
             progress: self.progress_for(from, applied),
             hash,
             needs_resend,
-            membership: membership.log_id().map(LogPosition::from),
+            membership: membership.log_id().map(position_of),
             asker_address: membership.get_node(&from).map(|address| address.peer.clone()),
             durable: self.durable_entry(applied).await,
         })
     }
 
-    fn progress_for(&self, member: u64, applied: Option<LogPosition>) -> Progress {
-        let reported = self.standing().durable_entries.lock().get(&member).copied();
-        Progress { applied, acknowledged: self.peers().acknowledgements().last_of(member), reported }
+    fn progress_for(&self, member: NodeId, applied: Option<LogPosition>) -> Progress {
+        let reported = self.peers.standing().durable_entries.lock().get(&member).copied();
+        Progress { applied, acknowledged: self.peers.acknowledgements().last_of(member), reported }
     }
 
     /// The last entry up to `applied` that this node's log has synced. An entry may be applied before that.
     async fn durable_entry(&self, applied: Option<LogPosition>) -> Option<LogPosition> {
         let applied = applied?;
-        let synced = self.raft().watch_log_progress().get()?.last_log_id?;
+        let synced = self.raft.watch_log_progress().get()?.last_log_id?;
         // The last sync may have been of entries that a later leader has replaced.
-        let is_current = read_core(self.raft(), move |state| state.log_ids.get(synced.index) == Some(synced)).await?;
-        is_current.then(|| applied.min(LogPosition::from(synced)))
+        let is_current = read_core(&self.raft, move |state| state.log_ids.get(synced.index) == Some(synced)).await?;
+        is_current.then(|| applied.min(position_of(synced)))
     }
 
     /// Checks this node's log against what a member remembers of it. Returns whether that member must send entries again.
@@ -265,10 +263,10 @@ impl Replica {
         if view.term > leader_term || view.last_log >= Some(entry) {
             return false;
         }
-        if !is_synced || self.log().waiver().is_ok_and(|waiver| waiver >= Some(entry)) {
+        if !is_synced || self.log.waiver().is_ok_and(|waiver| waiver >= Some(entry)) {
             return true;
         }
-        if self.standing().accepts_loss.load(Ordering::SeqCst) && self.log().extend_waiver(entry).await.is_ok() {
+        if self.peers.standing().accepts_loss.load(Ordering::SeqCst) && self.log.extend_waiver(entry).await.is_ok() {
             return true;
         }
         self.raise_fence(self.fence_for_lacking(entry, &view.membership)).await;
@@ -278,15 +276,15 @@ impl Replica {
     /// Fences this node if the leader of `vote`, whose log has `entries`, lacks what this node has applied (Raft paper,
     /// section 5.4.3). openraft would skip the leader's entries at those indexes, or overwrite the state by a snapshot.
     pub(crate) async fn check_leader_completeness(&self, vote: Vote, entries: &[LogId]) {
-        let Some(applied) = self.recent_hashes().newest().map(|link| link.position) else { return };
-        if !entries.iter().any(|entry| applied.excludes((*entry).into())) {
+        let Some(applied) = self.tables.hashes.newest().map(|link| link.position) else { return };
+        if !entries.iter().any(|entry| applied.excludes(position_of(*entry))) {
             return;
         }
         // A deposed leader may lack entries that were committed after its term.
         if self.raft_view().await.is_some_and(|view| view.term <= vote.leader_id.term) {
             let LogPosition { term, index } = applied;
             let leader = vote.leader_id.voted_for;
-            self.raise_fence(Fence::LeaderLacksEntry { node_id: self.node_id(), leader, term, index }).await;
+            self.raise_fence(Fence::LeaderLacksEntry { node_id: self.peers.node_id(), leader, term, index }).await;
         }
     }
 }

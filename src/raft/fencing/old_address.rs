@@ -5,20 +5,20 @@
 //! moment after its copy is found too. A copy that has its original's configuration as well advertises the old address, so a
 //! node asks that address even if it has not changed.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use quorate_runtime::mutants::Mutant;
 use serde::{Deserialize, Serialize};
 
-use super::Fence;
 use super::quorum_guard::Placement;
 use super::standing::AddressState;
+use super::{Fence, Fencing};
 use crate::codec;
 use crate::leader_confirmation::read_core;
 use crate::network::{MessageKind, Rpc};
-use crate::replica::Replica;
+use crate::{NodeId, tasks};
 
 /// Time limit for an answer from an old address. A move from a machine that is gone takes this long.
 pub(crate) const OLD_ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,80 +36,77 @@ pub(crate) struct CopyNotice {
     pub(crate) original: String,
 }
 
-impl Replica {
+impl Fencing {
     /// Lets this node take part if the cluster knows it at its address, and otherwise begins to ask the old one.
     pub(crate) async fn check_address(self: &Arc<Self>) {
         let known = self.member_address().await.filter(|known| !known.is_empty());
-        let placement = match (known, self.standing().peer_address()) {
+        let placement = match (known, self.peers.standing().peer_address()) {
             (Some(known), Some(own)) if known == own => Placement::Advertised,
             (Some(_), Some(_)) => Placement::Elsewhere,
             (None, _) | (_, None) => Placement::Verified,
         };
-        self.standing().quorum_guard.place(placement);
+        self.peers.standing().quorum_guard.place(placement);
         if placement == Placement::Elsewhere {
-            self.run_beside(Self::watch_old_address(Arc::downgrade(self)));
+            tasks::spawn_until(&self.stopping, Arc::clone(self).watch_old_address());
         } else {
-            self.standing().confirm_address();
+            self.peers.standing().confirm_address();
         }
     }
 
     /// This member's peer address in the membership, if this process has another one. A restored node has none.
     async fn old_address(&self) -> Option<String> {
-        let own = self.standing().peer_address.as_ref()?;
+        let own = self.peers.standing().peer_address.as_ref()?;
         self.member_address().await.filter(|known| known != own && !known.is_empty())
     }
 
     async fn member_address(&self) -> Option<String> {
-        let me = self.node_id();
-        let known = read_core(self.raft(), move |state| state.membership_state.effective().get_node(&me).cloned());
+        let me = self.peers.node_id();
+        let known = read_core(&self.raft, move |state| state.membership_state.effective().get_node(&me).cloned());
         Some(known.await??.peer)
     }
 
     /// If this process advertises the address that the member has already, begins to ask who answers there. Not awaited:
     /// the node's own listener starts later.
     pub(crate) async fn check_own_address(self: &Arc<Self>) {
-        let Some(own) = self.standing().peer_address.clone() else { return };
+        let Some(own) = self.peers.standing().peer_address.clone() else { return };
         if self.member_address().await.as_ref() == Some(&own) {
-            self.standing().awaits_own_address.store(true, Ordering::SeqCst);
-            self.run_beside(Self::watch_own_address(Arc::downgrade(self), own));
+            self.peers.standing().awaits_own_address.store(true, Ordering::SeqCst);
+            tasks::spawn_until(&self.stopping, Arc::clone(self).watch_own_address(own));
         }
     }
 
     /// Ends when a process answers at `own`, or a leader has reached this one.
-    async fn watch_own_address(replica: Weak<Self>, own: String) {
+    async fn watch_own_address(self: Arc<Self>, own: String) {
         let mut first_heard = None;
         loop {
-            let Some(now) = replica.upgrade() else { return };
-            let node_id = now.node_id();
-            let heard = *now.heard_leader().lock();
-            let is_known_copy = matches!(now.standing().fence(), Some(Fence::Copy { .. }));
+            let node_id = self.peers.node_id();
+            let heard = self.leader.heard_at();
+            let is_known_copy = matches!(self.peers.standing().fence(), Some(Fence::Copy { .. }));
             if is_known_copy || *first_heard.get_or_insert(heard) != heard {
                 return;
             }
-            let process = now.process_at(&own, node_id).await;
-            if process.is_some_and(|process| process != now.peers().process()) {
-                now.raise_fence(Fence::Copy { node_id, original: own.clone() }).await;
+            let process = self.process_at(&own, node_id).await;
+            if process.is_some_and(|process| process != self.peers.process()) {
+                self.raise_fence(Fence::Copy { node_id, original: own.clone() }).await;
             }
-            now.standing().awaits_own_address.store(false, Ordering::SeqCst);
+            self.peers.standing().awaits_own_address.store(false, Ordering::SeqCst);
             if process.is_some() {
                 return;
             }
-            drop(now);
             tokio::time::sleep(OWN_PROBE_INTERVAL).await;
         }
     }
 
-    async fn watch_old_address(replica: Weak<Self>) {
+    async fn watch_old_address(self: Arc<Self>) {
         loop {
-            let Some(now) = replica.upgrade() else { return };
-            let standing = now.standing();
+            let standing = self.peers.standing();
             if standing.fence().is_some() || standing.address_state() == AddressState::Current {
                 return;
             }
-            let Some(old) = now.old_address().await else { return standing.confirm_address() };
-            match now.process_at(&old, now.node_id()).await {
-                Some(process) if process == now.peers().process() => return standing.confirm_address(),
-                Some(_) => return now.raise_fence(Fence::Copy { node_id: now.node_id(), original: old }).await,
+            let Some(old) = self.old_address().await else { return standing.confirm_address() };
+            match self.process_at(&old, self.peers.node_id()).await {
+                Some(process) if process == self.peers.process() => return standing.confirm_address(),
+                Some(_) => return self.raise_fence(Fence::Copy { node_id: self.peers.node_id(), original: old }).await,
                 None => {
                     let mut state = standing.address_state.lock();
                     if *state == AddressState::Unchecked {
@@ -117,22 +114,21 @@ impl Replica {
                     }
                 }
             }
-            drop(now);
             tokio::time::sleep(PROBE_INTERVAL).await;
         }
     }
 
     /// The process of member `node_id` that answers at `address`. Other members, and other clusters, refuse the question.
-    pub(super) async fn process_at(&self, address: &str, node_id: u64) -> Option<u64> {
-        let answer = self.peers().ask_process(address, node_id, OLD_ADDRESS_TIMEOUT).await;
+    pub(super) async fn process_at(&self, address: &str, node_id: NodeId) -> Option<u64> {
+        let answer = self.peers.ask_process(address, node_id, OLD_ADDRESS_TIMEOUT).await;
         answer.ok().filter(|_| !Mutant::CopiesTakePart.is_on())
     }
 
     /// The process that this node reaches as member `node_id`, if any answers. `sender` claims to be that member, and is
     /// returned where nothing can be compared: for an earlier version, and for a node that is no member yet.
-    pub(crate) async fn member_process(&self, node_id: u64, sender: u64) -> Option<u64> {
-        let peers = self.peers();
-        if node_id == self.node_id() {
+    pub(crate) async fn member_process(&self, node_id: NodeId, sender: u64) -> Option<u64> {
+        let peers = &self.peers;
+        if node_id == self.peers.node_id() {
             return Some(peers.process());
         }
         if sender == 0 || peers.routes().process_of(node_id) == Some(sender) || Mutant::CopiesTakePart.is_on() {
@@ -146,25 +142,25 @@ impl Replica {
 
     /// On the leader: whether `process`, which claims to be member `node_id` at `new`, is a copy of one that answers at
     /// `old`. A copy is told.
-    pub(crate) async fn unmask_copy(&self, node_id: u64, process: u64, old: &str, new: &str) -> bool {
+    pub(crate) async fn unmask_copy(&self, node_id: NodeId, process: u64, old: &str, new: &str) -> bool {
         if old == new || old.is_empty() || self.process_at(old, node_id).await.is_none_or(|there| there == process) {
             return false;
         }
         let notice = CopyNotice { process, original: old.to_owned() };
-        if node_id == self.node_id() {
+        if node_id == self.peers.node_id() {
             self.accept_copy_notice(notice).await;
         } else {
             let (kind, payload) = (MessageKind::CopyNotice, codec::encode(&notice));
             // A copy that misses the notice asks to be moved again. Earlier versions do not know the message.
-            let _ = self.peers().ask_at(Rpc::Heartbeat, new, node_id, kind, payload, OLD_ADDRESS_TIMEOUT).await;
+            let _ = self.peers.ask_at(Rpc::Heartbeat, new, node_id, kind, payload, OLD_ADDRESS_TIMEOUT).await;
         }
         true
     }
 
     /// Fences this node, if the notice is about this process.
     pub(crate) async fn accept_copy_notice(&self, CopyNotice { process, original }: CopyNotice) {
-        if process == self.peers().process() {
-            self.raise_fence(Fence::Copy { node_id: self.node_id(), original }).await;
+        if process == self.peers.process() {
+            self.raise_fence(Fence::Copy { node_id: self.peers.node_id(), original }).await;
         }
     }
 }

@@ -12,14 +12,16 @@ use std::collections::BTreeSet;
 use parking_lot::Mutex;
 use quorate_runtime::mutants::Mutant;
 
+use crate::NodeId;
 use crate::leader_confirmation::is_quorum;
 use crate::network::MessageKind;
 
 /// Whether the original of `node_id` may run behind a partition, in a majority of the `silent` voters. Either half of a joint
 /// membership may be in force there. The only voter asks nobody, so nothing could tell its copy from its move.
-pub(crate) fn may_split(voters: &[BTreeSet<u64>], silent: &BTreeSet<u64>, node_id: u64) -> bool {
-    let is_hidden_majority =
-        |set: &BTreeSet<u64>| set.len() > 1 && set.contains(&node_id) && is_quorum(std::slice::from_ref(set), silent);
+pub(crate) fn may_split(voters: &[BTreeSet<NodeId>], silent: &BTreeSet<NodeId>, node_id: NodeId) -> bool {
+    let is_hidden_majority = |set: &BTreeSet<NodeId>| {
+        set.len() > 1 && set.contains(&node_id) && is_quorum(std::slice::from_ref(set), silent)
+    };
     silent.contains(&node_id) && voters.iter().any(is_hidden_majority) && !Mutant::CopyJoinsMinority.is_on()
 }
 

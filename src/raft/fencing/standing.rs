@@ -1,5 +1,5 @@
 //! What this node may send to the others and accept from them, and what it has learned by comparing itself with them.
-//! In memory only; `fence` keeps what must outlast a restart.
+//! In memory only; `fence_record` keeps what must outlast a restart.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,10 +12,12 @@ use quorate_runtime::log_info;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::Fence;
 use super::quorum_guard::QuorumGuard;
-use super::{Fence, LogPosition};
+use crate::NodeId;
+use crate::entry::LogPosition;
 use crate::network::MessageKind;
-use crate::openraft_types::TypeConfig;
+use crate::openraft_types::{TypeConfig, position_of};
 
 /// How long after its start a node delays its votes for its first comparison. Members that are down take that long.
 const FIRST_COMPARISON_TIMEOUT: Duration = Duration::from_millis(500);
@@ -44,7 +46,7 @@ pub(crate) struct Standing {
     /// The last such entry for which the log says that it stopped a candidate.
     logged_commit: Mutex<Option<LogPosition>>,
     /// For each member, the last committed entry that it has reported as synced.
-    pub(super) durable_entries: Mutex<BTreeMap<u64, LogPosition>>,
+    pub(super) durable_entries: Mutex<BTreeMap<NodeId, LogPosition>>,
     /// Whether an operator has lifted a fence for lost entries. A process loses none while it runs, so whatever else it
     /// turns out to lack belongs to that loss.
     pub(super) accepts_loss: AtomicBool,
@@ -54,7 +56,7 @@ pub(crate) struct Standing {
     /// Whether an operator has lifted a fence for a copy, and so said that this process is the member.
     pub(super) replaces_successor: AtomicBool,
     /// The members whose hash differed when last compared, each with the index.
-    pub(super) differences: Mutex<BTreeMap<u64, u64>>,
+    pub(super) differences: Mutex<BTreeMap<NodeId, u64>>,
     /// Cancelled when the first comparison has ended.
     pub(super) first_comparison: CancellationToken,
     started: Instant,
@@ -142,7 +144,7 @@ impl Standing {
     /// with the vote of a node that lost that entry; every voter refuses one with an empty log.
     pub(crate) fn screen_candidate(&self, request: &mut VoteRequest<TypeConfig>) {
         let Some(commit) = *self.known_commit.lock() else { return };
-        if request.last_log_id.map(LogPosition::from) >= Some(commit) {
+        if request.last_log_id.map(position_of) >= Some(commit) {
             return;
         }
         request.last_log_id = None;

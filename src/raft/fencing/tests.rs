@@ -12,41 +12,44 @@ use quorate_runtime::clock::monotonic;
 use quorate_wire::quorate::peer::Reply;
 
 use super::comparison::{Comparison, Progress, is_outvoted};
-use super::{Fence, LogPosition, RecentHashes, Standing};
+use super::{Fence, Standing};
+use crate::apply::RecentHashes;
+use crate::entry::LogPosition;
 use crate::network::{Acknowledgement, MessageKind};
-use crate::openraft_types::{LogId, Vote};
+use crate::openraft_types::{LogId, Vote, position_of};
 use crate::testing::{Answers, lone_member, quick_replica};
-use crate::{CallError, NodeAddress, NodeIdentity, Replica, Role, codec};
+use crate::{CallError, Lineage, NodeAddress, NodeId, NodeIdentity, Replica, Role, codec};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
 fn log_id(term: u64, index: u64) -> LogId {
-    LogId { leader_id: LeaderId::new(term, 1).to_committed(), index }
+    LogId { leader_id: LeaderId::new(term, NodeId(1)).to_committed(), index }
 }
 
 /// Waits until a cluster of one has applied its first entries, and returns the last.
 async fn settled(replica: &Replica) -> LogPosition {
     replica.read_index().get(monotonic() + LIMIT).await.unwrap();
     replica.applied().wait_for(|mark| mark.revision.index() >= 1).await.unwrap();
-    replica.recent_hashes().newest().unwrap().position
+    replica.tables.hashes.newest().unwrap().position
 }
 
 #[test]
 fn hashes_are_kept_for_consecutive_entries() {
     let hashes = RecentHashes::default();
     for index in [3, 4, 5] {
-        hashes.record(Some(log_id(1, index)), [index as u8; 32]);
+        hashes.record(Some(position_of(log_id(1, index))), [index as u8; 32]);
     }
     assert_eq!([2, 3, 5, 6].map(|index| hashes.hash_at(index)), [None, Some([3; 32]), Some([5; 32]), None]);
-    hashes.record(Some(log_id(2, 9)), [9; 32]);
+    hashes.record(Some(position_of(log_id(2, 9))), [9; 32]);
     assert_eq!([4, 9].map(|index| hashes.hash_at(index)), [None, Some([9; 32])], "a snapshot came between");
 }
 
 #[test]
 fn only_a_majority_that_agrees_outvotes_a_node() {
     let outvoted = |hashes: &[(u64, u8)], voters: &[&[u64]]| {
-        let hashes: BTreeMap<u64, [u8; 32]> = hashes.iter().map(|(id, hash)| (*id, [*hash; 32])).collect();
-        let voters: Vec<BTreeSet<u64>> = voters.iter().map(|set| set.iter().copied().collect()).collect();
+        let hashes: BTreeMap<NodeId, [u8; 32]> = hashes.iter().map(|(id, hash)| (NodeId(*id), [*hash; 32])).collect();
+        let voters: Vec<BTreeSet<NodeId>> =
+            voters.iter().map(|set| set.iter().copied().map(NodeId).collect()).collect();
         is_outvoted([0; 32], &hashes, &voters)
     };
     assert!(outvoted(&[(2, 7), (3, 7)], &[&[1, 2, 3]]));
@@ -63,12 +66,12 @@ fn only_a_majority_that_agrees_outvotes_a_node() {
 fn a_candidate_loses_if_it_lacks_what_a_member_has_applied() {
     let standing = Standing::new(None, None);
     let screened = |last: LogId| {
-        let mut request = VoteRequest::new(Vote::new(9, 2), Some(last));
+        let mut request = VoteRequest::new(Vote::new(9, NodeId(2)), Some(last));
         standing.screen_candidate(&mut request);
         request.last_log_id
     };
     assert_eq!(screened(log_id(1, 3)), Some(log_id(1, 3)));
-    *standing.known_commit.lock() = Some(log_id(2, 5).into());
+    *standing.known_commit.lock() = Some(position_of(log_id(2, 5)));
     assert_eq!([log_id(2, 4), log_id(1, 8)].map(screened), [None, None]);
     for enough in [log_id(2, 5), log_id(3, 6)] {
         assert_eq!(screened(enough), Some(enough));
@@ -82,19 +85,25 @@ async fn only_a_synced_acknowledgement_of_this_term_fences() {
     let last = settled(&replica).await;
     let missing = LogPosition { index: last.index + 1000, ..last };
     let claim = |leader_term, entry, is_synced| Some(Acknowledgement { leader_term, entry, is_synced });
-    assert!(!replica.check_acknowledgement(claim(last.term, last, true)).await, "it has that entry");
-    assert!(!replica.check_acknowledgement(claim(last.term - 1, missing, true)).await, "of an earlier leader");
-    assert!(replica.check_acknowledgement(claim(last.term, missing, false)).await, "a snapshot is sent again");
-    assert_eq!(replica.standing().fence(), None);
+    assert!(!replica.fencing.check_acknowledgement(claim(last.term, last, true)).await, "it has that entry");
+    assert!(!replica.fencing.check_acknowledgement(claim(last.term - 1, missing, true)).await, "of an earlier leader");
+    assert!(replica.fencing.check_acknowledgement(claim(last.term, missing, false)).await, "a snapshot is sent again");
+    assert_eq!(replica.peers.standing().fence(), None);
 
-    assert!(!replica.check_acknowledgement(claim(last.term, missing, true)).await);
-    let fence = Some(Fence::LostEntries { node_id: 1, term: missing.term, index: missing.index });
-    assert_eq!((replica.log().fence().unwrap(), replica.status().role), (fence.clone(), Role::Fenced));
-    assert_eq!(replica.lift_fence().await.unwrap(), fence);
-    assert!(replica.check_acknowledgement(claim(last.term, missing, true)).await, "the operator accepts that loss");
+    assert!(!replica.fencing.check_acknowledgement(claim(last.term, missing, true)).await);
+    let fence = Some(Fence::LostEntries { node_id: NodeId(1), term: missing.term, index: missing.index });
+    assert_eq!((replica.fencing.log.fence().unwrap(), replica.status().role), (fence.clone(), Role::Fenced));
+    assert_eq!(replica.fencing.lift_fence().await.unwrap(), fence);
+    assert!(
+        replica.fencing.check_acknowledgement(claim(last.term, missing, true)).await,
+        "the operator accepts that loss"
+    );
     let more = LogPosition { index: missing.index + 1, ..missing };
-    assert!(replica.check_acknowledgement(claim(last.term, more, true)).await, "another member remembers more of it");
-    assert_eq!((replica.standing().fence(), replica.log().fence().unwrap()), (None, None));
+    assert!(
+        replica.fencing.check_acknowledgement(claim(last.term, more, true)).await,
+        "another member remembers more of it"
+    );
+    assert_eq!((replica.peers.standing().fence(), replica.fencing.log.fence().unwrap()), (None, None));
     replica.shutdown().await;
 }
 
@@ -103,13 +112,16 @@ async fn a_node_that_has_applied_what_the_leader_lacks_keeps_it() {
     let dir = tempfile::tempdir().unwrap();
     let (_server, replica) = lone_member(dir.path()).await;
     let LogPosition { term, index } = settled(&replica).await;
-    let leader = |term| Vote::new_committed(term, 2);
-    replica.check_leader_completeness(leader(term + 1), &[log_id(term, index), log_id(term + 1, index + 50)]).await;
-    replica.check_leader_completeness(leader(term - 1), &[log_id(term - 1, index + 50)]).await;
-    assert_eq!(replica.standing().fence(), None, "one has the entry, and the other was deposed");
-    replica.check_leader_completeness(leader(term + 1), &[log_id(term + 1, index)]).await;
-    let fence = replica.standing().fence().unwrap();
-    assert!(matches!(fence, Fence::LeaderLacksEntry { leader: 2, .. }), "{fence}");
+    let leader = |term| Vote::new_committed(term, NodeId(2));
+    replica
+        .fencing
+        .check_leader_completeness(leader(term + 1), &[log_id(term, index), log_id(term + 1, index + 50)])
+        .await;
+    replica.fencing.check_leader_completeness(leader(term - 1), &[log_id(term - 1, index + 50)]).await;
+    assert_eq!(replica.peers.standing().fence(), None, "one has the entry, and the other was deposed");
+    replica.fencing.check_leader_completeness(leader(term + 1), &[log_id(term + 1, index)]).await;
+    let fence = replica.peers.standing().fence().unwrap();
+    assert!(matches!(fence, Fence::LeaderLacksEntry { leader: NodeId(2), .. }), "{fence}");
     assert!(fence.to_string().contains("Keep its data folder"), "{fence}");
     replica.shutdown().await;
 }
@@ -117,7 +129,7 @@ async fn a_node_that_has_applied_what_the_leader_lacks_keeps_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_fences_itself_when_the_other_voters_agree_on_another_hash() {
     let dir = tempfile::tempdir().unwrap();
-    let options = quick_replica(dir.path(), NodeIdentity { lineage: 7, node_id: 1 });
+    let options = quick_replica(dir.path(), NodeIdentity { lineage: Lineage(7), node_id: NodeId(1) });
     Replica::format(dir.path(), options.membership, &options.store).await.unwrap();
     // Nodes 2 and 3 answer nothing but comparisons.
     let others = Answers(|_, address: String, envelope: quorate_wire::quorate::peer::Envelope| {
@@ -133,12 +145,12 @@ async fn a_node_fences_itself_when_the_other_voters_agree_on_another_hash() {
         std::future::ready(reply).boxed()
     });
     let replica = Replica::open(options, Arc::new(others)).await.unwrap();
-    let members: BTreeMap<u64, NodeAddress> = (1..=3).map(|id| (id, NodeAddress::default())).collect();
-    replica.raft().initialize(members).await.unwrap();
-    replica.recent_hashes().record(Some(log_id(0, 0)), [1; 32]);
-    let mut fence = replica.fence();
+    let members: BTreeMap<NodeId, NodeAddress> = (1..=3).map(|id| (NodeId(id), NodeAddress::default())).collect();
+    replica.raft.initialize(members).await.unwrap();
+    replica.tables.hashes.record(Some(position_of(log_id(0, 0))), [1; 32]);
+    let mut fence = replica.fencing.fence();
     tokio::time::timeout(LIMIT, fence.wait_for(Option::is_some)).await.unwrap().unwrap();
-    assert_eq!(replica.standing().fence(), Some(Fence::HashDiffers { node_id: 1, index: 0 }));
-    assert_eq!(*replica.standing().differences.lock(), BTreeMap::from([(2, 0), (3, 0)]));
+    assert_eq!(replica.peers.standing().fence(), Some(Fence::HashDiffers { node_id: NodeId(1), index: 0 }));
+    assert_eq!(*replica.peers.standing().differences.lock(), BTreeMap::from([(NodeId(2), 0), (NodeId(3), 0)]));
     replica.shutdown().await;
 }

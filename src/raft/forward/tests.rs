@@ -7,11 +7,10 @@ use quorate_wire::quorate::peer::{Envelope, Reply};
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::network::PeerIdentity;
 use crate::testing::Answers;
-use crate::{Announcement, Applied, NodeAddress, Outcome};
+use crate::{Announcement, Applied, Lineage, NodeAddress, NodeId, NodeIdentity, Outcome};
 
-const LEADER: u64 = 1;
+const LEADER: NodeId = NodeId(1);
 
 /// A message that the leader received, with the operations that it proposes.
 struct Got {
@@ -49,7 +48,7 @@ fn leader() -> (Arc<Forwarder>, mpsc::UnboundedReceiver<Got>) {
         let _ = arrive.send(Got { rpc, operations, answer });
         answered.map(|answer| answer.expect("an answer")).boxed()
     };
-    let me = PeerIdentity { lineage: 7, node_id: 2 };
+    let me = NodeIdentity { lineage: Lineage(7), node_id: NodeId(2) };
     (Arc::new(Forwarder::new(Arc::new(Peers::new(me, Announcement::none(), Arc::new(Answers(take)))))), arrived)
 }
 

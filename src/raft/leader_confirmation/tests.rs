@@ -100,7 +100,8 @@ fn an_earlier_version_tells_its_vote_by_refusing_a_pre_vote() {
 /// Whether the first node gives a read index to `asker`, which sends `vote`.
 async fn is_answered(asker: &Peers, vote: Vote) -> bool {
     let leader = address(1).peer;
-    let reply = asker.call(Rpc::ReadIndex, &leader, 1, MessageKind::ReadIndex, codec::encode(&vote), ms(5000)).await;
+    let reply =
+        asker.call(Rpc::ReadIndex, &leader, NodeId(1), MessageKind::ReadIndex, codec::encode(&vote), ms(5000)).await;
     codec::decode::<Result<Revision, Rejection>>(&reply.unwrap()).unwrap().is_ok()
 }
 
@@ -118,8 +119,8 @@ async fn deposed_but_in_touch() -> (Cluster, Vote) {
 fn an_asker_with_another_vote_does_not_count() {
     needs_the_bug(Mutant::AnyAskerCounts, || async {
         let (cluster, _) = deposed_but_in_touch().await;
-        let vote = cluster.node(2).report_vote().await.unwrap().vote;
-        is_answered(cluster.node(2).peers(), vote).await
+        let vote = cluster.node(2).proposer().confirmation().own_vote().await.unwrap();
+        is_answered(&cluster.node(2).peers, vote).await
     });
 }
 
@@ -127,7 +128,7 @@ fn an_asker_with_another_vote_does_not_count() {
 fn a_copy_with_the_vote_that_its_original_has_given_up_does_not_count() {
     needs_the_bug(Mutant::CopiesTakePart, || async {
         let (cluster, vote) = deposed_but_in_touch().await;
-        let copy = Peers::new(cluster.node(2).identity(), Announcement::none(), cluster.transport());
+        let copy = Peers::new(cluster.node(2).peers.me(), Announcement::none(), cluster.transport());
         is_answered(&copy, vote).await
     });
 }
@@ -140,10 +141,10 @@ fn an_asker_counts_for_itself_while_it_answers_at_its_address() {
         let confirmation = cluster.node(1).proposer().confirmation();
         let vote = confirmation.own_vote().await.unwrap();
         cluster.net.lose(|message| message.from == 1);
-        let (voter, learner) = (cluster.node(2).peers(), cluster.node(4).peers());
+        let (voter, learner) = (&cluster.node(2).peers, &cluster.node(4).peers);
         let answered = tokio::join!(confirmation.confirm(), is_answered(learner, vote), is_answered(voter, vote));
         assert_eq!((answered.0.is_ok(), answered.1, answered.2), (false, false, true));
-        assert!(cluster.node(1).leader().leads());
+        assert!(cluster.node(1).leader.leads());
         assert!(!is_answered(voter, vote).await, "it has been silent for the time of a round");
     });
 }
@@ -152,11 +153,11 @@ fn an_asker_counts_for_itself_while_it_answers_at_its_address() {
 fn a_leader_that_may_be_a_copy_counts_no_asker() {
     run(async {
         let cluster = Cluster::start(&THREE).await;
-        let vote = cluster.node(2).report_vote().await.unwrap().vote;
-        assert!(is_answered(cluster.node(2).peers(), vote).await);
-        let guard = &cluster.node(1).standing().quorum_guard;
+        let vote = cluster.node(2).proposer().confirmation().own_vote().await.unwrap();
+        assert!(is_answered(&cluster.node(2).peers, vote).await);
+        let guard = &cluster.node(1).peers.standing().quorum_guard;
         guard.place(crate::fencing::quorum_guard::Placement::Elsewhere);
-        assert!(!is_answered(cluster.node(2).peers(), vote).await);
+        assert!(!is_answered(&cluster.node(2).peers, vote).await);
     });
 }
 
@@ -171,11 +172,11 @@ fn in_a_joint_membership_an_asker_counts_only_in_its_own_set() {
             let vote = confirmation.own_vote().await.unwrap();
             cluster.net.hold_replies(|message| is(message, MessageKind::Append));
             cluster.net.lose(move |message| is(message, MessageKind::ReportVote) && message.to != answers);
-            let raft = cluster.node(1).raft().clone();
-            tokio::spawn(async move { raft.change_membership(BTreeSet::from([1, 4, 5]), true).await });
+            let raft = cluster.node(1).raft.clone();
+            tokio::spawn(async move { raft.change_membership(BTreeSet::from([1, 4, 5].map(NodeId)), true).await });
             sleep(ms(10)).await;
             assert_eq!(confirmation.leadership().await.unwrap().membership.membership().get_joint_config().len(), 2);
-            assert_eq!(is_answered(cluster.node(asker).peers(), vote).await, is_quorum, "{asker} with {answers}");
+            assert_eq!(is_answered(&cluster.node(asker).peers, vote).await, is_quorum, "{asker} with {answers}");
         });
     }
 }
@@ -185,7 +186,7 @@ fn the_questions_to_a_voter_run_beside_raft_whoever_began_them() {
     run(async {
         let cluster = Cluster::start(&THREE).await;
         let confirmation = cluster.node(1).proposer().confirmation();
-        let on_other_runtime = || run(async { confirmation.start_questions(2) });
+        let on_other_runtime = || run(async { confirmation.start_questions(NodeId(2)) });
         let questions = std::thread::scope(|scope| scope.spawn(on_other_runtime).join().unwrap());
         questions.ask(Span::none()).expect("that runtime has ended, the task has not").await.unwrap().unwrap();
     });
@@ -254,7 +255,7 @@ fn a_distant_read_takes_one_round_trip() {
 
 #[test]
 fn a_quorum_is_a_majority_of_each_set() {
-    let set = |ids: &[u64]| ids.iter().copied().collect::<BTreeSet<u64>>();
+    let set = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
     let joint = [set(&[1, 2, 3]), set(&[3, 4, 5])];
     for (nodes, expected) in
         [(&[1, 3, 4][..], true), (&[1, 2, 4, 5], true), (&[1, 2, 3], false), (&[3, 4, 5, 9], false), (&[], false)]

@@ -10,7 +10,6 @@ use std::ops::ControlFlow;
 
 use quorate_storage::store::EngineHealth;
 
-use crate::DiskFault;
 use crate::codec::CodecError;
 
 /// Called with the outcome of the sync that covers a write. Only sends on a channel: it may run on any thread.
@@ -142,15 +141,12 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// What is wrong with the files of the log, if that is the cause.
-    pub(crate) fn disk_fault(&self) -> Option<DiskFault> {
+    /// Whether a file of the log is damaged or missing.
+    pub(crate) fn is_damage(&self) -> bool {
         match self {
-            Self::Engine(error) if is_damage(error) => Some(DiskFault::Damaged),
-            Self::Engine(error) => DiskFault::in_text(error.as_ref()),
-            Self::Device(error) | Self::Thread(error) => DiskFault::of_io(error),
-            Self::Record { .. } | Self::Lost { .. } | Self::Hole { .. } | Self::SyncFileLost => {
-                Some(DiskFault::Damaged)
-            }
+            Self::Engine(error) => is_damage(error),
+            Self::Device(_) | Self::Thread(_) => false,
+            Self::Record { .. } | Self::Lost { .. } | Self::Hole { .. } | Self::SyncFileLost => true,
         }
     }
 }

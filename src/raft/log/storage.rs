@@ -33,9 +33,9 @@ use super::flusher::LogCounters;
 use super::keys;
 use super::keys::Record;
 use super::rocks::RocksDevice;
-use crate::entry_record::record_of;
-use crate::fencing::{Fence, LogPosition};
-use crate::openraft_types::{Entry, LogId, TypeConfig, Vote};
+use crate::entry::LogPosition;
+use crate::fencing::Fence;
+use crate::openraft_types::{Entry, LogId, TypeConfig, Vote, record_of};
 use crate::{blocking, codec};
 
 /// Appends of so many bytes let other tasks continue on another thread: heartbeats must not wait for the disk.
@@ -451,10 +451,11 @@ mod tests {
 
     use super::super::entry_cache::{MAX_BYTES, MAX_ENTRIES};
     use super::*;
+    use crate::NodeId;
     use crate::openraft_types::LogId;
 
     fn entry(index: u64) -> Entry {
-        let log_id = LogId { leader_id: LeaderId::new(1, 1).to_committed(), index };
+        let log_id = LogId { leader_id: LeaderId::new(1, NodeId(1)).to_committed(), index };
         Entry { log_id, payload: EntryPayload::Blank }
     }
 

@@ -6,7 +6,7 @@
 //! must not take the place of its original. Until the change is committed, `discovery` reaches the member.
 
 use std::collections::BTreeMap;
-use std::sync::Weak;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join;
@@ -14,11 +14,10 @@ use openraft::ChangeMembers;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::{log_info, log_warn};
 
+use super::MemberChanges;
 use super::change::MemberChangeError;
-use super::join::{JoinRequest, request_promotion};
-use crate::NodeAddress;
-use crate::leader::LeaderWatch;
-use crate::replica::Replica;
+use super::join::JoinRequest;
+use crate::{NodeAddress, NodeId};
 
 /// Time limit for one attempt.
 const ATTEMPT: Duration = Duration::from_secs(5);
@@ -27,15 +26,15 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Time limit for an answer from the new address.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-impl Replica {
+impl MemberChanges {
     /// Keeps the cluster informed that this node is reached at `address`, for as long as the replica lives.
-    pub(crate) async fn keep_address(replica: Weak<Self>, mut leader: LeaderWatch, address: NodeAddress) {
+    pub(crate) async fn keep_address(self: Arc<Self>, address: NodeAddress) {
+        let mut leader = self.leader.clone();
         let mut told = None;
         loop {
-            let Some(now) = replica.upgrade() else { return };
-            let mut fence = now.fence();
-            if now.is_known_elsewhere(&address) && !*now.removed().borrow() && fence.borrow().is_none() {
-                match now.report_address(&address).await {
+            let mut fence = self.fencing.fence();
+            if self.is_known_elsewhere(&address) && !*self.peers.removed().borrow() && fence.borrow().is_none() {
+                match self.report_address(&address).await {
                     Ok(()) => {
                         log_info!(client = %address.client, peer = %address.peer, "the cluster knows the new \
                                                                                         address")
@@ -47,11 +46,9 @@ impl Replica {
                         told = Some(why);
                     }
                 }
-                drop(now);
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
-            drop(now);
             told = None;
             let lives = tokio::select! {
                 lives = leader.changed() => lives,
@@ -63,43 +60,50 @@ impl Replica {
         }
     }
 
+    /// Takes an operator's word that the process at this member's old address has ended for good.
+    pub fn confirm_move(&self) {
+        self.discovery.confirm_move();
+    }
+
     /// Whether this node is a member with another address.
     fn is_known_elsewhere(&self, address: &NodeAddress) -> bool {
-        self.leader().address_of(self.node_id()).is_some_and(|known| known != *address)
+        self.leader.address_of(self.peers.node_id()).is_some_and(|known| known != *address)
     }
 
     async fn report_address(&self, address: &NodeAddress) -> Result<(), String> {
         let membership = self.membership();
         if membership.leads {
-            let levels = self.peers().announcement().levels;
+            let levels = self.peers.announcement().levels;
             let me = JoinRequest { node_id: membership.me, address: address.clone(), voter: false, levels };
             return self.promote_here(me).await.map_err(|error| error.to_string());
         }
         // The leader first: a member that is paused or fenced would end each attempt.
-        let leader = self.leader().current().map(|(id, _)| id);
-        let mut others = Vec::from_iter(self.peers().others());
+        let leader = self.leader.current().map(|(id, _)| id);
+        let mut others = Vec::from_iter(self.peers.others());
         others.sort_by_key(|(id, _)| Some(*id) != leader);
-        let others: Vec<String> = others.iter().map(|(id, old)| self.peers().routes().resolve(*id, old)).collect();
+        let others: Vec<String> = others.iter().map(|(id, old)| self.peers.routes().resolve(*id, old)).collect();
         if others.is_empty() {
             return Err("this node is alone, and does not lead yet".to_owned());
         }
         // A voter keeps its vote.
-        request_promotion(self, &others, address.clone(), false, monotonic() + ATTEMPT).await
+        self.request_promotion(&others, address.clone(), false, monotonic() + ATTEMPT).await
     }
 
     /// On the leader: changes the address of `node_id` to `address`, where it must answer, and only there.
-    pub(super) async fn move_member(&self, node_id: u64, address: NodeAddress) -> Result<(), MemberChangeError> {
-        let process = if node_id == self.node_id() {
-            self.peers().process()
+    pub(super) async fn move_member(&self, node_id: NodeId, address: NodeAddress) -> Result<(), MemberChangeError> {
+        let process = if node_id == self.peers.node_id() {
+            self.peers.process()
         } else {
             // Any answer proves that `node_id` is at the address: an envelope names its recipient, and other nodes refuse it.
-            let answer = self.peers().ask_process(&address.peer, node_id, PROBE_TIMEOUT).await;
+            let answer = self.peers.ask_process(&address.peer, node_id, PROBE_TIMEOUT).await;
             answer.map_err(|error| MemberChangeError::NotThere { node_id, why: error.to_string() })?
         };
-        let old = self.leader().address_of(node_id).unwrap_or_default().peer;
+        let old = self.leader.address_of(node_id).unwrap_or_default().peer;
         // A leader that is cut off could commit the new address with the copy alone.
-        let may_split = async { old != address.peer && !old.is_empty() && self.move_may_split(node_id).await };
-        let (is_copy, may_split) = join(self.unmask_copy(node_id, process, &old, &address.peer), may_split).await;
+        let may_split =
+            async { old != address.peer && !old.is_empty() && self.discovery.move_may_split(node_id).await };
+        let (is_copy, may_split) =
+            join(self.fencing.unmask_copy(node_id, process, &old, &address.peer), may_split).await;
         if is_copy {
             return Err(MemberChangeError::OriginalAnswers { node_id, address: old });
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_core::model::{Effect, Error, ErrorCode};
 use serde::{Deserialize, Serialize};
 
-use crate::{FeatureLevel, NodeAddress, SupportedLevels};
+use crate::{FeatureLevel, NodeAddress, NodeId, SupportedLevels};
 
 /// A change to the members, or of the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,22 +14,22 @@ pub enum MemberChange {
     /// Make another voter the leader: the given one, or the one with the most of the log.
     TransferLeader {
         /// The next leader.
-        to: Option<u64>,
+        to: Option<NodeId>,
     },
     /// Give a learner a vote, once it has caught up.
     Promote {
         /// The node.
-        node_id: u64,
+        node_id: NodeId,
     },
     /// Make a voter a learner that keeps all its data.
     Demote {
         /// The node.
-        node_id: u64,
+        node_id: NodeId,
     },
     /// Remove a member. Its id is never used again.
     Remove {
         /// The node.
-        node_id: u64,
+        node_id: NodeId,
     },
     /// Raise the feature level, for good.
     RaiseLevel {
@@ -42,7 +42,7 @@ pub enum MemberChange {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberChangeResult {
     /// The current leader.
-    pub leader: u64,
+    pub leader: NodeId,
     /// Its term.
     pub term: u64,
     /// Whether anything had to be changed for it.
@@ -56,7 +56,7 @@ pub enum MemberChangeError {
     #[error("nothing was changed: no leader could be reached in time; is a majority of the voters up?")]
     NotLeader {
         /// The leader, as far as it is known.
-        leader: Option<(u64, NodeAddress)>,
+        leader: Option<(NodeId, NodeAddress)>,
     },
     /// Another change is under way.
     #[error("nothing was changed: another change to the members is under way; wait until it is done")]
@@ -67,13 +67,13 @@ pub enum MemberChangeError {
     )]
     UnknownNode {
         /// The node.
-        node_id: u64,
+        node_id: NodeId,
     },
     /// A learner cannot lead.
     #[error("nothing was changed: node {node_id} is a learner, but only a voter can lead; promote it first")]
     NotVoter {
         /// The node.
-        node_id: u64,
+        node_id: NodeId,
     },
     /// The leader is the only voter.
     #[error(
@@ -87,7 +87,7 @@ pub enum MemberChangeError {
     )]
     NotAnswering {
         /// The node.
-        node_id: u64,
+        node_id: NodeId,
     },
     /// The node lacks too many log entries.
     #[error(
@@ -96,7 +96,7 @@ pub enum MemberChangeError {
     )]
     Behind {
         /// The node.
-        node_id: u64,
+        node_id: NodeId,
         /// The number of entries that it lacks.
         entries: u64,
     },
@@ -110,9 +110,9 @@ pub enum MemberChangeError {
     #[error("node {leader} leads now, not the requested node {node_id}; repeat the request if that matters")]
     AnotherLeads {
         /// The requested node.
-        node_id: u64,
+        node_id: NodeId,
         /// The leader.
-        leader: u64,
+        leader: NodeId,
     },
     /// The change would leave voters without a majority that answers, and nothing could be committed any more.
     #[error(
@@ -121,9 +121,9 @@ pub enum MemberChangeError {
     )]
     QuorumAtRisk {
         /// The voters before the change, or after it.
-        voters: BTreeSet<u64>,
+        voters: BTreeSet<NodeId>,
         /// The voters that answer.
-        answering: BTreeSet<u64>,
+        answering: BTreeSet<NodeId>,
     },
     /// A cluster needs at least one voter.
     #[error("nothing was changed: it is the only voter; join or promote another node first")]
@@ -135,7 +135,7 @@ pub enum MemberChangeError {
     )]
     Removed {
         /// The node.
-        node_id: u64,
+        node_id: NodeId,
     },
     /// The leader lost leadership half way; the next leader continues on request.
     #[error("the change has begun but is not finished; repeat the request")]
@@ -152,7 +152,7 @@ pub enum MemberChangeError {
     )]
     LevelUnsupported {
         /// The node.
-        node_id: u64,
+        node_id: NodeId,
         /// The levels that it supports.
         supported: SupportedLevels,
         /// The level that it must support.
@@ -171,7 +171,7 @@ pub enum MemberChangeError {
     )]
     NotThere {
         /// The node.
-        node_id: u64,
+        node_id: NodeId,
         /// The error at that address.
         why: String,
     },
@@ -182,13 +182,13 @@ pub enum MemberChangeError {
     )]
     LeaderTooOld {
         /// The leader.
-        leader: u64,
+        leader: NodeId,
     },
     /// The node cannot stay the leader: the other voters are too far away from it, or it has a damaged file.
     #[error("nothing was changed: node {node_id} reports that it could not lead: {why}")]
     CannotLead {
         /// The node.
-        node_id: u64,
+        node_id: NodeId,
         /// The reason that it reports.
         why: String,
     },
@@ -196,7 +196,7 @@ pub enum MemberChangeError {
     #[error("nothing was changed: node {node_id} still answers at {address}, so the node at the new address is a copy")]
     OriginalAnswers {
         /// The node.
-        node_id: u64,
+        node_id: NodeId,
         /// Its old peer address.
         address: String,
     },
@@ -207,7 +207,7 @@ pub enum MemberChangeError {
     )]
     MoveUnconfirmed {
         /// The node.
-        node_id: u64,
+        node_id: NodeId,
         /// Its old peer address.
         address: String,
     },
@@ -305,8 +305,8 @@ mod tests {
 
     #[test]
     fn what_was_begun_is_neither_given_up_nor_called_unchanged() {
-        let node_id = 2;
-        let voters = BTreeSet::from([1, 2]);
+        let node_id = NodeId(2);
+        let voters = BTreeSet::from([1, 2].map(NodeId));
         let unknown = MemberChangeError::Unknown("no answer".into());
         let supported = SupportedLevels::UNANNOUNCED;
         let level = FeatureLevel::LOCALITIES;
@@ -321,14 +321,14 @@ mod tests {
             (MemberChangeError::NotAnswering { node_id }, false, false),
             (MemberChangeError::Behind { node_id, entries: 7 }, false, false),
             (MemberChangeError::NotDrained { waited: Duration::ZERO }, false, false),
-            (MemberChangeError::AnotherLeads { node_id, leader: 3 }, false, false),
+            (MemberChangeError::AnotherLeads { node_id, leader: NodeId(3) }, false, false),
             (MemberChangeError::QuorumAtRisk { answering: voters.clone(), voters }, false, false),
             (MemberChangeError::LastVoter, false, false),
             (MemberChangeError::Removed { node_id }, false, false),
             (MemberChangeError::LevelUnsupported { node_id, supported, level }, false, false),
             (MemberChangeError::LevelPassed { level }, false, false),
             (MemberChangeError::NotThere { node_id, why: "nobody".into() }, false, false),
-            (MemberChangeError::LeaderTooOld { leader: 3 }, false, false),
+            (MemberChangeError::LeaderTooOld { leader: NodeId(3) }, false, false),
             (MemberChangeError::CannotLead { node_id, why: "too far".into() }, false, false),
             (unknown, false, false),
         ];

@@ -11,7 +11,7 @@
 //! - Its original can be in no majority behind a partition (`src/raft/fencing/quorum_guard.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -21,13 +21,15 @@ use quorate_runtime::telemetry::{Warning, WarningKind};
 use quorate_runtime::{log_info, log_warn};
 use serde::{Deserialize, Serialize};
 
+use crate::NodeId;
 use crate::codec;
-use crate::fencing::Fence;
 use crate::fencing::old_address::OLD_ADDRESS_TIMEOUT;
 use crate::fencing::quorum_guard::{Placement, may_split};
+use crate::fencing::{Fence, Fencing};
+use crate::leader::LeaderWatch;
 use crate::leader_confirmation::read_core;
-use crate::network::{CallError, MessageKind, Route, Rpc};
-use crate::replica::Replica;
+use crate::network::{CallError, MessageKind, Peers, Route, Rpc};
+use crate::state_machine::{Raft, election_timeout, metrics_of};
 
 /// Pause between two rounds.
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(500);
@@ -37,7 +39,7 @@ const ANSWER_TIMEOUT: Duration = OLD_ADDRESS_TIMEOUT.saturating_add(Duration::fr
 /// A process of a member that has just answered at a peer address, or that says of itself that it is there.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Sighting {
-    pub(crate) node_id: u64,
+    pub(crate) node_id: NodeId,
     pub(crate) address: String,
     pub(crate) process: u64,
 }
@@ -57,7 +59,7 @@ struct Survey {
     /// The members whose address in the membership showed neither them, nor a refusal, nor another program, unless they were
     /// reached in a process whose move an operator has confirmed. Being reached elsewhere is not enough: several voters may have
     /// been copied.
-    silent: BTreeSet<u64>,
+    silent: BTreeSet<NodeId>,
 }
 
 /// Who is at an address at which a member is looked for.
@@ -74,27 +76,27 @@ enum Occupant {
 /// The membership, as far as discovery needs it.
 struct Roster {
     /// The peer addresses of all members, this one too.
-    members: BTreeMap<u64, String>,
-    voters: Vec<BTreeSet<u64>>,
+    members: BTreeMap<NodeId, String>,
+    voters: Vec<BTreeSet<NodeId>>,
 }
 
 /// The routes to the members that were seen at a new address alone.
 #[derive(Debug, Default)]
 struct Moves {
-    safe: BTreeMap<u64, Route>,
+    safe: BTreeMap<NodeId, Route>,
     /// Those whose original may be in a majority behind a partition.
-    withheld: BTreeMap<u64, Route>,
+    withheld: BTreeMap<NodeId, Route>,
 }
 
 /// The moves by this node's `own` survey and by what the others have `reported`.
 fn find_moves(
-    members: &BTreeMap<u64, String>,
-    voters: &[BTreeSet<u64>],
+    members: &BTreeMap<NodeId, String>,
+    voters: &[BTreeSet<NodeId>],
     own: &Survey,
     reported: &BTreeSet<Sighting>,
 ) -> Moves {
     let all: BTreeSet<&Sighting> = own.sightings.union(reported).collect();
-    let count = |node_id: u64| all.iter().filter(|seen| seen.node_id == node_id).count();
+    let count = |node_id: NodeId| all.iter().filter(|seen| seen.node_id == node_id).count();
     let route = |seen: &Sighting| {
         let old = members.get(&seen.node_id).filter(|old| **old != seen.address)?;
         let route = Route { old: old.clone(), new: seen.address.clone() };
@@ -106,7 +108,7 @@ fn find_moves(
 }
 
 /// What the member at `own` says of a route that it withholds.
-fn move_warning(node_id: u64, Route { old, new }: &Route, own: &str) -> Warning {
+fn move_warning(node_id: NodeId, Route { old, new }: &Route, own: &str) -> Warning {
     WarningKind::MoveUnconfirmed.says(format_args!(
         "node {node_id} has moved from {old} to {new}, and counts for no majority: its old address and those of most voters \
          are silent, so it may be a copy whose original goes on behind a partition. Bring back those voters. Only if you know \
@@ -115,65 +117,78 @@ fn move_warning(node_id: u64, Route { old, new }: &Route, own: &str) -> Warning 
     ))
 }
 
-impl Replica {
+/// Looks for members that have moved, and routes their calls.
+pub(crate) struct Discovery {
+    pub(crate) raft: Raft,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) leader: LeaderWatch,
+    pub(crate) fencing: Arc<Fencing>,
+    /// Further addresses at which members may be.
+    pub(crate) listed: OnceLock<Vec<String>>,
+}
+
+impl Discovery {
     /// Looks for members that have moved, until this node stops or is removed. `own` is the peer address that it advertises.
-    pub(crate) async fn run_discovery(replica: Weak<Self>, own: String) {
+    pub(crate) async fn run(self: Arc<Self>, own: String) {
         loop {
-            let Some(now) = replica.upgrade() else { return };
-            if *now.removed().borrow() {
+            if *self.peers.removed().borrow() {
                 return;
             }
             let Moves { safe, withheld } =
-                if now.needs_discovery(&own) { now.discover(&own).await } else { Moves::default() };
-            let before = now.peers().routes().withhold(withheld.clone());
+                if self.needs_discovery(&own) { self.discover(&own).await } else { Moves::default() };
+            let before = self.peers.routes().withhold(withheld.clone());
             for (member, route) in withheld.iter().filter(|(member, route)| before.get(member) != Some(route)) {
                 log_warn!("{}", move_warning(*member, route, &own).text);
             }
-            let before = now.peers().routes().replace(safe.clone());
+            let before = self.peers.routes().replace(safe.clone());
             for (member, route) in safe {
                 if before.get(&member) != Some(&route) {
-                    log_info!(member, old = %route.old, new = %route.new, "a member is reached at its new address");
+                    log_info!(member = member.0, old = %route.old, new = %route.new, "a member is reached at its new address");
                 }
             }
-            drop(now);
             tokio::time::sleep(DISCOVERY_INTERVAL).await;
         }
     }
 
+    /// Adds the addresses of `cluster.peers`, so that members find each other even if all have moved.
+    pub(super) fn look_also_at(&self, listed: Vec<String>) {
+        self.listed.get_or_init(|| listed);
+    }
+
     /// The warning that this node waits at a new address, or else one for each other member that does.
     pub(crate) fn move_warnings(&self) -> Vec<Warning> {
-        if let Some(advice) = self.standing().quorum_guard.advice() {
+        if let Some(advice) = self.peers.standing().quorum_guard.advice() {
             return vec![WarningKind::MoveUnconfirmed.says(advice)];
         }
-        let own = self.standing().peer_address().unwrap_or_default();
-        self.peers().routes().withheld().iter().map(|(member, route)| move_warning(*member, route, own)).collect()
+        let own = self.peers.standing().peer_address().unwrap_or_default();
+        self.peers.routes().withheld().iter().map(|(member, route)| move_warning(*member, route, own)).collect()
     }
 
     fn needs_discovery(&self, own: &str) -> bool {
-        if self.standing().obstacle(MessageKind::Discover).is_some() {
+        if self.peers.standing().obstacle(MessageKind::Discover).is_some() {
             return false;
         }
-        let has_moved = self.leader().address_of(self.node_id()).is_some_and(|known| known.peer != own);
-        let is_verified = self.standing().quorum_guard.placement() == Placement::Verified;
-        has_moved || !is_verified || !self.peers().routes().claims().is_empty() || self.is_out_of_touch()
+        let has_moved = self.leader.address_of(self.peers.node_id()).is_some_and(|known| known.peer != own);
+        let is_verified = self.peers.standing().quorum_guard.placement() == Placement::Verified;
+        has_moved || !is_verified || !self.peers.routes().claims().is_empty() || self.is_out_of_touch()
     }
 
     /// Whether this node hears no leader, or as the leader no majority. The others may then have another address for it:
     /// its own move can be in its log alone.
     fn is_out_of_touch(&self) -> bool {
-        let silence = if self.leader().leads() {
-            self.metrics().last_quorum_acked.map(|at| openraft::Instant::elapsed(&*at))
+        let silence = if self.leader.leads() {
+            metrics_of(&self.raft).last_quorum_acked.map(|at| openraft::Instant::elapsed(&*at))
         } else {
-            Some(monotonic().saturating_duration_since(*self.heard_leader().lock()))
+            Some(monotonic().saturating_duration_since(self.leader.heard_at()))
         };
-        silence.is_none_or(|silence| silence > self.election_timeout())
+        silence.is_none_or(|silence| silence > election_timeout(&self.raft))
     }
 
     /// One round.
     async fn discover(&self, own: &str) -> Moves {
         let Some(Roster { mut members, voters }) = self.roster().await else { return Moves::default() };
-        let me = self.node_id();
-        let guard = &self.standing().quorum_guard;
+        let me = self.peers.node_id();
+        let guard = &self.peers.standing().quorum_guard;
         // Only a leader stores an address, after it has applied the same rule.
         if guard.placement() == Placement::Elsewhere && members.get(&me).is_some_and(|known| known == own) {
             guard.place(Placement::Verified);
@@ -186,8 +201,9 @@ impl Replica {
         let survey = self.survey(&members, asked).await;
         // Any member may be at any of these addresses.
         let seen_at = survey.sightings.iter().map(|seen| seen.address.clone());
-        let old = self.leader().address_of(self.node_id()).map(|known| known.peer);
+        let old = self.leader.address_of(self.peers.node_id()).map(|known| known.peer);
         let mut addresses: BTreeSet<String> = members.values().cloned().chain(seen_at).chain(old).collect();
+        addresses.extend(self.listed.get().into_iter().flatten().cloned());
         addresses.retain(|address| address != own && !address.is_empty());
         let question = codec::encode(&survey.sightings);
         let mut answers = Vec::new();
@@ -210,89 +226,93 @@ impl Replica {
 
     /// From Raft's core: its metrics are empty for a moment after the start, and without voters nothing could split.
     async fn roster(&self) -> Option<Roster> {
-        let stored = read_core(self.raft(), |state| Arc::clone(state.membership_state.effective())).await?;
+        let stored = read_core(&self.raft, |state| Arc::clone(state.membership_state.effective())).await?;
         let membership = stored.membership();
         let members = membership.nodes().map(|(id, address)| (*id, address.peer.clone())).collect();
         Some(Roster { members, voters: membership.get_joint_config().clone() })
     }
 
     /// Whether storing a new address for `node_id` may make a second majority. Asks all members anew.
-    pub(super) async fn move_may_split(&self, node_id: u64) -> bool {
+    pub(super) async fn move_may_split(&self, node_id: NodeId) -> bool {
         let Some(Roster { mut members, voters }) = self.roster().await else { return true };
         // In some networks a node never reaches itself.
-        members.retain(|id, _| *id == node_id || *id != self.node_id());
+        members.retain(|id, _| *id == node_id || *id != self.peers.node_id());
         let survey = self.survey(&members, members.keys().copied().collect()).await;
         may_split(&voters, &survey.silent, node_id)
     }
 
     /// Takes an operator's word that the process at this member's old address has ended for good. It holds until this
     /// process ends, and means nothing on a node that has not moved.
-    pub fn confirm_move(&self) {
-        if self.standing().quorum_guard.placement() == Placement::Elsewhere {
+    pub(super) fn confirm_move(&self) {
+        if self.peers.standing().quorum_guard.placement() == Placement::Elsewhere {
             log_info!("an operator has confirmed the move of this node");
-            self.peers().routes().confirm(self.node_id(), self.peers().process());
+            self.peers.routes().confirm(self.peers.node_id(), self.peers.process());
         }
     }
 
     /// `None` also from earlier versions, which do not know the message.
     async fn exchange_sightings(&self, address: &str, question: Vec<u8>) -> Option<BTreeSet<Sighting>> {
-        match self.peers().ask(Rpc::Heartbeat, address, 0, MessageKind::Discover, question, ANSWER_TIMEOUT).await {
+        match self
+            .peers
+            .ask(Rpc::Heartbeat, address, NodeId::NONE, MessageKind::Discover, question, ANSWER_TIMEOUT)
+            .await
+        {
             Ok(reply) => {
                 let DiscoveryAnswer { sightings, confirmed } = codec::decode(&reply.payload).ok()?;
-                if let Some(sender) = confirmed.filter(|sender| self.peers().address(sender.node_id).is_some()) {
-                    self.peers().routes().confirm(sender.node_id, sender.process);
+                if let Some(sender) = confirmed.filter(|sender| self.peers.address(sender.node_id).is_some()) {
+                    self.peers.routes().confirm(sender.node_id, sender.process);
                 }
                 Some(sightings)
             }
             Err(error) => {
                 // A fenced node makes no other calls.
-                self.peers().note_removal(&error);
+                self.peers.note_removal(&error);
                 None
             }
         }
     }
 
     /// Answers the sightings of member `from` with fresh ones.
-    pub(crate) async fn answer_discovery(&self, from: u64, sightings: BTreeSet<Sighting>) -> DiscoveryAnswer {
+    pub(crate) async fn answer_discovery(&self, from: NodeId, sightings: BTreeSet<Sighting>) -> DiscoveryAnswer {
         self.note_sightings(&sightings);
-        let sightings = self.survey(&self.peers().others(), BTreeSet::from([from])).await.sightings;
+        let sightings = self.survey(&self.peers.others(), BTreeSet::from([from])).await.sightings;
         DiscoveryAnswer { sightings, confirmed: self.own_sighting().filter(|own| self.is_confirmed(own)) }
     }
 
     fn own_sighting(&self) -> Option<Sighting> {
-        let address = self.standing().peer_address()?.to_owned();
-        Some(Sighting { node_id: self.node_id(), address, process: self.peers().process() })
+        let address = self.peers.standing().peer_address()?.to_owned();
+        Some(Sighting { node_id: self.peers.node_id(), address, process: self.peers.process() })
     }
 
     fn is_confirmed(&self, seen: &Sighting) -> bool {
-        self.peers().routes().is_confirmed(seen.node_id, seen.process)
+        self.peers.routes().is_confirmed(seen.node_id, seen.process)
     }
 
     fn note_sightings(&self, sightings: &BTreeSet<Sighting>) {
         for seen in sightings {
-            self.peers().note_claim(seen.node_id, &seen.address);
+            self.peers.note_claim(seen.node_id, &seen.address);
         }
     }
 
     /// Fences this node if a second process was reached at this member's address. For a node that has lost entries any address
     /// counts: it compares itself with nobody any more, so it learns in no other way that the member has moved.
     async fn yield_to_original(&self, reported: &BTreeSet<Sighting>) {
-        let node_id = self.node_id();
-        let Some(known) = self.leader().address_of(node_id) else { return };
-        let process = self.peers().process();
-        let has_lost_entries = matches!(self.standing().fence(), Some(Fence::LostEntries { .. }));
+        let node_id = self.peers.node_id();
+        let Some(known) = self.leader.address_of(node_id) else { return };
+        let process = self.peers.process();
+        let has_lost_entries = matches!(self.peers.standing().fence(), Some(Fence::LostEntries { .. }));
         let is_original = |seen: &&Sighting| {
             seen.node_id == node_id && seen.process != process && (seen.address == known.peer || has_lost_entries)
         };
         if let Some(original) = reported.iter().find(is_original).filter(|_| !Mutant::CopiesTakePart.is_on()) {
-            self.raise_fence(Fence::Copy { node_id, original: original.address.clone() }).await;
+            self.fencing.raise_fence(Fence::Copy { node_id, original: original.address.clone() }).await;
         }
     }
 
     /// Asks who answers at each claimed address, and at those of `members`. Without claims, only the addresses of the members
     /// in `asked` are of interest.
-    async fn survey(&self, members: &BTreeMap<u64, String>, asked: BTreeSet<u64>) -> Survey {
-        let peers = self.peers();
+    async fn survey(&self, members: &BTreeMap<NodeId, String>, asked: BTreeSet<NodeId>) -> Survey {
+        let peers = &self.peers;
         let mut places = peers.routes().claims();
         let has_claims = !places.is_empty();
         places.extend(members.clone().into_iter().filter(|(id, _)| has_claims || asked.contains(id)));
@@ -324,12 +344,12 @@ impl Replica {
     }
 
     /// Asks for member `node_id` at `address`.
-    async fn look_at(&self, address: &str, node_id: u64) -> Occupant {
+    async fn look_at(&self, address: &str, node_id: NodeId) -> Occupant {
         let deadline = monotonic() + OLD_ADDRESS_TIMEOUT;
-        match self.peers().ask_process(address, node_id, OLD_ADDRESS_TIMEOUT).await {
+        match self.peers.ask_process(address, node_id, OLD_ADDRESS_TIMEOUT).await {
             Ok(process) => Occupant::Member { process },
             Err(CallError::NobodyListens { .. } | CallError::Refused { .. }) => Occupant::NotTheMember,
-            Err(_) if self.peers().is_foreign_server(address, deadline).await => Occupant::NotTheMember,
+            Err(_) if self.peers.is_foreign_server(address, deadline).await => Occupant::NotTheMember,
             Err(_) => Occupant::Unknown,
         }
     }
@@ -344,13 +364,13 @@ mod tests {
     fn routed(size: u64, own: &[(u64, &str)], silent: &[u64], reported: &[(u64, &str)]) -> Vec<u64> {
         let sightings = |all: &[(u64, &str)]| -> BTreeSet<Sighting> {
             all.iter()
-                .map(|(node_id, at)| Sighting { node_id: *node_id, address: (*at).to_owned(), process: 7 })
+                .map(|(node_id, at)| Sighting { node_id: NodeId(*node_id), address: (*at).to_owned(), process: 7 })
                 .collect()
         };
-        let members: BTreeMap<u64, String> = (2..=size).map(|id| (id, "old".to_owned())).collect();
-        let voters: BTreeSet<u64> = (1..=size).collect();
-        let own = Survey { sightings: sightings(own), silent: silent.iter().copied().collect() };
-        find_moves(&members, &[voters], &own, &sightings(reported)).safe.into_keys().collect()
+        let members: BTreeMap<NodeId, String> = (2..=size).map(|id| (NodeId(id), "old".to_owned())).collect();
+        let voters: BTreeSet<NodeId> = (1..=size).map(NodeId).collect();
+        let own = Survey { sightings: sightings(own), silent: silent.iter().copied().map(NodeId).collect() };
+        find_moves(&members, &[voters], &own, &sightings(reported)).safe.into_keys().map(|id| id.0).collect()
     }
 
     #[test]

@@ -13,15 +13,17 @@ use openraft::ChangeMembers;
 use quorate_core::model::{Effect, Error, ErrorCode};
 use quorate_runtime::clock::monotonic;
 
+use super::MemberChanges;
 use super::change::MemberChangeError;
+use crate::authors::authored;
 use crate::leader::LeaderWatch;
 use crate::network::{
-    AdmitReply, AdmitRequest, Announcement, CallError, MessageKind, PeerIdentity, Peers, PromoteRequest, Rejection,
-    Rpc, Transport,
+    AdmitReply, AdmitRequest, Announcement, CallError, MessageKind, Peers, PromoteRequest, Rejection, Rpc, Transport,
 };
-use crate::replica::Replica;
-use crate::replica_options::NodeIdentity;
-use crate::{NodeAddress, SnapshotProgress, SupportedLevels, codec};
+use crate::state_machine::metrics_of;
+use crate::{
+    Applied, CommandBody, Lineage, NodeAddress, NodeId, NodeIdentity, Outcome, Propose as _, SupportedLevels, codec,
+};
 
 /// Time limit for one request to a member. Catching up may take longer; the request is then repeated.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,7 +35,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
 /// A node that asks to become a member.
 pub(crate) struct JoinRequest {
     /// The id reserved for it.
-    pub(crate) node_id: u64,
+    pub(crate) node_id: NodeId,
     /// Its addresses.
     pub(crate) address: NodeAddress,
     /// Whether it wants a vote.
@@ -71,19 +73,28 @@ pub async fn request_admission(
     announcement: Announcement,
 ) -> Result<NodeIdentity, AdmissionError> {
     // The joining node belongs to no cluster yet.
-    let peers = Peers::new(PeerIdentity { lineage: 0, node_id: 0 }, announcement, transport);
+    let peers = Peers::new(NodeIdentity { lineage: Lineage::NONE, node_id: NodeId::NONE }, announcement, transport);
+    ask_for_id(&peers, addresses, address).await
+}
+
+pub(super) async fn ask_for_id(
+    peers: &Peers,
+    addresses: &[String],
+    address: NodeAddress,
+) -> Result<NodeIdentity, AdmissionError> {
     let mut failures = Vec::new();
     for member in addresses {
         let payload = codec::encode(&AdmitRequest { address: address.clone() });
-        let reply = match peers.call(Rpc::Admit, member, 0, MessageKind::Admit, payload, REQUEST_TIMEOUT).await {
-            Ok(reply) => reply,
-            // Every other member would give the same answer.
-            Err(CallError::AddressTaken { reason }) => return Err(AdmissionError::AddressTaken(reason)),
-            Err(error) => {
-                failures.push(error.to_string());
-                continue;
-            }
-        };
+        let reply =
+            match peers.call(Rpc::Admit, member, NodeId::NONE, MessageKind::Admit, payload, REQUEST_TIMEOUT).await {
+                Ok(reply) => reply,
+                // Every other member would give the same answer.
+                Err(CallError::AddressTaken { reason }) => return Err(AdmissionError::AddressTaken(reason)),
+                Err(error) => {
+                    failures.push(error.to_string());
+                    continue;
+                }
+            };
         let answer: Result<Result<AdmitReply, String>, _> = codec::decode(&reply);
         match answer {
             Ok(Ok(AdmitReply { lineage, node_id })) => return Ok(NodeIdentity { lineage, node_id }),
@@ -94,56 +105,8 @@ pub async fn request_admission(
     Err(AdmissionError::NotAdmitted(failures.join("; ")))
 }
 
-/// Asks the cluster to make `replica` a learner that has caught up, and with `voter` a voter, until that is done or
-/// `deadline` passes.
-pub async fn request_promotion(
-    replica: &Replica,
-    addresses: &[String],
-    address: NodeAddress,
-    voter: bool,
-    deadline: Instant,
-) -> Result<(), String> {
-    let node_id = replica.identity().node_id;
-    let mut asked = 0;
-    let mut leader: Option<(u64, String)> = None;
-    // The last error from the leader: it is more useful than a timeout or another node's redirection.
-    let mut refused = None;
-    loop {
-        let (to, member) = leader.take().unwrap_or_else(|| (0, addresses[asked % addresses.len()].clone()));
-        asked += 1;
-        let payload = codec::encode(&PromoteRequest { node_id, address: address.clone(), voter });
-        let left = deadline.saturating_duration_since(monotonic());
-        let called = tokio::select! {
-            biased;
-            called = replica.peers().call(Rpc::Promote, &member, to, MessageKind::Promote, payload, left) => called,
-            // The address of a former leader may be silent until the deadline.
-            () = await_new_leader(replica.leader().clone(), to, &member), if to != 0 => continue,
-        };
-        let failure = match called {
-            Ok(reply) => match codec::decode::<Result<(), Rejection>>(&reply) {
-                Ok(Ok(())) => return Ok(()),
-                Ok(Err(Rejection::NotLeader { leader: Some((id, at)) })) => {
-                    // A node that has moved may lead before its address is stored.
-                    leader = Some((id, if id == node_id { address.peer.clone() } else { at.peer }));
-                    "the leader changed".to_owned()
-                }
-                Ok(Err(Rejection::NotLeader { leader: None })) => "no leader is known".to_owned(),
-                Ok(Err(Rejection::NotConfirmed(reason))) => refused.insert(reason).clone(),
-                Err(error) => error.to_string(),
-            },
-            // A permanent error: that node belongs to another cluster, or to none.
-            Err(error) if error.is_refusal() => return Err(error.to_string()),
-            Err(error) => error.to_string(),
-        };
-        if monotonic() + PAUSE >= deadline {
-            return Err(refused.unwrap_or(failure));
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
-}
-
 /// Returns once `watch` changes to another leader than `leader` at `peer`. What it knows now may be out of date.
-async fn await_new_leader(mut watch: LeaderWatch, leader: u64, peer: &str) {
+async fn await_new_leader(mut watch: LeaderWatch, leader: NodeId, peer: &str) {
     let before = watch.current();
     while watch.changed().await {
         let now = watch.current();
@@ -154,42 +117,83 @@ async fn await_new_leader(mut watch: LeaderWatch, leader: u64, peer: &str) {
     std::future::pending::<()>().await;
 }
 
-impl Replica {
-    /// The received part of the snapshot that another node is sending; `None` if there is none.
-    #[must_use]
-    pub fn snapshot_arrival(&self) -> Option<SnapshotProgress> {
-        self.snapshots().arrival()
+impl MemberChanges {
+    /// Asks the cluster to make this node a learner that has caught up, and with `voter` a voter, until that is done or
+    /// `deadline` passes.
+    pub async fn request_promotion(
+        &self,
+        addresses: &[String],
+        address: NodeAddress,
+        voter: bool,
+        deadline: Instant,
+    ) -> Result<(), String> {
+        let node_id = self.peers.node_id();
+        let mut asked = 0;
+        let mut leader: Option<(NodeId, String)> = None;
+        // The last error from the leader: it is more useful than a timeout or another node's redirection.
+        let mut refused = None;
+        loop {
+            let (to, member) =
+                leader.take().unwrap_or_else(|| (NodeId::NONE, addresses[asked % addresses.len()].clone()));
+            asked += 1;
+            let payload = codec::encode(&PromoteRequest { node_id, address: address.clone(), voter });
+            let left = deadline.saturating_duration_since(monotonic());
+            let called = tokio::select! {
+                biased;
+                called = self.peers.call(Rpc::Promote, &member, to, MessageKind::Promote, payload, left) => called,
+                // The address of a former leader may be silent until the deadline.
+                () = await_new_leader(self.leader.clone(), to, &member), if to != NodeId::NONE => continue,
+            };
+            let failure = match called {
+                Ok(reply) => match codec::decode::<Result<(), Rejection>>(&reply) {
+                    Ok(Ok(())) => return Ok(()),
+                    Ok(Err(Rejection::NotLeader { leader: Some((id, at)) })) => {
+                        // A node that has moved may lead before its address is stored.
+                        leader = Some((id, if id == node_id { address.peer.clone() } else { at.peer }));
+                        "the leader changed".to_owned()
+                    }
+                    Ok(Err(Rejection::NotLeader { leader: None })) => "no leader is known".to_owned(),
+                    Ok(Err(Rejection::NotConfirmed(reason))) => refused.insert(reason).clone(),
+                    Err(error) => error.to_string(),
+                },
+                // A permanent error: that node belongs to another cluster, or to none.
+                Err(error) if error.is_refusal() => return Err(error.to_string()),
+                Err(error) => error.to_string(),
+            };
+            if monotonic() + PAUSE >= deadline {
+                return Err(refused.unwrap_or(failure));
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
     }
 
     /// Returns the member at the peer address `peer`.
     ///
     /// A removed node does not count from the moment its removal is reported to the requester: operators remove a node
     /// right before another one comes to its address.
-    pub(crate) async fn member_at(&self, peer: &str, deadline: Instant) -> Result<Option<u64>, String> {
+    pub(crate) async fn member_at(&self, peer: &str, deadline: Instant) -> Result<Option<NodeId>, String> {
         let found = || {
-            let metrics = self.metrics();
-            let retired = self.retired();
+            let metrics = metrics_of(&self.raft);
             let members = metrics.membership_config.membership().nodes();
             let there = members.filter(|(_, address)| address.peer == peer).map(|(node_id, _)| *node_id);
-            there.filter(|node_id| !retired.contains(node_id)).min()
+            there.filter(|node_id| !self.tables.is_retired(*node_id)).min()
         };
         if found().is_none() {
             return Ok(None);
         }
-        self.catch_up(deadline).await.map_err(|error| error.message)?;
+        self.read_index.catch_up(&self.tables.applied, deadline).await.map_err(|error| error.message)?;
         Ok(found())
     }
 
-    /// Waits until this node has applied everything that was committed before the call.
-    pub(crate) async fn catch_up(&self, deadline: Instant) -> Result<(), Error> {
-        let index = self.read_index().get(deadline).await?;
-        let mut applied = self.applied();
-        let reached = applied.wait_for(|mark| mark.revision >= index);
-        match tokio::time::timeout_at(deadline.into(), reached).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) | Err(_) => {
-                Err(Error::new(ErrorCode::Unavailable, "the node did not catch up with the cluster in time"))
+    /// Reserves an id for the node at `address`.
+    pub(crate) async fn admit(&self, address: NodeAddress, deadline: Instant) -> Result<AdmitReply, String> {
+        let body = authored(self.tables.settings().level, CommandBody::AdmitNode(address));
+        match self.proposer.propose(body, deadline).await {
+            Ok(Applied { outcome: Outcome::Admitted { node_id }, .. }) => {
+                Ok(AdmitReply { lineage: self.peers.me().lineage, node_id })
             }
+            Ok(Applied { outcome, .. }) => Err(format!("the cluster answered an admission with {outcome:?}")),
+            Err(error) => Err(error.to_string()),
         }
     }
 
@@ -198,19 +202,19 @@ impl Replica {
     pub(crate) async fn promote_here(&self, joining: JoinRequest) -> Result<(), MemberChangeError> {
         let JoinRequest { node_id, address, voter, levels } = joining;
         {
-            let _turn = self.changing().lock().await;
+            let _turn = self.turn.lock().await;
             let membership = self.settled_membership().await?;
             // The node may have been removed while this waited for the lock, and openraft would take it back.
             self.is_member(&membership, node_id)?;
             // The level cannot be raised in the meantime: that takes the same lock.
             self.log_applied().await?;
-            let level = self.settings().level;
+            let level = self.tables.settings().level;
             if !levels.include(level) {
                 return Err(MemberChangeError::LevelUnsupported { node_id, supported: levels, level });
             }
-            let known = self.status().members.into_iter().find(|member| member.node_id == node_id);
+            let known = metrics_of(&self.raft).membership_config.membership().get_node(&node_id).cloned();
             match known {
-                Some(known) if known.address == address => {}
+                Some(known) if known == address => {}
                 // The node joined before with wrong addresses, or it has moved.
                 Some(_) => self.move_member(node_id, address).await?,
                 None => {
@@ -223,7 +227,7 @@ impl Replica {
         self.caught_up(node_id, monotonic() + CATCH_UP_TIMEOUT).await?;
         if voter {
             let asked = self.may_vote(node_id).await?;
-            let _turn = self.changing().lock().await;
+            let _turn = self.turn.lock().await;
             self.give_vote(node_id, asked).await?;
         }
         Ok(())
@@ -242,8 +246,8 @@ impl From<MemberChangeError> for Rejection {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Connections;
     use crate::testing::quick_replica;
+    use crate::{Connections, Replica};
 
     fn address(port: u16) -> NodeAddress {
         NodeAddress { client: format!("127.0.0.1:{port}"), peer: format!("127.0.0.1:{port}") }
@@ -252,29 +256,30 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_promotion_that_waited_for_a_removal_brings_nobody_back() {
         let dir = tempfile::tempdir().unwrap();
-        let options = quick_replica(dir.path(), NodeIdentity { lineage: 0xabc, node_id: NodeIdentity::FIRST_NODE_ID });
+        let options = quick_replica(dir.path(), NodeIdentity { lineage: Lineage(0xabc), node_id: NodeId::FIRST });
         Replica::format(dir.path(), options.membership, &options.store).await.unwrap();
         let replica = Replica::open(options, Arc::new(Connections::default())).await.unwrap();
         replica.bootstrap(address(1)).await.unwrap();
-        let leads = replica.raft().wait(Some(Duration::from_secs(10)));
+        let leads = replica.raft.wait(Some(Duration::from_secs(10)));
         // The members are the first entry, and the leader's own is the second.
         let led = leads.metrics(|metrics| metrics.last_applied.is_some_and(|id| id.index >= 1), "a leader of one");
         led.await.unwrap();
         // The log is so short that a node without any of it has caught up.
-        let second = || JoinRequest { node_id: 2, address: address(2), voter: false, levels: SupportedLevels::OURS };
-        replica.promote_here(second()).await.unwrap();
+        let second =
+            || JoinRequest { node_id: NodeId(2), address: address(2), voter: false, levels: SupportedLevels::OURS };
+        replica.members.promote_here(second()).await.unwrap();
 
-        let turn = replica.changing().lock().await;
+        let turn = replica.members.turn.lock().await;
         let waiting = {
             let replica = Arc::clone(&replica);
             let second = second();
-            tokio::spawn(async move { replica.promote_here(second).await })
+            tokio::spawn(async move { replica.members.promote_here(second).await })
         };
-        assert!(replica.remove_member(2).await.unwrap().changed);
+        assert!(replica.members.remove_member(NodeId(2)).await.unwrap().changed);
         drop(turn);
         let refused = waiting.await.unwrap().expect_err("it was removed");
-        assert_eq!(refused, MemberChangeError::Removed { node_id: 2 });
-        assert!(replica.status().members.iter().all(|member| member.node_id != 2));
+        assert_eq!(refused, MemberChangeError::Removed { node_id: NodeId(2) });
+        assert!(replica.status().members.iter().all(|member| member.node_id != NodeId(2)));
         replica.shutdown().await;
     }
 }

@@ -5,17 +5,17 @@
 //! before it hands over, twice as long after each recent hand-over.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_core::model::{Effect, Error, ErrorCode, PlaceName};
+use quorate_core::model::{Backoff, Effect, Error, ErrorCode, PlaceName};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
 
+use super::MemberChanges;
 use super::safety_rules;
-use crate::leader::LeaderWatch;
-use crate::replica::Replica;
-use crate::{CommandBody, FeatureLevel, Propose};
+use crate::authors::authored;
+use crate::{CommandBody, FeatureLevel, NodeId, Propose};
 
 /// A voter in the home region must have been able to lead for this long before it gets leadership.
 const MIN_BACKOFF: Duration = Duration::from_secs(2);
@@ -30,11 +30,11 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Computes the wait from earlier hand-overs.
 #[derive(Debug, Default)]
-struct BackOff {
+struct HandOvers {
     handed_over: VecDeque<Instant>,
 }
 
-impl BackOff {
+impl HandOvers {
     fn note(&mut self, now: Instant) {
         self.handed_over.push_back(now);
         if self.handed_over.len() > MAX_HANDOVERS {
@@ -45,19 +45,19 @@ impl BackOff {
     fn pause(&mut self, now: Instant) -> Duration {
         self.handed_over.retain(|at| now.saturating_duration_since(*at) < HANDOVER_LIFETIME);
         let times = u32::try_from(self.handed_over.len()).expect("few are remembered");
-        (MIN_BACKOFF * 2_u32.pow(times)).min(MAX_BACKOFF)
+        Backoff::new(MIN_BACKOFF, MAX_BACKOFF).nth(times)
     }
 }
 
-impl Replica {
+impl MemberChanges {
     /// Sets the home region; `None` for anywhere. Returns whether that changed anything, compared with what was committed
     /// before the call.
     pub async fn set_home_region(&self, region: Option<PlaceName>, deadline: Instant) -> Result<bool, Error> {
         let unchanged = |error: Error| {
             Error { message: format!("nothing was changed: {}", error.message), ..error }.with_effect(Effect::None)
         };
-        self.catch_up(deadline).await.map_err(unchanged)?;
-        let settings = self.settings();
+        self.read_index.catch_up(&self.tables.applied, deadline).await.map_err(unchanged)?;
+        let settings = self.tables.settings();
         let refused = |why: String| Err(unchanged(Error::new(ErrorCode::WrongState, why)));
         if settings.level < FeatureLevel::LOCALITIES {
             let level = settings.level;
@@ -69,13 +69,13 @@ impl Replica {
         }
         if let Some(region) = &region {
             let membership = self.membership();
-            let of = |id: &u64| settings.localities.get(id).and_then(|locality| locality.region.as_ref());
+            let of = |id: &NodeId| settings.localities.get(id).and_then(|locality| locality.region.as_ref());
             if !membership.voters.iter().any(|id| of(id) == Some(region)) {
                 return refused(format!("no voter is in region {region}; see `node.region`"));
             }
         }
         let changed = settings.home_region != region;
-        match self.proposer().propose(self.authored(CommandBody::SetHomeRegion { region }), deadline).await {
+        match self.proposer.propose(authored(settings.level, CommandBody::SetHomeRegion { region }), deadline).await {
             Ok(applied) => match applied.outcome.refusal() {
                 Some(refusal) => refused(format!("the cluster refused it: {refusal:?}")),
                 None => Ok(changed),
@@ -86,23 +86,21 @@ impl Replica {
 
     /// Whether this node leads from outside of the home region.
     fn leads_outside_home(&self) -> bool {
-        self.leader().leads() && !self.settings().is_home(self.node_id())
+        self.leader.leads() && !self.tables.settings().is_home(self.peers.node_id())
     }
 
     /// Moves leadership to the home region, as long as the replica lives.
-    pub(crate) async fn run_leader_placement(replica: Weak<Self>, mut leader: LeaderWatch) {
-        let Some(mut settings) = replica.upgrade().map(|replica| replica.watch_settings()) else { return };
-        let mut back_off = BackOff::default();
+    pub(crate) async fn run_leader_placement(self: Arc<Self>) {
+        let mut leader = self.leader.clone();
+        let mut settings = self.tables.settings.clone();
+        let mut hand_overs = HandOvers::default();
         let mut able_since = None;
         loop {
-            let Some(now) = replica.upgrade() else { return };
-            if now.leads_outside_home() {
-                now.try_home_handover(&mut able_since, &mut back_off).await;
-                drop(now);
+            if self.leads_outside_home() {
+                self.try_home_handover(&mut able_since, &mut hand_overs).await;
                 tokio::time::sleep(CHECK_INTERVAL).await;
                 continue;
             }
-            drop(now);
             able_since = None;
             let more = tokio::select! {
                 more = leader.changed() => more,
@@ -115,24 +113,24 @@ impl Replica {
     }
 
     /// Hands over, if a voter in the home region has been able to lead for long enough.
-    async fn try_home_handover(self: &Arc<Self>, able_since: &mut Option<Instant>, back_off: &mut BackOff) {
-        let settings = self.settings();
+    async fn try_home_handover(self: &Arc<Self>, able_since: &mut Option<Instant>, hand_overs: &mut HandOvers) {
+        let settings = self.tables.settings();
         let Some(node_id) = safety_rules::successor_at_home(&self.membership(), |id| settings.is_home(id)) else {
             *able_since = None;
             return;
         };
         let now = monotonic();
         let since = *able_since.get_or_insert(now);
-        if now.saturating_duration_since(since) < back_off.pause(now) {
+        if now.saturating_duration_since(since) < hand_overs.pause(now) {
             return;
         }
         // A change to the members holds the lock; the next check is soon.
-        let Ok(_turn) = self.changing().try_lock() else { return };
+        let Ok(_turn) = self.turn.try_lock() else { return };
         *able_since = None;
-        back_off.note(now);
+        hand_overs.note(now);
         match self.transfer_here(Some(node_id)).await {
-            Ok(done) => log_info!(leader = done.leader, term = done.term, "leadership moved to the home region"),
-            Err(error) => log_info!(%error, to = node_id, "leadership did not move to the home region"),
+            Ok(done) => log_info!(leader = done.leader.0, term = done.term, "leadership moved to the home region"),
+            Err(error) => log_info!(%error, to = node_id.0, "leadership did not move to the home region"),
         }
     }
 }
@@ -141,15 +139,15 @@ impl Replica {
 mod tests {
     use super::*;
     use crate::testing::quick_replica;
-    use crate::{Connections, NodeIdentity};
+    use crate::{Connections, Lineage, NodeId, NodeIdentity, Replica};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn without_a_leader_the_home_region_stays_and_the_operator_is_told() {
         let dir = tempfile::tempdir().unwrap();
-        let options = quick_replica(dir.path(), NodeIdentity { lineage: 7, node_id: 2 });
+        let options = quick_replica(dir.path(), NodeIdentity { lineage: Lineage(7), node_id: NodeId(2) });
         Replica::format(dir.path(), options.membership, &options.store).await.unwrap();
         let replica = Replica::open(options, Arc::new(Connections::default())).await.unwrap();
-        let asked = replica.set_home_region(None, monotonic() + Duration::from_millis(100)).await;
+        let asked = replica.members.set_home_region(None, monotonic() + Duration::from_millis(100)).await;
         let error = asked.expect_err("nobody leads");
         assert!(error.message.starts_with("nothing was changed: "), "{error:?}");
         replica.shutdown().await;
@@ -159,19 +157,19 @@ mod tests {
     fn each_hand_over_makes_the_next_one_wait_twice_as_long_until_it_is_forgotten() {
         let begin = Instant::now();
         let second = Duration::from_secs(1);
-        let mut back_off = BackOff::default();
+        let mut hand_overs = HandOvers::default();
         let mut pauses = Vec::new();
         for time in 0..12 {
             let now = begin + second * time;
-            pauses.push(back_off.pause(now).as_secs());
-            back_off.note(now);
+            pauses.push(hand_overs.pause(now).as_secs());
+            hand_overs.note(now);
         }
         assert_eq!(pauses, [2, 4, 8, 16, 32, 64, 128, 256, 512, 600, 600, 600]);
         for time in 0..1000 {
-            back_off.note(begin + second * time);
+            hand_overs.note(begin + second * time);
         }
-        assert_eq!(back_off.handed_over.len(), MAX_HANDOVERS);
-        assert_eq!(back_off.pause(begin + second * 1000), MAX_BACKOFF);
-        assert_eq!(back_off.pause(begin + second * 999 + HANDOVER_LIFETIME), MIN_BACKOFF);
+        assert_eq!(hand_overs.handed_over.len(), MAX_HANDOVERS);
+        assert_eq!(hand_overs.pause(begin + second * 1000), MAX_BACKOFF);
+        assert_eq!(hand_overs.pause(begin + second * 999 + HANDOVER_LIFETIME), MIN_BACKOFF);
     }
 }

@@ -12,21 +12,23 @@ use std::time::{Duration, Instant};
 use openraft::metrics::RaftMetrics;
 use quorate_runtime::clock::monotonic;
 
+use super::MemberChanges;
 use super::change::{MemberChange, MemberChangeError, MemberChangeResult};
 use super::safety_rules;
 use super::safety_rules::MembershipView;
+use crate::NodeId;
 use crate::openraft_types::TypeConfig;
-use crate::replica::Replica;
+use crate::state_machine::{election_timeout, metrics_of};
 
 /// Interval of the checks of who answers.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The number of consecutive elections that may fail before the outcome is called unknown.
 const ELECTIONS: u32 = 4;
 
-impl Replica {
+impl MemberChanges {
     /// For a node that is about to stop: if it leads, makes another voter the leader and returns its id. `None` if it
     /// does not lead, or is the only voter: then nobody waits for it.
-    pub async fn hand_over(self: &Arc<Self>) -> Result<Option<u64>, MemberChangeError> {
+    pub async fn hand_over(self: &Arc<Self>) -> Result<Option<NodeId>, MemberChangeError> {
         loop {
             let membership = self.membership();
             if !membership.leads || membership.voters.iter().all(|id| *id == membership.me) {
@@ -42,19 +44,19 @@ impl Replica {
 
     /// On the leader: makes `to` the leader, or by default a voter of the home region, or the voter with the most of
     /// the log.
-    pub(super) async fn transfer_here(&self, to: Option<u64>) -> Result<MemberChangeResult, MemberChangeError> {
-        let settings = self.settings();
+    pub(super) async fn transfer_here(&self, to: Option<NodeId>) -> Result<MemberChangeResult, MemberChangeError> {
+        let settings = self.tables.settings();
         let at_home = |id| settings.is_home(id);
         let (membership, node_id) =
             self.check_members(|membership, _| safety_rules::successor(membership, to, at_home)).await?;
         let Some(node_id) = node_id else {
             return Ok(MemberChangeResult { leader: membership.me, term: membership.term, changed: false });
         };
-        let timeout = self.election_timeout();
-        let pause = self.proposer().pause(monotonic() + timeout).await;
+        let timeout = election_timeout(&self.raft);
+        let pause = self.proposer.pause(monotonic() + timeout).await;
         let _pause = pause.ok_or(MemberChangeError::NotDrained { waited: timeout })?;
         self.has_all(node_id, membership.term, timeout).await?;
-        self.raft().trigger().transfer_leader(node_id).await.map_err(|e| MemberChangeError::Unknown(e.to_string()))?;
+        self.raft.trigger().transfer_leader(node_id).await.map_err(|e| MemberChangeError::Unknown(e.to_string()))?;
         match self.await_new_leader(node_id, membership.term, timeout * ELECTIONS).await? {
             // If no particular node was requested, any other one will do.
             done if done.leader == node_id || (to.is_none() && done.leader != membership.me) => Ok(done),
@@ -69,7 +71,7 @@ impl Replica {
         rule: impl Fn(&MembershipView, Instant) -> Result<T, MemberChangeError>,
     ) -> Result<(MembershipView, T), MemberChangeError> {
         let asked = monotonic();
-        let deadline = asked + self.election_timeout();
+        let deadline = asked + election_timeout(&self.raft);
         loop {
             let membership = self.membership();
             if !membership.leads {
@@ -89,28 +91,22 @@ impl Replica {
 
     /// This node's current view of the members.
     pub(super) fn membership(&self) -> MembershipView {
-        let membership = MembershipView::new(&self.metrics(), self.election_timeout());
-        MembershipView { cannot_lead: self.peers().cannot_lead(), ..membership }
-    }
-
-    /// How long followers keep a leader that they do not hear from, and how long this leader counts a silent member as
-    /// answering.
-    pub(crate) fn election_timeout(&self) -> Duration {
-        Duration::from_millis(self.raft().config().election_timeout_max)
+        let membership = MembershipView::new(&metrics_of(&self.raft), election_timeout(&self.raft));
+        MembershipView { cannot_lead: self.peers.cannot_lead(), ..membership }
     }
 
     pub(super) fn not_leader(&self) -> MemberChangeError {
-        MemberChangeError::NotLeader { leader: self.leader().current() }
+        MemberChangeError::NotLeader { leader: self.leader.current() }
     }
 
     /// Waits until `node_id` has the whole log of this leader.
-    async fn has_all(&self, node_id: u64, term: u64, timeout: Duration) -> Result<(), MemberChangeError> {
+    async fn has_all(&self, node_id: NodeId, term: u64, timeout: Duration) -> Result<(), MemberChangeError> {
         let settled = move |metrics: &RaftMetrics<TypeConfig>| {
             let membership = MembershipView::new(metrics, timeout);
             !membership.leads || membership.term != term || membership.behind(node_id) == 0
         };
         // The result is checked below, whether or not the wait succeeded.
-        let _ = self.raft().wait(Some(timeout)).metrics(settled, "the next leader to have the whole log").await;
+        let _ = self.raft.wait(Some(timeout)).metrics(settled, "the next leader to have the whole log").await;
         let membership = self.membership();
         if !membership.leads || membership.term != term {
             return Err(self.not_leader());
@@ -124,13 +120,13 @@ impl Replica {
     /// Waits until a new leader is known, and returns it.
     async fn await_new_leader(
         &self,
-        node_id: u64,
+        node_id: NodeId,
         term: u64,
         timeout: Duration,
     ) -> Result<MemberChangeResult, MemberChangeError> {
         let led =
             move |metrics: &RaftMetrics<TypeConfig>| metrics.current_term > term && metrics.current_leader.is_some();
-        match self.raft().wait(Some(timeout)).metrics(led, "another leader").await {
+        match self.raft.wait(Some(timeout)).metrics(led, "another leader").await {
             Ok(RaftMetrics { current_leader: Some(leader), current_term: term, .. }) => {
                 Ok(MemberChangeResult { leader, term, changed: true })
             }

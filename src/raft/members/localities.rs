@@ -1,7 +1,7 @@
 //! Keeps the replicated localities equal to those that the members report; on the leader.
 
 use std::collections::BTreeMap;
-use std::sync::Weak;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::model::Locality;
@@ -9,29 +9,35 @@ use quorate_runtime::{log_debug, log_info};
 
 use crate::attempt::Attempt;
 use crate::leader::LeaderWatch;
-use crate::replica::Replica;
-use crate::{Applied, ClusterSettings, CommandBody, FeatureLevel, Outcome};
+use crate::network::Peers;
+use crate::propose::Proposer;
+use crate::state_machine::AppliedTables;
+use crate::{Applied, ClusterSettings, CommandBody, FeatureLevel, NodeId, Outcome};
 
 /// Interval of the checks that reported localities are replicated: a proposal may fail.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for one proposal before the next check.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl Replica {
+/// The task that replicates them.
+pub(crate) struct LocalityTask {
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) leader: LeaderWatch,
+    pub(crate) tables: AppliedTables,
+    pub(crate) proposer: Arc<Proposer>,
+}
+
+impl LocalityTask {
     /// Replicates reported localities, as long as the replica lives.
-    pub(crate) async fn replicate_localities(replica: Weak<Self>, mut leader: LeaderWatch) {
-        let Some(mut announcement_changes) = replica.upgrade().map(|replica| replica.peers().announcement_changes())
-        else {
-            return;
-        };
-        let Some(mut settings) = replica.upgrade().map(|replica| replica.watch_settings()) else { return };
+    pub(crate) async fn run(self) {
+        let mut leader = self.leader.clone();
+        let mut announcement_changes = self.peers.announcement_changes();
+        let mut settings = self.tables.settings.clone();
         loop {
-            let Some(now) = replica.upgrade() else { return };
-            let unsaid = now.misplaced();
+            let unsaid = self.misplaced();
             for (node_id, locality) in &unsaid {
-                now.place_member(*node_id, locality.clone()).await;
+                self.place_member(*node_id, locality.clone()).await;
             }
-            drop(now);
             let wait_again = async {
                 tokio::select! {
                     // Without a change of the leader, the reports or the settings, there is nothing to do.
@@ -52,29 +58,30 @@ impl Replica {
     }
 
     /// The members whose reported locality differs from the replicated one, if this node leads and may change it.
-    fn misplaced(&self) -> BTreeMap<u64, Locality> {
-        let settings = self.settings();
-        if !self.leader().leads() || settings.level < FeatureLevel::LOCALITIES {
+    fn misplaced(&self) -> BTreeMap<NodeId, Locality> {
+        let settings = self.tables.settings();
+        if !self.leader.leads() || settings.level < FeatureLevel::LOCALITIES {
             return BTreeMap::new();
         }
-        let heard = self.peers().heard();
-        let own = &self.peers().announcement().locality;
-        let said = self.leader().members().into_iter().filter_map(|id| {
-            let said = if id == self.node_id() { Some(own) } else { heard.get(&id).map(|(_, said)| &said.locality) };
+        let heard = self.peers.heard();
+        let own = &self.peers.announcement().locality;
+        let said = self.leader.members().into_iter().filter_map(|id| {
+            let said =
+                if id == self.peers.node_id() { Some(own) } else { heard.get(&id).map(|(_, said)| &said.locality) };
             said.map(|locality| (id, locality.clone()))
         });
         said.filter(|(id, said)| replicated(&settings, *id) != *said).collect()
     }
 
-    async fn place_member(&self, node_id: u64, locality: Locality) {
+    async fn place_member(&self, node_id: NodeId, locality: Locality) {
         let body = CommandBody::PlaceNode { node_id, locality };
-        match tokio::time::timeout(PROPOSAL_TIMEOUT, self.proposer().propose_here(rand::random(), body)).await {
+        match tokio::time::timeout(PROPOSAL_TIMEOUT, self.proposer.propose_here(rand::random(), body)).await {
             Ok(Attempt::Applied(Applied { outcome: Outcome::Done, .. })) => {
-                log_info!(member = node_id, "the region and zone of this member were replicated");
+                log_info!(member = node_id.0, "the region and zone of this member were replicated");
             }
             // The next check shows the outcome.
             other => log_debug!(
-                member = node_id,
+                member = node_id.0,
                 ?other,
                 "the region and zone of this member are not replicated \
                                                                 yet"
@@ -83,6 +90,6 @@ impl Replica {
     }
 }
 
-fn replicated(settings: &ClusterSettings, node_id: u64) -> Locality {
+fn replicated(settings: &ClusterSettings, node_id: NodeId) -> Locality {
     settings.localities.get(&node_id).cloned().unwrap_or_default()
 }

@@ -6,7 +6,7 @@
 //! elections; then it stops being a member. The leader hands over before it loses its vote.
 
 use std::collections::BTreeSet;
-use std::sync::Weak;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use openraft::ChangeMembers;
@@ -15,13 +15,14 @@ use openraft::metrics::RaftMetrics;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
 
+use super::MemberChanges;
 use super::change::{MemberChangeError, MemberChangeResult};
 use super::safety_rules;
 use super::safety_rules::MembershipView;
-use crate::NodeAddress;
-use crate::leader::LeaderWatch;
+use crate::authors::{authored, current_author};
 use crate::openraft_types::{LogId, TypeConfig};
-use crate::replica::Replica;
+use crate::state_machine::{election_timeout, metrics_of};
+use crate::{Command, CommandBody, FeatureLevel, NodeAddress, NodeId};
 
 /// Time limit for a majority to confirm a change, after which its outcome is unknown.
 pub(super) const COMMIT_LIMIT: Duration = Duration::from_secs(20);
@@ -32,11 +33,11 @@ const SETTLE_EVERY: Duration = Duration::from_millis(100);
 /// Time limit for a leader to apply earlier changes to the members.
 pub(super) const APPLY_LIMIT: Duration = Duration::from_secs(5);
 
-type Members = ChangeMembers<u64, NodeAddress>;
+type Members = ChangeMembers<NodeId, NodeAddress>;
 
-impl Replica {
+impl MemberChanges {
     /// Gives `node_id` a vote, once it has caught up.
-    pub(super) async fn promote_member(&self, node_id: u64) -> Result<MemberChangeResult, MemberChangeError> {
+    pub(super) async fn promote_member(&self, node_id: NodeId) -> Result<MemberChangeResult, MemberChangeError> {
         let membership = self.settled_membership().await?;
         if !self.is_member(&membership, node_id)? {
             return Err(MemberChangeError::UnknownNode { node_id });
@@ -51,7 +52,7 @@ impl Replica {
     }
 
     /// Waits until a member may get a vote. Returns the time since which the voters needed for it have answered.
-    pub(super) async fn may_vote(&self, node_id: u64) -> Result<Instant, MemberChangeError> {
+    pub(super) async fn may_vote(&self, node_id: NodeId) -> Result<Instant, MemberChangeError> {
         let (_, asked) = self
             .check_members(|membership, asked| safety_rules::may_vote(membership, node_id, asked).map(|()| asked))
             .await?;
@@ -62,7 +63,7 @@ impl Replica {
     /// that nobody else changes the members.
     pub(super) async fn give_vote(
         &self,
-        node_id: u64,
+        node_id: NodeId,
         asked: Instant,
     ) -> Result<MemberChangeResult, MemberChangeError> {
         let membership = self.settled_membership().await?;
@@ -78,7 +79,7 @@ impl Replica {
     }
 
     /// Makes `node_id` a learner that keeps its data.
-    pub(super) async fn demote_member(&self, node_id: u64) -> Result<MemberChangeResult, MemberChangeError> {
+    pub(super) async fn demote_member(&self, node_id: NodeId) -> Result<MemberChangeResult, MemberChangeError> {
         let membership = self.settled_membership().await?;
         if !self.is_member(&membership, node_id)? {
             return Err(MemberChangeError::UnknownNode { node_id });
@@ -91,7 +92,7 @@ impl Replica {
     }
 
     /// Removes `node_id` for good.
-    pub(super) async fn remove_member(&self, node_id: u64) -> Result<MemberChangeResult, MemberChangeError> {
+    pub(super) async fn remove_member(&self, node_id: NodeId) -> Result<MemberChangeResult, MemberChangeError> {
         let membership = self.settled_membership().await?;
         match self.is_member(&membership, node_id) {
             Ok(true) => {}
@@ -104,14 +105,14 @@ impl Replica {
         if voted || node_id == membership.me {
             self.take_vote(&membership, node_id).await?;
         }
-        self.read_leases().dismiss(node_id).await;
+        self.read_leases.dismiss(node_id).await;
         let removed = self.commit(ChangeMembers::RemoveNodes(BTreeSet::from([node_id]))).await;
         removed.map_err(|error| if voted { error.into_interrupted() } else { error })?;
         Ok(MemberChangeResult { changed: true, ..unchanged(&membership) })
     }
 
     /// Takes the vote of a voter. If that is the leader, it hands over instead, and the new leader must be asked.
-    async fn take_vote(&self, membership: &MembershipView, node_id: u64) -> Result<(), MemberChangeError> {
+    async fn take_vote(&self, membership: &MembershipView, node_id: NodeId) -> Result<(), MemberChangeError> {
         let mut next = membership.voters.clone();
         next.remove(&node_id);
         let (membership, ()) =
@@ -129,7 +130,7 @@ impl Replica {
                 let matched = metrics.replication.as_ref().and_then(|all| all.get(&node_id).copied().flatten());
                 matched.is_none_or(|matched| matched.index >= at)
             };
-            let _ = self.raft().wait(Some(self.election_timeout())).metrics(heard, "a node to lose its vote").await;
+            let _ = self.raft.wait(Some(election_timeout(&self.raft))).metrics(heard, "a node to lose its vote").await;
         }
         Ok(())
     }
@@ -152,7 +153,7 @@ impl Replica {
     /// Waits until the membership that this leader uses is applied: until then it may not know all removed members.
     async fn members_applied(&self) -> Result<(), MemberChangeError> {
         let at = self.members_since();
-        let mut applied = self.applied();
+        let mut applied = self.tables.applied.clone();
         let reached = applied.wait_for(|mark| mark.revision.index() >= at.map_or(0, |id| id.index));
         match tokio::time::timeout(APPLY_LIMIT, reached).await {
             Ok(Ok(_)) if self.membership().leads => Ok(()),
@@ -163,14 +164,15 @@ impl Replica {
 
     /// The log entry of the current membership, committed or not.
     fn members_since(&self) -> Option<LogId> {
-        *self.metrics().membership_config.log_id()
+        *metrics_of(&self.raft).membership_config.log_id()
     }
 
     /// Finishes changes that an earlier leader left half made, as soon as this node leads. Runs as long as the replica
     /// lives.
     ///
     /// Retries until it succeeds: a new leader may have no lease yet, and no later event would trigger another attempt.
-    pub(crate) async fn finish_joint_changes(replica: Weak<Self>, mut leader: LeaderWatch) {
+    pub(crate) async fn finish_joint_changes(self: Arc<Self>) {
+        let mut leader = self.leader.clone();
         let mut told = None;
         loop {
             if !leader.leads_joint_membership() {
@@ -180,16 +182,14 @@ impl Replica {
                 }
                 continue;
             }
-            let Some(replica) = replica.upgrade() else { return };
             // Whoever holds the lock finishes the change.
-            if let Ok(_turn) = replica.changing().try_lock()
-                && let Err(error) = replica.settled_membership().await
+            if let Ok(_turn) = self.turn.try_lock()
+                && let Err(error) = self.settled_membership().await
                 && told.as_ref() != Some(&error)
             {
                 log_info!(%error, "an interrupted change of the members is not finished yet");
                 told = Some(error);
             }
-            drop(replica);
             if tokio::time::timeout(SETTLE_EVERY, leader.changed()).await == Ok(false) {
                 return;
             }
@@ -197,15 +197,15 @@ impl Replica {
     }
 
     /// Waits until a member lacks only a few log entries.
-    pub(super) async fn caught_up(&self, node_id: u64, deadline: Instant) -> Result<(), MemberChangeError> {
-        let timeout = self.election_timeout();
+    pub(super) async fn caught_up(&self, node_id: NodeId, deadline: Instant) -> Result<(), MemberChangeError> {
+        let timeout = election_timeout(&self.raft);
         let reached = move |metrics: &RaftMetrics<TypeConfig>| {
             let membership = MembershipView::new(metrics, timeout);
             !membership.leads || safety_rules::caught_up(&membership, node_id).is_ok()
         };
         let left = deadline.saturating_duration_since(monotonic());
         // The result is checked below, whether or not the wait succeeded.
-        let _ = self.raft().wait(Some(left)).metrics(reached, "a learner to catch up").await;
+        let _ = self.raft.wait(Some(left)).metrics(reached, "a learner to catch up").await;
         let membership = self.membership();
         if !membership.leads {
             return Err(self.not_leader());
@@ -214,11 +214,23 @@ impl Replica {
     }
 
     /// Whether `node_id` is a member now; an error if it was removed, since its id is never used again.
-    pub(super) fn is_member(&self, membership: &MembershipView, node_id: u64) -> Result<bool, MemberChangeError> {
+    pub(super) fn is_member(&self, membership: &MembershipView, node_id: NodeId) -> Result<bool, MemberChangeError> {
         if membership.members.contains_key(&node_id) {
             return Ok(true);
         }
-        if self.retired().contains(&node_id) { Err(MemberChangeError::Removed { node_id }) } else { Ok(false) }
+        if self.tables.is_retired(node_id) { Err(MemberChangeError::Removed { node_id }) } else { Ok(false) }
+    }
+
+    /// Puts the author of this task into the log, ahead of a change to the members, whose own entries have no room for one.
+    /// Does not wait for a majority: the change may be what brings one back.
+    async fn announce_member_change(&self) {
+        if self.tables.settings().level < FeatureLevel::TRAIL || current_author().is_none() {
+            return;
+        }
+        let body = authored(self.tables.settings().level, CommandBody::AnnounceMemberChange);
+        let command = Command::new(rand::random(), self.proposer.clock().command_time(), body.into());
+        // If Raft has stopped, the change itself says so.
+        let _ = self.raft.client_write_ff(command, None).await;
     }
 
     /// Commits a change to the membership, and waits until this node knows of it. Returns the index of its last entry.
@@ -228,7 +240,7 @@ impl Replica {
             self.announce_member_change().await;
         }
         let before = self.members_since();
-        let committed = tokio::time::timeout(COMMIT_LIMIT, self.raft().change_membership(change, true)).await;
+        let committed = tokio::time::timeout(COMMIT_LIMIT, self.raft.change_membership(change, true)).await;
         let unknown = |_| MemberChangeError::Unknown(format!("no majority confirmed it within {COMMIT_LIMIT:?}"));
         match committed.map_err(unknown)?.map_err(failed) {
             Ok(last) => {
@@ -236,7 +248,8 @@ impl Replica {
                 // the new membership.
                 let at = Some(last.log_id);
                 let told = move |metrics: &RaftMetrics<TypeConfig>| *metrics.membership_config.log_id() >= at;
-                let _ = self.raft().wait(Some(self.election_timeout())).metrics(told, "a change to the members").await;
+                let _ =
+                    self.raft.wait(Some(election_timeout(&self.raft))).metrics(told, "a change to the members").await;
                 Ok(last.log_id.index)
             }
             // An entry is already in the log, and the next leader may have it.

@@ -8,16 +8,18 @@ use std::time::{Duration, Instant};
 
 use quorate_runtime::clock::monotonic;
 
+use super::MemberChanges;
 use super::change::{MemberChange, MemberChangeError, MemberChangeResult};
-use crate::authors::{current_author, with_author};
+use crate::NodeId;
+use crate::authors::spawn_for_call;
 use crate::codec;
 use crate::network::{CallError, MessageKind, Rpc};
-use crate::replica::Replica;
+use crate::state_machine::metrics_of;
 
 /// Pause before asking again after the leader changed.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-impl Replica {
+impl MemberChanges {
     /// Has the leader make `change`, until it is done or refused, or `deadline` passes.
     pub async fn change_members(
         self: &Arc<Self>,
@@ -27,17 +29,17 @@ impl Replica {
         let mut begun = false;
         let mut led = None;
         loop {
-            if *self.removed().borrow() {
-                return Err(operator_error(MemberChangeError::Removed { node_id: self.node_id() }, begun));
+            if *self.peers.removed().borrow() {
+                return Err(operator_error(MemberChangeError::Removed { node_id: self.peers.node_id() }, begun));
             }
-            let Some((leader, address)) = self.leader().wait(deadline).await else {
+            let Some((leader, address)) = self.leader.wait(deadline).await else {
                 return Err(operator_error(MemberChangeError::NotLeader { leader: None }, begun));
             };
             if change == (MemberChange::TransferLeader { to: None }) && *led.get_or_insert(leader) != leader {
                 // The previous leader no longer leads, and no particular successor was requested.
-                return Ok(MemberChangeResult { leader, term: self.metrics().current_term, changed: true });
+                return Ok(MemberChangeResult { leader, term: metrics_of(&self.raft).current_term, changed: true });
             }
-            let asked = if leader == self.node_id() {
+            let asked = if leader == self.peers.node_id() {
                 // The task continues after the deadline.
                 let changing = tokio::time::timeout_at(deadline.into(), self.change_members_here(change));
                 changing.await.unwrap_or_else(|_| {
@@ -67,37 +69,37 @@ impl Replica {
         self: &Arc<Self>,
         change: MemberChange,
     ) -> Result<MemberChangeResult, MemberChangeError> {
-        let replica = Arc::clone(self);
-        let changing = tokio::spawn(with_author(current_author(), async move {
-            let _turn = replica.changing().try_lock().map_err(|_| MemberChangeError::Busy)?;
+        let members = Arc::clone(self);
+        let changing = spawn_for_call(async move {
+            let _turn = members.turn.try_lock().map_err(|_| MemberChangeError::Busy)?;
             match change {
-                MemberChange::TransferLeader { to } => replica.transfer_here(to).await,
-                MemberChange::Promote { node_id } => replica.promote_member(node_id).await,
-                MemberChange::Demote { node_id } => replica.demote_member(node_id).await,
-                MemberChange::Remove { node_id } => replica.remove_member(node_id).await,
-                MemberChange::RaiseLevel { to } => replica.raise_level(to).await,
+                MemberChange::TransferLeader { to } => members.transfer_here(to).await,
+                MemberChange::Promote { node_id } => members.promote_member(node_id).await,
+                MemberChange::Demote { node_id } => members.demote_member(node_id).await,
+                MemberChange::Remove { node_id } => members.remove_member(node_id).await,
+                MemberChange::RaiseLevel { to } => members.raise_level(to).await,
             }
-        }));
+        });
         changing.await.unwrap_or_else(|_| Err(MemberChangeError::Unknown("this node is stopping".into())))
     }
 
     async fn ask_leader(
         &self,
-        leader: u64,
+        leader: NodeId,
         address: &str,
         change: MemberChange,
         deadline: Instant,
     ) -> Result<MemberChangeResult, MemberChangeError> {
         let left = deadline.saturating_duration_since(monotonic());
         let payload = codec::encode(&change);
-        match self.peers().call(Rpc::ChangeMembers, address, leader, MessageKind::ChangeMembers, payload, left).await {
+        match self.peers.call(Rpc::ChangeMembers, address, leader, MessageKind::ChangeMembers, payload, left).await {
             Ok(reply) => {
                 codec::decode(&reply).unwrap_or_else(|error| Err(MemberChangeError::Unknown(error.to_string())))
             }
             Err(CallError::Lost { address, reason }) => {
                 Err(MemberChangeError::Unknown(format!("the leader at {address} did not answer: {reason}")))
             }
-            Err(CallError::Removed { .. }) => Err(MemberChangeError::Removed { node_id: self.node_id() }),
+            Err(CallError::Removed { .. }) => Err(MemberChangeError::Removed { node_id: self.peers.node_id() }),
             // Its version does not know this change, and it will not answer differently later.
             Err(CallError::NotUnderstood { .. }) => Err(MemberChangeError::LeaderTooOld { leader }),
             Err(
@@ -122,26 +124,27 @@ mod tests {
 
     use super::*;
     use crate::testing::{Answers, quick_replica};
-    use crate::{FeatureLevel, NodeIdentity};
+    use crate::{FeatureLevel, Lineage, NodeIdentity, Replica};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_leader_that_does_not_know_of_a_change_is_told_from_one_that_is_not_there() {
         let nobody = MemberChangeError::NotLeader { leader: None };
         for (said, expected) in [
             // The answer of a version that does not know this change, and of one that knows no changes at all.
-            (Status::invalid_argument("an unknown variant"), MemberChangeError::LeaderTooOld { leader: 1 }),
-            (Status::unimplemented("message kind 10"), MemberChangeError::LeaderTooOld { leader: 1 }),
+            (Status::invalid_argument("an unknown variant"), MemberChangeError::LeaderTooOld { leader: NodeId(1) }),
+            (Status::unimplemented("message kind 10"), MemberChangeError::LeaderTooOld { leader: NodeId(1) }),
             (Status::failed_precondition("another node"), nobody),
         ] {
             let dir = tempfile::tempdir().unwrap();
-            let options = quick_replica(dir.path(), NodeIdentity { lineage: 7, node_id: 2 });
+            let options = quick_replica(dir.path(), NodeIdentity { lineage: Lineage(7), node_id: NodeId(2) });
             Replica::format(dir.path(), options.membership, &options.store).await.unwrap();
             // Every member answers with this status.
             let says =
                 Answers(move |_, address, _| std::future::ready(Err(CallError::from_status(address, &said))).boxed());
             let replica = Replica::open(options, Arc::new(says)).await.unwrap();
             let change = MemberChange::RaiseLevel { to: FeatureLevel::LOCALITIES };
-            let asked = replica.ask_leader(1, "a:1", change, monotonic() + Duration::from_secs(5)).await;
+            let asked =
+                replica.members.ask_leader(NodeId(1), "a:1", change, monotonic() + Duration::from_secs(5)).await;
             assert_eq!(asked, Err(expected));
             replica.shutdown().await;
         }

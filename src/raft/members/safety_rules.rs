@@ -11,7 +11,7 @@ use quorate_runtime::clock::monotonic;
 use super::change::MemberChangeError;
 use crate::network::Announcement;
 use crate::openraft_types::TypeConfig;
-use crate::{FeatureLevel, SupportedLevels};
+use crate::{FeatureLevel, NodeId, SupportedLevels};
 
 /// Log entries that the next leader may lack when a transfer begins: this many can be sent while writes are paused.
 const TRANSFER_LAG: u64 = 1_000;
@@ -22,9 +22,9 @@ const VOTER_LAG: u64 = 1_000;
 /// preferred.
 pub(super) fn successor(
     membership: &MembershipView,
-    to: Option<u64>,
-    is_home: impl Fn(u64) -> bool,
-) -> Result<Option<u64>, MemberChangeError> {
+    to: Option<NodeId>,
+    is_home: impl Fn(NodeId) -> bool,
+) -> Result<Option<NodeId>, MemberChangeError> {
     let Some(node_id) = to else {
         if let Some(at_home) = successor_at_home(membership, is_home) {
             return Ok(Some(at_home));
@@ -45,13 +45,13 @@ pub(super) fn successor(
 }
 
 /// The voter in the home region that could lead at once.
-pub(super) fn successor_at_home(membership: &MembershipView, is_home: impl Fn(u64) -> bool) -> Option<u64> {
+pub(super) fn successor_at_home(membership: &MembershipView, is_home: impl Fn(NodeId) -> bool) -> Option<NodeId> {
     voter_with_longest_log(membership, |id| is_home(id) && ready(membership, id).is_ok())
 }
 
 /// The other voter with the most of the log, of those that could lead. Ties go to the lowest id, so that the answer is
 /// deterministic.
-fn voter_with_longest_log(membership: &MembershipView, is_candidate: impl Fn(u64) -> bool) -> Option<u64> {
+fn voter_with_longest_log(membership: &MembershipView, is_candidate: impl Fn(NodeId) -> bool) -> Option<NodeId> {
     let others = membership.members.iter().filter(|(id, _)| **id != membership.me && membership.voters.contains(id));
     let meant = others.filter(|(id, _)| is_candidate(**id));
     let max_count = meant.max_by_key(|(id, health)| {
@@ -61,7 +61,7 @@ fn voter_with_longest_log(membership: &MembershipView, is_candidate: impl Fn(u64
     max_count.map(|(id, _)| *id)
 }
 
-fn ready(membership: &MembershipView, node_id: u64) -> Result<u64, MemberChangeError> {
+fn ready(membership: &MembershipView, node_id: NodeId) -> Result<NodeId, MemberChangeError> {
     // Checked first: a node that is too far away may also answer too late to count as answering.
     if let Some(why) = membership.cannot_lead.get(&node_id) {
         return Err(MemberChangeError::CannotLead { node_id, why: why.clone() });
@@ -74,7 +74,7 @@ fn ready(membership: &MembershipView, node_id: u64) -> Result<u64, MemberChangeE
 }
 
 /// Refuses if the member has not answered lately.
-pub(super) fn answers(membership: &MembershipView, node_id: u64) -> Result<(), MemberChangeError> {
+pub(super) fn answers(membership: &MembershipView, node_id: NodeId) -> Result<(), MemberChangeError> {
     match membership.members.get(&node_id) {
         Some(health) if health.answers => Ok(()),
         Some(_) | None => Err(MemberChangeError::NotAnswering { node_id }),
@@ -82,7 +82,7 @@ pub(super) fn answers(membership: &MembershipView, node_id: u64) -> Result<(), M
 }
 
 /// Refuses if the member lacks too many log entries to get a vote.
-pub(super) fn caught_up(membership: &MembershipView, node_id: u64) -> Result<(), MemberChangeError> {
+pub(super) fn caught_up(membership: &MembershipView, node_id: NodeId) -> Result<(), MemberChangeError> {
     match membership.behind(node_id) {
         entries if entries > VOTER_LAG => Err(MemberChangeError::Behind { node_id, entries }),
         _ => Ok(()),
@@ -94,14 +94,14 @@ pub(super) fn caught_up(membership: &MembershipView, node_id: u64) -> Result<(),
 /// lately.
 pub(super) fn keeps_quorum(
     membership: &MembershipView,
-    next: &BTreeSet<u64>,
+    next: &BTreeSet<NodeId>,
     since: Instant,
 ) -> Result<(), MemberChangeError> {
     if next.is_empty() {
         return Err(MemberChangeError::LastVoter);
     }
     for voters in [&membership.voters, next] {
-        let answering: BTreeSet<u64> =
+        let answering: BTreeSet<NodeId> =
             voters.iter().copied().filter(|id| answers_since(membership, *id, since)).collect();
         if answering.len() * 2 <= voters.len() {
             return Err(MemberChangeError::QuorumAtRisk { voters: voters.clone(), answering });
@@ -111,7 +111,7 @@ pub(super) fn keeps_quorum(
 }
 
 /// Refuses if the member may not get a vote; a voter keeps its vote.
-pub(super) fn may_vote(membership: &MembershipView, node_id: u64, since: Instant) -> Result<(), MemberChangeError> {
+pub(super) fn may_vote(membership: &MembershipView, node_id: NodeId, since: Instant) -> Result<(), MemberChangeError> {
     let mut next = membership.voters.clone();
     if !next.insert(node_id) {
         return Ok(());
@@ -126,7 +126,7 @@ pub(super) fn may_vote(membership: &MembershipView, node_id: u64, since: Instant
 pub(super) fn supports(
     membership: &MembershipView,
     own: SupportedLevels,
-    heard: &BTreeMap<u64, (Instant, Announcement)>,
+    heard: &BTreeMap<NodeId, (Instant, Announcement)>,
     level: FeatureLevel,
     since: Instant,
 ) -> Result<(), MemberChangeError> {
@@ -141,7 +141,7 @@ pub(super) fn supports(
     Ok(())
 }
 
-fn answers_since(membership: &MembershipView, node_id: u64, since: Instant) -> bool {
+fn answers_since(membership: &MembershipView, node_id: NodeId, since: Instant) -> bool {
     let heard = membership.members.get(&node_id).and_then(|health| health.heard);
     node_id == membership.me || (answers(membership, node_id).is_ok() && heard.is_some_and(|heard| heard >= since))
 }
@@ -152,20 +152,20 @@ fn answers_since(membership: &MembershipView, node_id: u64, since: Instant) -> b
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MembershipView {
     /// The node whose view it is.
-    pub me: u64,
+    pub me: NodeId,
     /// Whether it leads. Only the leader knows about the others.
     pub leads: bool,
     pub term: u64,
     /// The index of its last log entry.
     pub last_log: u64,
     /// The voters; of both sets while one replaces the other.
-    pub voters: BTreeSet<u64>,
+    pub voters: BTreeSet<NodeId>,
     /// Whether one set of voters is replacing another.
     pub joint: bool,
     /// All members, including learners.
-    pub members: BTreeMap<u64, MemberHealth>,
+    pub members: BTreeMap<NodeId, MemberHealth>,
     /// The members that report that they could not lead, and why.
-    pub cannot_lead: BTreeMap<u64, String>,
+    pub cannot_lead: BTreeMap<NodeId, String>,
 }
 
 /// One member, as the leader sees it.
@@ -186,7 +186,7 @@ impl MembershipView {
         let me = metrics.id;
         let last_log = metrics.last_log_index.unwrap_or(0);
         let now = monotonic();
-        let health = |id: u64| {
+        let health = |id: NodeId| {
             if id == me {
                 return MemberHealth { matched: last_log, answers: true, heard: None };
             }
@@ -212,7 +212,7 @@ impl MembershipView {
     }
 
     /// How many log entries `node_id` lacks.
-    pub(super) fn behind(&self, node_id: u64) -> u64 {
+    pub(super) fn behind(&self, node_id: NodeId) -> u64 {
         let matched = self.members.get(&node_id).map_or(0, |health| health.matched);
         self.last_log.saturating_sub(matched)
     }
@@ -233,15 +233,15 @@ mod tests {
         let leader = (1, true, END, true);
         let all = || others.iter().chain([&leader]);
         MembershipView {
-            me: 1,
+            me: NodeId(1),
             leads: true,
             term: 3,
             last_log: END,
             joint: false,
-            voters: all().filter(|(_, votes, ..)| *votes).map(|(id, ..)| *id).collect(),
+            voters: all().filter(|(_, votes, ..)| *votes).map(|(id, ..)| NodeId(*id)).collect(),
             members: all()
                 .map(|&(id, _, matched, answers)| {
-                    (id, MemberHealth { matched, answers, heard: (id != 1).then_some(heard) })
+                    (NodeId(id), MemberHealth { matched, answers, heard: (id != 1).then_some(heard) })
                 })
                 .collect(),
             cannot_lead: BTreeMap::new(),
@@ -256,12 +256,12 @@ mod tests {
     fn leadership_goes_to_a_voter_that_answers_and_has_the_log() {
         let members = membership(&[(2, true, END, true), (3, true, END - 1, true), (4, false, END, true)]);
         let cases = [
-            (Some(2), Ok(Some(2))),
-            (Some(3), Ok(Some(3))),
-            (Some(1), Ok(None)),
-            (Some(4), Err(MemberChangeError::NotVoter { node_id: 4 })),
-            (Some(9), Err(MemberChangeError::UnknownNode { node_id: 9 })),
-            (None, Ok(Some(2))),
+            (Some(NodeId(2)), Ok(Some(NodeId(2)))),
+            (Some(NodeId(3)), Ok(Some(NodeId(3)))),
+            (Some(NodeId(1)), Ok(None)),
+            (Some(NodeId(4)), Err(MemberChangeError::NotVoter { node_id: NodeId(4) })),
+            (Some(NodeId(9)), Err(MemberChangeError::UnknownNode { node_id: NodeId(9) })),
+            (None, Ok(Some(NodeId(2)))),
         ];
         for (to, expected) in cases {
             assert_eq!(successor(&members, to, |_| true), expected, "{to:?}");
@@ -272,16 +272,16 @@ mod tests {
     fn a_voter_that_is_behind_or_silent_does_not_get_to_lead() {
         let edge = END - TRANSFER_LAG;
         for (matched, answers, expected) in [
-            (edge, true, Ok(Some(2))),
-            (edge - 1, true, Err(MemberChangeError::Behind { node_id: 2, entries: TRANSFER_LAG + 1 })),
-            (END, false, Err(MemberChangeError::NotAnswering { node_id: 2 })),
+            (edge, true, Ok(Some(NodeId(2)))),
+            (edge - 1, true, Err(MemberChangeError::Behind { node_id: NodeId(2), entries: TRANSFER_LAG + 1 })),
+            (END, false, Err(MemberChangeError::NotAnswering { node_id: NodeId(2) })),
         ] {
             let members = membership(&[(2, true, matched, answers)]);
-            assert_eq!(successor(&members, Some(2), |_| true), expected);
+            assert_eq!(successor(&members, Some(NodeId(2)), |_| true), expected);
             assert_eq!(successor(&members, None, |_| true), expected, "nobody else is there to choose");
         }
         let one_is_silent = membership(&[(2, true, END, false), (3, true, END - 5, true), (4, true, END - 5, true)]);
-        assert_eq!(successor(&one_is_silent, None, |_| true), Ok(Some(3)));
+        assert_eq!(successor(&one_is_silent, None, |_| true), Ok(Some(NodeId(3))));
         let no_voter = membership(&[(2, false, END, true)]);
         assert_eq!(successor(&no_voter, None, |_| true), Err(MemberChangeError::NoOtherVoter));
     }
@@ -290,18 +290,25 @@ mod tests {
     fn leadership_does_not_go_where_it_could_not_stay() {
         let far = |ids: &[u64]| {
             let members = membership(&[(2, true, END, true), (3, true, END - 5, true)]);
-            MembershipView { cannot_lead: ids.iter().map(|id| (*id, "too far".to_owned())).collect(), ..members }
+            MembershipView {
+                cannot_lead: ids.iter().map(|id| (NodeId(*id), "too far".to_owned())).collect(),
+                ..members
+            }
         };
         let refused = |node_id| Err(MemberChangeError::CannotLead { node_id, why: "too far".into() });
-        assert_eq!(successor(&far(&[2]), Some(2), |_| true), refused(2));
-        assert_eq!(successor(&far(&[2]), None, |_| true), Ok(Some(3)));
-        assert_eq!(successor(&far(&[2]), None, |id| id == 2), Ok(Some(3)), "not even home");
-        assert_eq!(successor(&far(&[2, 3]), None, |_| true), refused(2));
+        assert_eq!(successor(&far(&[2]), Some(NodeId(2)), |_| true), refused(NodeId(2)));
+        assert_eq!(successor(&far(&[2]), None, |_| true), Ok(Some(NodeId(3))));
+        assert_eq!(successor(&far(&[2]), None, |id| id == NodeId(2)), Ok(Some(NodeId(3))), "not even home");
+        assert_eq!(successor(&far(&[2, 3]), None, |_| true), refused(NodeId(2)));
         let late = MembershipView {
             cannot_lead: far(&[2]).cannot_lead,
             ..membership(&[(2, true, END, false), (3, true, END, true)])
         };
-        assert_eq!(successor(&late, Some(2), |_| true), refused(2), "its answers come late, and that is why");
+        assert_eq!(
+            successor(&late, Some(NodeId(2)), |_| true),
+            refused(NodeId(2)),
+            "its answers come late, and that is why"
+        );
     }
 
     #[test]
@@ -312,16 +319,20 @@ mod tests {
             (4, true, END - 9, true),
             (5, false, END, true),
         ]);
-        let at = |home: &'static [u64]| move |id| home.contains(&id);
-        for (home, at_home, any) in
-            [(&[3, 4, 5][..], Some(3), 3), (&[4], Some(4), 4), (&[5], None, 2), (&[1], None, 2), (&[], None, 2)]
-        {
+        let at = |home: &'static [u64]| move |NodeId(id)| home.contains(&id);
+        for (home, at_home, any) in [
+            (&[3, 4, 5][..], Some(NodeId(3)), 3),
+            (&[4], Some(NodeId(4)), 4),
+            (&[5], None, 2),
+            (&[1], None, 2),
+            (&[], None, 2),
+        ] {
             assert_eq!(successor_at_home(&members, at(home)), at_home, "{home:?}");
-            assert_eq!(successor(&members, None, at(home)), Ok(Some(any)), "{home:?}");
+            assert_eq!(successor(&members, None, at(home)), Ok(Some(NodeId(any))), "{home:?}");
         }
         let late = membership(&[(2, true, END, true), (3, true, 0, true), (4, true, END, false)]);
         assert_eq!(successor_at_home(&late, at(&[3, 4])), None, "one is behind, and one does not answer");
-        assert_eq!(successor(&late, None, at(&[3, 4])), Ok(Some(2)));
+        assert_eq!(successor(&late, None, at(&[3, 4])), Ok(Some(NodeId(2))));
     }
 
     #[test]
@@ -345,7 +356,7 @@ mod tests {
         for (silent, voters, next, allowed) in cases {
             let others: Vec<_> = (2..=5).map(|id| (id, voters.contains(&id), END, !silent.contains(&id))).collect();
             let asked = Instant::now();
-            let verdict = keeps_quorum(&roster_at(asked, &others), &next.iter().copied().collect(), asked);
+            let verdict = keeps_quorum(&roster_at(asked, &others), &next.iter().copied().map(NodeId).collect(), asked);
             assert_eq!(verdict.is_ok(), allowed, "silent {silent:?}, {voters:?} to {next:?}: {verdict:?}");
         }
         assert_eq!(keeps_quorum(&membership(&[]), &BTreeSet::new(), Instant::now()), Err(MemberChangeError::LastVoter));
@@ -356,13 +367,17 @@ mod tests {
         let heard = Instant::now();
         let asked = heard + Duration::from_millis(1);
         let members = [(2, true, END, true), (3, true, END, true)];
-        let next = BTreeSet::from([1, 2]);
+        let next = BTreeSet::from([1, 2].map(NodeId));
         assert_eq!(keeps_quorum(&roster_at(asked, &members), &next, asked), Ok(()));
-        let voters = BTreeSet::from([1, 2, 3]);
-        let answering = BTreeSet::from([1]);
+        let voters = BTreeSet::from([1, 2, 3].map(NodeId));
+        let answering = BTreeSet::from([1].map(NodeId));
         let refused = Err(MemberChangeError::QuorumAtRisk { voters, answering });
         assert_eq!(keeps_quorum(&roster_at(heard, &members), &next, asked), refused);
-        assert_eq!(keeps_quorum(&roster_at(heard, &[]), &BTreeSet::from([1]), asked), Ok(()), "it hears itself");
+        assert_eq!(
+            keeps_quorum(&roster_at(heard, &[]), &BTreeSet::from([1].map(NodeId)), asked),
+            Ok(()),
+            "it hears itself"
+        );
     }
 
     #[test]
@@ -370,13 +385,13 @@ mod tests {
         let heard = Instant::now();
         let later = heard + Duration::from_millis(1);
         let with = |answers| roster_at(heard, &[(2, true, END, true), (3, true, END, true), (4, false, END, answers)]);
-        assert_eq!(may_vote(&with(true), 4, heard), Ok(()));
-        let silent = Err(MemberChangeError::NotAnswering { node_id: 4 });
-        assert_eq!(may_vote(&with(false), 4, heard), silent);
-        assert_eq!(may_vote(&with(true), 4, later), silent, "it has answered nothing since");
-        assert_eq!(may_vote(&with(true), 3, later), Ok(()), "it votes already");
+        assert_eq!(may_vote(&with(true), NodeId(4), heard), Ok(()));
+        let silent = Err(MemberChangeError::NotAnswering { node_id: NodeId(4) });
+        assert_eq!(may_vote(&with(false), NodeId(4), heard), silent);
+        assert_eq!(may_vote(&with(true), NodeId(4), later), silent, "it has answered nothing since");
+        assert_eq!(may_vote(&with(true), NodeId(3), later), Ok(()), "it votes already");
         let no_quorum = roster_at(heard, &[(2, true, END, false), (3, true, END, false), (4, false, END, true)]);
-        assert!(matches!(may_vote(&no_quorum, 4, heard), Err(MemberChangeError::QuorumAtRisk { .. })));
+        assert!(matches!(may_vote(&no_quorum, NodeId(4), heard), Err(MemberChangeError::QuorumAtRisk { .. })));
     }
 
     #[test]
@@ -388,30 +403,36 @@ mod tests {
         let said = |at, levels| (at, Announcement { levels, ..Announcement::none() });
         let members = membership(&[(2, true, END, true), (3, false, END, true)]);
         let verdict = |own, others: &[(u64, (Instant, Announcement))]| {
-            supports(&members, own, &others.iter().cloned().collect(), two, asked)
+            supports(&members, own, &others.iter().cloned().map(|(id, said)| (NodeId(id), said)).collect(), two, asked)
         };
         assert_eq!(verdict(both, &[(2, said(asked, both)), (3, said(asked, both))]), Ok(()));
         let silent = said(before, both);
         let old = said(asked, SupportedLevels::UNANNOUNCED);
-        let silent_3 = Err(MemberChangeError::NotAnswering { node_id: 3 });
+        let silent_3 = Err(MemberChangeError::NotAnswering { node_id: NodeId(3) });
         assert_eq!(verdict(both, &[(2, said(asked, both)), (3, silent)]), silent_3, "a learner counts too");
         assert_eq!(verdict(both, &[(2, said(asked, both))]), silent_3);
         let refused = |node_id| {
             Err(MemberChangeError::LevelUnsupported { node_id, supported: SupportedLevels::UNANNOUNCED, level: two })
         };
-        assert_eq!(verdict(both, &[(2, old.clone()), (3, said(asked, both))]), refused(2));
+        assert_eq!(verdict(both, &[(2, old.clone()), (3, said(asked, both))]), refused(NodeId(2)));
         assert_eq!(
             verdict(SupportedLevels::UNANNOUNCED, &[(2, said(asked, both)), (3, said(asked, both))]),
-            refused(1)
+            refused(NodeId(1))
         );
-        assert_eq!(supports(&members, both, &[(2, old.clone()), (3, old)].into(), FeatureLevel::FIRST, asked), Ok(()));
+        assert_eq!(
+            supports(&members, both, &[2, 3].map(|id| (NodeId(id), old.clone())).into(), FeatureLevel::FIRST, asked),
+            Ok(())
+        );
     }
 
     #[test]
     fn a_learner_that_lacks_much_gets_no_vote() {
         let members = |matched| membership(&[(2, false, matched, true)]);
-        assert_eq!(caught_up(&members(END - VOTER_LAG), 2), Ok(()));
+        assert_eq!(caught_up(&members(END - VOTER_LAG), NodeId(2)), Ok(()));
         let entries = VOTER_LAG + 1;
-        assert_eq!(caught_up(&members(END - entries), 2), Err(MemberChangeError::Behind { node_id: 2, entries }));
+        assert_eq!(
+            caught_up(&members(END - entries), NodeId(2)),
+            Err(MemberChangeError::Behind { node_id: NodeId(2), entries })
+        );
     }
 }

@@ -4,13 +4,17 @@
 //! the lead only if the others could not elect anybody: they are no majority without it, or their disks are slow as well. If
 //! the disk has caught Raft's own thread, the leader is silent, and is replaced like any that has failed.
 
-use std::sync::Weak;
+use std::sync::Arc;
 
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_warn;
 
-use crate::disk_health::CHECK_INTERVAL;
-use crate::replica::Replica;
+use crate::NodeId;
+use crate::disk_health::{CHECK_INTERVAL, DiskHealth};
+use crate::leader::LeaderWatch;
+use crate::network::Peers;
+use crate::propose::Proposer;
+use crate::state_machine::{AppliedTables, Raft, metrics_of};
 
 /// The term in which a leader found its disk stalled, and the end of its log then.
 #[derive(Clone, Copy)]
@@ -19,25 +23,34 @@ struct Stall {
     last_log: u64,
 }
 
-impl Replica {
+/// The task that hands over.
+pub(crate) struct StallTask {
+    pub(crate) raft: Raft,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) leader: LeaderWatch,
+    pub(crate) tables: AppliedTables,
+    pub(crate) proposer: Arc<Proposer>,
+    pub(crate) disk: Arc<DiskHealth>,
+}
+
+impl StallTask {
     /// Hands over whenever this node leads and its disk stalls, for as long as the replica lives.
-    pub(crate) async fn hand_over_on_stall(replica: Weak<Self>) {
+    pub(crate) async fn run(self) {
         let mut found: Option<Stall> = None;
         let mut handed_over = None;
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            let Some(replica) = replica.upgrade() else { return };
-            let term = replica.leader().leads_in().filter(|_| replica.disk().stall(monotonic()).is_some());
+            let term = self.leader.leads_in().filter(|_| self.disk.stall(monotonic()).is_some());
             // Only a stall that is seen twice: after a pause of the process, an operation seems to have hung for a moment.
             match (term, found) {
                 (None, _) => found = None,
                 (Some(term), Some(stall)) if stall.term == term => {
-                    if handed_over != Some(term) && replica.hand_over_from(stall).await {
+                    if handed_over != Some(term) && self.hand_over_from(stall).await {
                         handed_over = Some(term);
                     }
                 }
                 (Some(term), _) => {
-                    found = Some(Stall { term, last_log: replica.metrics().last_log_index.unwrap_or(0) })
+                    found = Some(Stall { term, last_log: metrics_of(&self.raft).last_log_index.unwrap_or(0) })
                 }
             }
         }
@@ -46,15 +59,15 @@ impl Replica {
     /// Returns whether the hand-over has begun. Unlike an operator's, it waits for no proposal: those may never be applied
     /// here. If the successor then lacks an entry, the voters elect one by their timeouts.
     async fn hand_over_from(&self, stall: Stall) -> bool {
-        let replication = self.metrics().replication.unwrap_or_default();
-        let matched = |id: u64| replication.get(&id).copied().flatten().map_or(0, |log_id| log_id.index);
-        let confirmation = self.proposer().confirmation();
+        let replication = metrics_of(&self.raft).replication.unwrap_or_default();
+        let matched = |id: NodeId| replication.get(&id).copied().flatten().map_or(0, |log_id| log_id.index);
+        let confirmation = self.proposer.confirmation();
         let Some(able) = confirmation.successors(|id| matched(id) >= stall.last_log).await else { return false };
-        let settings = self.settings();
-        let too_far = self.peers().cannot_lead();
+        let settings = self.tables.settings();
+        let too_far = self.peers.cannot_lead();
         let candidates = able.into_iter().filter(|id| !too_far.contains_key(id));
         let Some(successor) = candidates.max_by_key(|id| (matched(*id), settings.is_home(*id))) else { return false };
-        log_warn!(successor, "this node hands over, because its disk stalls");
-        self.raft().trigger().transfer_leader(successor).await.is_ok()
+        log_warn!(successor = successor.0, "this node hands over, because its disk stalls");
+        self.raft.trigger().transfer_leader(successor).await.is_ok()
     }
 }

@@ -8,36 +8,35 @@
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
 
+use super::MemberChanges;
 use super::change::{MemberChangeError, MemberChangeResult};
 use super::reconfiguration::{APPLY_LIMIT, COMMIT_LIMIT, unchanged};
 use super::safety_rules;
 use crate::attempt::Attempt;
+use crate::authors::authored;
 use crate::network::Rejection;
-use crate::replica::Replica;
 use crate::{CommandBody, FeatureLevel, ProposeError, RaiseLevel, RaiseRefusal};
 
-impl Replica {
+impl MemberChanges {
     /// Raises the cluster to `to`.
     pub(super) async fn raise_level(&self, to: FeatureLevel) -> Result<MemberChangeResult, MemberChangeError> {
         let membership = self.settled_membership().await?;
         self.log_applied().await?;
-        let level = self.settings().level;
+        let level = self.tables.settings().level;
         if to == level {
             return Ok(unchanged(&membership));
         }
         if to < level {
             return Err(MemberChangeError::LevelPassed { level });
         }
-        let own = self.peers().announcement().levels;
+        let own = self.peers.announcement().levels;
         let (membership, ()) = self
-            .check_members(|membership, asked| {
-                safety_rules::supports(membership, own, &self.peers().heard(), to, asked)
-            })
+            .check_members(|membership, asked| safety_rules::supports(membership, own, &self.peers.heard(), to, asked))
             .await?;
         let members = membership.members.keys().copied().collect();
-        let raise = self.authored(CommandBody::from(RaiseLevel { to, members }));
+        let raise = authored(self.tables.settings().level, CommandBody::from(RaiseLevel { to, members }));
         // Proposed only here, since another leader might just be admitting a member that does not support it.
-        let proposed = tokio::time::timeout(COMMIT_LIMIT, self.proposer().propose_here(rand::random(), raise)).await;
+        let proposed = tokio::time::timeout(COMMIT_LIMIT, self.proposer.propose_here(rand::random(), raise)).await;
         let unknown = |_| MemberChangeError::Unknown(format!("no majority confirmed it within {COMMIT_LIMIT:?}"));
         match proposed.map_err(unknown)? {
             Attempt::Applied(applied) | Attempt::Unstable(applied) => {
@@ -63,7 +62,7 @@ impl Replica {
     /// Waits until this leader has applied its whole log: until then it may not know entries from before its term.
     pub(super) async fn log_applied(&self) -> Result<(), MemberChangeError> {
         let end = self.membership().last_log;
-        let mut applied = self.applied();
+        let mut applied = self.tables.applied.clone();
         let reached = applied.wait_for(|mark| mark.revision.index() >= end);
         let waited =
             tokio::time::timeout_at((monotonic() + APPLY_LIMIT).into(), reached).await.is_ok_and(|r| r.is_ok());

@@ -16,13 +16,14 @@ use quorate_runtime::mutants::Mutant;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::fencing::LogPosition;
-use crate::openraft_types::{LogId, Vote};
+use crate::NodeId;
+use crate::entry::LogPosition;
+use crate::openraft_types::{LogId, Vote, position_of};
 
 /// The highest log id that each node acknowledged to the leader of one vote.
 #[derive(Debug, Default)]
 pub(crate) struct Acknowledgements {
-    by_node: Mutex<HashMap<u64, LastAcknowledgement>>,
+    by_node: Mutex<HashMap<NodeId, LastAcknowledgement>>,
     loss: Notify,
 }
 
@@ -52,7 +53,7 @@ struct LastAcknowledgement {
      place"
 )]
 pub(super) struct LogLost {
-    node_id: u64,
+    node_id: NodeId,
     acknowledged: u64,
     missing: u64,
 }
@@ -63,21 +64,21 @@ pub(super) enum AcknowledgedConflict {
     #[error(transparent)]
     Lost(LogLost),
     #[error("an append reached node {node_id} before the one with index {missing}; it is sent again")]
-    Overtaking { node_id: u64, missing: u64 },
+    Overtaking { node_id: NodeId, missing: u64 },
 }
 
 impl Acknowledgements {
     /// Records that `node_id` has the log up to `log_id`, durably, and said so to the leader of `vote`.
-    pub(super) fn note(&self, node_id: u64, vote: Vote, log_id: Option<LogId>) {
+    pub(super) fn note(&self, node_id: NodeId, vote: Vote, log_id: Option<LogId>) {
         self.record(node_id, vote, log_id, true);
     }
 
     /// Records that `node_id` has answered a snapshot that ends at `log_id`.
-    pub(super) fn note_snapshot(&self, node_id: u64, vote: Vote, log_id: Option<LogId>) {
+    pub(super) fn note_snapshot(&self, node_id: NodeId, vote: Vote, log_id: Option<LogId>) {
         self.record(node_id, vote, log_id, false);
     }
 
-    fn record(&self, node_id: u64, vote: Vote, log_id: Option<LogId>, is_synced: bool) {
+    fn record(&self, node_id: NodeId, vote: Vote, log_id: Option<LogId>, is_synced: bool) {
         let Some(log_id) = log_id else { return };
         let mut by_node = self.by_node.lock();
         let is_known = by_node
@@ -89,21 +90,21 @@ impl Acknowledgements {
     }
 
     /// What `node_id` acknowledged last to this process.
-    pub(crate) fn last_of(&self, node_id: u64) -> Option<Acknowledgement> {
+    pub(crate) fn last_of(&self, node_id: NodeId) -> Option<Acknowledgement> {
         self.by_node.lock().get(&node_id).map(|mark| Acknowledgement {
             leader_term: mark.vote.leader_id.term,
-            entry: mark.log_id.into(),
+            entry: position_of(mark.log_id),
             is_synced: mark.is_synced,
         })
     }
 
     /// The last index that `node_id` has acknowledged to the leader of `vote`.
-    pub(super) fn index_of(&self, node_id: u64, vote: Vote) -> Option<u64> {
+    pub(super) fn index_of(&self, node_id: NodeId, vote: Vote) -> Option<u64> {
         self.by_node.lock().get(&node_id).filter(|mark| mark.vote == vote).map(|mark| mark.log_id.index)
     }
 
     /// Lets `node_id` lack what it has acknowledged so far.
-    pub(crate) fn forget(&self, node_id: u64) {
+    pub(crate) fn forget(&self, node_id: NodeId) {
         self.by_node.lock().remove(&node_id);
     }
 
@@ -116,7 +117,7 @@ impl Acknowledgements {
     /// the append was sent. An error if it has acknowledged that entry; a loss is logged only once.
     pub(super) fn conflict(
         &self,
-        node_id: u64,
+        node_id: NodeId,
         vote: Vote,
         missing: LogId,
         before: Option<u64>,
@@ -133,7 +134,7 @@ impl Acknowledgements {
         if !std::mem::replace(&mut mark.told, true) {
             self.loss.notify_one();
             if mark.is_synced {
-                log_error!(target_node = node_id, "{lost}");
+                log_error!(target_node = node_id.0, "{lost}");
             }
         }
         Err(AcknowledgedConflict::Lost(lost))
@@ -147,20 +148,20 @@ mod tests {
     use super::*;
     use crate::openraft_types::LogId;
 
-    const NODE: u64 = 7;
+    const NODE: NodeId = NodeId(7);
 
     fn vote(term: u64) -> Vote {
-        Vote::new(term, 1)
+        Vote::new(term, NodeId(1))
     }
 
     fn log_id(term: u64, index: u64) -> Option<LogId> {
-        Some(LogId::new(openraft::impls::leader_id_std::LeaderId::new(term, 1).to_committed(), index))
+        Some(LogId::new(openraft::impls::leader_id_std::LeaderId::new(term, NodeId(1)).to_committed(), index))
     }
 
     /// The conflict of an append that was sent after all acknowledgements.
     fn conflict(
         acknowledged: &Acknowledgements,
-        node_id: u64,
+        node_id: NodeId,
         vote: Vote,
         missing: Option<LogId>,
     ) -> Result<(), LogLost> {
@@ -177,7 +178,7 @@ mod tests {
         assert_eq!(conflict(&acknowledged, NODE, vote(1), log_id(1, 5)), Ok(()));
         acknowledged.note(NODE, vote(1), log_id(1, 4));
         assert_eq!(conflict(&acknowledged, NODE, vote(1), log_id(1, 5)), Ok(()));
-        assert_eq!(conflict(&acknowledged, NODE + 1, vote(1), log_id(1, 4)), Ok(()), "another node");
+        assert_eq!(conflict(&acknowledged, NODE.next(), vote(1), log_id(1, 4)), Ok(()), "another node");
     }
 
     #[test]

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use crate::NodeId;
+
 /// The largest limit: about what is read from the log at once.
 pub(super) const MAX_APPEND_BYTES: usize = 2 << 20;
 /// The smallest limit: a message of this size arrives within seconds over any usable link.
@@ -31,22 +33,22 @@ pub(super) fn answer_timeout(bytes: usize) -> Duration {
 /// How many bytes of the log may be on their way to each node.
 #[derive(Debug, Default)]
 pub(super) struct AppendSizeLimits {
-    limits: Mutex<HashMap<u64, usize>>,
+    limits: Mutex<HashMap<NodeId, usize>>,
 }
 
 impl AppendSizeLimits {
-    fn limit(&self, node_id: u64) -> Option<usize> {
+    fn limit(&self, node_id: NodeId) -> Option<usize> {
         self.limits.lock().get(&node_id).copied()
     }
 
     /// The same, also for a node whose link has not shown a limit.
-    pub(super) fn window(&self, node_id: u64) -> usize {
+    pub(super) fn window(&self, node_id: NodeId) -> usize {
         self.limit(node_id).unwrap_or(MAX_APPEND_BYTES)
     }
 
     /// Records that a message was answered after `took`, of which `round_trip` is the latency of the link. `bytes` are its own,
     /// and those that were on their way before it.
-    pub(super) fn answered(&self, node_id: u64, bytes: usize, took: Duration, round_trip: Duration) {
+    pub(super) fn answered(&self, node_id: NodeId, bytes: usize, took: Duration, round_trip: Duration) {
         match took.saturating_sub(round_trip) {
             on_its_way if on_its_way > SLOW_APPEND => self.change(node_id, bytes, |limit| limit / 2),
             on_its_way if on_its_way <= QUICK_APPEND => self.change(node_id, bytes, |limit| limit * 2),
@@ -55,11 +57,11 @@ impl AppendSizeLimits {
     }
 
     /// Records that such a message was not answered.
-    pub(super) fn lost(&self, node_id: u64, bytes: usize) {
+    pub(super) fn lost(&self, node_id: NodeId, bytes: usize) {
         self.change(node_id, bytes, |limit| limit / 2);
     }
 
-    fn change(&self, node_id: u64, bytes: usize, next: impl Fn(usize) -> usize) {
+    fn change(&self, node_id: NodeId, bytes: usize, next: impl Fn(usize) -> usize) {
         let mut limits = self.limits.lock();
         let limit = limits.get(&node_id).copied().unwrap_or(MAX_APPEND_BYTES);
         // The fate of a small message does not depend on its size.
@@ -80,17 +82,17 @@ const STAYS_NEAR: Duration = Duration::from_secs(2);
 
 /// The nodes that are near, each with the time of the last answer that showed it.
 #[derive(Debug, Default)]
-pub(super) struct NearNodes(Mutex<HashMap<u64, Instant>>);
+pub(super) struct NearNodes(Mutex<HashMap<NodeId, Instant>>);
 
 impl NearNodes {
     /// Records that an append or a heartbeat was answered at `now`, after `took`.
-    pub(super) fn answered(&self, node_id: u64, took: Duration, now: Instant) {
+    pub(super) fn answered(&self, node_id: NodeId, took: Duration, now: Instant) {
         if took < NEAR {
             self.0.lock().insert(node_id, now);
         }
     }
 
-    pub(super) fn contains(&self, node_id: u64, now: Instant) -> bool {
+    pub(super) fn contains(&self, node_id: NodeId, now: Instant) -> bool {
         self.0.lock().get(&node_id).is_some_and(|shown| now < *shown + STAYS_NEAR)
     }
 }
@@ -99,7 +101,7 @@ impl NearNodes {
 mod tests {
     use super::*;
 
-    const NODE: u64 = 7;
+    const NODE: NodeId = NodeId(7);
     const WAY: Duration = Duration::from_millis(300);
 
     #[test]
@@ -121,7 +123,7 @@ mod tests {
         for _ in 0..20 {
             batches.lost(NODE, batches.limit(NODE).unwrap());
         }
-        assert_eq!((batches.limit(NODE), batches.limit(NODE + 1)), (Some(MIN_APPEND_BYTES), None));
+        assert_eq!((batches.limit(NODE), batches.limit(NODE.next())), (Some(MIN_APPEND_BYTES), None));
         while let Some(limit) = batches.limit(NODE) {
             answered(limit, QUICK_APPEND);
         }
@@ -136,6 +138,6 @@ mod tests {
         near.answered(NODE, NEAR / 2, now);
         near.answered(NODE, WAY, now + STAYS_NEAR / 2);
         assert!(near.contains(NODE, now + STAYS_NEAR / 2), "one late answer is no distance");
-        assert!(!near.contains(NODE, now + STAYS_NEAR) && !near.contains(NODE + 1, now));
+        assert!(!near.contains(NODE, now + STAYS_NEAR) && !near.contains(NODE.next(), now));
     }
 }

@@ -35,9 +35,9 @@ use super::envelope::MessageKind;
 use super::message_stream::REQUESTS_IN_FLIGHT;
 use super::peers::Peers;
 use super::transport::{CallError, OrderedStream, Rpc};
+use crate::NodeId;
 use crate::codec;
-use crate::entry_record::record_of;
-use crate::openraft_types::{Entry, LogId, TypeConfig, Vote};
+use crate::openraft_types::{Entry, LogId, TypeConfig, Vote, record_of};
 
 /// The average time between overlapping appends, at least. Under load, a batch gathers in it.
 const SPACING: Duration = Duration::from_millis(2);
@@ -54,7 +54,7 @@ pub(super) type AppendOutcome = Result<StreamAppendResult<TypeConfig>, RPCError<
 /// The node that openraft sends to.
 pub(super) struct Target {
     pub(super) peers: Arc<Peers>,
-    pub(super) node_id: u64,
+    pub(super) node_id: NodeId,
     /// Its address when openraft asked for the connection; it may have moved since.
     pub(super) first_address: String,
     /// The call for appends: heartbeats have one of their own, which the log does not delay.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-use crate::NodeAddress;
+use crate::{Lineage, NodeAddress, NodeId, NodeIdentity};
 
 /// Which message a payload holds. Numbers are append-only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,6 +37,8 @@ pub(crate) enum MessageKind {
     CompareClock = 20,
     Discover = 21,
     ReadLeases = 22,
+    Introduce = 23,
+    Vacate = 24,
 }
 
 impl MessageKind {
@@ -51,7 +53,7 @@ impl MessageKind {
     }
 
     pub(crate) fn of(envelope: &Envelope) -> Result<Self, Status> {
-        const ALL: [MessageKind; 22] = [
+        const ALL: [MessageKind; 24] = [
             MessageKind::Append,
             MessageKind::Vote,
             MessageKind::PreVote,
@@ -74,6 +76,8 @@ impl MessageKind {
             MessageKind::CompareClock,
             MessageKind::Discover,
             MessageKind::ReadLeases,
+            MessageKind::Introduce,
+            MessageKind::Vacate,
         ];
         let known = ALL.into_iter().find(|kind| *kind as u32 == envelope.kind);
         known.ok_or_else(|| {
@@ -85,37 +89,28 @@ impl MessageKind {
     }
 }
 
-/// The identity of a node, in every message that it sends.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct PeerIdentity {
-    /// The cluster's lineage; 0 before the node belongs to one.
-    pub lineage: u64,
-    /// The node's id; 0 before it has one.
-    pub node_id: u64,
-}
-
-impl PeerIdentity {
-    /// Refuses an envelope that is not for this node.
-    pub(super) fn check(self, envelope: &Envelope, kind: MessageKind) -> Result<(), Status> {
-        // A joining node belongs to no cluster yet, and knows members only by their addresses.
-        let stranger = kind == MessageKind::Admit && envelope.lineage == 0;
-        let anyone =
-            matches!(kind, MessageKind::Admit | MessageKind::Promote | MessageKind::Discover) && envelope.to == 0;
-        if envelope.lineage != self.lineage && !stranger {
-            return Err(Status::failed_precondition(format!(
-                "this node belongs to cluster {:016x}, but the message is from another cluster, {:016x}: check the peer \
-                 addresses",
-                self.lineage, envelope.lineage
-            )));
-        }
-        if envelope.to != self.node_id && !anyone {
-            return Err(Status::failed_precondition(format!(
-                "this node has id {}, but the message is for node {}: its address now belongs to another node",
-                self.node_id, envelope.to
-            )));
-        }
-        Ok(())
+/// Refuses an envelope that is not for the node `me`.
+pub(super) fn check_receiver(me: NodeIdentity, envelope: &Envelope, kind: MessageKind) -> Result<(), Status> {
+    let (lineage, to) = (Lineage(envelope.lineage), NodeId(envelope.to));
+    // A joining node belongs to no cluster yet, and knows members only by their addresses.
+    let stranger = kind == MessageKind::Admit && lineage == Lineage::NONE;
+    let anyone =
+        matches!(kind, MessageKind::Admit | MessageKind::Vacate | MessageKind::Promote | MessageKind::Discover)
+            && to == NodeId::NONE;
+    if lineage != me.lineage && !stranger {
+        return Err(Status::failed_precondition(format!(
+            "this node belongs to cluster {:016x}, but the message is from another cluster, {lineage:016x}: check the peer \
+             addresses",
+            me.lineage
+        )));
     }
+    if to != me.node_id && !anyone {
+        return Err(Status::failed_precondition(format!(
+            "this node has id {}, but the message is for node {to}: its address now belongs to another node",
+            me.node_id
+        )));
+    }
+    Ok(())
 }
 
 /// The error details in [`NodeRemoval::to_status`], which only a node writes.
@@ -129,22 +124,22 @@ const NODE_ID: &str = "node_id";
 /// A node that receives it never serves again, so a status code is not enough: anything between two nodes can answer
 /// with a code, such as a proxy that forbids a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct NodeRemoval(PeerIdentity);
+pub struct NodeRemoval(NodeIdentity);
 
 impl NodeRemoval {
     /// States that node `node_id` of the cluster `lineage` was removed.
-    pub(super) fn new(lineage: u64, node_id: u64) -> Self {
-        Self(PeerIdentity { lineage, node_id })
+    pub(super) fn new(lineage: Lineage, node_id: NodeId) -> Self {
+        Self(NodeIdentity { lineage, node_id })
     }
 
     /// Whether `identity` was removed.
-    pub(super) fn is_of(self, identity: PeerIdentity) -> bool {
+    pub(super) fn is_of(self, identity: NodeIdentity) -> bool {
         self.0 == identity
     }
 
     /// Encodes it as a status.
     pub(super) fn to_status(self) -> Status {
-        let PeerIdentity { lineage, node_id } = self.0;
+        let NodeIdentity { lineage, node_id } = self.0;
         let who =
             HashMap::from([(LINEAGE.to_owned(), format!("{lineage:016x}")), (NODE_ID.to_owned(), node_id.to_string())]);
         let details = ErrorDetails::with_error_info(REMOVED, DOMAIN, who);
@@ -159,7 +154,7 @@ impl NodeRemoval {
             return None;
         }
         let lineage = u64::from_str_radix(info.metadata.get(LINEAGE)?, 16).ok()?;
-        Some(Self::new(lineage, info.metadata.get(NODE_ID)?.parse().ok()?))
+        Some(Self::new(Lineage(lineage), NodeId(info.metadata.get(NODE_ID)?.parse().ok()?)))
     }
 }
 
@@ -172,14 +167,14 @@ pub(crate) struct AdmitRequest {
 /// The data that a node needs to become a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AdmitReply {
-    pub lineage: u64,
-    pub node_id: u64,
+    pub lineage: Lineage,
+    pub node_id: NodeId,
 }
 
 /// The request of an admitted node to become a learner, and then perhaps a voter.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct PromoteRequest {
-    pub node_id: u64,
+    pub node_id: NodeId,
     pub address: NodeAddress,
     /// Whether it wants a vote.
     pub voter: bool,
@@ -191,7 +186,7 @@ pub(crate) enum Rejection {
     /// Another node leads, or none does.
     NotLeader {
         /// The leader, as far as it is known.
-        leader: Option<(u64, NodeAddress)>,
+        leader: Option<(NodeId, NodeAddress)>,
     },
     /// The leader could not confirm with a quorum that it leads.
     NotConfirmed(String),
@@ -203,7 +198,7 @@ mod tests {
 
     #[test]
     fn a_message_is_for_one_node_of_one_cluster() {
-        let me = PeerIdentity { lineage: 7, node_id: 2 };
+        let me = NodeIdentity { lineage: Lineage(7), node_id: NodeId(2) };
         // The kind, the cluster and the node that the message is for, and whether it is this one.
         let cases = [
             (MessageKind::Append, 7, 2, true),
@@ -227,14 +222,14 @@ mod tests {
         ];
         for (kind, lineage, to, expected) in cases {
             let envelope = Envelope { lineage, to, ..Envelope::default() };
-            let checked = me.check(&envelope, kind);
+            let checked = check_receiver(me, &envelope, kind);
             assert_eq!(checked.is_ok(), expected, "{kind:?} for {lineage}/{to}: {checked:?}");
         }
     }
 
     #[test]
     fn a_removal_is_heard_from_a_node_and_from_nothing_else() {
-        let removal = NodeRemoval::new(0xab, 3);
+        let removal = NodeRemoval::new(Lineage(0xab), NodeId(3));
         let said = removal.to_status();
         assert_eq!(NodeRemoval::from_status(&said), Some(removal));
         let info = said.get_details_error_info().expect("it has details");

@@ -10,6 +10,7 @@ use quorate_runtime::telemetry::{Warning, WarningKind};
 use quorate_wire::quorate::peer::Envelope;
 
 use super::envelope::MessageKind;
+use crate::Lineage;
 
 /// The warning lasts this long after the last call. Leaders and candidates call much more often.
 const WARNING_DURATION: Duration = Duration::from_secs(10);
@@ -29,9 +30,9 @@ struct ForeignCall {
 impl ForeignCalls {
     /// Records a message if it shows that another cluster than `lineage` runs. A join that names the wrong cluster does
     /// not, nor does the question of a recovered copy to its old address.
-    pub(super) fn observe(&self, lineage: u64, envelope: &Envelope, kind: MessageKind) {
+    pub(super) fn observe(&self, lineage: Lineage, envelope: &Envelope, kind: MessageKind) {
         let is_of_raft = matches!(kind, MessageKind::Append | MessageKind::Vote | MessageKind::PreVote);
-        if envelope.lineage == lineage || !is_of_raft {
+        if envelope.lineage == lineage.0 || !is_of_raft {
             return;
         }
         let is_known = self.warning().is_some();

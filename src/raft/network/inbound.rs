@@ -1,6 +1,6 @@
 //! The service that answers the other nodes.
 //!
-//! Until this node is a member it refuses all requests: it has no vote and no log.
+//! Until this node is a member it only says that it is empty, and refuses all else: it has no vote and no log.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -26,21 +26,22 @@ use tracing::{Instrument as _, Span};
 
 use super::announcement::Announcement;
 use super::append_order::{AppendOrder, Turn};
-use super::envelope::{AdmitReply, AdmitRequest, MessageKind, NodeRemoval, PromoteRequest, Rejection};
+use super::envelope::{AdmitReply, AdmitRequest, MessageKind, NodeRemoval, PromoteRequest, Rejection, check_receiver};
+use super::introduction::{EmptyNode, Introduction};
 use super::message_stream::replies;
 use super::peers::PEER_MESSAGE_BYTES;
 use super::snapshot_delegation::Delegation;
-use crate::authors::{self, with_author};
+use crate::authors::{self, spawn_for_call, with_author};
 use crate::codec::RECORD_BYTES;
 use crate::election::heartbeats;
 use crate::enforcement::PointRequest;
 use crate::forward::ForwardedProposal;
 use crate::leader_confirmation::AskerVote;
 use crate::members::JoinRequest;
-use crate::openraft_types::{LogId, SnapshotMeta, TypeConfig, Vote};
+use crate::openraft_types::{LogId, SnapshotMeta, TypeConfig, Vote, position_of};
 use crate::replica::Replica;
 use crate::snapshot::SnapshotFiles;
-use crate::{CommandBody, MemberChange, MemberChangeError, SupportedLevels, blocking, codec};
+use crate::{CommandBody, MemberChange, MemberChangeError, NodeId, SupportedLevels, blocking, codec};
 
 /// Time limit for the first message of a stream, which decides whether the stream is accepted.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,6 +53,7 @@ const FORWARDED_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct PeerServer {
     replica: Arc<OnceCell<Arc<Replica>>>,
     report: Arc<OnceCell<StatusReporter>>,
+    empty: Arc<OnceCell<EmptyNode>>,
     /// Ends the streams of the other nodes.
     stop: CancellationToken,
 }
@@ -69,6 +71,18 @@ impl PeerServer {
     /// Sets the function that reports the status of this node to others. Only the first call counts.
     pub fn report_with(&self, report: impl Fn() -> Vec<u8> + Send + Sync + 'static) {
         let _ = self.report.set(Box::new(report));
+    }
+
+    /// Sets what this node says of itself until it is a member. Only the first call counts.
+    pub fn introduce_as(&self, node: EmptyNode) {
+        let _ = self.empty.set(node);
+    }
+
+    fn introduction(&self) -> Introduction {
+        match self.replica.get() {
+            Some(replica) => Introduction::Member { lineage: replica.lineage() },
+            None => Introduction::Empty(self.empty.get().cloned().unwrap_or_default()),
+        }
     }
 
     /// Ends the streams of the other nodes as soon as what they have asked is answered. Without this, a stream would keep the
@@ -132,6 +146,8 @@ impl PeerServer {
             | MessageKind::SnapshotRest
             | MessageKind::DelegateSnapshot
             | MessageKind::Admit
+            | MessageKind::Introduce
+            | MessageKind::Vacate
             | MessageKind::Promote
             | MessageKind::ChangeMembers => Err(unexpected(kind)),
         };
@@ -163,7 +179,7 @@ impl PeerServer {
             other => return Err(unexpected(other)),
         };
         let failed = |error: std::io::Error| Status::internal(format!("the snapshot was not taken: {error}"));
-        let mut receiving = replica.snapshots().receive(files, have).map_err(failed)?.sent_by(header.from);
+        let mut receiving = replica.snapshots.folder.receive(files, have).map_err(failed)?.sent_by(NodeId(header.from));
         while let Some(part) = parts.try_next().await? {
             let Some(snapshot_part::Part::Chunk(chunk)) = part.part else {
                 return Err(Status::invalid_argument("a snapshot has one header"));
@@ -172,21 +188,21 @@ impl PeerServer {
         }
         let files = blocking::run_blocking(move || receiving.finish()).await.map_err(failed)?;
         self.verify_snapshot(replica, &files).await?;
-        replica.check_leader_completeness(vote, meta.last_log_id.as_slice()).await;
+        replica.fencing.check_leader_completeness(vote, meta.last_log_id.as_slice()).await;
         check_fence(replica, kind)?;
         if let Some(last) = meta.last_log_id {
             // openraft may truncate the log before the snapshot is on disk. A power cut in between must fence nobody.
-            replica.log().extend_waiver(last.into()).await.map_err(stopped)?;
+            replica.fencing.log.extend_waiver(position_of(last)).await.map_err(stopped)?;
         }
         let snapshot = RaftSnapshot { meta, snapshot: files };
-        Ok(reply(replica, &replica.raft().install_full_snapshot(vote, snapshot).await.map_err(stopped)?))
+        Ok(reply(replica, &replica.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?))
     }
 
     /// Refuses a snapshot that this program cannot continue from, before it replaces anything.
     async fn verify_snapshot(&self, replica: &Arc<Replica>, files: &SnapshotFiles) -> Result<(), Status> {
-        let verifier = Arc::clone(replica);
+        let verifier = Arc::clone(&replica.snapshots);
         let folder = files.clone();
-        let verified = blocking::run_blocking(move || Ok(verifier.snapshot_fits(folder.path()))).await;
+        let verified = blocking::run_blocking(move || Ok(verifier.fits(folder.path()))).await;
         let refused = verified.map_err(stopped)?.err();
         refused.map_or(Ok(()), |error| {
             log_error!(%error, "a snapshot was refused");
@@ -210,23 +226,21 @@ impl PeerServer {
     fn open(&self, envelope: &Envelope) -> Result<(&Arc<Replica>, MessageKind), Status> {
         let replica = self.replica()?;
         let kind = MessageKind::of(envelope)?;
-        replica.peers().foreign_calls().observe(replica.lineage(), envelope, kind);
-        replica.identity().check(envelope, kind)?;
+        replica.peers.foreign_calls().observe(replica.lineage(), envelope, kind);
+        check_receiver(replica.peers.me(), envelope, kind)?;
+        let from = NodeId(envelope.from);
         // Not even a vote request: the removal is known here, so it was committed, and no majority needs the sender any
         // more.
-        if replica.retired().contains(&envelope.from) {
-            return Err(NodeRemoval::new(replica.identity().lineage, envelope.from).to_status());
+        if replica.tables.is_retired(from) {
+            return Err(NodeRemoval::new(replica.lineage(), from).to_status());
         }
         // A call for anyone may have come by an address that an operator gave.
-        if envelope.to == replica.node_id() {
-            replica.standing().quorum_guard.note_call();
+        if NodeId(envelope.to) == replica.node_id() {
+            replica.peers.standing().quorum_guard.note_call();
         }
         check_fence(replica, kind)?;
-        replica
-            .peers()
-            .disks()
-            .record(envelope.from, envelope.announcement.as_ref().is_some_and(|said| said.below_reserve));
-        replica.peers().clocks().note_jump(envelope.announcement.as_ref());
+        replica.peers.disks().record(from, envelope.announcement.as_ref().is_some_and(|said| said.below_reserve));
+        replica.peers.clocks().note_jump(envelope.announcement.as_ref());
         Ok((replica, kind))
     }
 
@@ -258,13 +272,13 @@ fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Status> {
 }
 
 fn reply<T: Serialize>(replica: &Replica, value: &T) -> Reply {
-    let announcement = Some(replica.peers().announced());
+    let announcement = Some(replica.peers.announced());
     Reply { payload: codec::encode(value), announcement, ..Reply::default() }
 }
 
 /// Refuses a message that a fenced node does not accept.
 fn check_fence(replica: &Replica, kind: MessageKind) -> Result<(), Status> {
-    let fence = replica.standing().fence_against(kind);
+    let fence = replica.peers.standing().fence_against(kind);
     fence.map_or(Ok(()), |fence| Err(Status::failed_precondition(format!("this node is fenced: {fence}"))))
 }
 
@@ -276,8 +290,8 @@ fn process_of(envelope: &Envelope) -> u64 {
 /// Refuses a change from any process but the one that this node reaches as that member: a copy that advertises its
 /// original's address cannot know that it is one.
 async fn check_sender(replica: &Replica, envelope: &Envelope) -> Result<(), Status> {
-    let (node_id, process) = (envelope.from, process_of(envelope));
-    match replica.member_process(node_id, process).await {
+    let (node_id, process) = (NodeId(envelope.from), process_of(envelope));
+    match replica.fencing.member_process(node_id, process).await {
         Some(there) if there == process => Ok(()),
         Some(_) => Err(copy_of(node_id)),
         None => Err(Status::failed_precondition(format!(
@@ -286,7 +300,7 @@ async fn check_sender(replica: &Replica, envelope: &Envelope) -> Result<(), Stat
     }
 }
 
-fn copy_of(node_id: u64) -> Status {
+fn copy_of(node_id: NodeId) -> Status {
     Status::failed_precondition(format!("another process answers as node {node_id}, so the sender is a copy of it"))
 }
 
@@ -294,14 +308,14 @@ fn copy_of(node_id: u64) -> Status {
 async fn append(replica: &Replica, envelope: &Envelope, mut turn: Turn) -> Result<Reply, Status> {
     turn.begin().await;
     let append: AppendEntriesRequest<TypeConfig> = decode(&envelope.payload)?;
-    replica.standing().confirm_address();
+    replica.peers.standing().confirm_address();
     let entries = append.entries.iter().map(|entry| entry.log_id);
     let entries: Vec<LogId> = append.prev_log_id.into_iter().chain(entries).collect();
-    replica.check_leader_completeness(append.vote, &entries).await;
+    replica.fencing.check_leader_completeness(append.vote, &entries).await;
     check_fence(replica, MessageKind::Append)?;
-    let response = turn.end_with(pin!(heartbeats::answer_append(replica.raft(), append))).await.map_err(stopped)?;
+    let response = turn.end_with(pin!(heartbeats::answer_append(&replica.raft, append))).await.map_err(stopped)?;
     if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-        *replica.heard_leader().lock() = monotonic();
+        replica.leader.note_heard();
     }
     Ok(reply(replica, &response))
 }
@@ -309,9 +323,9 @@ async fn append(replica: &Replica, envelope: &Envelope, mut turn: Turn) -> Resul
 /// The request for a vote, once this node knows that it may give one.
 async fn vote_request(replica: &Replica, envelope: &Envelope) -> Result<VoteRequest<TypeConfig>, Status> {
     let mut request: VoteRequest<TypeConfig> = decode(&envelope.payload)?;
-    replica.standing().await_first_comparison().await;
+    replica.peers.standing().await_first_comparison().await;
     check_fence(replica, MessageKind::Vote)?;
-    replica.standing().screen_candidate(&mut request);
+    replica.peers.standing().screen_candidate(&mut request);
     Ok(request)
 }
 
@@ -327,10 +341,22 @@ fn check_level(replica: &Replica, levels: SupportedLevels) -> Result<(), String>
     ))
 }
 
+/// Removes the member at the address of an empty node, unless that node could not take its place.
+async fn vacate(replica: &Replica, envelope: &Envelope) -> Result<Reply, Status> {
+    let request = decode(&envelope.payload)?;
+    if let Err(why) = check_level(replica, Announcement::from_message(envelope.announcement.as_ref()).levels) {
+        return Ok(reply(replica, &Err::<(), _>(Rejection::NotConfirmed(why))));
+    }
+    let members = Arc::clone(&replica.members);
+    // In a task of its own, as a promotion is.
+    let vacated = spawn_for_call(async move { members.vacate(request).await });
+    Ok(reply(replica, &vacated.await.map_err(stopped)?))
+}
+
 /// Refuses a node with the address of a member. Most likely it is that member after losing its data, and would become
 /// an additional member beside one that never answers again; or it has the address of another node by mistake, and
 /// neither would be reachable.
-fn address_taken(node_id: u64, peer: &str) -> Status {
+fn address_taken(node_id: NodeId, peer: &str) -> Status {
     Status::already_exists(format!(
         "node {node_id} is already a member at {peer}, the address of this node. If this node was node {node_id} before \
          it lost its data, remove the old id, then join again: quorate cluster remove {node_id} --endpoint MEMBER. If \
@@ -351,7 +377,7 @@ impl PeerService for PeerServer {
     async fn raft(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
         let envelope = request.into_inner();
         let (replica, kind) = self.open(&envelope)?;
-        let raft = replica.raft();
+        let raft = &replica.raft;
         match kind {
             MessageKind::Append => Ok(Response::new(append(replica, &envelope, Turn::default()).await?)),
             MessageKind::Vote => {
@@ -367,35 +393,33 @@ impl PeerService for PeerServer {
                 Ok(Response::new(reply(replica, &raft.handle_transfer_leader(transfer).await.map_err(stopped)?)))
             }
             MessageKind::Compare => {
-                let answer = replica.answer_comparison(envelope.from, decode(&envelope.payload)?).await;
+                let answer = replica.fencing.answer_comparison(NodeId(envelope.from), decode(&envelope.payload)?).await;
                 Ok(Response::new(reply(replica, &answer.ok_or_else(|| stopped("it is shutting down"))?)))
             }
             MessageKind::Discover => {
-                let answer = replica.answer_discovery(envelope.from, decode(&envelope.payload)?).await;
+                let answer =
+                    replica.members.discovery.answer_discovery(NodeId(envelope.from), decode(&envelope.payload)?).await;
                 Ok(Response::new(reply(replica, &answer)))
             }
             MessageKind::CopyNotice => {
-                replica.accept_copy_notice(decode(&envelope.payload)?).await;
+                replica.fencing.accept_copy_notice(decode(&envelope.payload)?).await;
                 Ok(Response::new(reply(replica, &())))
             }
             MessageKind::ReportVote => {
-                let report = replica.report_vote().await.ok_or_else(|| stopped("it holds no vote"))?;
+                let report = replica.proposer().confirmation().report_vote(&replica.disk).await;
+                let report = report.ok_or_else(|| stopped("it holds no vote"))?;
                 Ok(Response::new(reply(replica, &report)))
             }
             MessageKind::ReadLeases => {
                 let payload = replica.read_leases().answer(decode(&envelope.payload)?).await;
-                Ok(Response::new(Reply {
-                    payload,
-                    announcement: Some(replica.peers().announced()),
-                    ..Reply::default()
-                }))
+                Ok(Response::new(Reply { payload, announcement: Some(replica.peers.announced()), ..Reply::default() }))
             }
             MessageKind::CompareClock => {
-                Ok(Response::new(reply(replica, &replica.answer_about_clock(decode(&envelope.payload)?))))
+                Ok(Response::new(reply(replica, &replica.time_repair().answer_about_clock(decode(&envelope.payload)?))))
             }
             MessageKind::SnapshotHave => {
                 let files: Vec<FileEntry> = decode(&envelope.payload)?;
-                let snapshots = Arc::clone(replica.snapshots());
+                let snapshots = Arc::clone(&replica.snapshots.folder);
                 let have = blocking::run_blocking(move || snapshots.have(&files)).await;
                 let failed = |error: std::io::Error| {
                     Status::internal(format!("cannot tell which part of the snapshot is here: {error}"))
@@ -404,7 +428,7 @@ impl PeerService for PeerServer {
             }
             MessageKind::DelegateSnapshot => {
                 let asked: Delegation = decode(&envelope.payload)?;
-                Ok(Response::new(reply(replica, &replica.send_for_leader(asked).await)))
+                Ok(Response::new(reply(replica, &replica.snapshots.send_for_leader(asked).await)))
             }
             MessageKind::Snapshot
             | MessageKind::SnapshotRest
@@ -412,6 +436,8 @@ impl PeerService for PeerServer {
             | MessageKind::ProposeMany
             | MessageKind::ReadIndex
             | MessageKind::Admit
+            | MessageKind::Introduce
+            | MessageKind::Vacate
             | MessageKind::Promote
             | MessageKind::ChangeMembers
             | MessageKind::Status
@@ -447,17 +473,26 @@ impl PeerService for PeerServer {
     async fn read_index(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
         let replica = self.open_as(request.get_ref(), MessageKind::ReadIndex)?;
         let envelope @ Envelope { from, traceparent, payload, .. } = request.get_ref();
-        replica.points().note_read_index_request(*from);
+        replica.points().note_read_index_request(NodeId(*from));
         let span = continued(*from, traceparent, "confirm for another node");
         // Learners and earlier versions send no vote.
-        let asker =
-            codec::decode(payload).ok().map(|vote| AskerVote { node_id: *from, process: process_of(envelope), vote });
+        let asker = codec::decode(payload).ok().map(|vote| AskerVote {
+            node_id: NodeId(*from),
+            process: process_of(envelope),
+            vote,
+        });
         let confirmed = replica.proposer().confirmation().confirm_for(asker).instrument(span).await;
         Ok(Response::new(reply(replica, &confirmed)))
     }
 
     async fn admit(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
         let envelope = request.into_inner();
+        if envelope.kind == MessageKind::Introduce as u32 {
+            return Ok(Response::new(Reply { payload: codec::encode(&self.introduction()), ..Reply::default() }));
+        }
+        if envelope.kind == MessageKind::Vacate as u32 {
+            return vacate(self.open_as(&envelope, MessageKind::Vacate)?, &envelope).await.map(Response::new);
+        }
         let replica = self.open_as(&envelope, MessageKind::Admit)?;
         let AdmitRequest { address } = decode(&envelope.payload)?;
         let announced = Announcement::from_message(envelope.announcement.as_ref());
@@ -465,9 +500,10 @@ impl PeerService for PeerServer {
             return Ok(Response::new(reply(replica, &Err::<AdmitReply, _>(error))));
         }
         let deadline = monotonic() + FORWARDED_TIMEOUT;
-        match replica.member_at(&address.peer, deadline).await {
+        match replica.members.member_at(&address.peer, deadline).await {
             Ok(None) => {
-                let admitted = with_author(authors::decode(&envelope.author), replica.admit(address, deadline)).await;
+                let admitted =
+                    with_author(authors::decode(&envelope.author), replica.members.admit(address, deadline)).await;
                 Ok(Response::new(reply(replica, &admitted)))
             }
             Ok(Some(node_id)) => Err(address_taken(node_id, &address.peer)),
@@ -481,18 +517,19 @@ impl PeerService for PeerServer {
         let PromoteRequest { node_id, address, voter } = decode(&envelope.payload)?;
         let process = process_of(&envelope);
         // A copy at another address is found when it is about to be moved.
-        let stays = node_id == replica.node_id() || replica.peers().address(node_id).as_ref() == Some(&address.peer);
-        if stays && replica.member_process(node_id, process).await.is_some_and(|there| there != process) {
+        let stays = node_id == replica.node_id() || replica.peers.address(node_id).as_ref() == Some(&address.peer);
+        if stays && replica.fencing.member_process(node_id, process).await.is_some_and(|there| there != process) {
             return Err(copy_of(node_id));
         }
         // Also without a leader, or under one that cannot commit: the member may be needed for a majority.
-        replica.peers().note_claim(node_id, &address.peer);
+        replica.peers.note_claim(node_id, &address.peer);
         let levels = Announcement::from_message(envelope.announcement.as_ref()).levels;
         let joining = JoinRequest { node_id, address, voter, levels };
         let promoting = Arc::clone(replica);
         let author = authors::decode(&envelope.author);
         // In a task of its own: a joining node that disconnects must not leave a half-made change to the members.
-        let promoted = tokio::spawn(with_author(author, async move { promoting.promote_here(joining).await }));
+        let promoted =
+            spawn_for_call(with_author(author, async move { promoting.members.promote_here(joining).await }));
         match promoted.await.map_err(stopped)? {
             // A permanent error, so that the node does not ask again.
             Err(error @ MemberChangeError::LevelUnsupported { .. }) => {
@@ -508,17 +545,18 @@ impl PeerService for PeerServer {
         check_sender(replica, &envelope).await?;
         let change: MemberChange = decode(&envelope.payload)?;
         let span = continued(envelope.from, &envelope.traceparent, "change members for another node");
-        let changing = with_author(authors::decode(&envelope.author), replica.change_members_here(change));
+        let changing = with_author(authors::decode(&envelope.author), replica.members.change_members_here(change));
         Ok(Response::new(reply(replica, &changing.instrument(span).await)))
     }
 
     async fn status(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
         let replica = self.open_as(request.get_ref(), MessageKind::Status)?;
-        let announcement = Some(replica.peers().announced());
+        let announcement = Some(replica.peers.announced());
         let report = self.report.get().ok_or_else(|| Status::unavailable("this node is just starting"))?;
-        let cannot_lead = replica.too_far().filter(|found| found.fatal).map(|found| found.to_string());
-        let cannot_lead = cannot_lead.or_else(|| replica.snapshots().damage().get().map(|damage| damage.to_string()));
-        let cannot_lead = cannot_lead.or_else(|| replica.disk().stall(monotonic()).map(|stall| stall.text));
+        let cannot_lead = replica.elections.too_far().filter(|found| found.fatal).map(|found| found.to_string());
+        let cannot_lead =
+            cannot_lead.or_else(|| replica.snapshots.folder.damage().get().map(|damage| damage.to_string()));
+        let cannot_lead = cannot_lead.or_else(|| replica.disk.stall(monotonic()).map(|stall| stall.text));
         Ok(Response::new(Reply { payload: report(), announcement, cannot_lead: cannot_lead.unwrap_or_default() }))
     }
 
@@ -526,8 +564,8 @@ impl PeerService for PeerServer {
         let envelope = request.into_inner();
         let replica = self.open_as(&envelope, MessageKind::Points)?;
         let asked: PointRequest = decode(&envelope.payload)?;
-        let payload = replica.points().answer(envelope.from, asked).await;
-        Ok(Response::new(Reply { payload, announcement: Some(replica.peers().announced()), ..Reply::default() }))
+        let payload = replica.points().answer(NodeId(envelope.from), asked).await;
+        Ok(Response::new(Reply { payload, announcement: Some(replica.peers.announced()), ..Reply::default() }))
     }
 
     type ExchangeStream = BoxStream<'static, Result<StreamReply, Status>>;
@@ -547,6 +585,7 @@ mod tests {
     use openraft::ChangeMembers;
 
     use super::*;
+    use crate::state_machine::metrics_of;
     use crate::testing::lone_member;
     use crate::{FeatureLevel, NodeAddress};
 
@@ -554,9 +593,10 @@ mod tests {
     async fn a_call_takes_its_own_messages_for_this_node_and_no_others() {
         let dir = tempfile::tempdir().unwrap();
         let (server, replica) = lone_member(dir.path()).await;
-        let me = replica.identity();
-        let own =
-            |kind| replica.peers().envelope(me.node_id, kind, codec::encode(&MemberChange::Demote { node_id: 9 }));
+        let me = replica.peers.me();
+        let own = |kind| {
+            replica.peers.envelope(me.node_id, kind, codec::encode(&MemberChange::Demote { node_id: NodeId(9) }))
+        };
         let code = |answer: Result<Response<Reply>, Status>| answer.map_or_else(|status| status.code(), |_| Code::Ok);
         assert_eq!(code(server.change_members(Request::new(own(MessageKind::ChangeMembers))).await), Code::Ok);
         for kind in [MessageKind::Status, MessageKind::Append] {
@@ -580,8 +620,8 @@ mod tests {
     async fn who_cannot_be_a_member_and_who_is_none_any_more_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let (server, replica) = lone_member(dir.path()).await;
-        let me = replica.identity();
-        let leads = replica.raft().wait(Some(Duration::from_secs(10)));
+        let me = replica.peers.me();
+        let leads = replica.raft.wait(Some(Duration::from_secs(10)));
         let led = leads.metrics(|metrics| metrics.last_applied.is_some_and(|id| id.index >= 1), "a leader of one");
         led.await.unwrap();
 
@@ -589,41 +629,45 @@ mod tests {
         let announcement = Some(Announcement { levels: later, ..Announcement::none() }.to_message());
         let address = NodeAddress { client: "a:1".to_owned(), peer: "a:2".to_owned() };
         let admit = codec::encode(&AdmitRequest { address: address.clone() });
-        let admit =
-            Envelope { announcement: announcement.clone(), ..replica.peers().envelope(0, MessageKind::Admit, admit) };
+        let admit = Envelope {
+            announcement: announcement.clone(),
+            ..replica.peers.envelope(NodeId::NONE, MessageKind::Admit, admit)
+        };
         let reply = server.admit(Request::new(admit)).await.unwrap().into_inner();
         let admitted: Result<AdmitReply, String> = decode(&reply.payload).unwrap();
         assert!(admitted.unwrap_err().contains("feature level"));
-        let promote = codec::encode(&PromoteRequest { node_id: 2, address: address.clone(), voter: false });
-        let promote = Envelope { announcement, ..replica.peers().envelope(0, MessageKind::Promote, promote) };
+        let promote = codec::encode(&PromoteRequest { node_id: NodeId(2), address: address.clone(), voter: false });
+        let promote = Envelope { announcement, ..replica.peers.envelope(NodeId::NONE, MessageKind::Promote, promote) };
         let refused = server.promote(Request::new(promote)).await.unwrap_err();
         assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
 
         // No node is admitted at the address of a member, until that member was removed.
         let admit = codec::encode(&AdmitRequest { address: address.clone() });
         let announcement = Some(Announcement { levels: SupportedLevels::OURS, ..Announcement::none() }.to_message());
-        let admit = Envelope { announcement, ..replica.peers().envelope(0, MessageKind::Admit, admit) };
-        let change = ChangeMembers::AddNodes(BTreeMap::from([(2, address)]));
-        replica.raft().change_membership(change, true).await.unwrap();
+        let admit = Envelope { announcement, ..replica.peers.envelope(NodeId::NONE, MessageKind::Admit, admit) };
+        let change = ChangeMembers::AddNodes(BTreeMap::from([(NodeId(2), address)]));
+        replica.raft.change_membership(change, true).await.unwrap();
         // openraft may answer the requester before it updates its metrics.
-        let known = replica.raft().wait(Some(Duration::from_secs(10)));
-        let known =
-            known.metrics(|metrics| metrics.membership_config.membership().get_node(&2).is_some(), "a second member");
+        let known = replica.raft.wait(Some(Duration::from_secs(10)));
+        let known = known.metrics(
+            |metrics| metrics.membership_config.membership().get_node(&NodeId(2)).is_some(),
+            "a second member",
+        );
         known.await.unwrap();
         let taken = server.admit(Request::new(admit.clone())).await.unwrap_err();
         assert_eq!(taken.code(), Code::AlreadyExists, "{taken}");
         assert!(taken.message().contains("quorate cluster remove 2 "), "{taken}");
-        let change = ChangeMembers::RemoveNodes(BTreeSet::from([2]));
-        replica.raft().change_membership(change, true).await.unwrap();
+        let change = ChangeMembers::RemoveNodes(BTreeSet::from([NodeId(2)]));
+        replica.raft.change_membership(change, true).await.unwrap();
         let reply = server.admit(Request::new(admit)).await.unwrap().into_inner();
         let admitted: Result<AdmitReply, String> = decode(&reply.payload).unwrap();
         admitted.unwrap();
 
-        let index = replica.metrics().last_log_index.unwrap();
+        let index = metrics_of(&replica.raft).last_log_index.unwrap();
         replica.applied().wait_for(|mark| mark.revision.index() >= index).await.unwrap();
-        let status = replica.peers().envelope(me.node_id, MessageKind::Status, Vec::new());
+        let status = replica.peers.envelope(me.node_id, MessageKind::Status, Vec::new());
         let gone = server.status(Request::new(Envelope { from: 2, ..status })).await.unwrap_err();
-        assert_eq!(NodeRemoval::from_status(&gone), Some(NodeRemoval::new(me.lineage, 2)), "{gone}");
+        assert_eq!(NodeRemoval::from_status(&gone), Some(NodeRemoval::new(me.lineage, NodeId(2))), "{gone}");
         replica.shutdown().await;
     }
 }

@@ -3,7 +3,8 @@
 //! `outbound` (openraft's network) and `inbound` (the service that answers). `announcement` is what a node says about
 //! itself, `acknowledgements` detects lost logs, `foreign_calls` other clusters, `routes` reach members that have moved, and
 //! `snapshot_sender` and `snapshot_delegation` send snapshots. `append_pipeline` sends the log within `append_limits`, and
-//! `append_order` keeps it in order at the receiver. `foreign_servers` finds other programs at members' addresses.
+//! `append_order` keeps it in order at the receiver. `foreign_servers` finds other programs at members' addresses, and
+//! `introduction` empty nodes.
 
 mod acknowledgements;
 mod announcement;
@@ -15,6 +16,7 @@ mod envelope;
 mod foreign_calls;
 mod foreign_servers;
 mod inbound;
+mod introduction;
 mod message_stream;
 mod outbound;
 mod peers;
@@ -27,8 +29,10 @@ pub(super) use acknowledgements::Acknowledgement;
 pub use announcement::Announcement;
 pub use connections::Connections;
 pub use envelope::NodeRemoval;
-pub(super) use envelope::{AdmitReply, AdmitRequest, MessageKind, PeerIdentity, PromoteRequest, Rejection};
+pub(super) use envelope::{AdmitReply, AdmitRequest, MessageKind, PromoteRequest, Rejection};
 pub use inbound::PeerServer;
+pub use introduction::EmptyNode;
+pub(super) use introduction::{Introduction, ask_introduction};
 pub use message_stream::{MessageStream, RequestQueue};
 pub(super) use outbound::Network;
 pub(super) use peers::{Peers, RoundTrips, forwarding};

@@ -29,7 +29,7 @@ use super::transport::{CallError, Rpc};
 use crate::log_retention::SnapshotTransfers;
 use crate::openraft_types::{Snapshot, TypeConfig, Vote};
 use crate::snapshot::SnapshotFiles;
-use crate::{NodeAddress, codec};
+use crate::{NodeAddress, NodeId, codec};
 
 /// The number of interruptions of a snapshot from a nearby member after which the leader sends one itself.
 const INTERRUPTIONS: u32 = 5;
@@ -47,7 +47,7 @@ impl Network {
         Self { peers, transfers, limits: Arc::default(), near: Arc::default() }
     }
 
-    fn connection(&self, node_id: u64, node: &NodeAddress, rpc: Rpc) -> RaftPeerClient {
+    fn connection(&self, node_id: NodeId, node: &NodeAddress, rpc: Rpc) -> RaftPeerClient {
         let target = Target {
             peers: Arc::clone(&self.peers),
             node_id,
@@ -63,11 +63,11 @@ impl Network {
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = RaftPeerClient;
 
-    async fn new_client(&mut self, target: u64, node: &NodeAddress) -> RaftPeerClient {
+    async fn new_client(&mut self, target: NodeId, node: &NodeAddress) -> RaftPeerClient {
         self.connection(target, node, Rpc::Raft)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, node: &NodeAddress) -> RaftPeerClient {
+    async fn new_heartbeat_client(&mut self, target: NodeId, node: &NodeAddress) -> RaftPeerClient {
         self.connection(target, node, Rpc::Heartbeat)
     }
 }
@@ -183,7 +183,7 @@ impl NetSnapshot<TypeConfig> for RaftPeerClient {
         };
         let reply = reply.map_err(|error| {
             let bytes: u64 = files.list().iter().map(|file| file.bytes).sum();
-            log_warn!(target_node = node_id, %error, bytes, "sending a snapshot was interrupted; the rest of it \
+            log_warn!(target_node = node_id.0, %error, bytes, "sending a snapshot was interrupted; the rest of it \
                                                              is sent again");
             StreamingError::Unreachable(Unreachable::new(&error))
         })?;

@@ -16,15 +16,15 @@ use tracing::{Instrument as _, Span};
 
 use super::acknowledgements::Acknowledgements;
 use super::announcement::Announcement;
-use super::envelope::{MessageKind, PeerIdentity};
+use super::envelope::MessageKind;
 use super::foreign_calls::ForeignCalls;
 use super::routes::Routes;
 use super::transport::{CallError, OrderedStream, Rpc, Transport};
-use crate::FeatureLevel;
 use crate::codec::RECORD_BYTES;
 use crate::disk::MemberDisks;
 use crate::fencing::Standing;
 use crate::peer_clocks::PeerClocks;
+use crate::{FeatureLevel, NodeId, NodeIdentity};
 
 /// Largest message between nodes: a record and its envelope.
 pub(super) const PEER_MESSAGE_BYTES: usize = RECORD_BYTES + (1 << 20);
@@ -42,8 +42,8 @@ struct Failing {
 }
 
 /// The span for a message to `to` on behalf of a request; none if that is not traced.
-pub(crate) fn forwarding(kind: MessageKind, to: u64) -> Span {
-    part_of_trace!("forward", otel.kind = "client", quorate.message = ?kind, quorate.to = to)
+pub(crate) fn forwarding(kind: MessageKind, to: NodeId) -> Span {
+    part_of_trace!("forward", otel.kind = "client", quorate.message = ?kind, quorate.to = to.0)
 }
 
 /// Returns after `timeout`, with the reason why a call is given up.
@@ -54,7 +54,7 @@ async fn late(timeout: Duration) -> String {
 
 /// The connections of this node to all others.
 pub(crate) struct Peers {
-    me: PeerIdentity,
+    me: NodeIdentity,
     /// The random number of this process.
     process: u64,
     standing: Standing,
@@ -66,22 +66,22 @@ pub(crate) struct Peers {
     disks: MemberDisks,
     transport: Arc<dyn Transport>,
     /// The last announcements of the others, each with the sending time of the message that it answered.
-    heard: Mutex<BTreeMap<u64, (Instant, Announcement)>>,
+    heard: Mutex<BTreeMap<NodeId, (Instant, Announcement)>>,
     /// Counts changed announcements.
     announcement_changes: watch::Sender<u64>,
     /// The addresses at which the last call failed, and what was logged about them.
     failing: Mutex<BTreeMap<String, Failing>>,
     /// The current addresses of the members. openraft keeps the first address that it was given.
-    addresses: Mutex<BTreeMap<u64, String>>,
+    addresses: Mutex<BTreeMap<NodeId, String>>,
     routes: Routes,
     /// The round-trip times of the members, their clocks, and whether they could lead.
-    measured: Mutex<BTreeMap<u64, PeerMeasurements>>,
+    measured: Mutex<BTreeMap<NodeId, PeerMeasurements>>,
     /// Whether another node has reported that this one was removed. That never changes back.
     removed: watch::Sender<bool>,
 }
 
 impl Peers {
-    pub(crate) fn new(me: PeerIdentity, announcement: Announcement, transport: Arc<dyn Transport>) -> Self {
+    pub(crate) fn new(me: NodeIdentity, announcement: Announcement, transport: Arc<dyn Transport>) -> Self {
         Self {
             me,
             // Never 0, which earlier versions send.
@@ -157,12 +157,12 @@ impl Peers {
     }
 
     /// The last announcements of the members, each with the sending time of the message that it answered.
-    pub(crate) fn heard(&self) -> BTreeMap<u64, (Instant, Announcement)> {
+    pub(crate) fn heard(&self) -> BTreeMap<NodeId, (Instant, Announcement)> {
         self.heard.lock().clone()
     }
 
     /// Whether the program of a member supports `level`; `None` if it has not answered yet.
-    pub(crate) fn supports(&self, node_id: u64, level: FeatureLevel) -> Option<bool> {
+    pub(crate) fn supports(&self, node_id: NodeId, level: FeatureLevel) -> Option<bool> {
         self.heard.lock().get(&node_id).map(|(_, said)| said.levels.highest >= level)
     }
 
@@ -172,17 +172,22 @@ impl Peers {
     }
 
     /// The identity of this node.
-    pub(crate) fn me(&self) -> PeerIdentity {
+    pub(crate) fn me(&self) -> NodeIdentity {
         self.me
     }
 
+    /// The id of this node.
+    pub(crate) fn node_id(&self) -> NodeId {
+        self.me.node_id
+    }
+
     /// The address of `node_id`, if it is a member.
-    pub(crate) fn address(&self, node_id: u64) -> Option<String> {
+    pub(crate) fn address(&self, node_id: NodeId) -> Option<String> {
         self.addresses.lock().get(&node_id).cloned()
     }
 
     /// Sets the addresses of the members.
-    pub(crate) fn learn(&self, addresses: BTreeMap<u64, String>) {
+    pub(crate) fn learn(&self, addresses: BTreeMap<NodeId, String>) {
         self.heard.lock().retain(|id, _| addresses.contains_key(id));
         self.measured.lock().retain(|id, _| addresses.contains_key(id));
         let mut known = self.addresses.lock();
@@ -196,7 +201,7 @@ impl Peers {
     }
 
     /// Records that `node_id` is said to be at `address`, if it is another member, and has another address.
-    pub(crate) fn note_claim(&self, node_id: u64, address: &str) {
+    pub(crate) fn note_claim(&self, node_id: NodeId, address: &str) {
         let known = self.addresses.lock();
         if node_id != self.me.node_id && known.get(&node_id).is_some_and(|known| known != address) {
             self.routes.add_claim(node_id, address);
@@ -204,7 +209,7 @@ impl Peers {
     }
 
     /// All other members, with their addresses.
-    pub(crate) fn others(&self) -> BTreeMap<u64, String> {
+    pub(crate) fn others(&self) -> BTreeMap<NodeId, String> {
         let mut others = self.addresses.lock().clone();
         others.remove(&self.me.node_id);
         others
@@ -217,12 +222,12 @@ impl Peers {
     }
 
     /// The recent round-trip time of this member.
-    pub(crate) fn round_trip(&self, node_id: u64) -> Option<Duration> {
+    pub(crate) fn round_trip(&self, node_id: NodeId) -> Option<Duration> {
         self.measured.lock().get(&node_id)?.round_trip()
     }
 
     /// The members that report that they could not lead, and why.
-    pub(crate) fn cannot_lead(&self) -> BTreeMap<u64, String> {
+    pub(crate) fn cannot_lead(&self) -> BTreeMap<NodeId, String> {
         let measured = self.measured.lock();
         measured.iter().filter_map(|(id, measured)| Some((*id, measured.cannot_lead.clone()?))).collect()
     }
@@ -233,12 +238,12 @@ impl Peers {
     }
 
     /// The same for one member.
-    pub(crate) fn clock_ahead_of(&self, node_id: u64) -> Option<i64> {
+    pub(crate) fn clock_ahead_of(&self, node_id: NodeId) -> Option<i64> {
         self.measured.lock().get(&node_id)?.clock_ahead
     }
 
     /// Some other member, a different one for each `turn`.
-    pub(crate) fn any(&self, turn: usize) -> Option<(u64, String)> {
+    pub(crate) fn any(&self, turn: usize) -> Option<(NodeId, String)> {
         let addresses = self.addresses.lock();
         let others = addresses.iter().filter(|(id, _)| **id != self.me.node_id);
         let count = others.clone().count().max(1);
@@ -251,14 +256,13 @@ impl Peers {
     }
 
     /// An envelope from this node.
-    pub(super) fn envelope(&self, to: u64, kind: MessageKind, payload: Vec<u8>) -> Envelope {
-        let PeerIdentity { lineage, node_id } = self.me;
+    pub(super) fn envelope(&self, to: NodeId, kind: MessageKind, payload: Vec<u8>) -> Envelope {
         let announcement = Some(self.announced());
         Envelope {
-            lineage,
+            lineage: self.me.lineage.0,
             group: 1,
-            from: node_id,
-            to,
+            from: self.me.node_id.0,
+            to: to.0,
             kind: kind as u32,
             payload,
             announcement,
@@ -272,7 +276,7 @@ impl Peers {
         &self,
         rpc: Rpc,
         address: &str,
-        to: u64,
+        to: NodeId,
         kind: MessageKind,
         payload: Vec<u8>,
         timeout: Duration,
@@ -294,7 +298,7 @@ impl Peers {
     }
 
     /// The stream on which appends to member `to` may overlap.
-    pub(super) fn ordered_stream(&self, address: &str, to: u64) -> Option<Arc<dyn OrderedStream>> {
+    pub(super) fn ordered_stream(&self, address: &str, to: NodeId) -> Option<Arc<dyn OrderedStream>> {
         self.transport.ordered_stream(&self.routes.resolve(to, address))
     }
 
@@ -303,7 +307,7 @@ impl Peers {
     pub(super) fn append_on(
         &self,
         stream: &dyn OrderedStream,
-        to: u64,
+        to: NodeId,
         payload: Vec<u8>,
         timeout: Duration,
     ) -> impl Future<Output = Result<Vec<u8>, CallError>> + use<'_> {
@@ -318,7 +322,7 @@ impl Peers {
     }
 
     /// Records what the reply of `to` to a message sent at `asked` says about that node, and returns its payload.
-    fn record_reply(&self, to: u64, asked: Instant, reply: Reply) -> Vec<u8> {
+    fn record_reply(&self, to: NodeId, asked: Instant, reply: Reply) -> Vec<u8> {
         self.record_process(to, asked, &reply);
         self.record_answer(to, asked, Announcement::from_message(reply.announcement.as_ref()));
         self.disks.record(to, reply.announcement.as_ref().is_some_and(|said| said.below_reserve));
@@ -328,12 +332,12 @@ impl Peers {
     }
 
     /// Asks the member at `address` for its status. The caller handles failures; they are not logged.
-    pub(crate) async fn ask_status(&self, address: &str, to: u64, timeout: Duration) -> Result<Vec<u8>, CallError> {
+    pub(crate) async fn ask_status(&self, address: &str, to: NodeId, timeout: Duration) -> Result<Vec<u8>, CallError> {
         self.status(address, to, timeout).await.map(|reply| reply.payload)
     }
 
     /// The number of the process that answers as member `to` at exactly `address`, whatever route the member has.
-    pub(crate) async fn ask_process(&self, address: &str, to: u64, timeout: Duration) -> Result<u64, CallError> {
+    pub(crate) async fn ask_process(&self, address: &str, to: NodeId, timeout: Duration) -> Result<u64, CallError> {
         let reply = self.ask_at(Rpc::Status, address, to, MessageKind::Status, Vec::new(), timeout).await?;
         Ok(reply.announcement.map_or(0, |said| said.process))
     }
@@ -349,7 +353,7 @@ impl Peers {
         self.transport.interrupted(address).await;
     }
 
-    async fn status(&self, address: &str, to: u64, timeout: Duration) -> Result<Reply, CallError> {
+    async fn status(&self, address: &str, to: NodeId, timeout: Duration) -> Result<Reply, CallError> {
         self.ask(Rpc::Status, address, to, MessageKind::Status, Vec::new(), timeout).await
     }
 
@@ -358,7 +362,7 @@ impl Peers {
         &self,
         rpc: Rpc,
         address: &str,
-        to: u64,
+        to: NodeId,
         kind: MessageKind,
         payload: Vec<u8>,
         timeout: Duration,
@@ -370,7 +374,7 @@ impl Peers {
         Ok(reply)
     }
 
-    fn record_process(&self, node_id: u64, asked: Instant, reply: &Reply) {
+    fn record_process(&self, node_id: NodeId, asked: Instant, reply: &Reply) {
         if self.addresses.lock().contains_key(&node_id) {
             self.routes.record_process(node_id, reply.announcement.as_ref().map_or(0, |said| said.process), asked);
         }
@@ -381,7 +385,7 @@ impl Peers {
         &self,
         rpc: Rpc,
         address: &str,
-        to: u64,
+        to: NodeId,
         kind: MessageKind,
         payload: Vec<u8>,
         timeout: Duration,
@@ -394,7 +398,7 @@ impl Peers {
     }
 
     /// Measures the round-trip time of a member, compares its clock, and learns whether it could lead.
-    pub(crate) async fn measure(&self, address: &str, to: u64, timeout: Duration) {
+    pub(crate) async fn measure(&self, address: &str, to: NodeId, timeout: Duration) {
         let asked = monotonic();
         let reply = self.status(address, to, timeout).await;
         let took = monotonic().duration_since(asked);
@@ -417,7 +421,7 @@ impl Peers {
 
     /// Stores the announcement of `node_id`, in answer to a message sent at `asked`. Only for members, which bounds the
     /// number.
-    pub(super) fn record_answer(&self, node_id: u64, asked: Instant, said: Announcement) {
+    pub(super) fn record_answer(&self, node_id: NodeId, asked: Instant, said: Announcement) {
         if self.address(node_id).is_none() {
             return;
         }
@@ -491,7 +495,7 @@ impl Peers {
             self.removed.send_if_modified(|removed| {
                 if !*removed {
                     log_error!(
-                        node_id = self.me.node_id,
+                        node_id = self.me.node_id.0,
                         "this node was removed from the cluster and has stopped serving"
                     );
                 }
@@ -545,7 +549,7 @@ const MIN_ROUND_TRIP_SAMPLES: usize = 3;
 const FAILURES: u32 = 3;
 
 /// Round-trip times to other members, by id; unknown ones are absent.
-pub(crate) type RoundTrips = BTreeMap<u64, Duration>;
+pub(crate) type RoundTrips = BTreeMap<NodeId, Duration>;
 
 /// The measurements of one member.
 #[derive(Debug, Default)]
@@ -601,8 +605,8 @@ mod tests {
 
     use super::super::envelope::NodeRemoval;
     use super::*;
-    use crate::SupportedLevels;
     use crate::testing::Answers;
+    use crate::{Lineage, SupportedLevels};
 
     /// Answers every call with this removal.
     fn remover(removal: NodeRemoval) -> Arc<dyn Transport> {
@@ -611,10 +615,12 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_removal_of_this_node_of_this_cluster_counts() {
-        let me = PeerIdentity { lineage: 7, node_id: 2 };
+        let me = NodeIdentity { lineage: Lineage(7), node_id: NodeId(2) };
         for (lineage, node_id, expected) in [(7, 2, true), (7, 3, false), (8, 2, false), (0, 0, false)] {
-            let peers = Peers::new(me, Announcement::none(), remover(NodeRemoval::new(lineage, node_id)));
-            let called = peers.call(Rpc::Raft, "a:1", 1, MessageKind::Vote, Vec::new(), Duration::from_secs(1)).await;
+            let peers =
+                Peers::new(me, Announcement::none(), remover(NodeRemoval::new(Lineage(lineage), NodeId(node_id))));
+            let called =
+                peers.call(Rpc::Raft, "a:1", NodeId(1), MessageKind::Vote, Vec::new(), Duration::from_secs(1)).await;
             let error = called.expect_err("it refuses everything");
             assert_eq!(*peers.removed().borrow(), expected, "{lineage}/{node_id}: {error}");
             assert_eq!(matches!(error, CallError::Lost { .. }), !expected, "{error}");
@@ -623,23 +629,27 @@ mod tests {
 
     #[test]
     fn what_a_member_says_last_counts_and_nobody_else_is_heard() {
-        let me = PeerIdentity { lineage: 7, node_id: 1 };
-        let peers = Peers::new(me, Announcement::none(), remover(NodeRemoval::new(0, 0)));
-        peers.learn(BTreeMap::from([(2, "a:1".to_owned())]));
+        let me = NodeIdentity { lineage: Lineage(7), node_id: NodeId(1) };
+        let peers = Peers::new(me, Announcement::none(), remover(NodeRemoval::new(Lineage(0), NodeId(0))));
+        peers.learn(BTreeMap::from([(NodeId(2), "a:1".to_owned())]));
         let newer = Announcement { levels: SupportedLevels::OURS, ..Announcement::none() };
         let later = monotonic();
         let earlier = later.checked_sub(Duration::from_secs(1)).expect("the machine has run for so long");
-        peers.record_answer(2, later, newer.clone());
-        peers.record_answer(2, earlier, Announcement::none());
-        peers.record_answer(3, later, newer.clone());
+        peers.record_answer(NodeId(2), later, newer.clone());
+        peers.record_answer(NodeId(2), earlier, Announcement::none());
+        peers.record_answer(NodeId(3), later, newer.clone());
         assert_eq!(
             peers.heard(),
-            BTreeMap::from([(2, (later, newer))]),
+            BTreeMap::from([(NodeId(2), (later, newer))]),
             "one answer was overtaken, and 3 is no member"
         );
-        peers.routes().record_process(2, 20, later);
-        peers.routes().record_process(2, 10, earlier);
-        assert_eq!(peers.routes().last_answer(2), Some((20, later)), "the reply of the earlier process came late");
+        peers.routes().record_process(NodeId(2), 20, later);
+        peers.routes().record_process(NodeId(2), 10, earlier);
+        assert_eq!(
+            peers.routes().last_answer(NodeId(2)),
+            Some((20, later)),
+            "the reply of the earlier process came late"
+        );
         peers.learn(BTreeMap::new());
         assert!(peers.heard().is_empty());
     }

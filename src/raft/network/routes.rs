@@ -6,6 +6,8 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
+use crate::NodeId;
+
 /// Unverified addresses that are kept for one member. Those at which it does not answer are soon dropped.
 const MAX_CLAIMS: usize = 4;
 
@@ -19,39 +21,39 @@ pub(crate) struct Route {
 /// What this node knows of the members' places beyond the membership, by node id.
 #[derive(Debug, Default)]
 pub(crate) struct Routes {
-    claims: Mutex<BTreeMap<u64, BTreeSet<String>>>,
-    verified: Mutex<BTreeMap<u64, Route>>,
+    claims: Mutex<BTreeMap<NodeId, BTreeSet<String>>>,
+    verified: Mutex<BTreeMap<NodeId, Route>>,
     /// By member: the process that answered the latest message, and when that message was sent.
     /// The routes that wait for an operator's word, since each may lead to a copy.
-    withheld: Mutex<BTreeMap<u64, Route>>,
-    processes: Mutex<BTreeMap<u64, (u64, Instant)>>,
+    withheld: Mutex<BTreeMap<NodeId, Route>>,
+    processes: Mutex<BTreeMap<NodeId, (u64, Instant)>>,
     /// The processes, this one too, of which an operator has said that their originals have ended.
-    confirmed: Mutex<BTreeMap<u64, u64>>,
+    confirmed: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 impl Routes {
     /// Where a call goes that is meant for `node_id` at `address`.
-    pub(crate) fn resolve(&self, node_id: u64, address: &str) -> String {
+    pub(crate) fn resolve(&self, node_id: NodeId, address: &str) -> String {
         let verified = self.verified.lock();
         let route = verified.get(&node_id).filter(|route| route.old == address);
         route.map_or(address, |route| route.new.as_str()).to_owned()
     }
 
     /// Replaces all routes, and returns the earlier ones.
-    pub(crate) fn replace(&self, routes: BTreeMap<u64, Route>) -> BTreeMap<u64, Route> {
+    pub(crate) fn replace(&self, routes: BTreeMap<NodeId, Route>) -> BTreeMap<NodeId, Route> {
         std::mem::replace(&mut *self.verified.lock(), routes)
     }
 
     /// Replaces the routes that wait for an operator's word, and returns the earlier ones.
-    pub(crate) fn withhold(&self, routes: BTreeMap<u64, Route>) -> BTreeMap<u64, Route> {
+    pub(crate) fn withhold(&self, routes: BTreeMap<NodeId, Route>) -> BTreeMap<NodeId, Route> {
         std::mem::replace(&mut *self.withheld.lock(), routes)
     }
 
-    pub(crate) fn withheld(&self) -> BTreeMap<u64, Route> {
+    pub(crate) fn withheld(&self) -> BTreeMap<NodeId, Route> {
         self.withheld.lock().clone()
     }
 
-    pub(super) fn add_claim(&self, node_id: u64, address: &str) {
+    pub(super) fn add_claim(&self, node_id: NodeId, address: &str) {
         let mut claims = self.claims.lock();
         let addresses = claims.entry(node_id).or_default();
         if addresses.len() < MAX_CLAIMS {
@@ -59,19 +61,19 @@ impl Routes {
         }
     }
 
-    pub(crate) fn drop_claim(&self, node_id: u64, address: &str) {
+    pub(crate) fn drop_claim(&self, node_id: NodeId, address: &str) {
         if let Some(addresses) = self.claims.lock().get_mut(&node_id) {
             addresses.remove(address);
         }
     }
 
     /// The addresses at which members are said to be, other than their own in the membership.
-    pub(crate) fn claims(&self) -> Vec<(u64, String)> {
+    pub(crate) fn claims(&self) -> Vec<(NodeId, String)> {
         let claims = self.claims.lock();
         claims.iter().flat_map(|(id, addresses)| addresses.iter().map(move |at| (*id, at.clone()))).collect()
     }
 
-    pub(super) fn record_process(&self, node_id: u64, process: u64, asked: Instant) {
+    pub(super) fn record_process(&self, node_id: NodeId, process: u64, asked: Instant) {
         let mut processes = self.processes.lock();
         // A late reply of an earlier process must not bring that process back.
         if processes.get(&node_id).is_none_or(|(_, latest)| *latest <= asked) {
@@ -80,26 +82,26 @@ impl Routes {
     }
 
     /// The process that last answered a call for `node_id`.
-    pub(crate) fn process_of(&self, node_id: u64) -> Option<u64> {
+    pub(crate) fn process_of(&self, node_id: NodeId) -> Option<u64> {
         self.last_answer(node_id).map(|(process, _)| process)
     }
 
     /// The same, and when that call was sent.
-    pub(crate) fn last_answer(&self, node_id: u64) -> Option<(u64, Instant)> {
+    pub(crate) fn last_answer(&self, node_id: NodeId) -> Option<(u64, Instant)> {
         self.processes.lock().get(&node_id).copied()
     }
 
-    pub(crate) fn confirm(&self, node_id: u64, process: u64) {
+    pub(crate) fn confirm(&self, node_id: NodeId, process: u64) {
         self.confirmed.lock().insert(node_id, process);
     }
 
     /// Whether an operator has confirmed that `node_id` has moved, and is `process` now.
-    pub(crate) fn is_confirmed(&self, node_id: u64, process: u64) -> bool {
+    pub(crate) fn is_confirmed(&self, node_id: NodeId, process: u64) -> bool {
         self.confirmed.lock().get(&node_id) == Some(&process)
     }
 
     /// Forgets what a membership with these addresses has settled.
-    pub(super) fn settle(&self, members: &BTreeMap<u64, String>) {
+    pub(super) fn settle(&self, members: &BTreeMap<NodeId, String>) {
         self.claims.lock().retain(|id, addresses| {
             let Some(known) = members.get(id) else { return false };
             addresses.remove(known);

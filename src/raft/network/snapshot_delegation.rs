@@ -12,7 +12,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::storage::Snapshot as RaftSnapshot;
 use parking_lot::Mutex;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
@@ -23,9 +22,9 @@ use super::envelope::MessageKind;
 use super::peers::Peers;
 use super::transport::Rpc;
 use crate::network::send_snapshot;
-use crate::openraft_types::{Snapshot, SnapshotMeta, Vote};
-use crate::replica::Replica;
-use crate::{blocking, codec};
+use crate::openraft_types::{Snapshot, Vote, meta_of};
+use crate::snapshot::Snapshots;
+use crate::{NodeId, blocking, codec, tasks};
 
 /// A member that has not answered within this time is not asked.
 const MAX_SILENCE: Duration = Duration::from_secs(5);
@@ -36,7 +35,7 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Delegation {
     /// The node that needs a snapshot.
-    pub(crate) to: u64,
+    pub(crate) to: NodeId,
     /// The vote of the leader in whose name it is sent.
     pub(crate) vote: Vote,
     /// The entry that the snapshot must include.
@@ -60,12 +59,12 @@ pub(crate) enum DelegationError {
 pub(super) async fn delegate(peers: &Peers, delegation: &Delegation) -> Result<Option<Vec<u8>>, String> {
     for node_id in near(peers, delegation.to) {
         let Some(address) = peers.address(node_id) else { continue };
-        log_info!(target_node = delegation.to, delegate = node_id, "a nearby member will send a snapshot");
+        log_info!(target_node = delegation.to.0, delegate = node_id.0, "a nearby member will send a snapshot");
         match ask(peers, node_id, &address, delegation).await {
             Ok(reply) => return Ok(Some(reply)),
             Err(DelegationError::Interrupted(why)) => return Err(format!("node {node_id} was interrupted: {why}")),
             Err(DelegationError::Unable(why)) => {
-                log_info!(target_node = delegation.to, delegate = node_id, %why, "it does not");
+                log_info!(target_node = delegation.to.0, delegate = node_id.0, %why, "it does not");
             }
         }
     }
@@ -73,7 +72,7 @@ pub(super) async fn delegate(peers: &Peers, delegation: &Delegation) -> Result<O
 }
 
 /// The members in the region of `to`, if this node is in another region.
-fn near(peers: &Peers, to: u64) -> Vec<u64> {
+fn near(peers: &Peers, to: NodeId) -> Vec<NodeId> {
     let heard = peers.heard();
     let now = monotonic();
     let region = heard.get(&to).and_then(|(_, said)| said.locality.region.clone());
@@ -86,7 +85,12 @@ fn near(peers: &Peers, to: u64) -> Vec<u64> {
     near.map(|(node_id, _)| node_id).collect()
 }
 
-async fn ask(peers: &Peers, node_id: u64, address: &str, delegation: &Delegation) -> Result<Vec<u8>, DelegationError> {
+async fn ask(
+    peers: &Peers,
+    node_id: NodeId,
+    address: &str,
+    delegation: &Delegation,
+) -> Result<Vec<u8>, DelegationError> {
     let payload = codec::encode(delegation);
     let mut is_under_way = false;
     loop {
@@ -121,7 +125,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// Time limit for this node to apply the entry that a snapshot must include.
 const APPLIED_WITHIN: Duration = Duration::from_secs(10);
 
-impl Replica {
+impl Snapshots {
     /// Sends a snapshot as the leader asks, unless that is already in progress. Returns the result so far.
     pub(super) async fn send_for_leader(self: &Arc<Self>, asked: Delegation) -> DelegationResult {
         let to = asked.to;
@@ -133,16 +137,16 @@ impl Replica {
             Ok(Ok(told)) => told.clone(),
             Ok(Err(_)) => Some(Err(DelegationError::Interrupted("this node is stopping".to_owned()))),
         };
-        self.delegations().end(to, &start_transfer);
+        self.delegations.end(to, &start_transfer);
         told
     }
 
     fn start_transfer(self: &Arc<Self>, asked: Delegation) -> watch::Receiver<DelegationResult> {
-        let (outcome, new) = self.delegations().begin(&asked);
+        let (outcome, new) = self.delegations.begin(&asked);
         if let Some(outcome_sender) = new {
-            let replica = Arc::clone(self);
-            self.run_beside(async move {
-                outcome_sender.send_replace(Some(replica.send_covering(&asked).await));
+            let snapshots = Arc::clone(self);
+            tasks::spawn_until(&self.stopping, async move {
+                outcome_sender.send_replace(Some(snapshots.send_covering(&asked).await));
             });
         }
         outcome
@@ -150,18 +154,18 @@ impl Replica {
 
     async fn send_covering(&self, wanted: &Delegation) -> Result<Vec<u8>, DelegationError> {
         let unable = DelegationError::Unable;
-        if let Some(damage) = self.snapshots().damage().get() {
+        if let Some(damage) = self.folder.damage().get() {
             return Err(unable(damage.to_string()));
         }
-        let address = self.peers().others().remove(&wanted.to);
+        let address = self.peers.others().remove(&wanted.to);
         let address = address.ok_or_else(|| unable("this node does not know this member".to_owned()))?;
-        let mut applied = self.applied();
+        let mut applied = self.tables.applied.clone();
         let reached = applied.wait_for(|mark| mark.revision.index() >= wanted.covering);
         if !matches!(tokio::time::timeout(APPLIED_WITHIN, reached).await, Ok(Ok(_))) {
             return Err(unable(format!("this node has not applied entry {}", wanted.covering)));
         }
         let snapshot = self.snapshot_covering(wanted.covering).await.map_err(|error| unable(error.to_string()))?;
-        let sent = send_snapshot(self.peers(), wanted.to, &address, wanted.vote, &snapshot).await;
+        let sent = send_snapshot(&self.peers, wanted.to, &address, wanted.vote, &snapshot).await;
         sent.map_err(|error| {
             if error.is_refusal() { unable(error.to_string()) } else { DelegationError::Interrupted(error.to_string()) }
         })
@@ -170,14 +174,14 @@ impl Replica {
     /// Returns a snapshot of the state at an applied entry, or at a later one.
     async fn snapshot_covering(&self, index: u64) -> io::Result<Snapshot> {
         let reaches = |snapshot: &Snapshot| snapshot.meta.last_log_id.is_some_and(|last| last.index >= index);
-        if let Some(current) = self.snapshots().current().filter(reaches) {
+        if let Some(current) = self.folder.current().filter(reaches) {
             return Ok(current);
         }
-        let store = Arc::clone(self.checkpoints());
-        let snapshots = Arc::clone(self.snapshots());
+        let store = Arc::clone(&self.checkpoints);
+        let snapshots = Arc::clone(&self.folder);
         let made = blocking::run_blocking(move || snapshots.build_checkpoint(&*store)).await?;
-        let meta = SnapshotMeta { last_log_id: made.state.last, last_membership: made.state.membership };
-        Ok(RaftSnapshot { meta, snapshot: made.files })
+        let meta = meta_of(&made.state);
+        Ok(Snapshot { meta, snapshot: made.files })
     }
 }
 
@@ -185,7 +189,7 @@ impl Replica {
 
 /// The snapshots that this node sends for the leader, by receiver.
 #[derive(Default)]
-pub(crate) struct ActiveDelegations(Mutex<BTreeMap<u64, ActiveDelegation>>);
+pub(crate) struct ActiveDelegations(Mutex<BTreeMap<NodeId, ActiveDelegation>>);
 
 struct ActiveDelegation {
     asked: Delegation,
@@ -209,7 +213,7 @@ impl ActiveDelegations {
     }
 
     /// Removes the delegation with this outcome, if it is still the current one for the receiver.
-    pub(super) fn end(&self, to: u64, outcome: &watch::Receiver<DelegationResult>) {
+    pub(super) fn end(&self, to: NodeId, outcome: &watch::Receiver<DelegationResult>) {
         let mut delegations = self.0.lock();
         if delegations.get(&to).is_some_and(|known| known.outcome.same_channel(outcome)) {
             delegations.remove(&to);
@@ -228,12 +232,11 @@ mod tests {
     use quorate_wire::quorate::peer::Reply;
 
     use super::super::announcement::Announcement;
-    use super::super::envelope::PeerIdentity;
     use super::super::transport::CallError;
     use super::*;
-    use crate::SupportedLevels;
     use crate::openraft_types::Vote;
     use crate::testing::Answers;
+    use crate::{Lineage, NodeIdentity, SupportedLevels};
 
     fn said(region: &str) -> Announcement {
         let locality = Locality { region: PlaceName::new(region).ok(), zone: None };
@@ -262,13 +265,14 @@ mod tests {
             let unknown = CallError::NotSent { address, reason: String::new() };
             std::future::ready(if envelope.to == 6 { Err(unknown) } else { Ok(reply) }).boxed()
         });
-        let peers = Peers::new(PeerIdentity { lineage: 7, node_id: 1 }, said("north"), Arc::new(transport));
-        peers.learn((1..=6).map(|node_id| (node_id, format!("node-{node_id}:1"))).collect::<BTreeMap<_, _>>());
+        let peers =
+            Peers::new(NodeIdentity { lineage: Lineage(7), node_id: NodeId(1) }, said("north"), Arc::new(transport));
+        peers.learn((1..=6).map(|node_id| (NodeId(node_id), format!("node-{node_id}:1"))).collect::<BTreeMap<_, _>>());
         for node_id in 2..=6 {
             let region = ["north", "south", "south", "south", ""][node_id as usize - 2];
-            peers.record_answer(node_id, monotonic(), said(region));
+            peers.record_answer(NodeId(node_id), monotonic(), said(region));
         }
-        let delegation = |to| Delegation { to, vote: Vote::new_committed(1, 1), covering: 9 };
+        let delegation = |to| Delegation { to: NodeId(to), vote: Vote::new_committed(1, NodeId(1)), covering: 9 };
         delegate(&peers, &delegation(5)).await.expect_err("to be asked again, and not to be done by another");
         assert_eq!(delegate(&peers, &delegation(5)).await, Ok(Some(b"installed".to_vec())));
         assert_eq!(*asked.lock(), [3, 4, 4, 3, 4, 4, 4]);
@@ -282,12 +286,13 @@ mod tests {
     #[test]
     fn an_errand_that_ends_leaves_the_record_of_a_newer_one() {
         let delegations = ActiveDelegations::default();
-        let begin = |covering| delegations.begin(&Delegation { to: 3, vote: Vote::new(1, 1), covering }).0;
+        let begin =
+            |covering| delegations.begin(&Delegation { to: NodeId(3), vote: Vote::new(1, NodeId(1)), covering }).0;
         let older = begin(7);
         let newer = begin(9);
-        delegations.end(3, &older);
-        assert_eq!(delegations.0.lock().get(&3).map(|start_transfer| start_transfer.asked.covering), Some(9));
-        delegations.end(3, &newer);
+        delegations.end(NodeId(3), &older);
+        assert_eq!(delegations.0.lock().get(&NodeId(3)).map(|start_transfer| start_transfer.asked.covering), Some(9));
+        delegations.end(NodeId(3), &newer);
         assert!(delegations.0.lock().is_empty());
     }
 }

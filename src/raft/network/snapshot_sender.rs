@@ -17,7 +17,7 @@ use super::peers::Peers;
 use super::transport::{CallError, Rpc};
 use crate::openraft_types::{Snapshot, Vote};
 use crate::snapshot::SnapshotFiles;
-use crate::{blocking, codec};
+use crate::{NodeId, blocking, codec};
 
 /// Bytes of a snapshot in one message.
 const CHUNK_BYTES: u64 = 256 << 10;
@@ -38,7 +38,7 @@ enum Progress {
 /// Sends `snapshot` to node `to` in the name of `vote`'s leader; returns its answer once it is installed.
 pub(crate) async fn send_snapshot(
     peers: &Peers,
-    to: u64,
+    to: NodeId,
     address: &str,
     vote: Vote,
     snapshot: &Snapshot,
@@ -55,7 +55,7 @@ pub(crate) async fn send_snapshot(
         Some(have) => (MessageKind::SnapshotRest, codec::encode(&(vote, meta, files.list(), &have)), have),
         None => (MessageKind::Snapshot, codec::encode(&(vote, meta, files.list())), vec![0; files.list().len()]),
     };
-    log_info!(target_node = to, bytes = all, there = have.iter().sum::<u64>(), "sending a snapshot");
+    log_info!(target_node = to.0, bytes = all, there = have.iter().sum::<u64>(), "sending a snapshot");
     let header = peers.envelope(to, kind, header);
     // At most two chunks ahead of the network: memory use does not depend on the size of the snapshot.
     let (sender, receiver) = mpsc::channel(2);
@@ -73,7 +73,7 @@ pub(crate) async fn send_snapshot(
     if reply.is_ok() || reading.is_finished() {
         let read = reading.await;
         if let Ok(Err(error)) = &read {
-            log_warn!(target_node = to, %error, "a snapshot could not be read");
+            log_warn!(target_node = to.0, %error, "a snapshot could not be read");
         }
         // No version of the receiver says in a form for programs which file it has refused.
         if reply.is_err() && !matches!(read, Ok(Ok(Progress::ReceiverGone))) {
@@ -101,7 +101,7 @@ async fn verify_again(files: SnapshotFiles) {
 /// How many bytes of each file the other node has; `None` if its version accepts snapshots only as a whole.
 async fn received_bytes(
     peers: &Peers,
-    to: u64,
+    to: NodeId,
     address: &str,
     files: &SnapshotFiles,
 ) -> Result<Option<Vec<u64>>, CallError> {

@@ -17,18 +17,19 @@ use quorate_runtime::telemetry::METRICS;
 use tokio::time::{sleep, timeout};
 
 use super::applied_history::AppliedHistory;
-use super::holder::RELAPSE;
 use super::messages::{LeaseMessage, RenewalAnswer};
 use super::notifier::keep_informed;
 use super::{CALL_TIMEOUT, HolderProgress, HolderStatus, RETRY_PAUSE, ReadLeases};
 use crate::apply::{HolderRecord, HolderTable};
 use crate::attempt::Attempt;
 use crate::propose::Unattended;
-use crate::{ChangeReadLeases, CommandBody, tasks};
+use crate::{ChangeReadLeases, CommandBody, NodeId, tasks};
 
 /// A holder that lacks an entry of this age gets no lease. So a write waits at most for this time, for a lease with its margin,
 /// and for the entry that fences.
 pub(super) const MAX_LAG: Duration = Duration::from_secs(1);
+/// A holder that falls behind again within this time is not trusted as soon as the first time.
+pub(super) const RELAPSE: Duration = Duration::from_secs(20);
 /// Time limit for fencing a holder, before it is proposed again.
 const FENCING_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -142,7 +143,7 @@ impl ReadLeases {
     }
 
     /// Asks a member that is about to be removed to release its lease. If it does not, the lease is waited out.
-    pub(crate) async fn dismiss(&self, node_id: u64) {
+    pub(crate) async fn dismiss(&self, node_id: NodeId) {
         if node_id != self.node.peers.me().node_id && self.table().names(&self.settings(), node_id) {
             let _: Option<bool> = self.call(node_id, LeaseMessage::Resign).await;
         }
@@ -176,7 +177,7 @@ impl ReadLeases {
         join_all(self.other_members().map(|member| self.call::<bool>(member, told))).await;
     }
 
-    fn other_members(&self) -> impl Iterator<Item = u64> {
+    fn other_members(&self) -> impl Iterator<Item = NodeId> {
         let me = self.node.peers.me().node_id;
         self.node.leader.members().into_iter().filter(move |member| *member != me)
     }
@@ -230,12 +231,20 @@ impl ReadLeases {
         }
     }
 
-    async fn fence(self: Arc<Self>, HolderRegistration { instance, at }: HolderRegistration, node_id: u64, term: u64) {
+    async fn fence(
+        self: Arc<Self>,
+        HolderRegistration { instance, at }: HolderRegistration,
+        node_id: NodeId,
+        term: u64,
+    ) {
         let body = CommandBody::from(ChangeReadLeases::GiveUp { instance, registered_at: Revision::new(at), term });
         let proposed = timeout(FENCING_TIMEOUT, self.node.proposer.propose_here(rand::random(), body)).await;
         if matches!(proposed, Ok(Attempt::Applied(applied)) if applied.outcome.refusal().is_none()) {
             METRICS.local_reads.given_up.inc();
-            log_warn!(member = node_id, "a holder of a read lease was silent or behind; writes no longer wait for it");
+            log_warn!(
+                member = node_id.0,
+                "a holder of a read lease was silent or behind; writes no longer wait for it"
+            );
         }
     }
 }

@@ -13,7 +13,7 @@ use quorate_runtime::clock::monotonic;
 use quorate_runtime::{log_debug, log_info, log_warn};
 use tokio::time::{sleep, sleep_until, timeout};
 
-use super::grantor::MAX_LAG;
+use super::grantor::{MAX_LAG, RELAPSE};
 use super::messages::{LeaseMessage, RenewalAnswer};
 use super::notifier::keep_informed;
 use super::{CALL_TIMEOUT, RETRY_PAUSE, ReadLeases};
@@ -28,7 +28,6 @@ const FIRST_PROBATION: Duration = Duration::from_secs(1);
 /// The same after it was fenced. That delayed all writes, so it doubles if the node is fenced again within [`RELAPSE`].
 const MIN_PROBATION: Duration = Duration::from_secs(5);
 const MAX_PROBATION: Duration = Duration::from_secs(40);
-pub(super) const RELAPSE: Duration = Duration::from_secs(20);
 /// A process registers no earlier after its start. Probation is kept in memory, and each crash of a holder delays all writes.
 const MIN_UPTIME: Duration = MIN_PROBATION;
 /// The interval between two probes.

@@ -38,7 +38,7 @@ use crate::propose::Proposer;
 use crate::read_index::ReadIndex;
 use crate::snapshot::SnapshotFolder;
 use crate::state_machine::AppliedMark;
-use crate::{codec, tasks};
+use crate::{NodeId, codec, tasks};
 
 /// Time limit for one message about leases.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -97,7 +97,7 @@ pub struct LocalReadStatus {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HolderStatus {
     /// Its node.
-    pub node_id: u64,
+    pub node_id: NodeId,
     /// The entry that registered it.
     pub registered_at: Revision,
     /// What only the leader knows.
@@ -192,7 +192,7 @@ impl ReadLeases {
     }
 
     /// Sends a message to a member; `None` if no answer arrived.
-    async fn call<T: DeserializeOwned>(&self, to: u64, message: LeaseMessage) -> Option<T> {
+    async fn call<T: DeserializeOwned>(&self, to: NodeId, message: LeaseMessage) -> Option<T> {
         let address = self.node.leader.address_of(to)?.peer;
         let payload = codec::encode(&message);
         // Beside the heartbeats: neither a report nor a renewal may wait behind a large append.

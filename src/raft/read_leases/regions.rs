@@ -1,13 +1,16 @@
 //! Names the regions with local reads. Their nodes take and release their leases by themselves, when they apply the entry.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Instant;
 
 use quorate_core::model::{Effect, Error, ErrorCode, PlaceName, limits};
 
-use crate::{ChangeReadLeases, FeatureLevel, Propose as _, Replica};
+use super::ReadLeases;
+use crate::authors::authored;
+use crate::{ChangeReadLeases, FeatureLevel, Propose as _};
 
-impl Replica {
+impl ReadLeases {
     /// Replaces the regions whose nodes hold read leases; none ends local reads. Returns whether that changed anything.
     pub async fn set_local_reads(&self, regions: BTreeSet<PlaceName>, deadline: Instant) -> Result<bool, Error> {
         let unchanged = |error: Error| {
@@ -18,8 +21,8 @@ impl Replica {
             let (count, limit) = (regions.len(), limits::LOCAL_READ_REGIONS);
             return refused(ErrorCode::InvalidArgument, format!("{count} regions are named, but the limit is {limit}"));
         }
-        self.catch_up(deadline).await.map_err(unchanged)?;
-        let settings = self.settings();
+        self.node.read_index.catch_up(&self.node.applied, deadline).await.map_err(unchanged)?;
+        let settings = Arc::clone(&self.node.settings.borrow());
         let (level, needed) = (settings.level, FeatureLevel::LOCAL_READS);
         if level < needed {
             let why = format!(
@@ -27,16 +30,16 @@ impl Replica {
             );
             return refused(ErrorCode::WrongState, why);
         }
-        let table = self.read_leases().table();
+        let table = self.table();
         // A region that has lost its last member does not stand in the way of a change to the others.
-        let members = self.leader().members();
+        let members = self.node.leader.members();
         let is_empty = |region: &&PlaceName| !members.iter().any(|id| settings.region_of(*id) == Some(*region));
         if let Some(region) = regions.difference(&table.regions).find(is_empty) {
             return refused(ErrorCode::WrongState, format!("no member is in region {region}; see `node.region`"));
         }
         let changed = table.regions != regions;
-        let body = self.authored(ChangeReadLeases::SetRegions { regions }.into());
-        match self.proposer().propose(body, deadline).await?.outcome.refusal() {
+        let body = authored(level, ChangeReadLeases::SetRegions { regions }.into());
+        match self.node.proposer.propose(body, deadline).await?.outcome.refusal() {
             Some(refusal) => refused(ErrorCode::WrongState, format!("the cluster refused it: {refusal:?}")),
             None => Ok(changed),
         }

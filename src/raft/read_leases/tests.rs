@@ -47,12 +47,12 @@ async fn until(what: &str, holds: impl Fn() -> bool) -> Duration {
 }
 
 async fn change(node: &Arc<Replica>, change: MemberChange) {
-    node.change_members_here(change).await.unwrap();
+    node.members.change_members_here(change).await.unwrap();
 }
 
 async fn name(cluster: &Cluster, regions: &[&str]) -> Result<bool, quorate_core::model::Error> {
     let regions = regions.iter().map(|region| PlaceName::new(region).unwrap()).collect();
-    cluster.node(2).set_local_reads(regions, monotonic() + LIMIT).await
+    cluster.node(2).read_leases().set_local_reads(regions, monotonic() + LIMIT).await
 }
 
 async fn upgraded(members: &[Member]) -> Cluster {
@@ -80,7 +80,7 @@ fn lease_left(cluster: &Cluster, id: u64) -> Duration {
 
 /// The nodes that writes wait for, as this one knows.
 fn awaited(cluster: &Cluster, id: u64) -> Vec<u64> {
-    cluster.node(id).read_leases().status().holders.iter().map(|holder| holder.node_id).collect()
+    cluster.node(id).read_leases().status().holders.iter().map(|holder| holder.node_id.0).collect()
 }
 
 /// Returns when the fourth node has just got a grant.
@@ -295,12 +295,12 @@ async fn first_writes_of_leaders(has_leases: bool) -> [Duration; 2] {
     };
     name(&cluster, if has_leases { &["home"] } else { &[] }).await.unwrap();
     has_holders([2, 3], 1).await;
-    change(cluster.node(1), MemberChange::TransferLeader { to: Some(2) }).await;
+    change(cluster.node(1), MemberChange::TransferLeader { to: Some(NodeId(2)) }).await;
     let after_transfer = write_time(&cluster, 2).await;
     assert!(!holds(&cluster, 2));
     has_holders([1, 3], 2).await;
     cut_off(&cluster, 2);
-    let leads = |id: &u64| cluster.node(*id).leader().leads();
+    let leads = |id: &u64| cluster.node(*id).leader.leads();
     until("another leads", || [1, 3].iter().any(leads)).await;
     let leader = [1, 3].into_iter().find(leads).unwrap();
     let after_election = write_time(&cluster, leader).await;
@@ -321,12 +321,13 @@ fn a_holder_that_is_removed_stops_or_is_damaged_releases_its_lease() {
         run(async {
             let cluster = with_leases(&ONE_HOLDER).await;
             match way {
-                "removed" => change(cluster.node(1), MemberChange::Remove { node_id: 4 }).await,
+                "removed" => change(cluster.node(1), MemberChange::Remove { node_id: NodeId(4) }).await,
                 "stops" => cluster.node(4).shutdown().await,
                 _ => {
                     cluster
                         .node(4)
-                        .snapshots()
+                        .snapshots
+                        .folder
                         .damage()
                         .note(&StoreError::Corrupt { place: "test", what: "a block".into() });
                     sleep(ms(400)).await;
@@ -346,12 +347,16 @@ fn a_holder_that_cannot_release_its_lease_is_waited_out() {
             renewed(&cluster).await;
             let begun = monotonic();
             if way == "fenced" {
-                cluster.node(4).raise_fence(Fence::Copy { node_id: 4, original: "elsewhere:1".into() }).await;
+                cluster
+                    .node(4)
+                    .fencing
+                    .raise_fence(Fence::Copy { node_id: NodeId(4), original: "elsewhere:1".into() })
+                    .await;
             } else {
                 cut_off(&cluster, 4);
             }
             match way {
-                "removed" => change(cluster.node(1), MemberChange::Remove { node_id: 4 }).await,
+                "removed" => change(cluster.node(1), MemberChange::Remove { node_id: NodeId(4) }).await,
                 "switched off" => assert_eq!(name(&cluster, &[]).await, Ok(true)),
                 _ => {}
             }
@@ -439,7 +444,7 @@ fn a_lease_is_usable_only_from_its_registration_on() {
         let registering = async {
             sleep(ms(10)).await;
             let acknowledged = cluster.write(1).await.unwrap();
-            let register = ChangeReadLeases::Register { instance: 7, node_id: 4, process: 7 };
+            let register = ChangeReadLeases::Register { instance: 7, node_id: NodeId(4), process: 7 };
             let registered = cluster.node(1).proposer().propose(register.into(), monotonic() + LIMIT).await.unwrap();
             assert!(registered.outcome.refusal().is_none());
             cluster.net.hold_replies(|_| false);
@@ -458,13 +463,13 @@ fn a_new_leader_grants_nothing_to_a_holder_that_the_last_one_has_fenced() {
         let cluster = with_leases(&ONE_HOLDER).await;
         let first = cluster.node(1);
         let (instance, holder) = first.read_leases().table().holders.clone().pop_first().unwrap();
-        let term = first.leader().leads_in().unwrap();
+        let term = first.leader.leads_in().unwrap();
         let fence = ChangeReadLeases::GiveUp { instance, registered_at: holder.registered_at, term };
         // The voters store the fence, and no leader learns that, so that nobody applies it.
         cluster.net.hold_replies(|message| is(message, MessageKind::Append));
         first.proposer().propose(fence.into(), monotonic() + ms(50)).await.unwrap_err();
         cut_off(&cluster, 1);
-        let leader = || [2, 3].into_iter().find(|id| cluster.node(*id).leader().leads());
+        let leader = || [2, 3].into_iter().find(|id| cluster.node(*id).leader.leads());
         until("another leads", || leader().is_some()).await;
         let leader = leader().unwrap();
         let leases = cluster.node(leader).read_leases();
@@ -481,7 +486,7 @@ fn a_new_leader_waits_for_the_leases_of_the_last() {
         let cluster = with_leases(&ONE_HOLDER).await;
         renewed(&cluster).await;
         cut_off(&cluster, 4);
-        change(cluster.node(1), MemberChange::TransferLeader { to: Some(2) }).await;
+        change(cluster.node(1), MemberChange::TransferLeader { to: Some(NodeId(2)) }).await;
         write(&cluster, 2).await.1
     });
 }

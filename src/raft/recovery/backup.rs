@@ -1,25 +1,20 @@
-//! Backups: a node's state at one index as files, and the founding of a cluster from such files.
+//! Backups: a node's state at one index as files.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
-use std::{fs, io};
 
-use quorate_core::model::{Error, ErrorCode, Revision, SuspensionHistory, TimestampMs};
+use quorate_core::model::{Error, ErrorCode, Revision, SuspensionHistory};
 use quorate_storage::store::{
-    CheckpointStore, FileEntry, Inspection, MetaKey, RocksStore, StateStore, StoreError, StoreOptions,
-    inspect_checkpoint, verify_tables,
+    FileEntry, Inspection, MetaKey, RocksStore, StateStore, StoreError, StoreOptions, inspect_checkpoint,
 };
 
-use super::new_cluster;
-use super::new_cluster::{NewCluster, PreviousCluster, found, previous_clusters};
-use crate::apply::{AppliedState, ClusterSettings, read_suspensions};
-use crate::log::LogStore;
-use crate::replica::{Replica, log_dir, state_dir};
+use crate::apply::{AppliedState, ApplyError, ClusterSettings, read_suspensions};
+use crate::replica::Replica;
 use crate::replica_error::ReplicaError;
-use crate::replica_options::NodeIdentity;
 use crate::snapshot::SnapshotFiles;
-use crate::{AppliedMark, FeatureLevel, FoundingKind, NodeAddress, blocking, codec};
+use crate::{AppliedMark, DeletedStore, FeatureLevel, FloorTable, Lineage, NodeId, blocking, codec};
 
 /// Why the files are not a valid backup, or no cluster can be founded from them.
 #[derive(Debug, thiserror::Error)]
@@ -30,6 +25,9 @@ pub enum RestoreError {
     /// The new databases cannot be written.
     #[error(transparent)]
     Replica(#[from] ReplicaError),
+    /// Its log cannot be applied.
+    #[error(transparent)]
+    Apply(#[from] ApplyError),
     /// The new folder cannot be written.
     #[error("{0}")]
     Io(#[from] io::Error),
@@ -39,7 +37,7 @@ pub enum RestoreError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BackupInfo {
     /// The lineage of the cluster.
-    pub lineage: u64,
+    pub lineage: Lineage,
     /// The index of the state.
     pub revision: Revision,
     /// The term of the entry at that index.
@@ -49,19 +47,19 @@ pub struct BackupInfo {
 }
 
 impl BackupInfo {
-    fn of(applied: Option<&[u8]>, identity: Option<&[u8]>) -> Result<(Self, AppliedState), StoreError> {
+    pub(super) fn of(applied: Option<&[u8]>, identity: Option<&[u8]>) -> Result<(Self, AppliedState), StoreError> {
         let corrupt = |what: String| StoreError::Corrupt { place: "backup", what };
         let missing = || corrupt("it does not name the state that it contains".to_owned());
         let damaged = |error: codec::CodecError| corrupt(error.to_string());
         let applied: AppliedState = codec::decode(applied.ok_or_else(missing)?).map_err(damaged)?;
-        let lineage: u64 = codec::decode(identity.ok_or_else(missing)?).map_err(damaged)?;
+        let lineage: Lineage = codec::decode(identity.ok_or_else(missing)?).map_err(damaged)?;
         let last = applied.last.ok_or_else(missing)?;
         let revision = applied.revision();
-        let term = last.leader_id.term;
+        let term = last.term;
         Ok((Self { lineage, revision, term, chain: applied.chain }, applied))
     }
 
-    fn expect_equal(self, expected: Self) -> Result<(), StoreError> {
+    pub(super) fn expect_equal(self, expected: Self) -> Result<(), StoreError> {
         let what = || format!("it contains {self:?}, but its list says {expected:?}");
         if self == expected { Ok(()) } else { Err(StoreError::Corrupt { place: "backup", what: what() }) }
     }
@@ -72,26 +70,41 @@ pub struct BackupState {
     /// The state.
     pub store: Arc<RocksStore>,
     /// The lineage of the cluster.
-    pub lineage: u64,
+    pub lineage: Lineage,
     /// Its last entry.
     pub applied: AppliedMark,
     /// Its feature level.
     pub level: FeatureLevel,
     /// Who was suspended in the states that the backup has.
     pub suspensions: Arc<SuspensionHistory>,
+    /// The floors of its stores.
+    pub floors: FloorTable,
+    /// The deleted stores whose data it still has, in order of their deletions.
+    pub deleted: Vec<DeletedStore>,
 }
 
 impl BackupState {
     /// Opens the files in `dir`, which must match `expected`.
     pub fn open(dir: &Path, expected: BackupInfo) -> Result<Self, StoreError> {
         let store = Arc::new(RocksStore::open_checkpoint(dir, StoreOptions::default())?);
-        let applied = store.meta(MetaKey::Applied)?;
-        let identity = store.meta(MetaKey::Identity)?;
-        let (found_in_it, applied) = BackupInfo::of(applied.as_deref(), identity.as_deref())?;
-        found_in_it.expect_equal(expected)?;
+        let (applied, identity) = (store.meta(MetaKey::Applied)?, store.meta(MetaKey::Identity)?);
+        BackupInfo::of(applied.as_deref(), identity.as_deref())?.0.expect_equal(expected)?;
+        Self::of(store)
+    }
+
+    pub(super) fn of(store: Arc<RocksStore>) -> Result<Self, StoreError> {
+        let (applied, identity) = (store.meta(MetaKey::Applied)?, store.meta(MetaKey::Identity)?);
+        let (BackupInfo { lineage, .. }, applied) = BackupInfo::of(applied.as_deref(), identity.as_deref())?;
         let level = ClusterSettings::read(&*store)?.level;
-        let suspensions = Arc::new(read_suspensions(&*store)?);
-        Ok(Self { store, lineage: expected.lineage, applied: AppliedMark::of(&applied), level, suspensions })
+        let floors = FloorTable::read(&*store)?;
+        let mut suspensions = read_suspensions(&*store)?;
+        let mut deleted = Vec::new();
+        for id in store.deleted_stores()? {
+            deleted.extend(DeletedStore::read(&*store, id, &mut suspensions)?);
+        }
+        deleted.sort_by_key(|store| store.at);
+        let suspensions = Arc::new(suspensions);
+        Ok(Self { store, lineage, applied: AppliedMark::of(&applied), level, suspensions, floors, deleted })
     }
 }
 
@@ -106,53 +119,6 @@ pub fn inspect_backup(dir: &Path, progress: &dyn Fn(u64, u64)) -> Result<(Backup
     Ok((backed_up, inspection))
 }
 
-/// Writes the databases of a new cluster of one node to the folder `into`, from the files in `checkpoint`, which are
-/// consumed. The databases are synced; the names in `into` are not. The files must match `expected`.
-///
-/// The node gets an id that the old cluster never assigned, as far as the backup knows. With `keep_zookies`, zookies of
-/// the old cluster keep their meaning in the new one, up to the index of the backup. Questions about the time from when
-/// the backup was `taken` until now are refused.
-pub async fn restore(
-    checkpoint: &Path,
-    into: &Path,
-    lineage: u64,
-    expected: BackupInfo,
-    keep_zookies: bool,
-    taken: Option<TimestampMs>,
-) -> Result<NodeIdentity, RestoreError> {
-    // Earlier versions made backups of damaged files, whose hashes match.
-    verify_tables(checkpoint)?;
-    let state = Arc::new(RocksStore::open(&state_dir(into), StoreOptions::default())?);
-    state.install(checkpoint)?;
-    fs::remove_dir_all(checkpoint)?;
-    let applied = state.meta(MetaKey::Applied)?;
-    let identity = state.meta(MetaKey::Identity)?;
-    let (found_in_it, applied) = BackupInfo::of(applied.as_deref(), identity.as_deref())?;
-    found_in_it.expect_equal(expected)?;
-    let kept = if keep_zookies {
-        new_cluster::record(
-            previous_clusters(&*state)?,
-            Some(PreviousCluster { lineage: expected.lineage, through: expected.revision }),
-        )
-    } else {
-        new_cluster::record(Vec::new(), None)
-    };
-    let membership = NodeIdentity { lineage, node_id: applied.next_node_id };
-    let log = LogStore::open(&log_dir(into)).map_err(ReplicaError::from)?;
-    let founding = NewCluster {
-        membership,
-        address: NodeAddress::default(),
-        term: expected.term,
-        previous_clusters: kept,
-        taken,
-        kind: FoundingKind::Restore,
-        from: expected.lineage,
-    };
-    found(&*state, &log, applied, &founding).await?;
-    state.sync()?;
-    Ok(membership)
-}
-
 // All of a node's state at one index, as files: the content of a backup.
 //
 // The files are hard links to those of the running store, so creating them delays neither apply nor reads; they use
@@ -161,9 +127,9 @@ pub async fn restore(
 /// A state as files. They are removed when this is dropped.
 pub struct BackupFiles {
     /// The lineage of the cluster.
-    pub lineage: u64,
+    pub lineage: Lineage,
     /// The node that made them.
-    pub node_id: u64,
+    pub node_id: NodeId,
     /// The index of the state.
     pub revision: Revision,
     /// The term of the entry at that index.
@@ -212,10 +178,10 @@ impl Replica {
     /// what was revoked long ago.
     pub async fn confirm_for_backup(&self, deadline: Instant) -> Result<(), Error> {
         // A fenced node that is the only voter in its own view would confirm itself.
-        if let Some(fence) = self.fence().borrow().clone() {
+        if let Some(fence) = self.fencing.fence().borrow().clone() {
             return Err(no_backup(format_args!("this node is fenced, so it takes `--stale`: {fence}")));
         }
-        self.catch_up(deadline).await.map_err(|error| {
+        self.read_index().catch_up(&self.tables.applied, deadline).await.map_err(|error| {
             no_backup(format_args!(
                 "node {} cannot confirm that its state is current ({}). Ask another node; if none can, `--stale` takes \
                  this state as it is",
@@ -227,11 +193,11 @@ impl Replica {
 
     /// Returns the current state. Reads and verifies the files that the last snapshot did not have.
     pub async fn state_files(&self) -> Result<BackupFiles, Error> {
-        if let Some(damage) = self.snapshots().damage().get() {
+        if let Some(damage) = self.snapshots.folder.damage().get() {
             return Err(no_backup(damage));
         }
-        let store = Arc::clone(self.checkpoints());
-        let snapshots = Arc::clone(self.snapshots());
+        let store = Arc::clone(&self.snapshots.checkpoints);
+        let snapshots = Arc::clone(&self.snapshots.folder);
         let made = blocking::run_blocking(move || snapshots.build_checkpoint(&*store)).await.map_err(no_backup)?;
         let last =
             made.state.last.ok_or_else(|| no_backup("nothing is applied yet, so there is nothing to back up"))?;
@@ -239,7 +205,7 @@ impl Replica {
             lineage: self.lineage(),
             node_id: self.node_id(),
             revision: made.state.revision(),
-            term: last.leader_id.term,
+            term: last.term,
             oldest: made.oldest,
             chain: made.state.chain,
             files: made.files,

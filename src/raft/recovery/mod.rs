@@ -1,17 +1,21 @@
 //! Creates a new cluster from the state of an existing one, after a disaster.
 //!
-//! Reads downward: `quorum_loss` (a stopped node: its state, and the rest of its log) and `backup` (the files of a
-//! backup) → `new_cluster` (turns a state into that of a one-node cluster). Offline: nothing here contacts another
-//! node, and the sources are not changed.
+//! Reads downward: `quorum_loss` (a stopped node: its state, and the rest of its log) and `replay` (a `backup`, and the log
+//! that `log_export` gave after it) → `new_cluster` (turns a state into that of a one-node cluster). A new cluster is made
+//! offline: without any other node, and without changing the sources.
 
 mod backup;
+mod log_export;
 mod new_cluster;
 mod quorum_loss;
+mod replay;
 #[cfg(test)]
 mod tests;
 mod time_gaps;
 
-pub use backup::{BackupFiles, BackupInfo, BackupState, RestoreError, inspect_backup, restore};
+pub use backup::{BackupFiles, BackupInfo, BackupState, RestoreError, inspect_backup};
+pub use log_export::{BackupOverview, HistoryPosition, LogExport, LogPiece, LogRead};
 pub use new_cluster::{PreviousCluster, previous_clusters};
 pub use quorum_loss::{LostMember, SurvivalReport, Survivor, SurvivorError};
+pub use replay::{Replay, RestorePoint};
 pub use time_gaps::TimeGap;

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use openraft::Membership as Members;
+use openraft::errors::ErrorSource as _;
 use quorate_core::model::{Revision, TimestampMs};
 use quorate_runtime::clock::wall_clock;
 use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
@@ -15,11 +15,13 @@ use serde::{Deserialize, Serialize};
 
 use super::TimeGap;
 use crate::apply::{AppliedState, ClusterSettings, HolderTable};
+use crate::entry::Members;
 use crate::log::{LogError, LogStore};
-use crate::openraft_types::{StoredMembership, Vote};
+use crate::openraft_types::{Vote, log_id_at};
 use crate::replica_error::ReplicaError;
-use crate::replica_options::NodeIdentity;
-use crate::{FeatureLevel, Founding, FoundingKind, NodeAddress, TrailHead, codec, identity};
+use crate::{
+    Cause, FeatureLevel, Founding, FoundingKind, Lineage, NodeAddress, NodeIdentity, TrailHead, codec, identity,
+};
 
 /// Added to the hash chain, to distinguish the new cluster's history from the old one's.
 const CHAIN: &[u8] = b"a cluster was founded";
@@ -40,7 +42,7 @@ pub(super) struct NewCluster {
     /// Where the state comes from.
     pub(super) kind: FoundingKind,
     /// The lineage of the old cluster.
-    pub(super) from: u64,
+    pub(super) from: Lineage,
 }
 
 /// Turns `state`, whose applied record is `applied`, and the empty `log` into those of a new cluster. The caller syncs
@@ -53,18 +55,16 @@ pub(super) async fn found<S: StateStore>(
 ) -> Result<(), ReplicaError> {
     let NewCluster { membership: NodeIdentity { lineage, node_id }, address, term, previous_clusters, taken, .. } =
         founding;
-    let nothing = || ReplicaError::Start("nothing was ever applied to this state".into());
+    let nothing = || ReplicaError::Start(Cause::from_string("nothing was ever applied to this state"));
     let last = applied.last.ok_or_else(nothing)?;
-    let before = applied.membership.membership().nodes().map(|(id, _)| *id);
-    let others: Vec<u64> = before.filter(|id| id != node_id).collect();
-    applied.retired.extend(others);
+    applied.retired.extend(applied.members.nodes.keys());
     applied.retired.remove(node_id);
-    applied.next_node_id = applied.next_node_id.max(node_id.saturating_add(1));
+    applied.next_node_id = applied.next_node_id.max(node_id.next());
     let nodes = BTreeMap::from([(*node_id, address.clone())]);
-    let members = Members::new(vec![BTreeSet::from([*node_id])], nodes).expect("the only voter is among the members");
-    applied.membership = StoredMembership::new(Some(last), members);
+    applied.members = Members { voters: vec![BTreeSet::from([*node_id])], nodes };
+    applied.members_since = Some(last);
     let mut hash = blake3::Hasher::new();
-    hash.update(CHAIN).update(&applied.chain).update(&lineage.to_be_bytes()).update(&node_id.to_be_bytes());
+    hash.update(CHAIN).update(&applied.chain).update(&lineage.0.to_be_bytes()).update(&node_id.0.to_be_bytes());
     applied.chain = *hash.finalize().as_bytes();
 
     // The level stays: data written under it remains.
@@ -89,8 +89,8 @@ pub(super) async fn found<S: StateStore>(
     }
     batch.commit(applied.revision())?;
     // Its first election is for a later term: no log id of the old cluster is used again.
-    let vote = Vote::new((*term).max(last.leader_id.term), *node_id);
-    log.begin_after(last, vote).await.map_err(LogError::from)?;
+    let vote = Vote::new((*term).max(last.term), *node_id);
+    log.begin_after(log_id_at(last), vote).await.map_err(LogError::from)?;
     log.write_identity(&identity::of_log(founding.membership)).await?;
     Ok(())
 }
@@ -110,7 +110,7 @@ const MAX_PREVIOUS_CLUSTERS: usize = 16;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreviousCluster {
     /// Its lineage.
-    pub lineage: u64,
+    pub lineage: Lineage,
     /// The last index that both share.
     pub through: Revision,
 }

@@ -17,12 +17,11 @@ use super::new_cluster;
 use super::new_cluster::{NewCluster, found};
 use crate::apply::{AppliedState, Applier, Apply, ApplyError};
 use crate::log::{LogError, LogStore};
-use crate::openraft_types::{LogId, StoredMembership};
+use crate::openraft_types::{LogId, StoredMembership, log_id_at, meta_of, to_apply};
 use crate::replica::{log_dir, state_dir};
 use crate::replica_error::ReplicaError;
-use crate::replica_options::NodeIdentity;
 use crate::snapshot::SnapshotFolder;
-use crate::{Fence, FoundingKind, NodeAddress, identity};
+use crate::{Fence, FoundingKind, Lineage, NodeAddress, NodeId, NodeIdentity, identity};
 
 /// The number of bytes of the log that are applied at a time.
 const PIECE_BYTES: usize = 2 << 20;
@@ -43,7 +42,7 @@ pub enum SurvivorError {
     #[error("node {node_id} has applied nothing of its cluster's log: choose another node, or restore a backup")]
     Empty {
         /// Its id.
-        node_id: u64,
+        node_id: NodeId,
     },
     /// Its log needs another version of this program.
     #[error("{0}")]
@@ -52,13 +51,13 @@ pub enum SurvivorError {
     #[error("node {node_id} was removed from its cluster, and does not have later writes: choose another node")]
     NotAMember {
         /// Its id.
-        node_id: u64,
+        node_id: NodeId,
     },
     /// It is the only voter, and can work alone.
     #[error("node {node_id} is the only voter of its cluster, and can work without the others: start it")]
     NothingLost {
         /// Its id.
-        node_id: u64,
+        node_id: NodeId,
     },
     /// The log was purged beyond the end of both its state and its snapshot.
     #[error(
@@ -67,7 +66,7 @@ pub enum SurvivorError {
     )]
     Gap {
         /// Its id.
-        node_id: u64,
+        node_id: NodeId,
         /// The last index of the state.
         applied: u64,
         /// The last purged index of the log.
@@ -89,7 +88,7 @@ impl SurvivorError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LostMember {
     /// Its id, which is never assigned again.
-    pub node_id: u64,
+    pub node_id: NodeId,
     /// Its addresses.
     pub address: NodeAddress,
     /// Whether it voted.
@@ -143,13 +142,13 @@ impl Survivor {
         identity::check(&log, &*state, membership)?;
         let mut applied = Applier::open(Arc::clone(&state))?.state().clone();
         let snapshot = SnapshotFolder::open(&dir.join("snapshots"))?.current();
-        if let Some(newer) = snapshot.filter(|snapshot| snapshot.meta.last_log_id > applied.last) {
+        if let Some(newer) = snapshot.filter(|snapshot| snapshot.meta.last_log_id > applied.last.map(log_id_at)) {
             // The installation of this snapshot was interrupted. The next start would also finish it.
             state.install(newer.snapshot.path())?;
             applied = Applier::open(Arc::clone(&state))?.state().clone();
         }
         let node_id = membership.node_id;
-        let last_applied = applied.last.ok_or(SurvivorError::Empty { node_id })?;
+        let last_applied = applied.last.map(log_id_at).ok_or(SurvivorError::Empty { node_id })?;
         let LogTail { last, contradicted } = tail(&mut log, node_id, last_applied).await?;
         let members = members_at_the_end(&log, &applied, last)?;
         let committed = log.read_committed().await?.filter(|id| *id <= last).max(Some(last_applied));
@@ -165,7 +164,7 @@ impl Survivor {
             fence: log.fence().map_err(ReplicaError::from)?,
             end_unverified,
         };
-        let voters: Vec<u64> = members.voter_ids().collect();
+        let voters: Vec<NodeId> = members.voter_ids().collect();
         if members.get_node(&node_id).is_none() || applied.retired.contains(&node_id) {
             return Err(SurvivorError::NotAMember { node_id });
         }
@@ -184,7 +183,7 @@ impl Survivor {
 
     /// Writes the databases of a new cluster, with this node as the only member, to the folder `into`: the whole state,
     /// and the whole log applied to it. They are synced; the names in `into` are not.
-    pub async fn found(self, lineage: u64, into: &Path) -> Result<NodeIdentity, SurvivorError> {
+    pub async fn found(self, lineage: Lineage, into: &Path) -> Result<NodeIdentity, SurvivorError> {
         let node_id = self.report.membership.node_id;
         let membership = NodeIdentity { lineage, node_id };
         let checkpoint = into.join("checkpoint");
@@ -202,7 +201,7 @@ impl Survivor {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, what).into());
             };
             from = last.log_id.index + 1;
-            applier.apply(&piece).map_err(SurvivorError::from_apply)?;
+            applier.apply(&Vec::from_iter(piece.into_iter().map(to_apply))).map_err(SurvivorError::from_apply)?;
         }
         let address = self.members.get_node(&node_id).cloned().unwrap_or_default();
         let log = LogStore::open(&log_dir(into)).map_err(ReplicaError::from)?;
@@ -231,7 +230,7 @@ struct LogTail {
     contradicted: u64,
 }
 
-async fn tail(log: &mut LogStore, node_id: u64, applied: LogId) -> Result<LogTail, SurvivorError> {
+async fn tail(log: &mut LogStore, node_id: NodeId, applied: LogId) -> Result<LogTail, SurvivorError> {
     let LogState { last_purged_log_id: purged, last_log_id: last } = log.get_log_state().await?;
     let Some(last) = last.filter(|last| last.index > applied.index) else {
         return Ok(LogTail { last: applied, contradicted: 0 });
@@ -252,7 +251,7 @@ async fn tail(log: &mut LogStore, node_id: u64, applied: LogId) -> Result<LogTai
 
 /// The members according to the last entry about them, committed or not.
 fn members_at_the_end(log: &LogStore, applied: &AppliedState, last: LogId) -> io::Result<StoredMembership> {
-    let mut members = applied.membership.clone();
+    let mut members = meta_of(applied).last_membership;
     let mut from = applied.revision().index() + 1;
     let end = last.index + 1;
     while from < end {
@@ -268,10 +267,10 @@ fn members_at_the_end(log: &LogStore, applied: &AppliedState, last: LogId) -> io
     Ok(members)
 }
 
-fn lost(members: &StoredMembership, survivor: u64) -> Vec<LostMember> {
-    let voters: Vec<u64> = members.voter_ids().collect();
+fn lost(members: &StoredMembership, survivor: NodeId) -> Vec<LostMember> {
+    let voters: Vec<NodeId> = members.voter_ids().collect();
     let others = members.nodes().filter(|(id, _)| **id != survivor);
-    let lost = |(id, address): (&u64, &NodeAddress)| LostMember {
+    let lost = |(id, address): (&NodeId, &NodeAddress)| LostMember {
         node_id: *id,
         address: address.clone(),
         voter: voters.contains(id),

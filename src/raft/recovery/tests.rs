@@ -17,31 +17,32 @@ use quorate_storage::store::{CheckpointStore, RocksStore, StoreOptions};
 use super::*;
 use crate::apply::{AppliedState, Applier, Apply};
 use crate::log::LogStore;
-use crate::openraft_types::{Entry, LogId, TypeConfig, Vote};
+use crate::openraft_types::{Entry, LogId, TypeConfig, Vote, position_of, to_apply};
 use crate::replica::{log_dir, state_dir};
 use crate::testing::quick_replica;
 use crate::{
-    Announcement, ChangeReadLeases, Command, CommandBody, Connections, FeatureLevel, HolderTable, NodeAddress,
-    NodeIdentity, RaiseLevel, Replica, ReplicaOptions, SupportedLevels,
+    Announcement, ChangeReadLeases, Command, CommandBody, Connections, FeatureLevel, HolderTable, Lineage, NodeAddress,
+    NodeId, NodeIdentity, RaiseLevel, Replica, ReplicaOptions, SupportedLevels,
 };
 
-const OLD: NodeIdentity = NodeIdentity { lineage: 0xa, node_id: 3 };
-const NEW: u64 = 0xb;
+const OLD: NodeIdentity = NodeIdentity { lineage: Lineage(0xa), node_id: NodeId(3) };
+const NEW: Lineage = Lineage(0xb);
 
 fn log_id(term: u64, index: u64) -> LogId {
-    LogId { leader_id: LeaderId::new(term, 1).to_committed(), index }
+    LogId { leader_id: LeaderId::new(term, NodeId(1)).to_committed(), index }
 }
 
 fn address(node_id: u64) -> NodeAddress {
     NodeAddress { client: format!("c{node_id}:1"), peer: format!("p{node_id}:1") }
 }
 
-fn members(voters: &[u64], learners: &[u64]) -> EntryPayload<Command, u64, NodeAddress> {
-    let nodes: BTreeMap<u64, NodeAddress> = voters.iter().chain(learners).map(|id| (*id, address(*id))).collect();
-    EntryPayload::Membership(Members::new(vec![voters.iter().copied().collect()], nodes).unwrap())
+fn members(voters: &[u64], learners: &[u64]) -> EntryPayload<Command, NodeId, NodeAddress> {
+    let nodes: BTreeMap<NodeId, NodeAddress> =
+        voters.iter().chain(learners).map(|id| (NodeId(*id), address(*id))).collect();
+    EntryPayload::Membership(Members::new(vec![voters.iter().copied().map(NodeId).collect()], nodes).unwrap())
 }
 
-fn admission(index: u64) -> EntryPayload<Command, u64, NodeAddress> {
+fn admission(index: u64) -> EntryPayload<Command, NodeId, NodeAddress> {
     let body = CommandBody::AdmitNode(NodeAddress::default());
     EntryPayload::Normal(Command::new(u128::from(index), TimestampMs(index), Arc::new(body)))
 }
@@ -59,9 +60,9 @@ async fn node(dir: &Path, log_entries: &[Entry], applied: usize) {
     let (done, flushed) = TypeConfig::oneshot();
     log.append(log_entries.to_vec(), IOFlushed::signal(done)).await.unwrap();
     flushed.await.unwrap().unwrap();
-    log.save_vote(&Vote::new(9, 3)).await.unwrap();
+    log.save_vote(&Vote::new(9, NodeId(3))).await.unwrap();
     let state = Arc::new(RocksStore::open(&state_dir(dir), StoreOptions::default()).unwrap());
-    Applier::open(state).unwrap().apply(&log_entries[..applied]).unwrap();
+    Applier::open(state).unwrap().apply(&Vec::from_iter(log_entries[..applied].iter().cloned().map(to_apply))).unwrap();
 }
 
 async fn survivor(dir: &Path) -> Result<Survivor, SurvivorError> {
@@ -82,17 +83,17 @@ async fn the_whole_log_is_kept_and_the_members_are_one() {
     let report = survivor.report().clone();
     assert_eq!((report.last, report.last_term), (Revision::new(10), 4));
     assert_eq!((report.committed, report.applied), (Revision::new(5), Revision::new(5)));
-    assert_eq!(report.lost.iter().map(|member| member.node_id).collect::<Vec<_>>(), [1, 2]);
-    assert_eq!(survivor.found(NEW, into.path()).await.unwrap(), NodeIdentity { lineage: NEW, node_id: 3 });
+    assert_eq!(report.lost.iter().map(|member| member.node_id).collect::<Vec<_>>(), [1, 2].map(NodeId));
+    assert_eq!(survivor.found(NEW, into.path()).await.unwrap(), NodeIdentity { lineage: NEW, node_id: NodeId(3) });
 
     let founded = state_in(into.path());
-    assert_eq!(founded.last, Some(log_id(4, 10)));
-    assert_eq!(founded.next_node_id, 2 + 10, "ten admissions, whatever became of them");
-    assert_eq!(founded.retired, BTreeSet::from([1, 2]));
-    assert_eq!(founded.membership.voter_ids().collect::<Vec<_>>(), [3]);
-    assert_eq!(founded.membership.get_node(&3), Some(&address(3)));
+    assert_eq!(founded.last, Some(position_of(log_id(4, 10))));
+    assert_eq!(founded.next_node_id, NodeId(2 + 10), "ten admissions, whatever became of them");
+    assert_eq!(founded.retired, BTreeSet::from([1, 2].map(NodeId)));
+    assert_eq!(founded.members.voters, [BTreeSet::from([NodeId(3)])]);
+    assert_eq!(founded.members.nodes.get(&NodeId(3)), Some(&address(3)));
     // The old data is unchanged: entries that may never have been committed were not applied to it.
-    assert_eq!(state_in(dir.path()).last, Some(log_id(4, 5)));
+    assert_eq!(state_in(dir.path()).last, Some(position_of(log_id(4, 5))));
     assert_ne!(founded.chain, state_in(dir.path()).chain);
 }
 
@@ -101,10 +102,10 @@ async fn the_regions_with_local_reads_stay_and_the_holders_do_not() {
     let (dir, into) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let far = PlaceName::new("far").unwrap();
     let bodies = [
-        RaiseLevel { to: FeatureLevel::LOCAL_READS, members: [1, 2, 3].into() }.into(),
-        CommandBody::PlaceNode { node_id: 2, locality: Locality { region: Some(far.clone()), zone: None } },
+        RaiseLevel { to: FeatureLevel::LOCAL_READS, members: [1, 2, 3].map(NodeId).into() }.into(),
+        CommandBody::PlaceNode { node_id: NodeId(2), locality: Locality { region: Some(far.clone()), zone: None } },
         ChangeReadLeases::SetRegions { regions: [far.clone()].into() }.into(),
-        ChangeReadLeases::Register { instance: 7, node_id: 2, process: 8 }.into(),
+        ChangeReadLeases::Register { instance: 7, node_id: NodeId(2), process: 8 }.into(),
     ];
     let mut log = entries(4, 0);
     log.extend((1..).zip(bodies).map(|(index, body)| {
@@ -130,13 +131,13 @@ async fn what_is_founded_leads_itself_in_a_later_term() {
     let replica = Replica::open(options, Arc::new(Connections::default())).await.unwrap();
     replica.announce_address(address(7));
     let known = |metrics: &openraft::metrics::RaftMetrics<TypeConfig>| {
-        metrics.membership_config.membership().get_node(&3) == Some(&address(7))
+        metrics.membership_config.membership().get_node(&NodeId(3)) == Some(&address(7))
             && metrics.last_applied.is_some_and(|id| id.index >= 12)
     };
-    let settled = replica.raft().wait(Some(Duration::from_secs(10))).metrics(known, "its address").await.unwrap();
+    let settled = replica.raft.wait(Some(Duration::from_secs(10))).metrics(known, "its address").await.unwrap();
     assert!(settled.current_term > 9, "above every term that it voted in");
     let status = replica.status();
-    assert_eq!((status.lineage, status.leader), (NEW, Some(3)));
+    assert_eq!((status.lineage, status.leader), (NEW, Some(NodeId(3))));
     // A joining node gets the state by snapshot: there is no earlier log.
     assert!(status.snapshot >= 10 && status.purged >= 10, "{status:?}");
     replica.shutdown().await;
@@ -151,12 +152,12 @@ async fn entries_that_contradict_what_was_committed_are_left_out() {
     node(dir.path(), &entries(4, 9), 0).await;
     {
         let state = Arc::new(RocksStore::open(&state_dir(dir.path()), StoreOptions::default()).unwrap());
-        Applier::open(state).unwrap().apply(&committed).unwrap();
+        Applier::open(state).unwrap().apply(&Vec::from_iter(committed.into_iter().map(to_apply))).unwrap();
     }
     let survivor = survivor(dir.path()).await.unwrap();
     assert_eq!((survivor.report().last, survivor.report().contradicted), (Revision::new(5), 4));
     survivor.found(NEW, into.path()).await.unwrap();
-    assert_eq!(state_in(into.path()).last, Some(log_id(6, 5)));
+    assert_eq!(state_in(into.path()).last, Some(position_of(log_id(6, 5))));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -186,7 +187,7 @@ async fn a_node_that_cannot_stand_for_its_cluster_is_refused() {
         let mut log = LogStore::open(&log_dir(dir.path())).unwrap();
         log.purge(log_id(4, 5)).await.unwrap();
         // A purge is not synced by itself.
-        log.save_vote(&Vote::new(9, 3)).await.unwrap();
+        log.save_vote(&Vote::new(9, NodeId(3))).await.unwrap();
     }
     assert!(matches!(survivor(dir.path()).await, Err(SurvivorError::Gap { applied: 2, purged: 5, .. })));
 }
@@ -210,11 +211,11 @@ async fn a_restored_cluster_knows_whose_zookies_it_keeps_and_gives_no_id_again()
     std::fs::remove_dir_all(&files).unwrap();
 
     checkpoint();
-    let membership = restore(&files, into.path(), NEW, said, true, None).await.unwrap();
+    let membership = Replay::open(&files, into.path(), said).unwrap().found(NEW, true, None).await.unwrap();
     assert_eq!(membership, NodeIdentity { lineage: NEW, node_id: old.next_node_id });
     let founded = state_in(into.path());
-    assert_eq!(founded.retired, BTreeSet::from([1, 2, 3]));
-    assert_eq!(founded.next_node_id, old.next_node_id + 1);
+    assert_eq!(founded.retired, BTreeSet::from([1, 2, 3].map(NodeId)));
+    assert_eq!(founded.next_node_id, old.next_node_id.next());
     assert_ne!(founded.chain, old.chain, "at the same index, and not the same history");
     let kin =
         |dir: &Path| previous_clusters(&RocksStore::open(&state_dir(dir), StoreOptions::default()).unwrap()).unwrap();
@@ -224,15 +225,15 @@ async fn a_restored_cluster_knows_whose_zookies_it_keeps_and_gives_no_id_again()
     let other = tempfile::tempdir().unwrap();
     let stranger = tempfile::tempdir().unwrap();
     checkpoint();
-    assert!(restore(&files, other.path(), NEW, BackupInfo { term: 5, ..said }, true, None).await.is_err());
+    assert!(Replay::open(&files, other.path(), BackupInfo { term: 5, ..said }).is_err());
     checkpoint();
-    restore(&files, stranger.path(), NEW, said, false, None).await.unwrap();
+    Replay::open(&files, stranger.path(), said).unwrap().found(NEW, false, None).await.unwrap();
     assert!(kin(stranger.path()).is_empty());
 }
 
 #[test]
 fn forebears_are_bounded() {
-    let one = |lineage| PreviousCluster { lineage, through: Revision::new(lineage) };
+    let one = |lineage| PreviousCluster { lineage: Lineage(lineage), through: Revision::new(lineage) };
     let mut known = Vec::new();
     for lineage in 1..=20 {
         let record = new_cluster::record(known, Some(one(lineage)));

@@ -6,19 +6,21 @@ use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use openraft::metrics::RaftMetrics;
+use quorate_core::model::Backoff;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::METRICS;
 use quorate_runtime::{log_info, log_warn};
-use quorate_storage::store::StoreError;
+use quorate_storage::store::{MetaKey, StoreError};
 use tokio::sync::watch;
 
+use super::Snapshots;
+use super::receiver::SnapshotProgress;
 use crate::openraft_types::TypeConfig;
-use crate::replica::Replica;
+use crate::state_machine::metrics_of;
+use crate::{ClusterSettings, ReplicaError};
 
-/// The pause after the first failure. Each later one is twice as long as the previous one.
-const FIRST_PAUSE: Duration = Duration::from_secs(5);
-/// The longest pause.
-const MAX_PAUSE: Duration = Duration::from_secs(300);
+/// The pauses after failures.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
 /// The disk space that a snapshot needs at once, in addition to the data that is only in memory; on a tiny disk, a
 /// sixteenth of it.
 const RESERVE_BYTES: u64 = 16 << 20;
@@ -27,7 +29,7 @@ const RESERVE_BYTES: u64 = 16 << 20;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct BuildFailure {
     why: String,
-    pause: Duration,
+    backoff: Backoff,
     again: Instant,
 }
 
@@ -64,11 +66,12 @@ impl BuildStatus {
     pub(crate) fn failed(&self, error: &io::Error) {
         METRICS.snapshot_failing.set(1);
         let why = error.to_string();
-        let (told, pause) = match &*self.0.borrow() {
-            None => (false, FIRST_PAUSE),
-            Some(before) => (before.why == why, (before.pause * 2).min(MAX_PAUSE)),
+        let (told, mut backoff) = match &*self.0.borrow() {
+            None => (false, BACKOFF),
+            Some(before) => (before.why == why, before.backoff),
         };
-        let failed = BuildFailure { why, pause, again: monotonic() + pause };
+        let again = monotonic() + backoff.next_pause();
+        let failed = BuildFailure { why, backoff, again };
         if !told {
             log_warn!("{failed}");
         }
@@ -127,22 +130,22 @@ impl SnapshotError {
     }
 }
 
-impl Replica {
+impl Snapshots {
     /// Makes a snapshot of the applied state, and purges the log that it covers. Entries that a member needs to catch
     /// up are kept, within the disk budget.
-    pub async fn snapshot(&self, deadline: Instant) -> Result<(), SnapshotError> {
-        let target = self.applied().borrow().revision.index();
+    pub async fn make(&self, deadline: Instant) -> Result<(), SnapshotError> {
+        let target = self.tables.applied.borrow().revision.index();
         if target == 0 {
             return Err(SnapshotError::NothingApplied);
         }
-        let mut failures = self.snapshots().build_status().watch();
+        let mut failures = self.folder.build_status().watch();
         failures.mark_unchanged();
         let covered = loop {
             // Repeated each time: a request is dropped while another snapshot is being made, which may cover less.
-            self.raft().trigger().snapshot().await.map_err(SnapshotError::unfinished)?;
+            self.raft.trigger().snapshot().await.map_err(SnapshotError::unfinished)?;
             let built =
                 move |metrics: &RaftMetrics<TypeConfig>| metrics.snapshot.as_ref().is_some_and(|id| id.index >= target);
-            match self.raft().wait(Some(SNAPSHOT_RETRY)).metrics(built, "a snapshot of what is applied").await {
+            match self.raft.wait(Some(SNAPSHOT_RETRY)).metrics(built, "a snapshot of what is applied").await {
                 Ok(metrics) => break metrics.snapshot.map_or(0, |id| id.index),
                 Err(error) if monotonic() >= deadline => return Err(SnapshotError::unfinished(error)),
                 Err(_) if failures.has_changed().is_ok_and(|changed| changed) => {
@@ -154,19 +157,35 @@ impl Replica {
             }
         };
         let upto = self.purgeable_index(covered, deadline).await;
-        if upto <= self.status().purged {
+        let purged = metrics_of(&self.raft).purged.map_or(0, |id| id.index);
+        let upto =
+            upto.min(self.kept_log.needless_for_backups(crate::log_retention::size_of(&self.kept_log.dir), purged));
+        if upto <= purged {
             return Ok(());
         }
-        self.raft().trigger().purge_log(upto).await.map_err(SnapshotError::unfinished)?;
+        self.raft.trigger().purge_log(upto).await.map_err(SnapshotError::unfinished)?;
         let purged =
             move |metrics: &RaftMetrics<TypeConfig>| metrics.purged.as_ref().is_some_and(|id| id.index >= upto);
         let left = deadline.saturating_duration_since(monotonic());
-        self.raft()
-            .wait(Some(left))
-            .metrics(purged, "the log to be purged")
-            .await
-            .map_err(SnapshotError::unfinished)?;
+        self.raft.wait(Some(left)).metrics(purged, "the log to be purged").await.map_err(SnapshotError::unfinished)?;
         Ok(())
+    }
+
+    /// The received part of the snapshot that another node is sending; `None` if there is none.
+    #[must_use]
+    pub fn arrival(&self) -> Option<SnapshotProgress> {
+        self.folder.arrival()
+    }
+
+    /// Whether this program can continue from the state in `folder`.
+    pub(crate) fn fits(&self, folder: &Path) -> Result<(), ReplicaError> {
+        let settings = match self.checkpoints.peek(folder, MetaKey::Settings)? {
+            Some(record) => ClusterSettings::decode(&record)?,
+            None => ClusterSettings::default(),
+        };
+        let level = settings.level;
+        let supported = self.peers.announcement().levels;
+        if supported.include(level) { Ok(()) } else { Err(ReplicaError::Level { level, supported }) }
     }
 
     /// The last entry up to `covered` that no member needs. Waits for members that are about to have all entries, and
@@ -174,7 +193,7 @@ impl Replica {
     async fn purgeable_index(&self, covered: u64, deadline: Instant) -> u64 {
         let begun = monotonic();
         loop {
-            let need = self.kept_log().need(&self.metrics());
+            let need = self.kept_log.need(&metrics_of(&self.raft));
             let Some(need) = need.filter(|need| need.after < covered) else { return covered };
             let now = monotonic();
             if now >= deadline || (need.silence < MAX_STEADY_LAG && now.duration_since(begun) >= MAX_STEADY_LAG) {
@@ -201,26 +220,28 @@ mod tests {
     use super::*;
     use crate::network::MessageKind;
     use crate::openraft_types::LogId;
+    use crate::state_machine::metrics_of;
     use crate::testing::{Answers, quick_replica};
-    use crate::{CallError, CommandBody, Connections, NodeAddress, NodeIdentity, Propose as _, Transport, codec};
+    use crate::{
+        CallError, CommandBody, Connections, Lineage, NodeAddress, NodeId, NodeIdentity, Propose as _, Replica,
+        Transport, codec,
+    };
 
     #[tokio::test(start_paused = true)]
     async fn each_attempt_waits_longer_than_the_one_before_it() {
         let build_status = BuildStatus::default();
         assert!(!build_status.is_due(monotonic()));
         let full = io::Error::from(io::ErrorKind::StorageFull);
-        let mut pause = FIRST_PAUSE;
-        for _ in 0..10 {
+        for pause in [5, 10, 20, 40, 80, 160, 300, 300].map(Duration::from_secs) {
             build_status.failed(&full);
             assert!(!build_status.is_due(monotonic()));
             tokio::time::advance(pause).await;
             assert!(build_status.is_due(monotonic()), "{pause:?}");
-            pause = (pause * 2).min(MAX_PAUSE);
         }
         build_status.succeeded();
         assert!(!build_status.is_due(monotonic()) && build_status.watch().borrow().is_none());
         build_status.failed(&full);
-        tokio::time::advance(FIRST_PAUSE).await;
+        tokio::time::advance(BACKOFF.peek()).await;
         assert!(build_status.is_due(monotonic()));
     }
 
@@ -262,7 +283,7 @@ mod tests {
 
     /// A node that leads a cluster of its own.
     async fn leader(dir: &Path, transport: Arc<dyn Transport>) -> Arc<Replica> {
-        let membership = NodeIdentity { lineage: 7, node_id: NodeIdentity::FIRST_NODE_ID };
+        let membership = NodeIdentity { lineage: Lineage(7), node_id: NodeId::FIRST };
         let options = quick_replica(dir, membership);
         Replica::format(dir, membership, &options.store).await.unwrap();
         let replica = Replica::open(options, transport).await.unwrap();
@@ -282,9 +303,9 @@ mod tests {
         let has = Arc::new(AtomicU64::new(HAS));
         let replica = leader(dir.path(), slow_member(Arc::clone(&has))).await;
         write(&replica).await;
-        let added = ChangeMembers::AddNodes(BTreeMap::from([(2, NodeAddress::default())]));
-        replica.raft().change_membership(added, true).await.unwrap();
-        while replica.kept_log().need(&replica.metrics()).is_none() {
+        let added = ChangeMembers::AddNodes(BTreeMap::from([(NodeId(2), NodeAddress::default())]));
+        replica.raft.change_membership(added, true).await.unwrap();
+        while replica.snapshots.kept_log.need(&metrics_of(&replica.raft)).is_none() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         for _ in 0..20 {
@@ -292,11 +313,11 @@ mod tests {
         }
 
         let deadline = monotonic() + Duration::from_secs(30);
-        replica.snapshot(deadline).await.unwrap();
+        replica.snapshots.make(deadline).await.unwrap();
         let status = replica.status();
         assert!(status.snapshot > 20 && status.purged <= HAS, "{status:?}");
         has.store(u64::MAX, Ordering::Relaxed);
-        replica.snapshot(deadline).await.unwrap();
+        replica.snapshots.make(deadline).await.unwrap();
         let status = replica.status();
         assert_eq!(status.purged, status.snapshot, "it has all of it: {status:?}");
         replica.shutdown().await;
@@ -310,7 +331,7 @@ mod tests {
         let folder = dir.path().join("snapshots");
         fs::remove_dir_all(&folder).unwrap();
         fs::write(&folder, b"no folder").unwrap();
-        let why = replica.snapshot(monotonic() + Duration::from_secs(30)).await.unwrap_err().to_string();
+        let why = replica.snapshots.make(monotonic() + Duration::from_secs(30)).await.unwrap_err().to_string();
         write(&replica).await;
         let status = replica.status();
         assert_eq!((status.snapshot, status.purged), (0, 0));
@@ -319,7 +340,7 @@ mod tests {
 
         fs::remove_file(&folder).unwrap();
         fs::create_dir(&folder).unwrap();
-        let made = replica.raft().wait(Some(Duration::from_secs(30)));
+        let made = replica.raft.wait(Some(Duration::from_secs(30)));
         made.metrics(|metrics| metrics.snapshot.is_some(), "a snapshot, by itself").await.unwrap();
         write(&replica).await;
         assert!(replica.status().warnings.is_empty(), "{:?}", replica.status());

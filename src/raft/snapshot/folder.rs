@@ -24,7 +24,7 @@ use super::receiver::{IncomingFolder, SnapshotProgress, SnapshotReceiver};
 use crate::apply::AppliedState;
 use crate::codec;
 use crate::disk::DamageStatus;
-use crate::openraft_types::{Snapshot, SnapshotMeta};
+use crate::openraft_types::{Snapshot, SnapshotMeta, meta_of};
 
 const INCOMING: &str = "incoming";
 
@@ -118,7 +118,7 @@ impl SnapshotFolder {
         // A node with a state to snapshot follows the log again, and needs no incoming snapshot.
         self.incoming.clear()?;
         let (number, made) = self.make(store)?;
-        let meta = SnapshotMeta { last_log_id: made.state.last, last_membership: made.state.membership };
+        let meta = meta_of(&made.state);
         self.keep(StoredSnapshot { number, meta, files: made.files })
     }
 

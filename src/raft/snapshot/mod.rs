@@ -6,8 +6,29 @@ mod files;
 mod folder;
 mod receiver;
 
+use std::sync::Arc;
+
 pub use build::SnapshotError;
 pub(super) use build::is_damage;
 pub(super) use files::SnapshotFiles;
 pub(super) use folder::SnapshotFolder;
 pub use receiver::SnapshotProgress;
+
+use quorate_storage::store::CheckpointStore;
+use tokio_util::sync::CancellationToken;
+
+use crate::log_retention::LogRetention;
+use crate::network::{ActiveDelegations, Peers};
+use crate::state_machine::{AppliedTables, Raft};
+
+/// The snapshots of a running node: those that an operator asks for, and those that it sends in the leader's place.
+pub struct Snapshots {
+    pub(crate) raft: Raft,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) tables: AppliedTables,
+    pub(crate) folder: Arc<SnapshotFolder>,
+    pub(crate) checkpoints: Arc<dyn CheckpointStore>,
+    pub(crate) kept_log: Arc<LogRetention>,
+    pub(crate) delegations: ActiveDelegations,
+    pub(crate) stopping: CancellationToken,
+}

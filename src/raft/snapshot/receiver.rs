@@ -15,13 +15,14 @@ use parking_lot::Mutex;
 use quorate_storage::store::{FileEntry, verify_checkpoint, verify_tables};
 
 use super::files::SnapshotFiles;
+use crate::NodeId;
 use crate::disk::DamageStatus;
 
 /// The received part of a snapshot from another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotProgress {
     /// The node that sends it; 0 if unknown.
-    pub from: u64,
+    pub from: NodeId,
     /// The number of received bytes.
     pub bytes: u64,
     /// The number of all bytes.
@@ -110,8 +111,10 @@ impl IncomingFolder {
         let turn = self.turn.fetch_add(1, Ordering::AcqRel) + 1;
         let bytes = have.iter().sum();
         let total = files.iter().map(|file| file.bytes).sum();
-        let told =
-            ProgressPublisher { arrival: Arc::clone(&self.arrival), now: SnapshotProgress { from: 0, bytes, total } };
+        let told = ProgressPublisher {
+            arrival: Arc::clone(&self.arrival),
+            now: SnapshotProgress { from: NodeId::NONE, bytes, total },
+        };
         told.publish_progress();
         Ok(SnapshotReceiver { incoming: self.clone(), turn, into, files, have, open: None, next: 0, told })
     }
@@ -159,7 +162,7 @@ pub(crate) struct SnapshotReceiver {
 
 impl SnapshotReceiver {
     /// Sets the sender.
-    pub(crate) fn sent_by(mut self, node_id: u64) -> Self {
+    pub(crate) fn sent_by(mut self, node_id: NodeId) -> Self {
         self.told.now.from = node_id;
         self.told.publish_progress();
         self
@@ -274,12 +277,12 @@ mod tests {
         let have = incoming.have(&files, None).unwrap();
         assert_eq!(have, [5, 0, 3, 0]);
         let mut rest = incoming.receive(files.clone(), have.clone(), at("rest")).unwrap();
-        assert_eq!(incoming.arrival(), Some(SnapshotProgress { from: 0, bytes: 8, total: 17 }));
-        let mut overtaken = incoming.receive(files.clone(), have, at("overtaken")).unwrap().sent_by(3);
+        assert_eq!(incoming.arrival(), Some(SnapshotProgress { from: NodeId::NONE, bytes: 8, total: 17 }));
+        let mut overtaken = incoming.receive(files.clone(), have, at("overtaken")).unwrap().sent_by(NodeId(3));
         let error = rest.write(b"ond").expect_err("a later transfer writes now").to_string();
         assert!(error.contains("replaced by another one"), "{error}");
         overtaken.write(b"ond").unwrap();
-        assert_eq!(incoming.arrival(), Some(SnapshotProgress { from: 3, bytes: 11, total: 17 }));
+        assert_eq!(incoming.arrival(), Some(SnapshotProgress { from: NodeId(3), bytes: 11, total: 17 }));
         drop(overtaken);
         assert_eq!(incoming.arrival(), None);
 

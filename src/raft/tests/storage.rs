@@ -24,19 +24,19 @@ use tokio::task::JoinHandle;
 
 use crate::apply::{Applier, Apply};
 use crate::log::LogStore;
-use crate::openraft_types::{Entry, LogId, TypeConfig, Vote};
+use crate::openraft_types::{Entry, LogId, TypeConfig, Vote, to_apply};
 use crate::snapshot::SnapshotFolder;
 use crate::state_machine::StateMachine;
 use crate::testing::quick_replica;
 use crate::{
-    Announcement, Command, CommandBody, Connections, FeatureLevel, MemberChange, NodeAddress, NodeIdentity, Outcome,
-    Propose, Replica, ReplicaOptions, SupportedLevels,
+    Announcement, Command, CommandBody, Connections, FeatureLevel, Lineage, MemberChange, NodeAddress, NodeId,
+    NodeIdentity, Outcome, Propose, Replica, ReplicaOptions, SupportedLevels,
 };
 
-const NODE: NodeIdentity = NodeIdentity { lineage: 0xabc, node_id: NodeIdentity::FIRST_NODE_ID };
+const NODE: NodeIdentity = NodeIdentity { lineage: Lineage(0xabc), node_id: NodeId::FIRST };
 
 fn log_id(index: u64) -> LogId {
-    LogId { leader_id: LeaderId::new(1, 1).to_committed(), index }
+    LogId { leader_id: LeaderId::new(1, NodeId(1)).to_committed(), index }
 }
 
 fn entry(index: u64) -> Entry {
@@ -71,7 +71,7 @@ fn open(dir: &TempDir) -> LogStore {
 async fn what_was_reported_as_flushed_outlives_a_power_cut() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(&dir);
-    let vote = Vote::new_committed(3, 1);
+    let vote = Vote::new_committed(3, NodeId(1));
     log.save_vote(&vote).await.unwrap();
     append(&mut log, 0..=4).await.await.unwrap();
     let mut image = cut(&dir, "after");
@@ -146,7 +146,7 @@ fn state(dir: &TempDir) -> Arc<RocksStore> {
 }
 
 fn apply(store: &Arc<RocksStore>, through: u64) {
-    let entries: Vec<_> = (0..=through).map(entry).collect();
+    let entries: Vec<_> = (0..=through).map(entry).map(to_apply).collect();
     Applier::open(Arc::clone(store)).unwrap().apply(&entries).unwrap();
 }
 
@@ -164,12 +164,12 @@ async fn a_state_that_outran_the_log_is_taken_up() {
         apply_more(&store, 3..=9);
     }
     let replica = Replica::open(quick_replica(dir.path(), NODE), Arc::new(Connections::default())).await.unwrap();
-    let begun = replica.raft().wait(Some(Duration::from_secs(10)));
+    let begun = replica.raft.wait(Some(Duration::from_secs(10)));
     begun.metrics(|metrics| metrics.last_log_index == Some(9), "the log goes on after the state").await.unwrap();
     let status = replica.status();
     assert_eq!((status.applied.revision.index(), status.last_log, status.purged), (9, 9, 9));
     // The log is gone up to there, so a follower behind it needs a snapshot that reaches as far.
-    assert_eq!(replica.snapshots().current().unwrap().meta.last_log_id, Some(log_id(9)));
+    assert_eq!(replica.snapshots.folder.current().unwrap().meta.last_log_id, Some(log_id(9)));
     replica.shutdown().await;
 }
 
@@ -188,7 +188,7 @@ async fn a_state_behind_the_log_does_not_lower_the_feature_level() {
     replica.bootstrap(NodeAddress::default()).await.unwrap();
     replica.read_index().get(deadline()).await.unwrap();
     let raise = MemberChange::RaiseLevel { to: FeatureLevel::LOCALITIES };
-    assert!(replica.change_members(raise, deadline()).await.unwrap().changed);
+    assert!(replica.members.change_members(raise, deadline()).await.unwrap().changed);
 
     for by_operator in [true, false] {
         let image = tempfile::tempdir().unwrap();
@@ -197,7 +197,7 @@ async fn a_state_behind_the_log_does_not_lower_the_feature_level() {
         copy_tree(&dir.path().join("log"), &image.path().join("log"));
         let behind = Replica::open(options(&image), Arc::new(Connections::default())).await.unwrap();
         if by_operator {
-            assert_eq!(behind.set_home_region(None, deadline()).await, Ok(false));
+            assert_eq!(behind.members.set_home_region(None, deadline()).await, Ok(false));
         } else {
             let set = CommandBody::SetHomeRegion { region: None };
             assert_eq!(behind.proposer().propose(set, deadline()).await.unwrap().outcome, Outcome::Done);
@@ -260,7 +260,7 @@ fn a_half_made_snapshot_is_cleared_and_the_newest_whole_one_is_kept() {
 }
 
 fn apply_more(store: &Arc<RocksStore>, indexes: std::ops::RangeInclusive<u64>) {
-    let entries: Vec<_> = indexes.map(entry).collect();
+    let entries: Vec<_> = indexes.map(entry).map(to_apply).collect();
     Applier::open(Arc::clone(store)).unwrap().apply(&entries).unwrap();
 }
 

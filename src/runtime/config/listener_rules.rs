@@ -39,7 +39,7 @@ pub(super) fn check_addresses(table: &str, listen: SocketAddr, advertise: &str) 
     Ok(())
 }
 
-fn split_host_port(text: &str) -> Option<(&str, u16)> {
+pub(super) fn split_host_port(text: &str) -> Option<(&str, u16)> {
     let (host, port) = text.rsplit_once(':')?;
     let bare_v6 = host.contains(':') && !(host.starts_with('[') && host.ends_with(']'));
     let spaced = host.chars().any(|c| c.is_whitespace() || c.is_control() || c == '/');

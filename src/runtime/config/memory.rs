@@ -134,16 +134,21 @@ const MAX_STORE_MIB: u64 = 1 << 20;
 /// Half of the disk.
 const MAX_RESERVE_PERCENT: u8 = 50;
 
+/// The default of each buffer of the database, in a process that may use so many bytes.
+fn buffer_mib(usable: u64) -> u64 {
+    ((usable >> 20) / 16).clamp(4, 64)
+}
+
 section! {
     /// Memory and disk of the embedded database.
     #[derive(Debug)]
     StoreSection, StoreOverrides, "store" {
-        /// Memory for blocks read from disk, in MiB [default: 64]
+        /// Memory for blocks read from disk, in MiB [default: 64, or a sixteenth of the memory]
         #[arg(value_name = "MIB")]
-        block_cache_mib: u64 = 64, "block-cache-mib", "QUORATE_BLOCK_CACHE_MIB";
-        /// Memory for writes that are not yet in a table file, in MiB [default: 64]
+        block_cache_mib: u64 = buffer_mib(usable()), "block-cache-mib", "QUORATE_BLOCK_CACHE_MIB";
+        /// Memory for writes that are not yet in a table file, in MiB [default: 64, or a sixteenth of the memory]
         #[arg(value_name = "MIB")]
-        write_buffer_mib: u64 = 64, "write-buffer-mib", "QUORATE_WRITE_BUFFER_MIB";
+        write_buffer_mib: u64 = buffer_mib(usable()), "write-buffer-mib", "QUORATE_WRITE_BUFFER_MIB";
         /// Share of the disk that is kept for writes which take access away; 0: none [default: 5]
         #[arg(value_name = "PERCENT")]
         disk_reserve_percent: u8 = 5, "disk-reserve-percent", "QUORATE_DISK_RESERVE_PERCENT";
@@ -193,6 +198,11 @@ mod tests {
         let some = MemorySize::Percent(10).bytes();
         let more = MemorySize::Percent(20).bytes();
         assert!(some > 1 << 20 && more > some && more < 1 << 50);
+    }
+
+    #[test]
+    fn buffers_shrink_with_the_memory() {
+        assert_eq!([16, 256, 512, 1_024, 65_536].map(|mib: u64| buffer_mib(mib << 20)), [4, 16, 32, 64, 64]);
     }
 
     #[test]

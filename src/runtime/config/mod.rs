@@ -5,6 +5,7 @@
 
 mod audit;
 mod client;
+mod cluster;
 mod error;
 mod gateway;
 mod history;
@@ -12,6 +13,7 @@ mod limits;
 mod listener_rules;
 mod memory;
 mod node;
+mod openfga;
 mod peer;
 mod raft;
 mod reads;
@@ -22,6 +24,7 @@ mod tests;
 
 pub use audit::{AuditFile, AuditOverrides, AuditSection};
 pub use client::{ClientOverrides, ClientSection, parse_key};
+pub use cluster::{ClusterOverrides, ClusterSection};
 use error::invalid;
 pub use error::{ConfigError, ValueError};
 pub use gateway::{
@@ -31,6 +34,7 @@ pub use history::{HistoryOverrides, HistorySection};
 pub use limits::{LimitsOverrides, LimitsSection};
 pub use memory::{CacheOverrides, CacheSection, MemorySize, StoreOverrides, StoreSection};
 pub use node::{NodeConfig, NodeOverrides, NodeSection, NodeSectionOverrides, without_empty_variables};
+pub use openfga::{OpenfgaOverrides, OpenfgaSection};
 pub use peer::{PeerOverrides, PeerSection};
 pub use quorate_io::variable;
 pub use raft::{RaftOverrides, RaftSection};

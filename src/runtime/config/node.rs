@@ -13,11 +13,13 @@ use serde::{Deserialize, Serialize};
 
 use super::audit::{AuditOverrides, AuditSection};
 use super::client::{ClientOverrides, ClientSection};
+use super::cluster::{ClusterOverrides, ClusterSection};
 use super::gateway::{ConsoleOverrides, ConsoleSection, GatewayOverrides, GatewaySection};
 use super::history::{HistoryOverrides, HistorySection};
 use super::limits::{LimitsOverrides, LimitsSection};
 use super::listener_rules::LISTEN_FORM;
 use super::memory::{CacheOverrides, CacheSection, StoreOverrides, StoreSection};
+use super::openfga::{OpenfgaOverrides, OpenfgaSection};
 use super::peer::{PeerOverrides, PeerSection};
 use super::raft::{RaftOverrides, RaftSection};
 use super::reads::{ReadsOverrides, ReadsSection};
@@ -42,6 +44,8 @@ pub struct NodeConfig {
     pub console: ConsoleSection,
     /// Connections between nodes.
     pub peer: PeerSection,
+    /// The voters that the cluster should have.
+    pub cluster: ClusterSection,
     /// Elections and the log.
     pub raft: RaftSection,
     /// The embedded database.
@@ -54,6 +58,8 @@ pub struct NodeConfig {
     pub history: HistorySection,
     /// Bounds on work.
     pub limits: LimitsSection,
+    /// The limits of OpenFGA's protocol.
+    pub openfga: OpenfgaSection,
     /// Logging.
     pub log: LogSection,
     /// Metrics.
@@ -82,6 +88,8 @@ pub struct NodeOverrides {
     #[command(flatten)]
     peer: PeerOverrides,
     #[command(flatten)]
+    cluster: ClusterOverrides,
+    #[command(flatten)]
     raft: RaftOverrides,
     #[command(flatten)]
     store: StoreOverrides,
@@ -93,6 +101,8 @@ pub struct NodeOverrides {
     history: HistoryOverrides,
     #[command(flatten)]
     limits: LimitsOverrides,
+    #[command(flatten)]
+    openfga: OpenfgaOverrides,
     #[command(flatten)]
     log: LogOverrides,
     #[command(flatten)]
@@ -147,12 +157,14 @@ impl NodeOverrides {
             gateway: self.gateway.over(lower.gateway),
             console: self.console.over(lower.console),
             peer: self.peer.over(lower.peer),
+            cluster: self.cluster.over(lower.cluster),
             raft: self.raft.over(lower.raft),
             store: self.store.over(lower.store),
             cache: self.cache.over(lower.cache),
             reads: self.reads.over(lower.reads),
             history: self.history.over(lower.history),
             limits: self.limits.over(lower.limits),
+            openfga: self.openfga.over(lower.openfga),
             log: self.log.over(lower.log),
             metrics: self.metrics.over(lower.metrics),
             audit: self.audit.over(lower.audit),
@@ -177,12 +189,14 @@ impl NodeOverrides {
             gateway: self.gateway.resolve(),
             console: self.console.resolve(),
             peer: self.peer.resolve(),
+            cluster: self.cluster.resolve(),
             raft: self.raft.resolve(),
             store: self.store.resolve(),
             cache: self.cache.resolve(),
             reads: self.reads.resolve(),
             history: self.history.resolve(),
             limits: self.limits.resolve(),
+            openfga: self.openfga.resolve(),
             log: self.log.resolve(),
             metrics: self.metrics.resolve(),
             audit: self.audit.resolve(),
@@ -288,11 +302,13 @@ impl NodeConfig {
                 return Err(invalid(key, format!("is {address}, the same as {other}; use another port")));
             }
         }
+        self.cluster.validate()?;
         self.raft.validate()?;
         self.store.validate()?;
         self.reads.validate()?;
         self.history.validate()?;
         self.limits.validate()?;
+        self.openfga.validate()?;
         self.audit.validate()?;
         self.traces.validate()?;
         self.log.validate()
@@ -309,6 +325,18 @@ impl NodeConfig {
             count => format!("# keys = [\"…\"]  # {count} set, not shown; write them here or in QUORATE_KEYS"),
         };
         text.replacen("[client]\n", &format!("[client]\n{keys}\n"), 1)
+    }
+
+    /// The same for somebody else: of a collector's address, which may hold a password or a token, only the scheme is left.
+    #[must_use]
+    pub fn to_toml_for_report(&self) -> String {
+        let mut shown = self.clone();
+        for endpoint in [&mut shown.audit.endpoint, &mut shown.traces.endpoint] {
+            if let Some((scheme, _)) = endpoint.split_once("://") {
+                *endpoint = format!("{scheme}://…");
+            }
+        }
+        shown.to_toml()
     }
 }
 

@@ -84,7 +84,7 @@ fn every_key_has_a_flag_and_a_variable_of_the_same_name() {
         assert_eq!(variable, expected);
         seen += 1;
     }
-    assert_eq!(seen, 71);
+    assert_eq!(seen, 76);
 }
 
 #[test]
@@ -203,6 +203,11 @@ fn a_missing_file_is_named() {
 fn each_rule_names_its_key() {
     for (flags, key) in [
         (&["--client-advertise", "somewhere"][..], "client.advertise"),
+        (&["--cluster-form"], "cluster.form"),
+        (&["--cluster-peers", "a:1,b"], "cluster.peers"),
+        (&["--cluster-peers", "a:1,b:0"], "cluster.peers"),
+        (&["--cluster-peers", "https://a:1"], "cluster.peers"),
+        (&["--cluster-peers", "a:1,b:1,a:1"], "cluster.peers"),
         (&["--audit-required"], "audit.required"),
         (&["--audit-types", "payment"], "audit.types"),
         (&["--audit-file", "stdout", "--audit-types", "payment#approve"], "audit.types"),
@@ -251,6 +256,9 @@ fn each_rule_names_its_key() {
         (&["--node-zone", "a/b"], "node.zone"),
         (&["--connections", "0"], "limits.connections"),
         (&["--watches", "0"], "limits.watches"),
+        (&["--openfga-max-checks-per-batch-check", "0"], "openfga.max_checks_per_batch_check"),
+        (&["--openfga-max-tuples-per-write", "1001"], "openfga.max_tuples_per_write"),
+        (&["--openfga-max-types-per-authorization-model", "10001"], "openfga.max_types_per_authorization_model"),
         (&["--connection-age-ms", "999"], "limits.connection_age_ms"),
         (&["--rate", "1000001"], "limits.rate"),
         (&["--evaluation-wait-ms", "1"], "limits.evaluation_wait_ms"),
@@ -286,4 +294,11 @@ fn the_printed_configuration_reads_back_without_its_keys() {
     let printed = config.to_toml();
     assert!(!printed.contains("very-secret") && !format!("{config:?}").contains("very-secret"), "{printed}");
     assert_eq!(load(&["--key", "very-secret"], &printed).unwrap(), config);
+}
+
+#[test]
+fn a_report_has_no_secret_of_a_collector() {
+    let flags = ["--traces-endpoint", "https://tom:hunter2@collector:4317/?token=hunter2"];
+    let shown = load(&flags, KEY).unwrap().to_toml_for_report();
+    assert!(shown.contains("https://…") && !shown.contains("hunter2") && !shown.contains("k1"), "{shown}");
 }

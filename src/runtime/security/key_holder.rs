@@ -38,7 +38,7 @@ impl KeyHolder {
             stores: None,
             sources: None,
             points: Arc::default(),
-            binding: KeyBinding::default(),
+            binding: KeyBinding::unlimited(),
         }
     }
 

@@ -5,7 +5,7 @@
 //! process has one set of metrics, since it has one node.
 
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use prometheus_client::encoding::{EncodeLabelSet, text};
@@ -17,7 +17,9 @@ use prometheus_client::registry::{Registry, Unit};
 use quorate_audit::{AuditMetrics, TrailMetrics};
 use quorate_core::model::StoreUlid;
 
+use super::data_metrics::DataMetrics;
 use super::local_read_metrics::LocalReadMetrics;
+use super::metric_types::{MemberLabels, Seconds, latency};
 use super::process;
 use super::stall_metrics::StallMetrics;
 
@@ -46,11 +48,15 @@ pub struct RoleLabels {
     pub role: &'static str,
 }
 
-/// Another member.
+/// A kind of problem, as the status of the cluster names it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct MemberLabels {
-    /// Its id.
-    pub member: u64,
+pub struct ProblemLabels {
+    /// Its code.
+    pub code: String,
+    /// What a node warns of, or empty.
+    pub warning: String,
+    /// The page and section of its runbook.
+    pub runbook: String,
 }
 
 /// A position in the log.
@@ -128,9 +134,6 @@ struct BuildLabels {
     version: &'static str,
 }
 
-/// A current time in seconds.
-pub type Seconds = Gauge<f64, AtomicU64>;
-
 /// All metrics of the process.
 pub struct Metrics {
     registry: Registry,
@@ -154,6 +157,8 @@ pub struct Metrics {
     pub points: PointMetrics,
     /// Read leases, and the waits for their holders.
     pub local_reads: LocalReadMetrics,
+    /// The sizes of the stores, and the continuous backups.
+    pub data: DataMetrics,
     /// Rows of sources.
     pub sources: SourceMetrics,
     /// Evaluations that were refused because too many waited.
@@ -194,6 +199,8 @@ pub struct Metrics {
     pub hash_comparisons: Counter,
     /// Members whose hash differed from this node's when last compared.
     pub members_differing: Gauge,
+    /// The problems of the cluster, as this node last saw them.
+    pub problems: Family<ProblemLabels, Gauge>,
     /// 1 for the current role of the node.
     pub role: Family<RoleLabels, Gauge>,
     /// 1 while the node is ready for requests.
@@ -248,11 +255,6 @@ pub struct Metrics {
 /// The metrics of this process.
 pub static METRICS: LazyLock<Metrics> = LazyLock::new(Metrics::new);
 
-/// From 100 µs to some 13 s.
-pub(super) fn latency() -> Histogram {
-    Histogram::new(exponential_buckets(0.0001, 2.0, 18))
-}
-
 impl Metrics {
     fn new() -> Self {
         let metrics = Self {
@@ -267,6 +269,7 @@ impl Metrics {
             shadow_differences: ShadowDifferences::default(),
             points: PointMetrics::default(),
             local_reads: LocalReadMetrics::default(),
+            data: DataMetrics::default(),
             sources: SourceMetrics::default(),
             evaluations_refused: Counter::default(),
             evaluations_shed: Counter::default(),
@@ -287,6 +290,7 @@ impl Metrics {
             leader_changes: Counter::default(),
             hash_comparisons: Counter::default(),
             members_differing: Gauge::default(),
+            problems: Family::default(),
             role: Family::default(),
             ready: Gauge::default(),
             term: Gauge::default(),
@@ -335,6 +339,7 @@ impl Metrics {
         r.register("evaluations", "Evaluations that run or wait", self.evaluations.clone());
         self.points.register(r);
         self.local_reads.register(r);
+        self.data.register(r);
         self.sources.register(r);
         self.stalls.register(r);
         self.register_shadows();
@@ -352,6 +357,7 @@ impl Metrics {
         r.register("hash_comparisons", compared, self.hash_comparisons.clone());
         let differing = "Members whose hash differed from this node's when last compared";
         r.register("members_differing", differing, self.members_differing.clone());
+        r.register("problems", "Problems of the cluster, as this node last saw them", self.problems.clone());
         r.register("role", "1 for the current role of the node", self.role.clone());
         r.register("ready", "1 while the node accepts requests, as /readyz reports", self.ready.clone());
         r.register("term", "The Raft term", self.term.clone());
@@ -672,12 +678,16 @@ mod tests {
         METRICS.sources.count("stored");
         METRICS.sources.set("held", 0);
         drop(METRICS.role.get_or_create(&RoleLabels { role: "leader" }));
+        let problem = ProblemLabels { code: "NO_LEADER".to_owned(), warning: String::new(), runbook: String::new() };
+        drop(METRICS.problems.get_or_create(&problem));
         let region = "north".to_owned();
         let zone = String::new();
         drop(METRICS.locality.get_or_create(&LocalityLabels { region, zone }));
         drop(METRICS.position.get_or_create(&PositionLabels { position: "log" }));
         drop(METRICS.member_lag.get_or_create(&MemberLabels { member: 1 }));
         drop(METRICS.local_reads.holder_lag.get_or_create(&MemberLabels { member: 1 }));
+        METRICS.data.set_stores(vec![(quorate_core::model::StoreUlid::DEFAULT, 1, Some(2))]);
+        METRICS.data.set_backups([("s3://bucket", std::time::Duration::ZERO)].into_iter());
         drop(METRICS.member_lateness.get_or_create(&MemberLabels { member: 1 }));
         drop(METRICS.certificate_not_after.get_or_create(&CertificateLabels { listener: "peer", kind: "own" }));
         drop(METRICS.issuer_contact.get_or_create(&IssuerLabels { issuer: "idp".to_owned() }));

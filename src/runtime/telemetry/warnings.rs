@@ -41,11 +41,13 @@ pub enum WarningKind {
     FileDamaged,
     /// The audit log cannot be written.
     AuditFails,
+    /// A continuous backup lacks the last minutes.
+    BackupBehind,
 }
 
 impl WarningKind {
     /// All kinds.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::Removed,
         Self::Fenced,
         Self::HashDiffers,
@@ -64,6 +66,7 @@ impl WarningKind {
         Self::DiskFull,
         Self::FileDamaged,
         Self::AuditFails,
+        Self::BackupBehind,
     ];
 
     /// The code for programs.
@@ -88,6 +91,7 @@ impl WarningKind {
             Self::DiskFull => "DISK_FULL",
             Self::FileDamaged => "FILE_DAMAGED",
             Self::AuditFails => "AUDIT_FAILS",
+            Self::BackupBehind => "BACKUP_BEHIND",
         }
     }
 
@@ -112,6 +116,7 @@ impl WarningKind {
             Self::DiskFull => "a-disk-is-full",
             Self::FileDamaged => "a-disk-is-corrupt",
             Self::AuditFails => "the-audit-log-cannot-be-written",
+            Self::BackupBehind => "a-backup-is-behind",
         }
     }
 

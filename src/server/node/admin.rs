@@ -8,26 +8,26 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use quorate_core::model::{Effect, Error, ErrorCode, PlaceName, Revision};
+use quorate_core::model::{Effect, Error, ErrorCode, PlaceName, Revision, StoreRecord, StoreUlid, limits};
 use quorate_raft::{
-    FeatureLevel, Fence, NodeIdentity, Replica, ReplicaStatus, Role, SourceSummary, SupportedLevels, disk_warning_bytes,
+    FeatureLevel, Fence, LogExport, Replica, ReplicaStatus, Role, SourceSummary, StoreSize, SupportedLevels,
+    disk_warning_bytes, read_backups, spawn_for_call,
 };
 use quorate_runtime::telemetry::{CertificateLabels, DiskSpace, METRICS, PartLabels, Warning, WarningKind};
 use quorate_service::{
-    BackupRequest, BackupStream, ClockSurvey, ClusterAdmin, ClusterFormed, ClusterStatus, JoinAs, JoinProgress,
-    JoinStage, LocalReadStatus, MemberChange, MemberChangeResult, MemberReport, MemberStatus, NodePosition, NodeState,
-    SnapshotTaken, TimeRepairPlan, Work,
+    BackupRequest, BackupStream, ClockSurvey, ClusterAdmin, ClusterFormed, ClusterStatus, ContinuousBackup, JoinAs,
+    JoinProgress, JoinStage, LocalReadStatus, MemberChange, MemberChangeResult, MemberReport, MemberStatus,
+    NodePosition, NodeState, SnapshotTaken, TimeRepairPlan, Work,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
 use super::backup::Backups;
+use super::formation;
 use super::identity::Origin;
 use super::lifecycle::{LifecycleError, MembershipState, Node};
 
-/// Time limit for the first node of a new cluster to elect itself.
-const FORMATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// A join ends after this long without progress, and has no other time limit. Repeating the request continues it.
 const JOIN_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a join waits for the previous one to end.
@@ -36,6 +36,8 @@ const PREVIOUS_JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 /// A node warns so long before a certificate ends: whoever renews them has a working day in between.
 const CERTIFICATE_WARNING: Duration = Duration::from_secs(7 * 24 * 3600);
+/// A backup that lacks more is warned of. Its process may be replaced meanwhile, or a leader elected.
+const BACKUP_WARNING: Duration = Duration::from_secs(120);
 /// Time limit of a snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -69,7 +71,7 @@ impl Admin {
 impl ClusterAdmin for Admin {
     fn init(&self) -> BoxFuture<'_, Result<ClusterFormed, Error>> {
         // In a task of its own: a caller that disconnects must not leave a half-formed cluster.
-        let forming = tokio::spawn(form(Arc::clone(&self.node)));
+        let forming = spawn_for_call(form(Arc::clone(&self.node)));
         async move { forming.await.map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))? }.boxed()
     }
 
@@ -88,11 +90,11 @@ impl ClusterAdmin for Admin {
             let overtaken = CancellationToken::new();
             std::mem::replace(&mut *self.joining.lock(), overtaken.clone()).cancel();
             // Continues if the caller disconnects: a join is better finished than left half done.
-            tokio::spawn(quorate_raft::with_author(quorate_raft::current_author(), async move {
+            spawn_for_call(async move {
                 if let Err(error) = join(&node, &peers, join_as, &reports, &overtaken).await {
                     let _ = reports.send(Err(error)).await;
                 }
-            }));
+            });
             Ok(ReceiverStream::new(stream).boxed())
         }
         .boxed()
@@ -105,6 +107,10 @@ impl ClusterAdmin for Admin {
 
     fn source_summary(&self) -> SourceSummary {
         self.replica().map(|replica| replica.source_summary()).unwrap_or_default()
+    }
+
+    fn settings(&self) -> String {
+        self.node.config().to_toml_for_report()
     }
 
     fn ask_members(&self, timeout: Duration) -> BoxFuture<'_, Vec<MemberReport>> {
@@ -132,7 +138,7 @@ impl ClusterAdmin for Admin {
             if fence_of(replica).is_some() {
                 return Err(Fence::refusal().with_effect(Effect::None));
             }
-            Ok(replica.change_members(change, deadline).await?)
+            Ok(replica.members().change_members(change, deadline).await?)
         }
         .boxed()
     }
@@ -143,29 +149,44 @@ impl ClusterAdmin for Admin {
             if *replica.removed().borrow() {
                 return Err(removed(replica).with_effect(Effect::None));
             }
-            if accept_risk { replica.lift_fence().await } else { Ok(fence_of(replica)) }
+            if accept_risk { replica.fencing().lift_fence().await } else { Ok(fence_of(replica)) }
         }
         .boxed()
     }
 
     fn set_home_region(&self, region: Option<PlaceName>, deadline: Instant) -> BoxFuture<'_, Result<bool, Error>> {
-        async move { self.replica()?.set_home_region(region, deadline).await }.boxed()
+        async move { self.replica()?.members().set_home_region(region, deadline).await }.boxed()
     }
 
     fn set_local_reads(&self, regions: BTreeSet<PlaceName>, deadline: Instant) -> BoxFuture<'_, Result<bool, Error>> {
-        async move { self.replica()?.set_local_reads(regions, deadline).await }.boxed()
+        async move { self.replica()?.read_leases().set_local_reads(regions, deadline).await }.boxed()
     }
 
     fn confirm_time(&self) -> BoxFuture<'_, Result<ClockSurvey, Error>> {
-        async move { Ok(self.replica()?.confirm_time().await) }.boxed()
+        async move { Ok(self.replica()?.time_repair().confirm_time().await) }.boxed()
     }
 
     fn repair_time(&self, dry_run: bool, deadline: Instant) -> BoxFuture<'_, Result<TimeRepairPlan, Error>> {
-        async move { self.replica()?.repair_time(dry_run, deadline).await }.boxed()
+        async move { self.replica()?.time_repair().repair_time(dry_run, deadline).await }.boxed()
     }
 
     fn backup(&self, request: BackupRequest) -> BoxFuture<'_, Result<BackupStream, Error>> {
         async move { self.backups.create(Arc::clone(self.replica()?), request).await }.boxed()
+    }
+
+    fn log_export(&self) -> Result<&LogExport, Error> {
+        Ok(self.replica()?.log_export())
+    }
+
+    fn store_sizes(&self) -> Vec<(StoreUlid, StoreSize)> {
+        let Ok(state) = self.replica().map(|replica| replica.store()) else { return Vec::new() };
+        // A store that cannot be read stops the node by itself.
+        let stores = state
+            .list_stores(None, limits::STORES_PER_LIST)
+            .unwrap_or_default()
+            .into_iter()
+            .chain([StoreRecord::of_default()]);
+        stores.filter_map(|store| Some((store.ulid, StoreSize::read(&**state, store.id).ok()?))).collect()
     }
 
     fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotTaken, Error>> {
@@ -176,7 +197,8 @@ impl ClusterAdmin for Admin {
                 return Err(Fence::refusal().with_effect(Effect::None));
             }
             replica
-                .snapshot(Instant::now() + SNAPSHOT_TIMEOUT)
+                .snapshots()
+                .make(Instant::now() + SNAPSHOT_TIMEOUT)
                 .await
                 .map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
             let status = replica.status();
@@ -188,26 +210,13 @@ impl ClusterAdmin for Admin {
 
 async fn form(node: Arc<Node>) -> Result<ClusterFormed, Error> {
     let Some(transition) = node.transition() else { return Err(busy()) };
-    let existing = match node.membership_state() {
-        MembershipState::Member(member) => Some(member),
-        MembershipState::Waiting => transition.resume().await.map_err(internal)?,
-    };
-    if let Some(member) = existing {
+    if let Some(member) = transition.resume().await.map_err(internal)? {
         return Err(member_already(&member.replica));
     }
-    // Never 0, which stands for "none" between nodes.
-    let lineage = rand::random::<u64>().max(1);
-    let node_id = NodeIdentity::FIRST_NODE_ID;
-    let member = transition.become_member(NodeIdentity { lineage, node_id }, Origin::Init).await.map_err(internal)?;
-    let replica = &member.replica;
-    let deadline = Instant::now() + FORMATION_TIMEOUT;
-    replica.read_index().get(deadline).await?;
-    // A new cluster has no older versions to wait for.
-    let to = node.announcement().levels.highest;
-    let raised = replica.change_members(MemberChange::RaiseLevel { to }, deadline).await;
-    // The cluster exists, whatever the error says of the level.
-    raised.map_err(|error| Error::from(error).with_effect(Effect::Partial))?;
-    Ok(ClusterFormed { lineage, node_id })
+    formation::check_listed_nodes(&node).await?;
+    let replica = &formation::found(&transition).await.map_err(internal)?.replica;
+    formation::raise_to_highest(&node, replica).await?;
+    Ok(ClusterFormed { lineage: replica.lineage(), node_id: replica.node_id() })
 }
 
 type Reports = mpsc::Sender<Result<JoinProgress, Error>>;
@@ -222,18 +231,14 @@ async fn join(
     // A previous join releases the transition soon, unless the node is becoming a member: that is not interrupted.
     let transition = tokio::time::timeout(PREVIOUS_JOIN_TIMEOUT, node.next_transition());
     let transition = transition.await.map_err(|_| busy())?;
-    let member = match node.membership_state() {
-        MembershipState::Member(member) => member,
-        MembershipState::Waiting => match transition.resume().await.map_err(internal)? {
-            Some(member) => member,
-            None => {
-                let address = node.address().clone();
-                let announcement = node.announcement();
-                let membership =
-                    quorate_raft::request_admission(node.connections(), peers, address, announcement).await?;
-                transition.become_member(membership, Origin::Join).await.map_err(internal)?
-            }
-        },
+    let member = match transition.resume().await.map_err(internal)? {
+        Some(member) => member,
+        None => {
+            let address = node.address().clone();
+            let announcement = node.announcement();
+            let membership = quorate_raft::request_admission(node.connections(), peers, address, announcement).await?;
+            transition.become_member(membership, Origin::Join).await.map_err(internal)?
+        }
     };
     let replica = &member.replica;
     if *replica.removed().borrow() {
@@ -250,7 +255,7 @@ async fn join(
         const MESSAGE: &str = "this node is already a voter; `quorate cluster demote` makes it a learner";
         return Err(Error::new(ErrorCode::WrongState, MESSAGE));
     }
-    replica.confirm_move();
+    replica.members().confirm_move();
     report(replica, reports, JoinStage::Admitted);
     let address = node.address().clone();
     let voter = join_as == JoinAs::Voter;
@@ -258,7 +263,7 @@ async fn join(
         loop {
             let had = arrived(replica);
             let until = Instant::now() + JOIN_IDLE_TIMEOUT;
-            match quorate_raft::request_promotion(replica, peers, address.clone(), voter, until).await {
+            match replica.members().request_promotion(peers, address.clone(), voter, until).await {
                 Ok(()) => break,
                 Err(_) if arrived(replica) != had => {}
                 Err(why) => return Err(why),
@@ -295,7 +300,7 @@ async fn join(
 
 /// The node's progress: the revision that it has applied, and the bytes of a snapshot that it has received.
 fn arrived(replica: &Replica) -> (Revision, u64) {
-    let snapshot = replica.snapshot_arrival().map_or(0, |arrival| arrival.bytes);
+    let snapshot = replica.snapshots().arrival().map_or(0, |arrival| arrival.bytes);
     (replica.applied().borrow().revision, snapshot)
 }
 
@@ -309,7 +314,7 @@ fn removed(replica: &Replica) -> Error {
 }
 
 fn fence_of(replica: &Replica) -> Option<Fence> {
-    replica.fence().borrow().clone()
+    replica.fencing().fence().borrow().clone()
 }
 
 fn votes(replica: &Replica) -> bool {
@@ -331,12 +336,15 @@ fn progress(replica: &Replica, stage: JoinStage) -> JoinProgress {
         applied: status.applied.revision,
         target: Revision::new(target),
         leader_id: status.leader,
-        snapshot: replica.snapshot_arrival(),
+        snapshot: replica.snapshots().arrival(),
     }
 }
 
 fn busy() -> Error {
-    Error::new(ErrorCode::WrongState, "this node is already becoming a member; wait until that is done")
+    Error::new(
+        ErrorCode::WrongState,
+        "this node is already becoming a member; wait until that is done, or see in its log what it waits for",
+    )
 }
 
 fn member_already(replica: &Replica) -> Error {
@@ -369,14 +377,24 @@ fn internal(error: LifecycleError) -> Error {
 /// What the node knows of itself and the cluster.
 pub(super) fn own_status(node: &Node) -> ClusterStatus {
     let mut status = match node.membership_state() {
-        MembershipState::Member(member) => cluster_status(member.replica.status(), member.state_age()),
+        MembershipState::Member(member) => {
+            let replica = &member.replica;
+            let backups =
+                ContinuousBackup::all(read_backups(&**replica.store()).unwrap_or_default(), replica.clock().now());
+            ClusterStatus { backups, ..cluster_status(replica.status(), member.state_age()) }
+        }
         MembershipState::Waiting => ClusterStatus::waiting(work(), SupportedLevels::supported_here().highest),
     };
+    // Only the leader: any other node may lack the last reports.
+    if status.state == NodeState::Leader {
+        status.warnings.extend(status.backups.iter().filter_map(backup_warning));
+    }
     status.warnings.extend(certificates_that_end().map(|text| WarningKind::CertificateEnds.says(text)));
     if status.warnings.iter().all(|warning| warning.kind != WarningKind::DiskFull) {
-        status
-            .warnings
-            .extend(DiskSpace::measure_data_folder().and_then(|disk| nearly_full(disk, node.disk_reserve_percent())));
+        status.warnings.extend(
+            DiskSpace::measure_data_folder()
+                .and_then(|disk| nearly_full(disk, node.config().store.disk_reserve_percent)),
+        );
     }
     let inodes = |part| METRICS.disk_inodes.get(&PartLabels { part }).map_or(0, |gauge| gauge.get());
     status.warnings.extend(few_inodes(inodes("free"), inodes("total")));
@@ -388,6 +406,18 @@ pub(super) fn own_status(node: &Node) -> ClusterStatus {
     }
     status.last_hour = node.last_hour().samples();
     status
+}
+
+fn backup_warning(ContinuousBackup { place, through, lag, .. }: &ContinuousBackup) -> Option<Warning> {
+    let minutes = lag.as_secs() / 60;
+    (*lag >= BACKUP_WARNING).then(|| {
+        WarningKind::BackupBehind.says(match through {
+            Some(_) => {
+                format!("the backup to {place} lacks the last {minutes} minutes: see the log of `quorate backup run`")
+            }
+            None => format!("the backup to {place} has no complete base after {minutes} minutes"),
+        })
+    })
 }
 
 /// The warning for a disk with little room; `None` if it has enough.
@@ -495,6 +525,7 @@ fn cluster_status(status: ReplicaStatus, state_age: Option<Duration>) -> Cluster
         highest_level: status.supported.highest,
         home_region: status.settings.home_region.clone(),
         local_reads: local_reads(status.local_reads),
+        backups: Vec::new(),
         confirmed: status.confirmed,
         warnings: status.warnings,
         last_hour: Vec::new(),
@@ -513,6 +544,18 @@ mod tests {
         assert_eq!((warns(612, 2_000), warns(10_240, 1_000_000)), (None, None));
         assert!(warns(10_239, 1_000_000).is_some());
         assert!(warns(611, 2_000).is_some_and(|warning| warning.text.contains("611 MiB free of 2000")));
+    }
+
+    #[test]
+    fn a_backup_is_warned_of_after_two_minutes() {
+        let said = |through: Option<u64>, seconds| {
+            let (place, through, lag) = ("gs://b".to_owned(), through.map(Revision::new), Duration::from_secs(seconds));
+            let backup = ContinuousBackup { place, through, lag, reported_at: Revision::ZERO, is_stopped: false };
+            backup_warning(&backup).map(|warning| warning.text)
+        };
+        assert_eq!(said(Some(5), 119), None);
+        assert!(said(Some(5), 180).unwrap().contains("gs://b lacks the last 3 minutes"));
+        assert!(said(None, 180).unwrap().contains("no complete base"));
     }
 
     #[test]

@@ -2,7 +2,6 @@
 //! address, with a random key that only its caller learns.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,8 +9,8 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use quorate_api::{ApiServices, Listeners, RequestLimits};
 use quorate_consistency::{BackupViews, ReplicaChanges};
-use quorate_core::model::TimestampMs;
-use quorate_raft::{Applied, BackupInfo, BackupState, CommandBody, Propose, ProposeError};
+use quorate_core::model::{StoreRef, TimestampMs};
+use quorate_raft::{Applied, BackupState, CommandBody, Propose, ProposeError, RestorePoint};
 use quorate_runtime::security::{ConnectionLimits, Keyring, Protocol, RateLimits};
 use quorate_service::{ServiceLimits, Services};
 use tokio::sync::watch;
@@ -34,29 +33,45 @@ pub struct BackupServer {
     pub key: String,
     /// The time of the last entry in the backup.
     pub log_time: TimestampMs,
+    /// Whether the backup has the deletion of the store that is copied.
+    pub has_deletion: bool,
     _stop: DropGuard,
 }
 
 impl BackupServer {
-    /// Serves the files in `dir`, which must match `expected`, of the backup that was taken at `taken`. Boxed for the
-    /// reason given at [`serve`](super::serve).
+    /// Serves the state of a backup that was taken at `taken`, for questions about `point`. If a store is to be `copied`, its
+    /// state of then is the newest one. Boxed for the reason given at [`serve`](super::serve).
     #[inline(never)]
-    pub fn start(dir: &Path, expected: BackupInfo, taken: TimestampMs) -> BoxFuture<'_, Result<Self, ServeError>> {
-        Box::pin(Self::run(dir, expected, taken))
+    pub fn start(
+        state: BackupState,
+        taken: TimestampMs,
+        point: RestorePoint,
+        copied: Option<&StoreRef>,
+    ) -> BoxFuture<'_, Result<Self, ServeError>> {
+        Box::pin(Self::run(state, taken, point, copied))
     }
 
-    async fn run(dir: &Path, expected: BackupInfo, taken: TimestampMs) -> Result<Self, ServeError> {
-        let state = BackupState::open(dir, expected).map_err(|error| ServeError::Start(error.to_string()))?;
-        let log_time = state.applied.cluster_time;
-        let applied = watch::channel(state.applied).1;
+    async fn run(
+        state: BackupState,
+        taken: TimestampMs,
+        point: RestorePoint,
+        copied: Option<&StoreRef>,
+    ) -> Result<Self, ServeError> {
+        let (log_time, store) = (state.applied.cluster_time, Arc::clone(&state.store));
+        let mut views = BackupViews::new(state, taken, point);
+        let has_deletion = copied.is_some_and(|copied| views.has_deletion_of(copied));
+        if let Some(copied) = copied {
+            views = views.rewound(copied, point).map_err(|error| ServeError::Start(error.message))?;
+        }
+        let applied = watch::channel(views.applied()).1;
         let removed = watch::channel(false).1;
-        let changes = ReplicaChanges::from_store(Arc::clone(&state.store) as _, applied, removed);
+        let changes = ReplicaChanges::from_store(store, applied, removed);
         let services = Arc::new(Services::new(ServiceLimits {
             concurrent_evaluations: EVALUATIONS,
             evaluation_wait: REQUEST_TIMEOUT,
             request_timeout: REQUEST_TIMEOUT,
         }));
-        services.attach(Arc::new(BackupViews::new(state, taken)), Arc::new(NoLog), Arc::new(changes));
+        services.attach(Arc::new(views), Arc::new(NoLog), Arc::new(changes));
         services.set_ready(true);
 
         let bound = bind((Ipv4Addr::LOCALHOST, 0).into(), "questions to the backup").await?;
@@ -78,7 +93,7 @@ impl BackupServer {
         let stop = CancellationToken::new();
         // If it fails, so do the calls, which say so.
         tokio::spawn(quorate_api::serve(listeners, served, Arc::new(keyring), limits, stop.clone()));
-        Ok(Self { address, key, log_time, _stop: stop.drop_guard() })
+        Ok(Self { address, key, log_time, has_deletion, _stop: stop.drop_guard() })
     }
 }
 

@@ -156,13 +156,15 @@ fn sync_tree(path: &Path) -> Result<(), IdentityError> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_raft::NodeIdentity;
+    use quorate_raft::{Lineage, NodeId, NodeIdentity};
 
     use super::super::identity::Origin;
     use super::*;
 
-    const OLD: Identity = Identity { membership: NodeIdentity { lineage: 0xa, node_id: 2 }, origin: Origin::Join };
-    const NEW: Identity = Identity { membership: NodeIdentity { lineage: 0xb, node_id: 2 }, origin: Origin::Recover };
+    const OLD: Identity =
+        Identity { membership: NodeIdentity { lineage: Lineage(0xa), node_id: NodeId(2) }, origin: Origin::Join };
+    const NEW: Identity =
+        Identity { membership: NodeIdentity { lineage: Lineage(0xb), node_id: NodeId(2) }, origin: Origin::Recover };
     const STEPS: [SwapStep; 6] = [
         SwapStep::Made,
         SwapStep::Decided,

@@ -10,7 +10,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use quorate_io::atomic_file::{Access, AtomicFile, Durability};
-use quorate_raft::NodeIdentity;
+use quorate_raft::{Lineage, NodeId, NodeIdentity};
 use serde::{Deserialize, Serialize};
 
 const FORMAT: u32 = 1;
@@ -65,7 +65,7 @@ pub enum IdentityError {
         /// The directory.
         path: PathBuf,
         /// The id.
-        node_id: u64,
+        node_id: NodeId,
     },
 }
 
@@ -95,7 +95,7 @@ pub(super) struct Identity {
 struct Record {
     format: u32,
     lineage: String,
-    node_id: u64,
+    node_id: NodeId,
     origin: Origin,
 }
 
@@ -196,7 +196,10 @@ fn parse(text: &str) -> Result<Identity, String> {
         return Err(format!("this version reads format {FORMAT}, not format {}", record.format));
     }
     let lineage = u64::from_str_radix(&record.lineage, 16).map_err(|error| format!("lineage: {error}"))?;
-    Ok(Identity { membership: NodeIdentity { lineage, node_id: record.node_id }, origin: record.origin })
+    Ok(Identity {
+        membership: NodeIdentity { lineage: Lineage(lineage), node_id: record.node_id },
+        origin: record.origin,
+    })
 }
 
 pub(super) fn failed(path: &Path) -> impl FnOnce(io::Error) -> IdentityError {
@@ -209,9 +212,12 @@ mod tests {
     use std::fs::Permissions;
     use std::os::unix::fs::PermissionsExt as _;
 
+    use quorate_raft::NodeId;
+
     use super::*;
 
-    const NODE: Identity = Identity { membership: NodeIdentity { lineage: 0xfeed, node_id: 3 }, origin: Origin::Join };
+    const NODE: Identity =
+        Identity { membership: NodeIdentity { lineage: Lineage(0xfeed), node_id: NodeId(3) }, origin: Origin::Join };
 
     fn member_dir() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
@@ -261,7 +267,7 @@ mod tests {
         assert!(matches!(data.identity(), Err(IdentityError::Leftover(_))));
         data.write_identity(NODE).unwrap();
         fs::remove_dir(dir.path().join("log")).unwrap();
-        assert!(matches!(data.identity(), Err(IdentityError::Wiped { node_id: 3, .. })));
+        assert!(matches!(data.identity(), Err(IdentityError::Wiped { node_id: NodeId(3), .. })));
     }
 
     #[test]

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use quorate_consistency::{ReplicaChanges, ReplicaViews, StalenessOptions, ViewSource as _};
 use quorate_raft::{
-    Announcement, Connections, DiskOptions, HistoryOptions, NodeAddress, NodeIdentity, PeerServer, Propose, Replica,
-    ReplicaError, ReplicaOptions, SupportedLevels,
+    Announcement, Connections, DiskOptions, Enrollment, HistoryOptions, NodeAddress, NodeIdentity, PeerServer, Propose,
+    Replica, ReplicaError, ReplicaOptions, SupportedLevels,
 };
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::telemetry::{LastHour, LocalityLabels, METRICS};
@@ -56,6 +56,7 @@ pub(super) struct Node {
     services: Arc<Services>,
     peers: PeerServer,
     connections: Arc<Connections>,
+    enrollment: Option<Enrollment>,
     /// The runtime of the replica.
     raft: Handle,
     member: SetOnce<Member>,
@@ -86,9 +87,12 @@ impl<'a> Transition<'a> {
         node.start(identity).await
     }
 
-    /// Starts the member that the data directory records, if any: a waiting node has one there if it became a member, and
-    /// could not be started then. To become one anew would give it another id, and set this data aside.
+    /// The member that runs, or else the one that the data directory records, started: a waiting node has one there if it became
+    /// a member, and could not be started then. To become one anew would give it another id, and set this data aside.
     pub(super) async fn resume(&self) -> Result<Option<&'a Member>, LifecycleError> {
+        if let Some(member) = self.node.member.get() {
+            return Ok(Some(member));
+        }
         self.node.data.finish_founding()?;
         self.node.resume().await
     }
@@ -107,6 +111,13 @@ impl Node {
         let region = config.node.region.clone();
         let zone = config.node.zone.clone();
         METRICS.locality.get_or_create(&LocalityLabels { region, zone }).set(1);
+        let listed = Some(config.cluster.peers.clone()).filter(|listed| !listed.is_empty());
+        let enrollment = listed.map(|listed| {
+            Enrollment::new(Arc::clone(&connections) as _, address.clone(), announcement(&config), listed)
+        });
+        if let Some(enrollment) = &enrollment {
+            peers.introduce_as(enrollment.introduction());
+        }
         Self {
             config,
             data,
@@ -114,6 +125,7 @@ impl Node {
             services,
             peers,
             connections,
+            enrollment,
             raft,
             member: SetOnce::new(),
             transition: Mutex::new(()),
@@ -133,12 +145,17 @@ impl Node {
 
     /// What this node reports about itself to the others.
     pub(super) fn announcement(&self) -> Announcement {
-        Announcement { levels: SupportedLevels::supported_here(), locality: self.config.node.locality() }
+        announcement(&self.config)
     }
 
-    /// The share of the disk that is kept for writes which take access away.
-    pub(super) fn disk_reserve_percent(&self) -> u8 {
-        self.config.store.disk_reserve_percent
+    /// The configuration that the node was started with.
+    pub(super) fn config(&self) -> &NodeConfig {
+        &self.config
+    }
+
+    /// What brings the node into its cluster, if it has `cluster.peers`.
+    pub(super) fn enrollment(&self) -> Option<&Enrollment> {
+        self.enrollment.as_ref()
     }
 
     /// The connections to other nodes.
@@ -259,6 +276,10 @@ impl Node {
             ..StoreOptions::default()
         }
     }
+}
+
+fn announcement(config: &NodeConfig) -> Announcement {
+    Announcement { levels: SupportedLevels::supported_here(), locality: config.node.locality() }
 }
 
 /// Interval of the checks whether the node's state is fresh enough for requests.

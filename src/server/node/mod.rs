@@ -4,6 +4,7 @@ mod admin;
 mod backup;
 mod backup_server;
 mod data_dir_swap;
+mod formation;
 mod identity;
 mod lifecycle;
 mod listeners;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use futures::future::BoxFuture;
-use quorate_raft::{NodeIdentity, SurvivalReport, Survivor, SurvivorError};
+use quorate_raft::{Lineage, NodeIdentity, SurvivalReport, Survivor, SurvivorError};
 use quorate_storage::store::StoreOptions;
 
 use super::data_dir_swap::holds_data;
@@ -64,7 +64,7 @@ impl Recovery {
     async fn found(self) -> Result<NodeIdentity, RecoverError> {
         let Self { data, survivor } = self;
         // Never 0, which stands for "none" between nodes.
-        let lineage = rand::random::<u64>().max(1);
+        let lineage = Lineage(rand::random::<u64>().max(1));
         let into = data.begin_founding()?;
         let membership = survivor.found(lineage, &into).await?;
         data.decide_founding(Identity { membership, origin: Origin::Recover })?;

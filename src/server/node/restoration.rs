@@ -6,7 +6,7 @@ use std::{fs, io};
 use futures::future::BoxFuture;
 use quorate_audit::BACKLOG_FOLDER;
 use quorate_core::model::TimestampMs;
-use quorate_raft::{BackupInfo, NodeIdentity, RestoreError};
+use quorate_raft::{BackupInfo, Lineage, NodeIdentity, Replay, RestoreError};
 use quorate_runtime::security::KEY_USE_FILE;
 use quorate_tokens::ISSUER_KEYS_FOLDER;
 
@@ -49,31 +49,27 @@ impl Restoration {
         &self.files
     }
 
-    /// Founds the cluster from these files, which must match `expected`. If interrupted, the next start finds an empty
-    /// directory, or finishes the founding.
+    /// Makes the state from these files, which must match `expected`.
+    pub fn replay(&self, expected: BackupInfo) -> Result<Replay, RestorationError> {
+        Ok(Replay::open(&self.files, &self.making, expected)?)
+    }
+
+    /// Founds the cluster from that state. If interrupted, the next start finds an empty directory, or finishes the founding.
     #[inline(never)]
     pub fn perform(
         self,
-        expected: BackupInfo,
+        state: Replay,
         keep_zookies: bool,
         taken: Option<TimestampMs>,
     ) -> BoxFuture<'static, Result<NodeIdentity, RestorationError>> {
-        Box::pin(self.found(expected, keep_zookies, taken))
-    }
-
-    async fn found(
-        self,
-        expected: BackupInfo,
-        keep_zookies: bool,
-        taken: Option<TimestampMs>,
-    ) -> Result<NodeIdentity, RestorationError> {
-        // Never 0, which stands for "none" between nodes. The lineage is new even if zookies are kept: it distinguishes
-        // nodes and zookies from before and after the restore.
-        let lineage = rand::random::<u64>().max(1);
-        let membership =
-            quorate_raft::restore(&self.files, &self.making, lineage, expected, keep_zookies, taken).await?;
-        self.data.decide_founding(Identity { membership, origin: Origin::Restore })?;
-        Ok(membership)
+        Box::pin(async move {
+            // Never 0, which stands for "none" between nodes. The lineage is new even if zookies are kept: it distinguishes
+            // nodes and zookies from before and after the restore.
+            let lineage = Lineage(rand::random::<u64>().max(1));
+            let membership = state.found(lineage, keep_zookies, taken).await?;
+            self.data.decide_founding(Identity { membership, origin: Origin::Restore })?;
+            Ok(membership)
+        })
     }
 }
 

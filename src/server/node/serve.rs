@@ -20,7 +20,7 @@ use super::listeners::BoundListeners;
 use super::raft_runtime::RaftRuntime;
 use super::secrets::{ReloadSignal, Secrets};
 use super::trail::TrailFolder;
-use super::{ServeError, peer_listener, suspension_ends};
+use super::{ServeError, formation, peer_listener, suspension_ends};
 
 /// Time limit for a stopping leader to hand over to another node. Clients are served meanwhile.
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -80,7 +80,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     let audit = open_audit_log(&config).map_err(ServeError::Audit)?.map(Arc::new);
     let data_dir = config.data_dir.clone();
     let trail = config.audit.trail().map(TrailFolder::open).transpose().map_err(ServeError::Trail)?;
-    let services = Arc::new(Services::new(limits));
+    let services = Arc::new(Services::new(limits).with_openfga_limits(config.openfga.clone()));
     let peer_services = PeerServer::default();
     let connections = Arc::new(Connections::new(secrets.peer.clone()));
     let shared = Arc::clone(&services);
@@ -90,10 +90,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     peer_services.report_with(move || {
         reporter.upgrade().map_or_else(Vec::new, |node| quorate_api::write_report(own_status(&node)))
     });
-    node.resume().await.map_err(|error| match error {
-        LifecycleError::Identity(error) => ServeError::DataDir(error),
-        LifecycleError::Replica(error) => ServeError::Replica(error),
-    })?;
+    node.resume().await.map_err(not_a_member)?;
 
     let trail = trail.map(|folder| folder.start(Arc::clone(&node))).transpose().map_err(ServeError::Trail)?;
     let stop_peers = CancellationToken::new();
@@ -117,6 +114,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
         () = shutdown.of_node.cancelled() => None,
         () = shutdown.of_all.cancelled() => None,
         reason = faulted(&node) => Some(ServeError::Faulted(reason)),
+        error = formation::enroll(&node) => Some(not_a_member(error)),
         never = node.last_hour().record() => match never {},
         never = suspension_ends::record(&node, audit.as_deref()) => match never {},
         never = secrets.keep_current(hangup, audit.as_deref()) => match never {},
@@ -159,11 +157,18 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     ended("peer", peers_ended)
 }
 
+fn not_a_member(error: LifecycleError) -> ServeError {
+    match error {
+        LifecycleError::Identity(error) => ServeError::DataDir(error),
+        LifecycleError::Replica(error) => ServeError::Replica(error),
+    }
+}
+
 /// Lets another node lead before a planned stop, so that the others need no election.
 async fn hand_over(node: &Node) {
     let MembershipState::Member(member) = node.membership_state() else { return };
     match tokio::time::timeout(LEADER_TRANSFER_TIMEOUT, member.replica.hand_over()).await {
-        Ok(Ok(Some(leader))) => tracing::info!(leader, "another node leads, so this one can stop"),
+        Ok(Ok(Some(leader))) => tracing::info!(leader = leader.0, "another node leads, so this one can stop"),
         Ok(Ok(None)) => {}
         Ok(Err(error)) => tracing::warn!(%error, "this node stops while it leads; the others will elect a new leader"),
         Err(_) => {

@@ -17,7 +17,7 @@ const METHOD: &str = "quorate.v1.SuspensionService/Expire";
 pub(super) async fn record(node: &Node, audit: Option<&AuditLog>) -> Infallible {
     if let Some(audit) = audit {
         let replica = &node.membership().await.replica;
-        let mut changes = replica.suspensions();
+        let mut changes = replica.tables().suspensions.clone();
         let mut recorded = last_end(&changes.borrow_and_update());
         while changes.changed().await.is_ok() {
             let history = Arc::clone(&changes.borrow_and_update());
@@ -56,7 +56,7 @@ fn line(replica: &Replica, ended: &Suspension) -> Line {
         terms: None,
     };
     Line {
-        node: Some(replica.node_id()),
+        node: Some(replica.node_id().0),
         store: store.as_ref().map(|store| store.ulid.to_string()),
         store_name: store.as_ref().map(|store| store.name.to_string()),
         what: Some(what),

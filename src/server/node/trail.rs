@@ -7,7 +7,7 @@
 use std::fs::{self, File, TryLockError};
 use std::io::{self, BufRead as _, BufReader};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -129,11 +129,29 @@ impl TrailFolder {
         }
         let mut files = self.open_files()?;
         let mut reader = TrailReader::new(Arc::clone(state), replica.lineage())?;
-        if let Some(line) = files.last_line().and_then(TrailLine::parse) {
-            reader.resume_after(&line);
+        let last = files.last_line().and_then(TrailLine::parse);
+        if let Some(line) = &last {
+            reader.resume_after(line);
         }
         resume_from_files(&mut reader, &self.options)?;
         let mut buffer = Vec::new();
+        // The state may be behind the folder. It has nothing new to copy until it can tell.
+        while let Some(last) = &last {
+            let is_own = reader.has_history_of(last)?;
+            if is_own == Some(true) {
+                break;
+            }
+            if is_own == Some(false)
+                && let Some(gap) = reader.rewind(last_shared(&reader, &self.options, &last.lineage)?, last.index)?
+            {
+                append(&mut files, &[gap], &mut buffer)?;
+                break;
+            }
+            if !is_running {
+                return Ok(());
+            }
+            is_running = rests();
+        }
         let mut unsynced_since: Option<Instant> = None;
         loop {
             let TrailHead { newest, newest_time, .. } = TrailHead::read(&**state)?.unwrap_or_default();
@@ -171,7 +189,15 @@ fn append(files: &mut SegmentFolder, lines: &[TrailLine], buffer: &mut Vec<u8>) 
     METRICS.trail.lines.inc_by(lines.len() as u64);
     for gap in lines.iter().filter(|line| line.event == TrailEvent::Gap) {
         METRICS.trail.gaps.inc();
-        tracing::warn!(after = gap.previous, through = gap.index, "the trail lacks changes that this node cannot get");
+        if let Some(what) = gap.replaced_history() {
+            tracing::warn!("the trail states a gap: {what}");
+        } else {
+            tracing::warn!(
+                after = gap.previous,
+                through = gap.index,
+                "the trail lacks changes that this node cannot get"
+            );
+        }
     }
     Ok(())
 }
@@ -179,6 +205,35 @@ fn append(files: &mut SegmentFolder, lines: &[TrailLine], buffer: &mut Vec<u8>) 
 /// Shows `reader` the lines in the folder, the newest file first, until it knows where to go on. That is needed only if the last
 /// line is damaged, or of a cluster that this one was not founded from.
 fn resume_from_files(reader: &mut TrailReader, options: &SegmentOptions) -> io::Result<()> {
+    let mut paths = segments(options)?;
+    while let Some(path) = paths.pop().filter(|_| !reader.is_resumed()) {
+        for line in lines_in(&path)? {
+            reader.resume_after(&line?);
+        }
+    }
+    Ok(())
+}
+
+/// The last change of `lineage` that both the folder and the state have.
+fn last_shared(reader: &TrailReader, options: &SegmentOptions, lineage: &str) -> Result<Revision, CopyError> {
+    for path in segments(options)?.iter().rev() {
+        let mut shared = None;
+        for line in lines_in(path)? {
+            let line = line?;
+            let is_whole = line.lineage == lineage && line.position().is_some() && line.part == line.parts;
+            if is_whole && reader.has_history_of(&line)? == Some(true) {
+                shared = Some(Revision::new(line.index));
+            }
+        }
+        if let Some(shared) = shared {
+            return Ok(shared);
+        }
+    }
+    Ok(Revision::ZERO)
+}
+
+/// The files of the trail, the oldest first.
+fn segments(options: &SegmentOptions) -> io::Result<Vec<PathBuf>> {
     let is_segment =
         |path: &Path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(options.name));
     let mut paths = Vec::new();
@@ -186,14 +241,12 @@ fn resume_from_files(reader: &mut TrailReader, options: &SegmentOptions) -> io::
         paths.extend(Some(entry?.path()).filter(|path| is_segment(path) && path.is_file()));
     }
     paths.sort_unstable();
-    while let Some(path) = paths.pop().filter(|_| !reader.is_resumed()) {
-        for text in BufReader::new(File::open(path)?).split(b'\n') {
-            if let Some(line) = TrailLine::parse(&String::from_utf8_lossy(&text?)) {
-                reader.resume_after(&line);
-            }
-        }
-    }
-    Ok(())
+    Ok(paths)
+}
+
+fn lines_in(path: &Path) -> io::Result<impl Iterator<Item = io::Result<TrailLine>> + use<>> {
+    let texts = BufReader::new(File::open(path)?).split(b'\n');
+    Ok(texts.filter_map(|text| text.map(|text| TrailLine::parse(&String::from_utf8_lossy(&text))).transpose()))
 }
 
 /// The thread that copies. It ends soon after this is dropped.

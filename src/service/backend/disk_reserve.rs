@@ -1,4 +1,5 @@
-//! Which writes are refused while the disks of the voters are nearly full: those that can only grant access.
+//! Which writes are refused while the disks of the voters are nearly full, or past the limit of a store: those that can only
+//! grant access.
 //!
 //! A new relationship can also take access away, as a ban or an attribute does, so this takes the schema. In doubt a write
 //! goes on: a refused revocation is worse than a few more bytes.
@@ -11,7 +12,9 @@ use quorate_core::model::{
     Effect, Error, ErrorCode, Language, RelationName, Revision, Tuple, TupleUpdate, TypeName, UpdateKind,
 };
 use quorate_core::schema::{AllowedSubject, ArrowKind, Definition, Member, Rewrite, Schema};
-use quorate_raft::{Applied, CommandBody, DiskShortage, GuardedUndo, OpenfgaChange, PrescannedChange, TupleChange};
+use quorate_raft::{
+    Applied, CommandBody, DiskShortage, GuardedUndo, OpenfgaChange, PrescannedChange, StoreSize, TupleChange,
+};
 use quorate_runtime::mutants::Mutant;
 
 use super::{Backend, ReadContext, SchemaChoice};
@@ -45,11 +48,48 @@ impl Backend {
             Error::new(ErrorCode::ResourceExhausted, message).with("limit_of", "disk").with_effect(Effect::None);
         self.earlier_outcome(call, body.keyed().map(|(_, request)| request), refused).await.map(Some)
     }
+
+    /// The number of relationships that the store of `body` has room for, if `body` may add more; and its limit.
+    pub(super) fn lack_of_room(&self, body: &CommandBody) -> Result<Option<(u64, u64)>, Error> {
+        let Some(store) = body.store() else { return Ok(None) };
+        let size = StoreSize::read(self.views()?.key_values(), store)?;
+        let room = size.limit.zip(size.relationships()).map(|(limit, count)| (limit.saturating_sub(count), limit));
+        Ok(room.filter(|(room, _)| added_tuples(body).is_some_and(|tuples| tuples.len() as u64 > *room)))
+    }
+
+    /// The same as [`Self::check_reserve`], if `body` adds more relationships than its store has `room` for.
+    pub(super) async fn check_limit(
+        &self,
+        call: Call,
+        body: &CommandBody,
+        (room, limit): (u64, u64),
+    ) -> Result<Option<Applied>, Error> {
+        let Some(tuples) = added_tuples(body) else { return Ok(None) };
+        let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
+        let exceeds = move || {
+            let (stored, mut new) = (read_context.view.tuples(), 0);
+            for tuple in &tuples {
+                new += u64::from(stored.lookup(&tuple.key)?.is_none());
+            }
+            Ok(new > room && only_grant(&read_context, call.language, &tuples)?)
+        };
+        if !self.pool.run(call.deadline, exceeds).await? {
+            return Ok(None);
+        }
+        let message = format!(
+            "nothing was written: the store would exceed its limit of {limit} relationships, so writes that only grant access \
+             are refused. Delete relationships, or raise the limit with `quorate store limit`"
+        );
+        let refused = Error::new(ErrorCode::ResourceExhausted, message).with("limit_of", "relationships");
+        self.earlier_outcome(call, body.keyed().map(|(_, request)| request), refused.with_effect(Effect::None))
+            .await
+            .map(Some)
+    }
 }
 
-/// Whether a write was refused because it only grants, and the disks are nearly full.
+/// Whether a write was refused because it only grants, and the disks or its store are full.
 pub(crate) fn is_lack_of_space(error: &Error) -> bool {
-    error.details.iter().any(|(name, value)| *name == "limit_of" && value == "disk")
+    error.details.iter().any(|(name, value)| *name == "limit_of" && ["disk", "relationships"].contains(&value.as_str()))
 }
 
 /// The tuples of a command that writes some, and deletes none.
@@ -195,7 +235,7 @@ fn inputs<'a>(
 #[cfg(test)]
 mod tests {
     use quorate_core::model::{IdempotencyKey, Qualifiers, TimestampMs, limits};
-    use quorate_raft::FeatureLevel;
+    use quorate_raft::{FeatureLevel, NodeId};
 
     use super::*;
     use crate::testing::{TestNode, call, key, update};
@@ -247,7 +287,7 @@ mod tests {
             TupleUpdate { kind: UpdateKind::Touch, tuple: Tuple { key: grant(user).tuple.key, qualifiers } }
         };
         let first = write(vec![grant("tom"), grant("ann")], Some("first")).await.expect("there is room");
-        *node.shortage.lock() = Some(DiskShortage { nodes: [1, 3].into() });
+        *node.shortage.lock() = Some(DiskShortage { nodes: [1, 3].map(NodeId).into() });
 
         let again = write(vec![grant("tom"), grant("ann")], Some("first")).await.expect("it took effect");
         assert!(again.replayed && again.zookie == first.zookie);
@@ -298,7 +338,7 @@ mod tests {
                 }
             }
         };
-        *node.shortage.lock() = Some(DiskShortage { nodes: [1].into() });
+        *node.shortage.lock() = Some(DiskShortage { nodes: [NodeId(1)].into() });
         assert_eq!(undo().await, (vec![UndoResult::Deleted], Some(ErrorCode::ResourceExhausted)));
 
         let ban = "doc:b#banned@user:eve";

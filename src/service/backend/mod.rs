@@ -21,7 +21,7 @@ pub use question_state::QuestionState;
 use quorate_consistency::{ChangeSource, Requirement, ViewSource, Zookie};
 use quorate_core::model::{Error, ErrorCode, Revision, StoreId};
 pub use quorate_raft::with_author;
-use quorate_raft::{Applied, CommandBody, EnforcementPoints, FeatureLevel, Propose};
+use quorate_raft::{Applied, CommandBody, EnforcementPoints, FeatureLevel, Lineage, Propose};
 use quorate_runtime::telemetry::METRICS;
 pub(crate) use read_context::{ReadContext, SchemaChoice};
 pub(crate) use stability::{PendingCheck, ReadPath, unknown_outcome};
@@ -118,6 +118,11 @@ impl Backend {
         {
             return Ok(earlier);
         }
+        if let Some(lack) = self.lack_of_room(&body)?
+            && let Some(earlier) = Box::pin(self.check_limit(call, &body, lack)).await?
+        {
+            return Ok(earlier);
+        }
         let body = self.authored(call, body).await?;
         let applied = self.member()?.log.propose(body, call.deadline).await?;
         METRICS.writes.inc();
@@ -128,13 +133,13 @@ impl Backend {
         Ok(Arc::clone(&self.member()?.changes))
     }
 
-    pub(crate) fn lineage(&self) -> Result<u64, Error> {
+    pub(crate) fn lineage(&self) -> Result<Lineage, Error> {
         Ok(self.member()?.views.lineage())
     }
 
     /// The zookie of a state of `store`.
     pub(crate) fn zookie(&self, store: StoreId, revision: Revision) -> Result<Zookie, Error> {
-        Ok(Zookie { lineage: self.lineage()?, shard: 0, revision, store })
+        Ok(Zookie { lineage: self.lineage()?.0, shard: 0, revision, store })
     }
 
     /// Refuses a command if the cluster is below the feature level that it needs. If only this node is, it may lack the

@@ -7,6 +7,7 @@ use quorate_core::model::{Error, ErrorCode, Revision, TimestampMs};
 use quorate_raft::FeatureLevel;
 
 use super::Backend;
+use crate::consistency::LowerBound;
 use crate::{Call, Consistency};
 
 impl Backend {
@@ -17,6 +18,13 @@ impl Backend {
             "quorate-past needs the state that it is about: add quorate-at, or use at_exact_snapshot";
         let views = self.views()?;
         let asked = consistency.requirement(|zookie| views.zookie_origin(zookie))?;
+        // A list with a foreign zookie asks for full consistency. That may lack a state that is not stable yet, and refuses
+        // no zookie from the future. So the others count first; the node does not go back behind them.
+        if let (Consistency::AtLeastAsFresh(tokens), Requirement::FullyConsistent) = (consistency, asked)
+            && let Some(revision) = LowerBound::from_tokens(tokens, |zookie| views.zookie_origin(zookie))?.revision
+        {
+            Box::pin(views.view(call.store, Requirement::AtLeastAsFresh(revision), call.deadline)).await?;
+        }
         let Some(time) = call.past.at else {
             let is_vague = call.past.is_declared && !matches!(asked, Requirement::AtExactSnapshot(_));
             return if is_vague { Err(Error::new(ErrorCode::InvalidArgument, NO_STATE)) } else { Ok(asked) };

@@ -10,6 +10,7 @@ use quorate_core::model::{
     TimestampMs, TupleUpdate, TypeName,
 };
 use quorate_core::schema::{PointLimits, Question};
+use quorate_raft::Lineage;
 use quorate_storage::store::TupleRow;
 
 /// What an enforcement point asks to follow.
@@ -31,7 +32,7 @@ pub struct Follow {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PointPosition {
     /// The lineage of its cluster.
-    pub lineage: u64,
+    pub lineage: Lineage,
     /// Its index.
     pub index: Revision,
     /// The hash of the history that led to it, if the point keeps one.
@@ -44,7 +45,7 @@ pub enum PointEvent {
     /// The first message.
     Following {
         /// The cluster's lineage.
-        lineage: u64,
+        lineage: Lineage,
         /// The store's number.
         store: StoreId,
         /// Whether the point continues from the state that it has.

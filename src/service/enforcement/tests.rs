@@ -8,6 +8,7 @@ use quorate_core::model::{
     UpdateKind,
 };
 use quorate_core::schema::Question;
+use quorate_raft::Lineage;
 
 use super::*;
 use crate::testing::{LINEAGE, SCHEMA, TestNode, call, key, update};
@@ -78,7 +79,7 @@ async fn a_point_is_told_what_its_questions_need_and_nothing_else() {
     }
     let mut events = begin(&services, follow("document#viewer", None)).await;
     let PointEvent::Following { lineage, continues, .. } = next(&mut events).await else { panic!("not the first") };
-    assert_eq!((lineage, continues), (LINEAGE, false));
+    assert_eq!((lineage.0, continues), (LINEAGE, false));
     let first = schema(&mut events).await;
     assert!(first.text.as_ref() == SCHEMA && first.reloads);
     let (told, index) = loaded(&mut events).await;
@@ -151,7 +152,7 @@ async fn a_point_goes_on_from_what_it_has_of_this_cluster() {
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let index = write(&services, UpdateKind::Touch, VIEWER).await;
     let missed = write(&services, UpdateKind::Delete, VIEWER).await;
-    for (lineage, expected) in [(LINEAGE, true), (LINEAGE + 1, false)] {
+    for (lineage, expected) in [(Lineage(LINEAGE), true), (Lineage(LINEAGE + 1), false)] {
         let mut events =
             begin(&services, follow("document", Some(PointPosition { lineage, index, history_hash: None }))).await;
         let PointEvent::Following { continues, .. } = next(&mut events).await else { panic!("not the first") };
@@ -181,7 +182,7 @@ async fn a_point_discards_a_state_of_another_history() {
         (below_the_level, Some(0), false),
         (below_the_level, Some(hash), true),
     ] {
-        let held = PointPosition { lineage: LINEAGE, index, history_hash };
+        let held = PointPosition { lineage: Lineage(LINEAGE), index, history_hash };
         let mut events = begin(&services, follow("document", Some(held))).await;
         let PointEvent::Following { continues, .. } = next(&mut events).await else { panic!("not the first") };
         let discards = matches!(next(&mut events).await, PointEvent::Fenced { discard: true, .. });

@@ -58,12 +58,7 @@ impl HistoryService {
     pub fn list_deleted(&self, call: Call, request: ListDeleted) -> BoxFuture<'_, Result<DeletionLog, Error>> {
         Box::pin(async move {
             let ListDeleted { consistency, filter, all_versions, denying } = request;
-            let (Some(object_type), Some(object_id)) = (filter.resource_type.clone(), filter.resource_id.clone())
-            else {
-                const MESSAGE: &str = "deletions are listed for one resource; name its type and its id";
-                return Err(Error::new(ErrorCode::InvalidFilter, MESSAGE));
-            };
-            let resource = ObjectRef { object_type, object_id };
+            let resource = named_resource(&filter)?;
             let objects = denying.iter().map(|check| &check.resource).chain([&resource]);
             let types = AnswerTypes::Types(objects.map(|object| &object.object_type).collect());
             let read_context = self.backend.read_context_about(call, &consistency, types, ReadPath::Local).await?;
@@ -97,6 +92,14 @@ impl HistoryService {
             self.backend.pool.evaluate(call.deadline, read).await
         })
     }
+}
+
+/// The one resource that `filter` must name.
+pub(super) fn named_resource(filter: &TupleFilter) -> Result<ObjectRef, Error> {
+    const MESSAGE: &str = "deletions are listed for one resource; name its type and its id";
+    let named = filter.resource_type.clone().zip(filter.resource_id.clone());
+    let (object_type, object_id) = named.ok_or_else(|| Error::new(ErrorCode::InvalidFilter, MESSAGE))?;
+    Ok(ObjectRef { object_type, object_id })
 }
 
 /// Whether the next version counts wherever this one did.

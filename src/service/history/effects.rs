@@ -11,7 +11,7 @@ use quorate_core::caveat::{CaveatContext, ValueType};
 use quorate_core::model::{
     CaveatUse, Error, ErrorCode, ObjectId, ObjectRef, Qualifiers, Revision, Tuple, TupleKey, limits,
 };
-use quorate_core::schema::{AttributeType, Schema};
+use quorate_core::schema::{AttributeDefault, AttributeType, Member, Schema};
 use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::{StoreError, TupleReader};
 use serde_json::Value as Json;
@@ -51,7 +51,7 @@ impl Shift {
 
     fn of(schema: &Schema, key: &TupleKey, from: Side<'_>, to: Side<'_>) -> Result<Self, StoreError> {
         if let Some(of) = schema.attribute(key.resource.object_type.as_str(), key.relation.as_str()) {
-            return Self::of_attribute(of, key, from, to);
+            return Self::of_attribute(schema, of, key, from, to);
         }
         let ([old], [new]) = (from.0, to.0) else {
             return Ok(Self::of_order(
@@ -72,30 +72,41 @@ impl Shift {
         Ok(Self { rises: shifts.iter().any(|it| it.rises), falls: shifts.iter().any(|it| it.falls), ..Self::default() })
     }
 
-    fn of_attribute(of: AttributeType, key: &TupleKey, from: Side<'_>, to: Side<'_>) -> Result<Self, StoreError> {
-        let is_known = |(own, state): Side<'_>| -> Result<bool, StoreError> {
-            if !of.is_set {
-                return Ok(own.len() == 1 || (own.is_empty() && of.value == ValueType::Bool));
-            }
-            let is_other = |value: &&Tuple| value.key != *key && !own.contains(value);
-            let others = stored_values(state, key)?.iter().filter(is_other).count();
-            Ok((1..=limits::VALUES_PER_SET).contains(&(others + own.len())))
+    fn of_attribute(
+        schema: &Schema,
+        of: AttributeType,
+        key: &TupleKey,
+        from: Side<'_>,
+        to: Side<'_>,
+    ) -> Result<Self, StoreError> {
+        let (holder, name) = (key.resource.object_type.as_str(), key.relation.as_str());
+        let heeds_absence = !Mutant::UndoIgnoresDefaults.is_on();
+        let default = schema.attribute_default(holder, name).filter(|_| heeds_absence).map(AttributeDefault::ids);
+        let is_asked_for = heeds_absence && schema.asks_presence(holder, name);
+        let [old, new] = [Stored::of(schema, of, key, from)?, Stored::of(schema, of, key, to)?];
+        // How much is known: nothing, only that nothing is stored, or the value.
+        let knowledge = |stored| match stored {
+            Stored::Unusable => 0,
+            Stored::Nothing if default.is_none() && of != AttributeType::BOOL => u8::from(is_asked_for),
+            Stored::Nothing | Stored::Usable => 2,
         };
-        let (was_known, is_known) = (is_known(from)?, is_known(to)?);
-        let order = match (of.value, from.0, to.0) {
-            _ if !is_known => Some(Ordering::Equal),
-            (_, from, to) if of.is_set => Some(to.len().cmp(&from.len())).filter(|order| order.is_ne()),
-            _ if !was_known => Some(Ordering::Equal),
-            (ValueType::Bool, from, to) => Some(is_true(to).cmp(&is_true(from))),
-            (ValueType::Int | ValueType::Uint, [from], [to]) => compare::<i128>(of.value, to, from),
-            (ValueType::Double, [from], [to]) => compare::<f64>(of.value, to, from),
-            _ => None,
+        let (knew, knows) = (knowledge(old), knowledge(new));
+        let comes_or_goes = old != new && old != Stored::Unusable && new != Stored::Unusable;
+        let value = |(own, _): Side<'_>| match own {
+            [stored] => Some(stored.key.subject.object.object_id.clone()),
+            _ => default.and_then(|ids| ids.first().cloned()),
         };
-        Ok(Self {
-            becomes_known: is_known && !was_known,
-            becomes_unknown: was_known && !is_known,
-            ..Self::of_order(order)
-        })
+        let order = match of.value {
+            _ if comes_or_goes && (is_asked_for || (of.is_set && default.is_some_and(|ids| !ids.is_empty()))) => None,
+            _ if knows < 2 => Some(Ordering::Equal),
+            _ if of.is_set => Some(to.0.len().cmp(&from.0.len())).filter(|order| order.is_ne()),
+            _ if knew < 2 => Some(Ordering::Equal),
+            ValueType::Bool => Some(is_true(value(to)).cmp(&is_true(value(from)))),
+            ValueType::Int | ValueType::Uint => compare::<i128>(of.value, value(to), value(from)),
+            ValueType::Double => compare::<f64>(of.value, value(to), value(from)),
+            ValueType::String | ValueType::Timestamp | ValueType::Duration | ValueType::IpAddress => None,
+        };
+        Ok(Self { becomes_known: knows > knew, becomes_unknown: knows < knew, ..Self::of_order(order) })
     }
 
     fn gives_at(self, node: &Node) -> bool {
@@ -103,12 +114,39 @@ impl Shift {
     }
 }
 
-fn is_true(values: &[Tuple]) -> bool {
-    values.iter().any(|value| value.key.subject.object.object_id.as_str() == "true")
+/// What an attribute has at one end of a change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stored {
+    Nothing,
+    Usable,
+    /// Too many values, or the mark of one that could not be read.
+    Unusable,
 }
 
-fn compare<N: std::str::FromStr + PartialOrd>(of: ValueType, one: &Tuple, other: &Tuple) -> Option<Ordering> {
-    let number = |value: &Tuple| of.plain(value.key.subject.object.object_id.as_str())?.parse::<N>().ok();
+impl Stored {
+    fn of(schema: &Schema, of: AttributeType, key: &TupleKey, (own, state): Side<'_>) -> Result<Self, StoreError> {
+        let mut values = if of.is_set { stored_values(state, key)? } else { Vec::new() };
+        values.retain(|value| value.key != *key && !own.contains(value));
+        values.extend_from_slice(own);
+        let is_marked = values.iter().any(|value| schema.is_mark(&value.key));
+        Ok(match values.len() {
+            0 => Self::Nothing,
+            count if is_marked || count > if of.is_set { limits::VALUES_PER_SET } else { 1 } => Self::Unusable,
+            _ => Self::Usable,
+        })
+    }
+}
+
+fn is_true(value: Option<ObjectId>) -> bool {
+    value.is_some_and(|id| id.as_str() == "true")
+}
+
+fn compare<N: std::str::FromStr + PartialOrd>(
+    of: ValueType,
+    one: Option<ObjectId>,
+    other: Option<ObjectId>,
+) -> Option<Ordering> {
+    let number = |id: Option<ObjectId>| of.plain(id?.as_str())?.parse::<N>().ok();
     number(one)?.partial_cmp(&number(other)?)
 }
 
@@ -168,6 +206,8 @@ struct RelationUse {
 /// A version of the schema.
 pub(super) struct Version {
     pub(super) schema: Arc<Schema>,
+    /// Whether no request could name it before the write.
+    pub(super) is_later: bool,
     graph: InfluenceGraph,
     /// For the permissions that were asked about, whether each is a mere step towards a ban.
     steps: RefCell<HashMap<TypeMember, bool>>,
@@ -193,9 +233,7 @@ impl<'a> Effects<'a> {
         states: [&'a dyn TupleReader; 2],
     ) -> Result<Self, Error> {
         let mut ready = vec![now.active_schema()?, before.active_schema()?];
-        let released = now.releases().into_iter().flat_map(|releases| &releases.kept).filter(|kept| kept.released);
-        let mut others: Vec<SchemaChoice> = released.map(|kept| SchemaChoice::Kept(kept.kept_at)).collect();
-        others.extend(different_models(now)?);
+        let mut others = named_versions(now)?;
         if Mutant::UndoForgetsVersions.is_on() {
             others.clear();
         }
@@ -204,13 +242,16 @@ impl<'a> Effects<'a> {
         }
         let mut texts = HashSet::new();
         ready.retain(|ready| texts.insert(Arc::clone(&ready.text)));
-        let version = |schema: &Arc<Schema>| Version {
-            schema: Arc::clone(schema),
-            graph: InfluenceGraph::of(schema),
+        for version in named_versions(before)?.into_iter().chain([SchemaChoice::Active]) {
+            texts.remove(&before.ready(version)?.text);
+        }
+        let versions = ready.iter().map(|ready| Version {
+            schema: Arc::clone(ready.plan.schema()),
+            is_later: texts.contains(&ready.text),
+            graph: InfluenceGraph::of(ready.plan.schema()),
             steps: RefCell::default(),
-        };
-        let versions = ready.iter().map(|ready| version(ready.plan.schema())).collect();
-        Ok(Self { versions, states, uses: RefCell::default() })
+        });
+        Ok(Self { versions: versions.collect(), states, uses: RefCell::default() })
     }
 
     fn use_of(&self, member: &TypeMember) -> Result<RelationUse, StoreError> {
@@ -277,9 +318,21 @@ impl<'a> Effects<'a> {
         Ok(false)
     }
 
-    /// Whether the active version excludes the relation of a tuple anywhere.
-    pub(super) fn is_excluded(&self, key: &TupleKey) -> Result<bool, StoreError> {
-        Ok(self.versions[0].graph.influence(&member_of(key), None, &self.states)?.restricts)
+    /// The permissions and relations of `earlier` that may hold for more under `version`, with the same tuples.
+    pub(super) fn redefined(&self, version: &Version, earlier: &Schema) -> Result<HashSet<TypeMember>, StoreError> {
+        let mut redefined = HashSet::new();
+        for definition in earlier.definitions.values() {
+            for (name, old) in &definition.members {
+                let new = version.schema.member(definition.name.as_str(), name.as_str());
+                if new.is_some_and(|new| !means_the_same(old, new)) {
+                    let member = (definition.name.clone(), name.clone());
+                    let influence = version.graph.influence(&member, None, &self.states)?;
+                    redefined.extend(influence.nodes.iter().map(|node| node.member.clone()));
+                }
+            }
+        }
+        redefined.retain(|(object_type, name)| earlier.member(object_type.as_str(), name.as_str()).is_some());
+        Ok(redefined)
     }
 
     /// Whether the deletion of a tuple can give access at all.
@@ -312,8 +365,8 @@ impl<'a> Effects<'a> {
         {
             influences.push((version, version.graph.influence(&member, id, &self.states)?));
         }
-        // A relation that no permission excludes can be asked about itself.
-        let is_asked = !influences.iter().any(|(_, influence)| influence.restricts);
+        // A relation that no permission excludes any longer can be asked about itself.
+        let is_asked = influences.first().is_some_and(|(_, influence)| !influence.restricts);
         for (version, influence) in influences {
             let shift = Shift::of(&version.schema, key, from, to)?;
             let grants = is_asked || (influence.permits && self.grants(version, &influence)?);
@@ -383,6 +436,26 @@ pub(super) struct Gain {
 
 /// A relation or permission of one object, or of any.
 pub(super) type Target = (TypeMember, Option<ObjectId>);
+
+/// Whether `new` gives the answers of `old` for all tuples that `old` accepts.
+fn means_the_same(old: &Member, new: &Member) -> bool {
+    let is_computed_alike = match (old, new) {
+        (Member::Relation(old), Member::Relation(new)) => {
+            (old.attribute, &old.default) == (new.attribute, &new.default)
+        }
+        (Member::Permission(old), Member::Permission(new)) => old.rewrite == new.rewrite,
+        (Member::Relation(_), Member::Permission(_)) | (Member::Permission(_), Member::Relation(_)) => false,
+    };
+    let mut forms = old.written().into_iter().flat_map(|relation| &relation.allowed);
+    is_computed_alike && forms.all(|form| new.written().is_some_and(|relation| relation.allowed.contains(form)))
+}
+
+/// The versions that a request can name in a state: the released ones, and the models.
+fn named_versions(read_context: &ReadContext) -> Result<Vec<SchemaChoice>, Error> {
+    let kept = read_context.releases().into_iter().flat_map(|releases| &releases.kept);
+    let released = kept.filter(|kept| kept.released).map(|kept| SchemaChoice::Kept(kept.kept_at));
+    Ok(released.chain(different_models(read_context)?).collect())
+}
 
 /// One model of the store for each different text. A request can name any.
 fn different_models(read_context: &ReadContext) -> Result<Vec<SchemaChoice>, Error> {

@@ -270,6 +270,8 @@ impl Edge {
 fn attributes<'c>(schema: &Schema, call: &'c Call) -> Vec<(&'c AttributeRef, Sign)> {
     let (name, arguments) = match call {
         Call::Flag(flag) => return vec![(flag, Sign::Same)],
+        // A first value can be less than the default that it replaces.
+        Call::Has(read) => return vec![(read, Sign::Either)],
         Call::Caveat { name, arguments } => (name, arguments),
     };
     let mut read = Vec::new();

@@ -11,6 +11,9 @@ use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::traces::TraceKind;
 use quorate_storage::store::{KeyValues, StoreError, ViewMetadata};
 
+/// The entries on each side of a write among which other writes of its operation are looked for.
+const OPERATION_SPAN: u64 = 100_000;
+
 /// The writes to take back: the one in `(since, through]`, or all of an operation.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct UndoRange {
@@ -81,6 +84,21 @@ impl<'a> LaterWrites<'a> {
     /// `None` if the entry has no record, as one that changed nothing.
     fn operation_of(&self, at: Revision) -> Result<Option<u64>, StoreError> {
         Ok(self.metadata.write_record(at)?.map(|record| record.author.operation))
+    }
+
+    /// The first write of the operation of the write at `at`, if another of its writes up to `latest` is not taken back.
+    pub(super) fn unfinished_operation(&self, at: Revision, latest: Revision) -> Result<Option<Revision>, StoreError> {
+        let Some(operation) = self.operation_of(at)?.filter(|it| ![0, Author::MOVE].contains(it)) else {
+            return Ok(None);
+        };
+        let around =
+            at.index().saturating_sub(OPERATION_SPAN)..=latest.index().min(at.index().saturating_add(OPERATION_SPAN));
+        for other in around.map(Revision::new).filter(|other| *other != at && self.undo_of(*other).is_none()) {
+            if self.operation_of(other)? == Some(operation) {
+                return Ok(Some(other.min(at)));
+            }
+        }
+        Ok(None)
     }
 
     /// Whether the write at `at` is one of those to take back.

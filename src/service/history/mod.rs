@@ -4,6 +4,7 @@ mod deletions;
 mod effects;
 mod influence;
 mod later_writes;
+mod lifted_suspensions;
 mod log;
 mod new_access;
 mod reversal;
@@ -14,13 +15,14 @@ mod trail;
 mod undo;
 mod undo_cursor;
 mod undo_plan;
+mod undo_request;
 
 use std::sync::Arc;
 
 pub use deletions::{Deletion, DeletionLog, ListDeleted};
 pub use log::{LoggedTuple, ReadLog, TupleLog};
 pub use trail::TrailPage;
-pub use undo::{Undo, UndoAnswer, UndoResult, Undone};
+pub use undo_request::{Undo, UndoAnswer, UndoResult, Undone};
 
 use crate::backend::Backend;
 

@@ -4,6 +4,9 @@
 //! *difference* from the state before the write that gives access too, such as a ban that stays deleted, or a later grant.
 //! Only where both meet are the three states asked, at every time to come and for each outcome of the caveats. Invariant:
 //! what is not shown to be safe within the bounds is not done.
+//!
+//! A later version of the schema is a difference too. It gets a second comparison, in which the state before the write is
+//! asked under the schema of its time.
 
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -23,7 +26,7 @@ use super::effects::{Audience, Effects, Gain, Target, Version};
 use super::influence::{TypeMember, attributes_of_subjects};
 use super::reversal::Reversal;
 use super::states::{Assumptions, States, stored_values, subject_of};
-use super::undo::UndoResult;
+use super::undo_request::UndoResult;
 
 /// The rows that all comparisons of one part read at most.
 const MAX_READS: u64 = 1_000_000;
@@ -60,6 +63,8 @@ pub(super) struct NewAccess<'a> {
     pub(super) schemas: [&'a Schema; 2],
     /// The places that may differ from before the write, beside those of the part; `None` if they are too many to list.
     pub(super) differences: Option<BTreeSet<TupleKey>>,
+    /// The schema from before the write, unless what later versions give more is meant.
+    pub(super) earlier: Option<&'a Arc<Schema>>,
     pub(super) now: TimestampMs,
     pub(super) reads: Cell<u64>,
 }
@@ -73,13 +78,17 @@ impl NewAccess<'_> {
         states: &States<'_>,
     ) -> Result<BTreeMap<usize, UndoResult>, Error> {
         let mut found = BTreeMap::new();
-        for version in &self.effects.versions {
-            let mut comparison = Comparison::new(self, version, states);
-            if let Some(differences) = &self.differences {
+        let versions = &self.effects.versions;
+        let later = versions.iter().filter(|version| version.is_later && self.earlier.is_some());
+        for (version, earlier) in versions.iter().map(|it| (it, None)).chain(later.map(|it| (it, self.earlier))) {
+            let mut comparison = Comparison::new(self, version, earlier, states);
+            if let Some(earlier) = earlier {
+                comparison.list_redefined(earlier)?;
+            } else if let Some(differences) = &self.differences {
                 comparison.list_differences(differences.iter().chain(part.iter().map(Reversal::key)))?;
             }
             for Suspect { position, objection } in suspects {
-                if found.contains_key(position) {
+                if found.contains_key(position) || (earlier.is_some() && objection.is_some()) {
                     continue;
                 }
                 let why = match comparison.examine(&part[*position], objection.is_some()) {
@@ -107,6 +116,8 @@ type Subjects = Option<HashSet<ObjectRef>>;
 struct Comparison<'a> {
     search: &'a NewAccess<'a>,
     version: &'a Version,
+    /// The schema for the state before the write, if it is not that of `version`.
+    earlier: Option<&'a Arc<Schema>>,
     states: &'a States<'a>,
     /// The differences that give access, in groups that reach the same targets.
     groups: Vec<Subjects>,
@@ -120,9 +131,23 @@ struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    fn new(search: &'a NewAccess<'a>, version: &'a Version, states: &'a States<'a>) -> Self {
+    fn new(
+        search: &'a NewAccess<'a>,
+        version: &'a Version,
+        earlier: Option<&'a Arc<Schema>>,
+        states: &'a States<'a>,
+    ) -> Self {
         let (groups, reached, meetings, verdicts, plans) = Default::default();
-        Self { search, version, states, groups, reached, meetings, verdicts, plans }
+        Self { search, version, earlier, states, groups, reached, meetings, verdicts, plans }
+    }
+
+    /// What the version defines otherwise than `earlier` concerns anybody, at any object.
+    fn list_redefined(&mut self, earlier: &Schema) -> Result<(), StoreError> {
+        for member in self.search.effects.redefined(self.version, earlier)? {
+            self.reached.entry(member).or_default().insert(None, vec![self.groups.len()]);
+        }
+        self.groups.push(None);
+        Ok(())
     }
 
     fn list_differences<'k>(&mut self, keys: impl Iterator<Item = &'k TupleKey>) -> Result<(), StoreError> {
@@ -185,7 +210,7 @@ impl<'a> Comparison<'a> {
         let States { now, planned, .. } = self.states;
         let [old, new] = [self.place(now, key)?, self.place(planned, key)?];
         let Some(gain) = effects.gain(self.version, key, (&old, now), (&new, planned))? else { return Ok(()) };
-        if is_strict || self.search.differences.is_none() {
+        if is_strict || (self.search.differences.is_none() && self.earlier.is_none()) {
             return effects
                 .targets(self.version, &gain)?
                 .iter()
@@ -327,8 +352,10 @@ impl<'a> Comparison<'a> {
     /// Shows that the planned state allows a question only when and where another state does.
     fn ask(&self, question: &TupleKey, is_strict: bool) -> Result<(), Unsafe> {
         let [real, holding] = self.plans.get_or_init(|| {
-            let schemas = [Arc::clone(&self.version.schema), Arc::new(with_holding_caveats(&self.version.schema))];
-            schemas.map(|schema| self.search.schemas.map(|active| Plan::beside(Arc::clone(&schema), active)))
+            let real = [self.earlier.unwrap_or(&self.version.schema), &self.version.schema];
+            let [active_before, active] = self.search.schemas;
+            [real.map(Arc::clone), real.map(|schema| Arc::new(with_holding_caveats(schema)))]
+                .map(|[before, other]| [Plan::beside(before, active_before), Plan::beside(other, active)])
         });
         // Each case is a time, and perhaps outcomes of caveats.
         let mut cases: Vec<(TimestampMs, Option<Assumptions>)> = vec![(self.search.now, None)];

@@ -7,7 +7,7 @@ use quorate_storage::store::{ReadView, StoreError};
 
 use super::later_writes::{LaterWrites, previous};
 use super::states::stored_values;
-use super::undo::{UndoResult, Undone};
+use super::undo_request::{UndoResult, Undone};
 
 /// What stands in one place at several times. Each list has at most one tuple, unless an attribute has several values.
 pub(super) struct Reversal {

@@ -5,7 +5,7 @@ use quorate_audit::{TrailEvent, TrailLine};
 use quorate_consistency::Requirement;
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{Error, ErrorCode, Revision, StoreId, TimestampMs};
-use quorate_raft::{FeatureLevel, TrailHead};
+use quorate_raft::{FeatureLevel, Lineage, TrailHead};
 use quorate_storage::store::StoreError;
 
 use super::HistoryService;
@@ -20,7 +20,7 @@ const PAGE_BYTES: usize = 1 << 20;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TrailPage {
     /// The lineage of the cluster.
-    pub lineage: u64,
+    pub lineage: Lineage,
     /// The entry of the newest change.
     pub newest: Revision,
     /// The log's time at that entry.

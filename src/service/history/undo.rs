@@ -9,87 +9,19 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
-use quorate_core::model::{Error, ErrorCode, Revision, SourceName, Tuple, TupleKey, WriteRecord};
+use quorate_core::model::{Error, ErrorCode};
 use quorate_raft::{FeatureLevel, ProposalResult, UndoTuples};
 
 use super::HistoryService;
 use super::later_writes::{UndoRange, previous};
 use super::undo_cursor::UndoCursor;
 use super::undo_plan::plan;
+use super::undo_request::{Undo, UndoAnswer};
 use crate::backend::proposal_result;
 use crate::{Call, Consistency};
 
 /// How often a part is planned at most, if its relationships keep changing meanwhile.
 const ATTEMPTS: usize = 5;
-
-/// A request to take a write back.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Undo {
-    /// The zookie of the write; with an operation, that of its last write or a later one.
-    pub zookie: String,
-    /// The operation whose writes are all taken back, and a zookie from before the first.
-    pub operation: Option<(u64, String)>,
-    /// Whether to report only.
-    pub dry_run: bool,
-    /// Whether later grants are taken as they stand, although they may let in more people together with the undo.
-    pub allows_new_access: bool,
-    /// Continues after the answer with this cursor.
-    pub cursor: Option<String>,
-}
-
-/// What becomes of a relationship that the write changed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum UndoResult {
-    /// It is written as it was before.
-    Restored,
-    /// It is deleted.
-    Deleted,
-    /// It is as before already.
-    AsBefore,
-    /// Somebody has changed it since.
-    ChangedSince,
-    /// The write at this revision changed nothing, but spoke against the access that the undo would give.
-    Contradicted(Revision),
-    /// A source owns its relation.
-    OwnedBySource(SourceName),
-    /// The schema no longer accepts what it was, or not so many values, for this reason.
-    RefusedBySchema(String),
-    /// It may get this question an allow, which neither the state before the write nor the present one gives.
-    NewAccess(Box<TupleKey>),
-    /// It gives access, and a restriction of the same write cannot be restored.
-    WithoutRestriction,
-    /// The write at this revision asked for it as it is, and whether its earlier form is stricter cannot be decided.
-    Unordered(Revision),
-    /// Too much depends on it to show that it lets in nobody new.
-    TooManyConsequences,
-}
-
-/// A relationship in an undo.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Undone {
-    /// As it was before the write; if it did not exist, as it was written.
-    pub tuple: Tuple,
-    /// What becomes of it.
-    pub result: UndoResult,
-    /// Whether it, or its absence, may still give access that the write gave. If it is restored: that happens against a later
-    /// revocation, because it counts as a ban.
-    pub remains: bool,
-}
-
-/// One part of an undo.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UndoAnswer {
-    /// The relationships of this part.
-    pub tuples: Vec<Undone>,
-    /// The write that the part belongs to, and its record.
-    pub write: Option<(Revision, Option<WriteRecord>)>,
-    /// The cursor for the next part; `None` after the last.
-    pub cursor: Option<String>,
-    /// A state that includes this part.
-    pub zookie: Zookie,
-    /// Whether all later writes that changed nothing are known.
-    pub is_traced: bool,
-}
 
 impl HistoryService {
     /// Takes back the next part of a write.

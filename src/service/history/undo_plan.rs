@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use quorate_consistency::{Change, ChangeSource};
+use quorate_consistency::{Change, ChangeSource, Zookie};
 use quorate_core::model::{
     Author, Error, ErrorCode, Revision, SourceName, Tuple, TupleKey, TupleUpdate, UpdateKind, limits,
 };
@@ -21,8 +21,8 @@ use super::later_writes::{LaterWrites, UndoRange, previous};
 use super::new_access::{NewAccess, Suspect};
 use super::reversal::{Reversal, ReversalReader};
 use super::states::{States, stored_values};
-use super::undo::{Undo, UndoAnswer, UndoResult, Undone};
 use super::undo_cursor::{Pass, UndoCursor};
+use super::undo_request::{Undo, UndoAnswer, UndoResult, Undone};
 use crate::backend::ReadContext;
 use crate::tuples::attributes;
 
@@ -51,7 +51,8 @@ pub(super) fn plan(
             let mut next = from;
             (next.after, next.updates) = (after, 0);
             let cursor = next.encode(range);
-            return Ok((UndoAnswer { tuples: Vec::new(), write: None, cursor, zookie, is_traced: true }, None));
+            let (tuples, write, operation_since) = Default::default();
+            return Ok((UndoAnswer { tuples, write, cursor, zookie, is_traced: true, operation_since }, None));
         }
     };
     let readers = [earlier.view.tuples(), latest.view.tuples()];
@@ -101,7 +102,10 @@ pub(super) fn plan(
     let is_copy = change.author.as_ref().is_some_and(|author| author.operation == Author::MOVE);
     let is_traced = known_since.is_some_and(|since| since < at) && !is_copy;
     let write = Some((at, change.write_record()));
-    Ok((UndoAnswer { tuples, write, cursor: next.encode(range), zookie, is_traced }, command))
+    let is_named_alone = range.operation.is_none() && from == UndoCursor::start(range);
+    let first = if is_named_alone { planner.later.unfinished_operation(at, zookie.revision)? } else { None };
+    let operation_since = first.map(|first| Zookie { revision: previous(first), ..zookie });
+    Ok((UndoAnswer { tuples, write, cursor: next.encode(range), zookie, is_traced, operation_since }, command))
 }
 
 /// The next write to take back, or else how far there is none.
@@ -348,6 +352,8 @@ impl<'a> Planner<'a> {
             effects: &self.effects,
             schemas: [before.schema(), self.schemas[0]],
             differences: self.differences(&keys, skips_own)?,
+            earlier: Some(before.plan.schema())
+                .filter(|_| !self.request.allows_new_access && !Mutant::UndoIgnoresWiderSchema.is_on()),
             now: self.latest.now,
             reads: Cell::new(0),
         };
@@ -436,8 +442,7 @@ impl<'a> Planner<'a> {
             let (was, will_be): (Side<'_>, Side<'_>) =
                 ((&reversal.before[..], before), (&reversal.target[..], planned));
             if self.effects.widens(key, was, will_be)? {
-                reversal.remains |=
-                    self.effects.is_excluded(key)? && self.effects.widens(key, was, (&reversal.written[..], now))?;
+                reversal.remains |= self.effects.widens(key, was, (&reversal.written[..], now))?;
             } else if self.effects.widens(key, (&reversal.current[..], now), will_be)? {
                 widened.push(reversal);
             }

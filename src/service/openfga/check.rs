@@ -1,6 +1,6 @@
 //! Checks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use futures::future::{BoxFuture, join_all};
 use quorate_consistency::AnswerTypes;
@@ -21,6 +21,9 @@ pub type CheckResults = Vec<Result<bool, OpenfgaError>>;
 
 /// A question, and its position in the request.
 type IndexedCheck = (usize, CheckItem);
+
+/// The most evaluations of one batch at the same time, so that a large batch does not fill the pool's queue.
+const CONCURRENT_GROUPS: usize = 50;
 
 impl OpenfgaService {
     /// Whether a relationship holds, be it written or computed.
@@ -91,6 +94,7 @@ impl OpenfgaService {
             .filter(|_| rolled_out.by != model_context.by);
         // Questions with the same contextual relationships and the same model share intermediate results.
         let mut groups: Vec<(Vec<Tuple>, bool, Vec<IndexedCheck>)> = Vec::new();
+        let mut group_of = HashMap::new();
         let mut answers: Vec<Option<Result<bool, OpenfgaError>>> = Vec::with_capacity(asked.len());
         for (place, mut asked) in asked.into_iter().enumerate() {
             let is_in = rollout.is_some_and(|it| it.covers_check(&asked.key.resource, &asked.key.subject.object));
@@ -100,9 +104,8 @@ impl OpenfgaService {
             answers.push(fits.err().map(Err));
             if is_asked {
                 let contextual = std::mem::take(&mut asked.contextual);
-                let is_it = |(with, of, _): &(Vec<Tuple>, bool, _)| *with == contextual && *of == is_in;
-                let found = groups.iter().position(is_it).unwrap_or_else(|| {
-                    groups.push((contextual, is_in, Vec::new()));
+                let found = *group_of.entry((contextual, is_in)).or_insert_with_key(|(contextual, _)| {
+                    groups.push((contextual.clone(), is_in, Vec::new()));
                     groups.len() - 1
                 });
                 groups[found].2.push((place, item(asked)));
@@ -119,8 +122,11 @@ impl OpenfgaService {
                 places.into_iter().zip(answers)
             }
         });
-        for (place, answer) in join_all(groups).await.into_iter().flatten() {
-            answers[place] = Some(answer);
+        let mut groups = groups.collect::<Vec<_>>().into_iter();
+        while groups.len() > 0 {
+            for (place, answer) in join_all(groups.by_ref().take(CONCURRENT_GROUPS)).await.into_iter().flatten() {
+                answers[place] = Some(answer);
+            }
         }
         let answers = answers.into_iter().map(|answer| answer.expect("each question is in one group or has a fault"));
         Ok(model_context.answer(answers.collect()))

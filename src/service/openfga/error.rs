@@ -48,11 +48,12 @@ pub enum OpenfgaError {
     /// The answer takes more steps, or levels, than allowed.
     #[error("{0}")]
     TooComplex(String),
-    /// The request has too many of something.
-    #[error("The number of {what} exceeds the allowed limit of {limit}")]
+    /// A write has too many changes.
+    #[error(
+        "The number of write operations exceeds the allowed limit of {limit}; split the write, or raise \
+         --openfga-max-tuples-per-write"
+    )]
     TooMany {
-        /// The kind of items.
-        what: &'static str,
         /// The limit.
         limit: usize,
     },

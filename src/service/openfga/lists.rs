@@ -99,8 +99,7 @@ impl OpenfgaService {
             let next =
                 |mut lookup: SubjectLookup, ready: &ReadySchema, tuples: &dyn TupleReader, turn: &BatchContext| {
                     let Some(found) = lookup.next_batch(&ready.plan, tuples, turn)? else { return Ok(None) };
-                    let batch =
-                        found.into_iter().map(|FoundSubject { id, decision, excluded: _ }| decided(id, decision));
+                    let batch = found.into_iter().map(|FoundSubject { id, decision, .. }| decided(id, decision));
                     let batch = batch.collect::<Result<Vec<_>, LookupError>>()?;
                     Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
                 };

@@ -36,6 +36,7 @@ pub use lists::ObjectStream;
 use quorate_consistency::Zookie;
 use quorate_core::caveat::CaveatContext;
 use quorate_core::model::{ModelUlid, Tuple, TupleKey};
+use quorate_runtime::config::OpenfgaSection;
 pub use quorate_storage::store::{StoredModel, StoredSchema};
 pub use read::Read;
 pub(super) use read::rows;
@@ -114,6 +115,8 @@ pub struct OpenfgaService {
     checks: CheckService,
     lookups: LookupService,
     stores: StoreService,
+    /// The sizes of requests that are accepted.
+    pub limits: OpenfgaSection,
 }
 
 impl OpenfgaService {
@@ -123,6 +126,12 @@ impl OpenfgaService {
         lookups: &LookupService,
         stores: &StoreService,
     ) -> Self {
-        Self { backend: Arc::clone(backend), checks: checks.clone(), lookups: lookups.clone(), stores: stores.clone() }
+        Self {
+            backend: Arc::clone(backend),
+            checks: checks.clone(),
+            lookups: lookups.clone(),
+            stores: stores.clone(),
+            limits: OpenfgaSection::default(),
+        }
     }
 }

@@ -131,7 +131,7 @@ async fn a_write_says_what_is_to_be_there() {
     let many: Vec<String> = (0..=100).map(|at| format!("doc:{at}#viewer@user:anne")).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
     let refused = world.change(&[], &many, true).await;
-    assert_eq!(refused, Err(OpenfgaError::TooMany { what: "write operations", limit: 100 }));
+    assert_eq!(refused, Err(OpenfgaError::TooMany { limit: 100 }));
     let twice = world.change(&[many[0]], &many, true).await;
     assert_eq!(twice, Err(OpenfgaError::DuplicateTuple(key(many[0]))));
     let failed = |result: Result<(), OpenfgaError>, word: &str| match result {

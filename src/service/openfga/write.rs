@@ -19,8 +19,6 @@ use crate::request_digest::RepeatableWrite;
 use crate::tuples::validation::owned;
 use crate::{Call, WriteReceipt};
 
-/// Limit of written and deleted relationships together.
-const TUPLES: usize = 100;
 /// How often a write is validated at most, if later models keep coming in between.
 const ATTEMPTS: usize = 5;
 
@@ -132,7 +130,7 @@ impl OpenfgaService {
             (validated, _) => validated.map(|()| (model_context.model, model_context.validation_revision())),
         };
         let (model, at) = validated?;
-        check_size(write)?;
+        check_size(write, self.limits.max_tuples_per_write)?;
         Ok((model, Some(at).filter(|_| write.model.is_none() && !write.writes.is_empty())))
     }
 }
@@ -149,13 +147,13 @@ fn in_one_form(tuple: &mut Tuple) {
 }
 
 /// Checks that there are no duplicates, and not too many changes.
-fn check_size(write: &Write) -> Result<(), OpenfgaError> {
+fn check_size(write: &Write, limit: usize) -> Result<(), OpenfgaError> {
     let mut seen = HashSet::with_capacity(write.deletes.len() + write.writes.len());
     let mut keys = write.deletes.iter().chain(write.writes.iter().map(|tuple| &tuple.key));
     if let Some(twice) = keys.find(|key| !seen.insert(*key)) {
         return Err(OpenfgaError::DuplicateTuple(twice.clone()));
     }
-    if seen.len() > TUPLES { Err(OpenfgaError::TooMany { what: "write operations", limit: TUPLES }) } else { Ok(()) }
+    if seen.len() > limit { Err(OpenfgaError::TooMany { limit }) } else { Ok(()) }
 }
 
 fn refused(refusal: &OpenfgaRefusal) -> OpenfgaError {

@@ -1,5 +1,7 @@
 //! A preview of a schema change: validated like a write, on a view, without writing.
 
+use std::sync::Arc;
+
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, Language, TupleKey, limits};
@@ -11,6 +13,7 @@ use super::{SchemaService, excess_values, under_way};
 use crate::Call;
 use crate::backend::ReadContext;
 use crate::schema_text::{read_written, to_stored, unreadable_at};
+use crate::sources::unmarked_value;
 
 /// The effects of a schema change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,7 +54,8 @@ impl SchemaService {
     pub fn plan_schema(&self, call: Call, text: String) -> BoxFuture<'_, Result<SchemaPlan, Error>> {
         Box::pin(async move {
             let read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
-            let level = self.backend.views()?.level();
+            let views = Arc::clone(self.backend.views()?);
+            let level = views.level();
             let plan = move || {
                 let new = read_written(call.language, &text)?;
                 if call.language == Language::Openfga {
@@ -79,6 +83,7 @@ impl SchemaService {
                     .into_iter()
                     .map(|it| it.what)
                     .chain(unreadable_at(level, &new))
+                    .chain(unmarked_value(views.key_values(), call.store, old, &new)?)
                     .chain(rollout);
                 let refused = refused.map(|reason| Obstacle::new(reason, GuardMatches::default()));
                 let obstacles = refused.chain(found.map(|(guard, found)| Obstacle::new(guard.what, found))).collect();

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use parking_lot::RwLock;
 use quorate_consistency::ViewSource;
 use quorate_core::engine::{Budget, CancelToken, CheckItem};
-use quorate_core::model::{Decision, Error, ErrorCode, Revision, StoreId, limits};
+use quorate_core::model::{Backoff, Decision, Error, ErrorCode, Revision, StoreId, limits};
 use quorate_raft::Shadow;
 use quorate_runtime::log_warn;
 use quorate_storage::store::StorageTier;
@@ -37,8 +37,7 @@ const REST_FACTOR: u32 = 3;
 const LATE: Duration = Duration::from_millis(2);
 const BACKOFF: Duration = Duration::from_millis(20);
 /// Interval of looking into the queue: while there is much to do, and when there was nothing for some time.
-const SOON: Duration = Duration::from_millis(5);
-const LATER: Duration = Duration::from_millis(100);
+const POLLING: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
 /// After this long without checks, the thread releases the schemas.
 const IDLE: Duration = Duration::from_secs(10);
 /// Time limit for one check.
@@ -140,7 +139,7 @@ impl ShadowWorker {
 
 /// Runs until the sending end is gone, or the thread must stop.
 fn process_queue(queue: &Receiver<ShadowJob>, load: &Load, all_stats: &StatsOfStores) {
-    let mut pause = SOON;
+    let mut polling = POLLING;
     let mut last = Instant::now();
     let mut effort = WorkBudget::default();
     while !load.is_over.load(Ordering::Relaxed) {
@@ -151,14 +150,14 @@ fn process_queue(queue: &Receiver<ShadowJob>, load: &Load, all_stats: &StatsOfSt
                     log_warn!("a check could not be tried with another schema: its evaluation ended without an answer");
                 }
                 load.waiting.fetch_sub(count, Ordering::Relaxed);
-                (pause, last) = (SOON, Instant::now());
+                polling.reset();
+                last = Instant::now();
             }
             Err(TryRecvError::Empty) => {
                 if last.elapsed() > IDLE {
                     all_stats.read().iter().for_each(|stats| stats.rest());
                 }
-                thread::sleep(pause);
-                pause = (pause * 2).min(LATER);
+                thread::sleep(polling.next_pause());
             }
             Err(TryRecvError::Disconnected) => return,
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use foldhash::{HashSet, HashSetExt as _};
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
-use quorate_core::model::{Error, ErrorCode, Revision, RowName, SourceName, Tuple, limits};
+use quorate_core::model::{Error, ErrorCode, Revision, RowName, SourceName, Tuple, TypeRelation, limits};
 use quorate_core::schema::Schema;
 use quorate_raft::{
     ChangeRefusal, FeatureLevel, Ingest, ProposalResult, ReconcileReason, SourceBound, SourceRefusal, SourceReport,
@@ -14,6 +14,7 @@ use quorate_raft::{
 use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::METRICS;
 
+use super::marks::{MarkedAttributes, with_marks};
 use super::row_log::EntryRows;
 use super::row_validation::{ActiveSchemas, RowRemainder, RowRemainders, cut, sort_and_find_conflicts};
 use super::{RowChange, RowUpdate, SourceCounts, SourceLeaseToken, SourceService, not_owned, unexpected, unknown};
@@ -56,6 +57,41 @@ pub enum IngestResult {
 struct SentRows {
     changes: Vec<RowChange>,
     remainders: RowRemainders,
+    /// The relations of the source, if a row may omit values.
+    owned: Vec<TypeRelation>,
+}
+
+impl SentRows {
+    /// One of the changes as the log gets it.
+    fn validate(
+        &self,
+        RowChange { row, version, state: sent, content }: &RowChange,
+        schemas: &ActiveSchemas,
+        attributes: &MarkedAttributes,
+    ) -> Result<RowChange, Error> {
+        let remainder = self.remainders.get(row);
+        let mut state = schemas.validate(sent, remainder);
+        let given: &[Tuple] = match &state {
+            RowUpdate::Gives(given)
+            | RowUpdate::FailsInPart { given, .. }
+            | RowUpdate::UnacceptedInPart { given, .. } => given,
+            RowUpdate::Gone | RowUpdate::Waits { .. } | RowUpdate::Fails { .. } | RowUpdate::Unaccepted { .. } => &[],
+        };
+        let mut marks = attributes.needed(row, sent, remainder, given, &self.owned)?;
+        marks.retain(|mark| schemas.accepts(mark));
+        // What the connector has marked stays unknown when a schema accepts the rest.
+        if let RowUpdate::Unaccepted { tuples, .. } | RowUpdate::UnacceptedInPart { tuples, .. } = &mut state {
+            let named = remainder.into_iter().flat_map(|remainder| &remainder.marks);
+            tuples.extend(named.filter(|mark| marks.contains(mark)).cloned());
+            sort_and_find_conflicts(tuples);
+        }
+        Ok(RowChange {
+            row: row.clone(),
+            version: *version,
+            state: with_marks(state, &marks),
+            content: content.clone(),
+        })
+    }
 }
 
 impl SourceService {
@@ -100,14 +136,17 @@ impl SourceService {
     ) -> Result<IngestResult, Error> {
         self.require_sources(call).await?;
         check_shape(&mut ingest, &mut remainders)?;
-        self.recall_unread_rows(call, &ingest, &mut remainders).await?;
+        let owned = self.recall_rows(call, &ingest, &mut remainders).await?;
         let mut rows = EntryRows::from_ingest(&ingest, &remainders);
         self.read_rows_before(call, &ingest.source, rows.as_mut()).await;
         let mut requirement = Requirement::MinimizeLatency;
-        let sent = Arc::new(SentRows { changes: std::mem::take(&mut ingest.changes), remainders });
+        let sent = Arc::new(SentRows { changes: std::mem::take(&mut ingest.changes), remainders, owned });
         for _ in 0..ATTEMPTS {
             let (mut changes, schema_revision) = self.validate_rows(call, requirement, &sent).await?;
             self.fit_to_level(call, &ingest.source, &mut changes).await?;
+            if let Some(rows) = &mut rows {
+                rows.add_marks(&changes);
+            }
             let validated = Ingest { changes, schema_revision, ..ingest.clone() };
             let done = proposal_result::<Ingest>(self.backend.propose(call, validated.into()).await?)?;
             match &done.outcome {
@@ -131,23 +170,25 @@ impl SourceService {
         Err(Error::new(ErrorCode::Conflict, MESSAGE))
     }
 
-    /// Adds to the remainders of rows that could not be read what they gave before. Only the holder changes rows, and
-    /// apply refuses this ingest if it has stored another one meanwhile.
-    async fn recall_unread_rows(
+    /// Adds to the remainders of rows that may omit values what they gave before, and then returns the relations of the
+    /// source. Only the holder changes rows, and apply refuses this ingest if it has stored another one meanwhile.
+    async fn recall_rows(
         &self,
         call: Call,
         ingest: &Ingest,
         remainders: &mut RowRemainders,
-    ) -> Result<(), Error> {
-        let is_unread = |change: &&RowChange| {
-            matches!(change.state, RowUpdate::Fails { .. })
-                && remainders.get(&change.row).is_none_or(|remainder| !remainder.was_read)
+    ) -> Result<Vec<TypeRelation>, Error> {
+        let may_omit = |change: &&RowChange| match remainders.get(&change.row) {
+            Some(remainder) => remainder.may_omit_values(),
+            None => matches!(change.state, RowUpdate::Fails { .. }),
         };
-        let unread: Vec<RowName> = ingest.changes.iter().filter(is_unread).map(|change| change.row.clone()).collect();
-        if unread.is_empty() {
-            return Ok(());
+        let names: Vec<RowName> = ingest.changes.iter().filter(may_omit).map(|change| change.row.clone()).collect();
+        if names.is_empty() {
+            return Ok(Vec::new());
         }
         let source = self.find_source(call, Requirement::FullyConsistent, &ingest.source).await?;
+        let owned =
+            source.relations.iter().filter(|owned| !owned.leaving).map(|owned| owned.relation.clone()).collect();
         let views = Arc::clone(self.backend.views()?);
         let read = move || {
             let is_owned = |tuple: &&Tuple| {
@@ -155,7 +196,7 @@ impl SourceService {
                 owned.is_some_and(|owned| !owned.leaving)
             };
             let mut earlier: Vec<(RowName, Vec<Tuple>)> = Vec::new();
-            for name in unread {
+            for name in names {
                 if let Some(row) = quorate_raft::find_row(views.key_values(), call.store, source.number, &name)? {
                     earlier.push((name, row.state.given().iter().filter(is_owned).cloned().collect()));
                 }
@@ -164,9 +205,13 @@ impl SourceService {
         };
         let earlier: Vec<(RowName, Vec<Tuple>)> = self.backend.pool.run(call.deadline, read).await?;
         for (name, given) in earlier {
-            remainders.entry(name).or_default().uncertain.extend(given);
+            let remainder = remainders.entry(name).or_default();
+            remainder.earlier_resources = given.iter().map(|tuple| tuple.key.resource.clone()).collect();
+            if !remainder.was_read {
+                remainder.uncertain.extend(given);
+            }
         }
-        Ok(())
+        Ok(owned)
     }
 
     /// The rows as the log gets them, and the revision by which apply knows the schema that validated them.
@@ -177,8 +222,8 @@ impl SourceService {
         sent: &Arc<SentRows>,
     ) -> Result<(Vec<RowChange>, Option<Revision>), Error> {
         let brings = |change: &RowChange| match change.state {
-            RowUpdate::Gone | RowUpdate::Waits { .. } => false,
-            RowUpdate::Fails { .. } => sent.remainders.contains_key(&change.row),
+            RowUpdate::Gone => false,
+            RowUpdate::Waits { .. } | RowUpdate::Fails { .. } => sent.remainders.contains_key(&change.row),
             RowUpdate::Gives(_)
             | RowUpdate::Unaccepted { .. }
             | RowUpdate::FailsInPart { .. }
@@ -192,6 +237,7 @@ impl SourceService {
         // revocations. Accepting rows costs less than this thread has spent on decoding them. All else is left to the pool.
         if let Some(ready) = read_context.sole_cached_schema()
             && let Some(revision) = read_context.validation_revision(ready.revision)
+            && sent.remainders.is_empty()
             && sent.changes.iter().all(|change| is_accepted(ready.schema(), &change.state))
         {
             return Ok((sent.changes.clone(), Some(revision)));
@@ -199,13 +245,9 @@ impl SourceService {
         let sent = Arc::clone(sent);
         let validate = move || {
             let schemas = ActiveSchemas::from_read_context(&read_context)?;
-            let validated = |RowChange { row, version, state, content }: &RowChange| RowChange {
-                row: row.clone(),
-                version: *version,
-                state: schemas.validate(state, sent.remainders.get(row)),
-                content: content.clone(),
-            };
-            Ok((sent.changes.iter().map(validated).collect::<Vec<_>>(), schemas.revision))
+            let attributes = MarkedAttributes::of_all_versions(&read_context)?;
+            let changes = sent.changes.iter().map(|change| sent.validate(change, &schemas, &attributes));
+            Ok((changes.collect::<Result<Vec<_>, Error>>()?, schemas.revision))
         };
         self.backend.pool.run(call.deadline, validate).await
     }
@@ -339,9 +381,9 @@ fn check_shape(ingest: &mut Ingest, remainders: &mut RowRemainders) -> Result<()
             | RowUpdate::UnacceptedInPart { tuples, .. } => {
                 if let Some(key) = sort_and_find_conflicts(tuples).first() {
                     let reason = cut(format!("it gives `{key}` twice, with different conditions"));
-                    let remainder =
-                        RowRemainder { made: std::mem::take(tuples), uncertain: Vec::new(), was_read: true };
-                    remainders.insert(change.row.clone(), remainder);
+                    let remainder = remainders.entry(change.row.clone()).or_default();
+                    remainder.made = std::mem::take(tuples);
+                    remainder.was_read = true;
                     change.state = RowUpdate::Fails { reason };
                 }
             }

@@ -1,11 +1,12 @@
 //! Sources of relationships, for connectors and their operators.
 //!
-//! Read in this order: `lease` (who may send rows), `ingest` (incoming rows), `row_validation` and `restrictions`
+//! Read in this order: `lease` (who may send rows), `ingest` (incoming rows), `row_validation`, `restrictions` and `marks`
 //! (what they give by the schema), `reconcile` (rows that were not sent again), `retry` (rows that wait or failed),
 //! `wait` (checks that must see a commit), `rows` and this file (what is stored).
 
 mod ingest;
 mod lease;
+mod marks;
 mod reconcile;
 mod removal;
 mod restrictions;
@@ -22,6 +23,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 pub use ingest::IngestResult;
 pub use lease::{OpenRequest, OpenResult, SourceRegistration};
+pub(crate) use marks::unmarked_value;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, SourceName, StoreId, TypeRelation};
 use quorate_raft::{

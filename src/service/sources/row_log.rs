@@ -12,7 +12,7 @@ use quorate_core::model::{Error, Revision, RowName, SourceName, TupleKey, TupleU
 use quorate_raft::SourceChange;
 use quorate_runtime::request_attributes::{note_parts, recording_policy};
 
-use super::{Ingest, RowRemainder, RowRemainders, RowState, SourceService};
+use super::{Ingest, RowChange, RowRemainder, RowRemainders, RowState, SourceService};
 use crate::Call;
 
 /// The rows of an entry, and the relationships that each may change.
@@ -36,6 +36,13 @@ impl EntryRows {
             rows.gives.extend(change.state.tuples().chain(remainder).map(|tuple| (tuple.key.clone(), place)));
         }
         Some(rows)
+    }
+
+    /// Adds the marks, and whatever else validation has added to the rows of an ingest.
+    pub(super) fn add_marks(&mut self, validated: &[RowChange]) {
+        for (place, change) in validated.iter().enumerate().filter(|(_, change)| change.state.is_partial()) {
+            self.gives.extend(change.state.tuples().map(|tuple| (tuple.key.clone(), place)));
+        }
     }
 
     /// The rows of another change; `None` if the call is not recorded, or the change leaves relationships alone.

@@ -7,7 +7,9 @@ use std::cell::OnceCell;
 use std::sync::Arc;
 
 use foldhash::{HashMap, HashSet};
-use quorate_core::model::{CaveatUse, Error, Qualifiers, Revision, RowName, TimestampMs, Tuple, TupleKey, limits};
+use quorate_core::model::{
+    CaveatUse, Error, ObjectRef, Qualifiers, Revision, RowName, TimestampMs, Tuple, TupleKey, limits,
+};
 use quorate_core::schema::{AttributeType, Member};
 use quorate_runtime::mutants::Mutant;
 
@@ -19,7 +21,7 @@ use crate::schema_cache::ReadySchema;
 /// The end of a restriction that must have one, if its own is unusable: late in the year 9999.
 const LATEST_EXPIRATION: TimestampMs = TimestampMs(253_402_207_200_000);
 
-/// What is known of a row of which a relationship cannot be made.
+/// What is known of a row of which a relationship or a value cannot be made.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RowRemainder {
     /// The relationships that could be made.
@@ -28,16 +30,27 @@ pub struct RowRemainder {
     pub uncertain: Vec<Tuple>,
     /// Whether all values of the row are known. If not, what it gave before is uncertain, too.
     pub was_read: bool,
+    /// The marks of the attributes whose values it lacks.
+    pub marks: Vec<Tuple>,
+    /// Whether it may lack other values, too: its connector does not send marks.
+    pub lacks_marks: bool,
+    /// The objects to which it gave relationships before, if it may omit values. The service finds them.
+    pub earlier_resources: Vec<ObjectRef>,
 }
 
 impl RowRemainder {
     /// All relationships in it.
     pub fn tuples(&self) -> impl Iterator<Item = &Tuple> {
-        self.made.iter().chain(&self.uncertain)
+        self.made.iter().chain(&self.uncertain).chain(&self.marks)
+    }
+
+    /// Whether the row may have values of attributes that are not named here.
+    pub(super) fn may_omit_values(&self) -> bool {
+        self.lacks_marks || !self.was_read
     }
 }
 
-/// The remainders of the failed rows in an ingest. Nothing is known of a failed row that has none.
+/// The remainders of the rows in an ingest that lack something. Nothing is known of a failed row that has none.
 pub type RowRemainders = HashMap<RowName, RowRemainder>;
 
 /// The schemas that validate a write: the active one, and one that is being rolled out.
@@ -152,7 +165,7 @@ impl ActiveSchemas {
         forms.filter(|form| self.accepts(form)).min_by_key(|form| form.qualifiers.caveat.is_some())
     }
 
-    fn accepts(&self, tuple: &Tuple) -> bool {
+    pub(super) fn accepts(&self, tuple: &Tuple) -> bool {
         self.refuse(std::slice::from_ref(tuple)).is_none()
     }
 

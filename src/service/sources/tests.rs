@@ -1,5 +1,7 @@
 //! What connectors and operators can rely on, on a single node.
 
+mod marks;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -3,6 +3,7 @@
 use futures::{StreamExt as _, stream};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::model::{Decision, Floor, SuspensionUpdateKind, TimestampMs, UpdateKind};
+use quorate_raft::Lineage;
 
 use super::*;
 use crate::testing::{LINEAGE, SCHEMA, TestNode, call, key, update};
@@ -144,7 +145,7 @@ async fn the_list_comes_in_pages_and_a_resumption_names_what_remains() {
 async fn follow(services: &Arc<Services>, knows_suspensions: bool, held: Option<Zookie>) -> PointStream {
     let follow = Follow {
         questions: vec!["document#view".parse().expect("valid")],
-        held: held.map(|held| PointPosition { lineage: LINEAGE, index: held.revision, history_hash: None }),
+        held: held.map(|held| PointPosition { lineage: Lineage(LINEAGE), index: held.revision, history_hash: None }),
         bounds: PointLimits::default(),
         keeps_to_scope: true,
         knows_suspensions,

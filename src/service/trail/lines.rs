@@ -9,8 +9,8 @@ use quorate_audit::{FilterSummary, NameSet, TRAIL_KIND, TrailEvent, TrailLine, r
 use quorate_consistency::Zookie;
 use quorate_core::model::{Author, Revision, StoreName, SuspensionScope, TimestampMs, TupleUpdate, UpdateKind};
 use quorate_raft::{
-    ChangeReadLeases, ChangeSource, ChangeSuspensions, CommandBody, Founding, FoundingKind, PointChange, ReleaseChange,
-    SchemaDigest, SourceChange, SuspensionChange, TrailAction, TrailMembers, TrailRecord,
+    ChangeReadLeases, ChangeSource, ChangeSuspensions, CommandBody, Founding, FoundingKind, Lineage, NodeId,
+    PointChange, ReleaseChange, SchemaDigest, SourceChange, SuspensionChange, TrailAction, TrailMembers, TrailRecord,
 };
 use serde_json::{Value, json};
 
@@ -26,12 +26,18 @@ pub(super) fn time_text(time: TimestampMs) -> String {
 }
 
 /// A lineage, as a status has it.
-pub(super) fn lineage_text(lineage: u64) -> String {
+pub(super) fn lineage_text(lineage: Lineage) -> String {
     format!("{lineage:016x}")
 }
 
 /// A line with nothing but its place.
-pub(super) fn bare(event: TrailEvent, time: TimestampMs, lineage: u64, previous: Revision, at: Revision) -> TrailLine {
+pub(super) fn bare(
+    event: TrailEvent,
+    time: TimestampMs,
+    lineage: Lineage,
+    previous: Revision,
+    at: Revision,
+) -> TrailLine {
     TrailLine {
         time: time_text(time),
         kind: TRAIL_KIND.to_owned(),
@@ -58,7 +64,7 @@ pub(super) fn of_founding(founding: &Founding) -> TrailLine {
 /// Adds the lines of the change at `at`, which made `updates`.
 pub(super) fn push_change(
     lines: &mut Vec<TrailLine>,
-    lineage: u64,
+    lineage: Lineage,
     at: Revision,
     record: TrailRecord,
     updates: &[TupleUpdate],
@@ -84,7 +90,7 @@ pub(super) fn push_change(
         ..bare(event, time, lineage, previous, at)
     };
     if let Some(store) = store {
-        line.zookie = Some(Zookie { lineage, shard: 0, revision: at, store: store.id }.encode());
+        line.zookie = Some(Zookie { lineage: lineage.0, shard: 0, revision: at, store: store.id }.encode());
         line.store = store.names.as_ref().map(|(ulid, _)| ulid.to_string());
         line.store_name = Some(store.names.map_or_else(|| StoreName::DEFAULT.to_owned(), |(_, name)| name.to_string()));
     }
@@ -143,7 +149,7 @@ fn digest(SchemaDigest { hash, bytes }: &SchemaDigest) -> Value {
 }
 
 fn members(TrailMembers { nodes, voters }: &TrailMembers) -> Value {
-    let member = |(id, address): (&u64, &quorate_raft::NodeAddress)| json!({ "node_id": id, "voter": voters.contains(id), "client": address.client, "peer": address.peer });
+    let member = |(id, address): (&NodeId, &quorate_raft::NodeAddress)| json!({ "node_id": id, "voter": voters.contains(id), "client": address.client, "peer": address.peer });
     nodes.iter().map(member).collect()
 }
 
@@ -204,6 +210,18 @@ fn describe_command(command: &CommandBody) -> Option<(TrailEvent, Value)> {
         }
         CommandBody::CreateStore(create) => (Store, json!({ "action": "create", "language": create.language.name() })),
         CommandBody::DeleteStore(_) => (Store, json!({ "action": "delete" })),
+        CommandBody::AlterStore(alter) => match &alter.change {
+            quorate_raft::StoreAlteration::Complete { name } => {
+                (Store, json!({ "action": "complete", "name": name.as_str() }))
+            }
+            quorate_raft::StoreAlteration::SetLimit { relationships } => {
+                (Store, json!({ "action": "limit", "relationships": relationships }))
+            }
+            quorate_raft::StoreAlteration::Count { .. } => return None,
+        },
+        CommandBody::ChangeBackups(quorate_raft::ChangeBackups::Forget { place }) => {
+            (Cluster, json!({ "action": "forget_backup", "place": place }))
+        }
         CommandBody::SetShadow(_) => (Schema, json!({ "action": "stop_shadow" })),
         CommandBody::ChangeReleases(change) => (Schema, describe_release(&change.change)?),
         CommandBody::ChangeSource(change) => (Source, describe_source(change)?),

@@ -13,9 +13,9 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use quorate_audit::{TrailEvent, TrailLine};
+use quorate_audit::{HISTORY_REPLACED, TrailEvent, TrailLine};
 use quorate_core::model::{Revision, StoreId, TupleUpdate};
-use quorate_raft::{Founding, TrailHead, TrailRecord};
+use quorate_raft::{Founding, Lineage, TrailHead, TrailRecord};
 use quorate_runtime::clock::wall_clock;
 use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::{StateStore, StoreError};
@@ -40,7 +40,7 @@ struct Place {
 /// The reader of the trail of one state.
 pub struct TrailReader {
     state: Arc<dyn StateStore>,
-    lineage: u64,
+    lineage: Lineage,
     foundings: Vec<Founding>,
     place: Place,
     /// Whether `place` is that of a line which was written.
@@ -49,7 +49,7 @@ pub struct TrailReader {
 
 impl TrailReader {
     /// Reads the trail of `state`, of the cluster `lineage`, from its beginning.
-    pub fn new(state: Arc<dyn StateStore>, lineage: u64) -> Result<Self, StoreError> {
+    pub fn new(state: Arc<dyn StateStore>, lineage: Lineage) -> Result<Self, StoreError> {
         let foundings = Founding::read_all(&*state)?;
         Ok(Self { state, lineage, foundings, place: Place::default(), is_resumed: false })
     }
@@ -71,6 +71,46 @@ impl TrailReader {
         };
         self.place = self.place.max(place);
         self.is_resumed = true;
+    }
+
+    /// Whether `line`, which was written, is of the state's history. It is not if the volumes were set back since. `None` while
+    /// the state is too far behind to tell; a line about which it knows nothing any more counts as its own.
+    pub fn has_history_of(&self, line: &TrailLine) -> Result<Option<bool>, StoreError> {
+        let (at, applied) = (Revision::new(line.index), self.state.applied());
+        let is_change = line.lineage == lines::lineage_text(self.lineage)
+            && line.event != TrailEvent::Gap
+            && self.foundings.last().is_none_or(|founding| founding.through < at);
+        if !is_change || at == Revision::ZERO {
+            return Ok(Some(true));
+        }
+        if at > applied {
+            let head = TrailHead::read(&*self.state)?.filter(|head| head.newest < at);
+            // Times have a fixed number of digits, and an earlier entry has no later time.
+            let is_overtaken = head.is_some_and(|head| lines::time_text(head.newest_time) > line.time);
+            return Ok(is_overtaken.then_some(false));
+        }
+        let found = match TrailRecord::read(&*self.state, Revision::new(line.index - 1), at, 1) {
+            Err(StoreError::Expired { .. }) => Vec::new(),
+            found => found?,
+        };
+        let is_same = |record: &TrailRecord| {
+            record.previous.index() == line.previous && lines::time_text(record.time) == line.time
+        };
+        Ok(Some(found.first().map_or(at <= self.state.oldest(), |(_, record)| is_same(record))))
+    }
+
+    /// Goes back to the entry `after`, the last that the trail shares with the state, and returns the line that says so. The
+    /// trail's changes from there to `lost_through` are of a history that the cluster has lost. `None` if the state has no other
+    /// changes there, and so is only behind.
+    pub fn rewind(&mut self, after: Revision, lost_through: u64) -> Result<Option<TrailLine>, StoreError> {
+        let after = after.max(self.foundings.last().map_or(Revision::ZERO, |founding| founding.through));
+        let newest = TrailHead::read(&*self.state)?.unwrap_or_default().newest;
+        if newest <= after && self.state.applied().index() < lost_through {
+            return Ok(None);
+        }
+        self.seek(after);
+        let details = lines::fields(json!({ "cause": HISTORY_REPLACED, "lost_through": lost_through }));
+        Ok(Some(TrailLine { details, ..lines::bare(TrailEvent::Gap, wall_clock(), self.lineage, after, after) }))
     }
 
     /// Whether the reader goes on after a line of this cluster, or of the one that it was founded from. Otherwise earlier lines

@@ -3,11 +3,11 @@
 use std::path::Path;
 
 pub use model_file::model_text;
-use quorate_core::model::Tuple;
+use quorate_core::model::{Language, Tuple};
 use test_file::TestFile;
 
 use super::loaded_schema::{LoadedSchema, ModelPlace};
-use super::store_data::each_once;
+use super::store_data::{check_as_sent, each_once};
 use super::{Environment, Evaluated, Files, Report, StoreData, ValidationProblem, yaml};
 
 mod model_file;
@@ -60,8 +60,10 @@ pub(super) fn run_tests(
     report: &mut Report,
 ) -> Result<Evaluated, ValidationProblem> {
     let document = TestFile::parse(environment, path, text)?;
+    report.warnings.extend(document.tests.iter().flat_map(|test| &test.checks).flat_map(|it| it.warnings.clone()));
     let counts = test_runner::run(environment, &document, check, report);
-    Ok(Evaluated { loaded: document.model, claims: document.claims, counts })
+    let tuples = document.tuples.into_iter().map(|located| located.tuple).collect();
+    Ok(Evaluated { loaded: document.model, claims: document.claims, tuples, counts })
 }
 
 /// The store that a file describes: a model, and in a file of tests the tuples that all tests share.
@@ -79,15 +81,21 @@ pub(super) fn store_data(
         }
         OpenfgaFileKind::Model | OpenfgaFileKind::Modules => {
             let schema = model_text(environment.files, kind, path, text)?;
-            Ok(StoreData { openfga_store: Some(stem), schema, tuples: Vec::new() })
+            Ok(StoreData { openfga_store: Some(stem), spicedb_store: None, schema, tuples: Vec::new() })
         }
         OpenfgaFileKind::Tests => {
             let TestFile { name, model, tuples, .. } = TestFile::parse(environment, path, text)?;
             for located in &tuples {
-                model.schema.check_tuple(&located.tuple).map_err(|error| test_runner::refusal(located, &error))?;
+                check_as_sent(Language::Openfga, &model.schema, &located.tuple)
+                    .map_err(|error| test_runner::refusal(located, &error))?;
             }
             let tuples = each_once(tuples.into_iter().map(|located| located.tuple));
-            Ok(StoreData { openfga_store: Some(name.unwrap_or(stem)), schema: model.text(), tuples })
+            Ok(StoreData {
+                openfga_store: Some(name.unwrap_or(stem)),
+                spicedb_store: None,
+                schema: model.text(),
+                tuples,
+            })
         }
     }
 }
@@ -125,7 +133,13 @@ pub fn kind(path: &Path, text: &str) -> Option<OpenfgaFileKind> {
         return Some(OpenfgaFileKind::Model);
     }
     let has = |name: &str| text.lines().any(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(':')));
-    ((has("model") || has("model_file")) && (has("tests") || has("invariants"))).then_some(OpenfgaFileKind::Tests)
+    let has_any = |names: &[&str]| names.iter().any(|name| has(name));
+    let has_model = has_any(&["model", "model_file"]);
+    let has_parts = has_any(&["tests", "tuples", "tuple_file", "tuple_files"]);
+    // Without a model it is still such a file, whose error then names what is missing.
+    let is_spicedb = has_any(&["schema", "schemaFile", "relationships", "assertions", "validation"]);
+    (has_model && has_any(&["tests", "invariants"]) || (has_model || has_parts) && !is_spicedb)
+        .then_some(OpenfgaFileKind::Tests)
 }
 
 #[cfg(test)]
@@ -159,6 +173,8 @@ mod tests {
             ("deep/fga.mod", "schema: '1.2'", Some(OpenfgaFileKind::Modules)),
             ("a.fga.yaml", "", Some(OpenfgaFileKind::Tests)),
             ("store.yaml", "name: a\nmodel_file: a.fga\ntests: []", Some(OpenfgaFileKind::Tests)),
+            ("tests.yaml", "name: a\ntests: []", Some(OpenfgaFileKind::Tests)),
+            ("store.yaml", "model_file: a.fga\ntuples: []", Some(OpenfgaFileKind::Tests)),
             ("-", "\n# all\nmodel\n  schema 1.1", Some(OpenfgaFileKind::Model)),
             ("a.json", "{\"type_definitions\": []}", Some(OpenfgaFileKind::Model)),
             ("a.json", "{\"resource\": 1}", None),

@@ -45,6 +45,8 @@ pub(super) struct Checks {
     pub(super) context: CaveatContext,
     /// The line, the relation and the expected answer.
     pub(super) assertions: Vec<(usize, RelationName, bool)>,
+    /// One for each expectation that is left empty.
+    pub(super) warnings: Vec<ValidationProblem>,
 }
 
 impl Checks {
@@ -207,6 +209,7 @@ fn checks(item: Node<'_>) -> Result<Checks, ValidationProblem> {
     let mut objects = Vec::new();
     let mut values = CaveatContext::new();
     let mut assertions = Vec::new();
+    let mut warnings = Vec::new();
     for (name, node) in item.members("a check")? {
         match name.text.as_str() {
             "user" => users.push(in_node(node, "user", subject)?),
@@ -226,7 +229,11 @@ fn checks(item: Node<'_>) -> Result<Checks, ValidationProblem> {
                 for (relation, node) in node.members("assertions")? {
                     let name =
                         relation_name(&relation.text).map_err(|why| ValidationProblem::at_line(relation.line, why))?;
-                    assertions.push((relation.line, name, node.boolean("what is expected")?));
+                    if node.is_null() {
+                        let message = format!("nothing is expected of `{name}`, which counts as false, as in `fga`");
+                        warnings.push(ValidationProblem::at_line(relation.line, message));
+                    }
+                    assertions.push((relation.line, name, !node.is_null() && node.boolean("what is expected")?));
                 }
             }
             other => return Err(unknown(&name, other, NAMES)),
@@ -235,7 +242,7 @@ fn checks(item: Node<'_>) -> Result<Checks, ValidationProblem> {
     if users.is_empty() || objects.is_empty() {
         return Err(item.problem("a check has a `user` and an `object`, or lists of them: `users` and `objects`"));
     }
-    let checks = Checks { users, objects, context: values, assertions };
+    let checks = Checks { users, objects, context: values, assertions, warnings };
     if checks.count() > MAX_CHECKS {
         return Err(item.problem(format!("this is more than {MAX_CHECKS} checks at once")));
     }

@@ -69,7 +69,7 @@ fn assert_all(
     environment: &Environment<'_>,
     sandbox: &Sandbox<'_>,
     test: &Test,
-    Checks { users, objects, context, assertions }: &Checks,
+    Checks { users, objects, context, assertions, warnings: _ }: &Checks,
     problems: &mut Vec<ValidationProblem>,
 ) -> Result<(), ValidationProblem> {
     for (user, object) in users.iter().flat_map(|user| objects.iter().map(move |object| (user, object))) {

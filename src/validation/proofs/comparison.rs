@@ -9,7 +9,7 @@ use quorate_prover::{Budget, MemberComparison, Presence};
 use serde_json::{Value, json};
 
 use super::counterexample::Answer;
-use super::{Counterexample, Judgement};
+use super::{ClaimVerdict, Counterexample};
 use crate::{Environment, ValidationProblem, openfga_kind};
 
 /// The differences between two schemas, for all data.
@@ -31,26 +31,27 @@ pub struct ComparedMember {
     /// Which schemas have it.
     pub presence: Presence,
     /// About the claim that the new schema allows nothing more.
-    pub gains: Judgement,
+    pub gains: ClaimVerdict,
     /// About the claim that the new schema denies nothing that the old one allows.
-    pub losses: Judgement,
+    pub losses: ClaimVerdict,
 }
 
-/// Compares two valid schemas. What is left when nobody waits any more is not judged.
+/// Compares two valid schemas, also after the deletions that a write of the new one needs. What is left when nobody waits any more stays undecided.
 #[must_use]
 pub fn compare(old: &Arc<Schema>, new: &Arc<Schema>, cancel_token: CancelToken) -> SchemaComparison {
-    let describe = |MemberComparison { object_type, name, is_relation, presence, gains, losses }: MemberComparison| {
-        let judged = |verdict, is_allowed| {
-            Judgement::from_verdict(verdict, |example| {
+    let describe = |member: MemberComparison| {
+        let MemberComparison { object_type, name, is_relation, is_edited: _, presence, gains, losses } = member;
+        let described = |verdict, is_allowed| {
+            ClaimVerdict::from_verdict(verdict, |example| {
                 let answer = Answer { object: example.resource.clone(), name: name.clone(), is_allowed };
                 Counterexample::new(example, new, Vec::from_iter((presence != Presence::Removed).then_some(answer)))
             })
         };
-        let gains = judged(gains, true);
-        let losses = judged(losses, false);
+        let gains = described(gains, true);
+        let losses = described(losses, false);
         ComparedMember { object_type, name, is_relation, presence, gains, losses }
     };
-    let found = quorate_prover::compare(old, new, &Budget::default().on_behalf_of(cancel_token));
+    let found = quorate_prover::compare_for_write(old, new, &Budget::default().on_behalf_of(cancel_token));
     SchemaComparison { members: found.members.into_iter().map(describe).collect() }
 }
 

@@ -21,6 +21,10 @@ pub struct Counterexample {
     pub unaccepted: Vec<String>,
     /// Whether the subject is a userset that no relation accepts, and the claim is proved for all other subjects.
     pub only_unaccepted_usersets: bool,
+    /// Whether the subject is a userset, and for objects the claim has neither a proof nor an example.
+    pub open_for_objects: bool,
+    /// Whether the newer schema answers so only after the relationships that it does not accept were deleted.
+    pub after_deletions: bool,
     tuples: Vec<Tuple>,
     context: CaveatContext,
     /// What that schema answers, about the resource and about the objects that its arrows lead to.
@@ -37,14 +41,16 @@ pub(super) struct Answer {
 
 impl Counterexample {
     pub(super) fn new(example: Example, schema: &Schema, answers: Vec<Answer>) -> Self {
-        let Example { resource, subject, relationships: tuples, context, is_only_for_unaccepted_usersets } = example;
+        let Example { resource, subject, relationships: tuples, context, .. } = example;
         let unaccepted =
             tuples.iter().filter(|tuple| schema.check_tuple(tuple).is_err()).map(relationship_text).collect();
         Self {
             resource,
             subject,
             unaccepted,
-            only_unaccepted_usersets: is_only_for_unaccepted_usersets,
+            only_unaccepted_usersets: example.is_only_for_unaccepted_usersets,
+            open_for_objects: example.is_open_for_objects,
+            after_deletions: example.is_after_deletions,
             tuples,
             context,
             answers,
@@ -91,6 +97,8 @@ impl Counterexample {
             "denied": self.checks(false),
             "unaccepted": self.unaccepted,
             "only_unaccepted_usersets": self.only_unaccepted_usersets,
+            "open_for_objects": self.open_for_objects,
+            "after_deletions": self.after_deletions,
         })
     }
 

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::engine::CheckItem;
-use quorate_core::model::{Decision, Language, ObjectRef, RelationName};
+use quorate_core::model::{Decision, Language, ObjectRef, RelationName, Tuple};
 use quorate_core::schema::{Implication, Rewrite, Schema};
-use quorate_prover::{Budget, Example, Vacuity};
+use quorate_prover::{Budget, Example, Vacuity, VacuityKind};
 use serde_json::{Value, json};
 
+use super::assumptions::broken_assumptions;
 use super::counterexample::Answer;
-use super::{Counterexample, Judgement};
+use super::{ClaimVerdict, Counterexample};
 use crate::loaded_schema::LoadedSchema;
 use crate::sandbox::Sandbox;
 use crate::yaml::{Node, Text};
@@ -52,29 +53,36 @@ impl Claims {
 
 /// An invariant with its answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JudgedInvariant {
+pub struct InvariantVerdict {
     /// Its line in the validated file.
     pub line: usize,
     /// `type: A => B`.
     pub text: String,
     /// Whether it holds.
-    pub judgement: Judgement,
+    pub verdict: ClaimVerdict,
 }
 
-impl JudgedInvariant {
+impl InvariantVerdict {
     /// The invariant and its answer as JSON.
     #[must_use]
     pub fn json(&self) -> Value {
-        let mut object = self.judgement.json();
+        let mut object = self.verdict.json();
         object["line"] = json!(self.line);
         object["text"] = json!(self.text);
         object
     }
 }
 
-/// Judges the invariants, and adds to `report`.
-pub(crate) fn judge(environment: &Environment<'_>, loaded: &LoadedSchema, claims: &Claims, report: &mut Report) {
+/// Decides the invariants, and adds to `report`. `tuples` are the relationships of the file.
+pub(crate) fn decide_invariants(
+    environment: &Environment<'_>,
+    loaded: &LoadedSchema,
+    claims: &Claims,
+    tuples: &[Tuple],
+    report: &mut Report,
+) {
     let assumptions = read(loaded, &claims.assumptions, "assumption", &mut report.problems);
+    report.warnings.extend(broken_assumptions(environment, &loaded.schema, &assumptions, tuples));
     let invariants = read(loaded, &claims.invariants, "invariant", &mut report.problems);
     // Without one of the assumptions, examples would mislead.
     if invariants.is_empty() || assumptions.len() < claims.assumptions.len() {
@@ -84,24 +92,24 @@ pub(crate) fn judge(environment: &Environment<'_>, loaded: &LoadedSchema, claims
     let assumptions: Vec<Implication> = assumptions.into_iter().map(|(_, assumption)| assumption).collect();
     let (texts, invariants): (Vec<&Text>, Vec<Implication>) = invariants.into_iter().unzip();
     let budget = Budget::default().on_behalf_of(environment.proofs());
-    let verdicts = quorate_prover::judge(&loaded.schema, &invariants, &assumptions, &budget).verdicts;
+    let verdicts = quorate_prover::decide_invariants(&loaded.schema, &invariants, &assumptions, &budget).verdicts;
     let describing = environment.proofs();
     for ((Text { line, text }, invariant), verdict) in texts.into_iter().zip(&invariants).zip(verdicts) {
-        let judgement = Judgement::from_verdict(verdict, |example| {
+        let verdict = ClaimVerdict::from_verdict(verdict, |example| {
             let answers =
                 if describing.waits() { answers(environment, &loaded.schema, invariant, &example) } else { Vec::new() };
             Counterexample::new(example, &loaded.schema, answers)
         });
         let text = text.trim().to_owned();
-        let problem = ValidationProblem::at_line(*line, format!("invariant `{text}`: {}", judgement.in_words()));
-        report.problems.extend(match &judgement {
-            Judgement::Proved => None,
-            Judgement::Example(example) => {
+        let problem = ValidationProblem::at_line(*line, format!("invariant `{text}`: {}", verdict.in_words()));
+        report.problems.extend(match &verdict {
+            ClaimVerdict::Proved => None,
+            ClaimVerdict::Example(example) => {
                 Some(problem.with_evidence(Evidence { test: example.test(loaded.language()), ..Evidence::default() }))
             }
-            Judgement::Bounded { .. } | Judgement::NotJudged { .. } => Some(problem),
+            ClaimVerdict::Bounded { .. } | ClaimVerdict::Undecided { .. } => Some(problem),
         });
-        report.invariants.push(JudgedInvariant { line: *line, text, judgement });
+        report.invariants.push(InvariantVerdict { line: *line, text, verdict });
     }
     let budget = Budget::for_warnings().on_behalf_of(environment.proofs());
     let vacuities = quorate_prover::vacuities(&loaded.schema, &invariants, &assumptions, &budget);
@@ -111,9 +119,9 @@ pub(crate) fn judge(environment: &Environment<'_>, loaded: &LoadedSchema, claims
 
 /// `None` for an invariant that is not proved, which is a problem already.
 fn vacuity_warning(
-    Vacuity { claim, part }: &Vacuity,
+    Vacuity { claim, part, kind }: &Vacuity,
     assumptions: &[Text],
-    invariants: &[JudgedInvariant],
+    invariants: &[InvariantVerdict],
     language: Language,
 ) -> Option<ValidationProblem> {
     let nobody = format!("nobody can have `{:.200}`", part.to_text(language));
@@ -126,14 +134,20 @@ fn vacuity_warning(
         );
         return Some(ValidationProblem::at_line(*line, message));
     };
-    let JudgedInvariant { line, text, judgement } = &invariants[place];
+    let InvariantVerdict { line, text, verdict } = &invariants[place];
     let advice = if assumptions.is_empty() {
         "; correct it or the schema"
     } else {
         " while the assumptions hold; correct it or them"
     };
-    let message = format!("invariant `{text:.200}` is proved only because {nobody}{advice}");
-    judgement.is_proved().then(|| ValidationProblem::at_line(*line, message))
+    let message = match kind {
+        VacuityKind::NobodyCanHave => format!("invariant `{text:.200}` is proved only because {nobody}{advice}"),
+        VacuityKind::NoCommonSubject => format!(
+            "invariant `{text:.200}` says nothing about `{:.200}`: its operands share no type of subject; is an arrow missing?",
+            part.to_text(language)
+        ),
+    };
+    verdict.is_proved().then(|| ValidationProblem::at_line(*line, message))
 }
 
 /// The valid ones of `claims`. The others are added to `problems`.

@@ -45,8 +45,8 @@ fn an_example_against_an_invariant_is_a_test_that_runs() {
     ] {
         let found = report(name, &format!("{head}\ninvariants:\n  - 'doc: view => owner'\n  - {invariant}"));
         let [holds, fails] = &found.invariants[..] else { panic!("{found:?}") };
-        let Judgement::Example(example) = &fails.judgement else { panic!("{found:?}") };
-        assert!(holds.judgement.is_proved() && example.relationships().len() == 2, "{found:?}");
+        let ClaimVerdict::Example(example) = &fails.verdict else { panic!("{found:?}") };
+        assert!(holds.verdict.is_proved() && example.relationships().len() == 2, "{found:?}");
         assert_eq!((example.checks(true).len(), example.checks(false).len()), (1, 1));
         let [problem] = &found.problems[..] else { panic!("{found:?}") };
         assert_eq!(problem.line, Some(4));
@@ -92,7 +92,7 @@ fn claims_that_say_nothing_get_warnings_and_fail_nothing() {
     assert_eq!(report("a.yaml", text).warnings, []);
     let found = report("a.yaml", &format!("{text}\n  - 'doc: owner => banned'"));
     let [assumption, invariant] = &found.warnings[..] else { panic!("{found:?}") };
-    assert!(found.problems.is_empty() && found.invariants[0].judgement.is_proved(), "{found:?}");
+    assert!(found.problems.is_empty() && found.invariants[0].verdict.is_proved(), "{found:?}");
     for (warning, expected) in [
         (assumption, "line 5: assumption `doc: owner => banned`: nobody can have `owner` while all assumptions hold"),
         (invariant, "line 2: invariant `doc: edit => view` is proved only because nobody can have `edit` while the"),
@@ -110,7 +110,7 @@ fn no_example_says_whether_other_values_might_give_one() {
         ("['doc: parent->owner & above(level, 5) => nil']\nassumptions: ['doc: parent => nil']", false),
     ] {
         let found = report("a.yaml", &format!("schema: |-\n  {schema}\ninvariants: {claims}"));
-        let answer = found.invariants.first().map(JudgedInvariant::json).unwrap_or_default();
+        let answer = found.invariants.first().map(InvariantVerdict::json).unwrap_or_default();
         assert!(answer["answer"] == "bounded" && answer["untried_values"] == untried_values, "{found:?}");
         assert_eq!(found.problems[0].message.contains("not all values"), untried_values, "{found:?}");
     }
@@ -122,7 +122,7 @@ fn an_assumption_limits_the_data() {
     assert_eq!(report("a.yaml", text).invariants[0].json()["answer"], "example");
     let found = report("a.yaml", &format!("{text}assumptions: ['doc: owner => org->member']"));
     assert!(
-        found.problems.is_empty() && found.invariants[0].judgement.is_proved() && found.assumptions == 1,
+        found.problems.is_empty() && found.invariants[0].verdict.is_proved() && found.assumptions == 1,
         "{found:?}"
     );
 }
@@ -175,7 +175,7 @@ fn questions_are_answered_and_fail_no_file() {
     let [view] = &members.iter().filter(|member| !member.is_same()).collect::<Vec<_>>()[..] else {
         panic!("{members:?}")
     };
-    let Judgement::Example(loss) = &view.losses else { panic!("{view:?}") };
+    let ClaimVerdict::Example(loss) = &view.losses else { panic!("{view:?}") };
     assert!(view.full_name() == "doc#view" && view.gains.is_proved() && loss.checks(false).len() == 1, "{view:?}");
     let (check, comparison) = ask("doc:1#veiw@user:ann", "definition {");
     assert!(check.is_err() && comparison.is_err());
@@ -205,4 +205,56 @@ fn what_only_a_proof_finds_is_a_warning_at_its_place() {
         assert!(found.problems.is_empty() && warning.at(Path::new(name)).starts_with(expected), "{found:?}");
     }
     assert_eq!(report("s.zed", SCHEMA).warnings, []);
+}
+
+#[test]
+fn a_comment_silences_the_warning_of_one_line_in_any_file() {
+    let idle = "permission view = owner - edit";
+    let schema = |view: &str| SCHEMA.replace("permission view = edit - banned", view);
+    let model =
+        |comment: &str| MODEL.replace("owner but not banned", &format!("(owner but not banned) and banned{comment}"));
+    for (name, text, count) in [
+        ("s.zed", schema(idle), 1),
+        ("s.zed", schema(&format!("{idle} // quorate-ignore-warning: for later")), 0),
+        ("s.zed", schema(&format!("// quorate-ignore-warning\n{idle}\npermission other = owner - edit")), 1),
+        ("s.zed", schema(&format!("permission other = owner // quorate-ignore-warning\n{idle}")), 1),
+        ("m.fga", model(""), 1),
+        ("m.fga", model(" # quorate-ignore-warning"), 0),
+    ] {
+        assert_eq!(report(name, &text).warnings.len(), count, "{text}");
+        let (outer, naming) = if name == "s.zed" {
+            ("a.yaml", "schemaFile: s.zed")
+        } else {
+            ("a.fga.yaml", "model_file: m.fga\ntests: []")
+        };
+        let files = SentFiles::from_files(&[(name, &text)]);
+        assert_eq!(
+            validate(&Environment::from_files(&files), Path::new(outer), naming).warnings.len(),
+            count,
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_list_of_warnings_says_that_it_is_cut() {
+    let idle: String = (0..120).map(|number| format!("permission idle{number} = owner - edit\n")).collect();
+    let found = report("s.zed", &SCHEMA.replace("permission view = edit - banned", &idle)).warnings;
+    assert!(found.len() == 101 && found[100].message.starts_with("there are more warnings"), "{:?}", found.last());
+}
+
+#[test]
+fn claims_that_cover_less_than_they_seem_to_get_a_warning() {
+    let assumed =
+        "assumptions: ['doc: owner => org->member']\nrelationships: |-\n  doc:1#owner@user:ann\n  doc:1#org@org:a";
+    for (claims, expected) in [
+        ("invariants: ['doc: org & view => nil']".to_owned(), Some("its operands share no type of subject")),
+        ("invariants: ['doc: org & view => nil'] # quorate-ignore-warning".to_owned(), None),
+        (assumed.to_owned(), Some("does not hold for user:ann on doc:1 in this file")),
+        (format!("{assumed}\n  org:a#member@user:ann"), None),
+    ] {
+        let found = report("a.yaml", &format!("schemaFile: s.zed\n{claims}"));
+        assert!(found.problems.is_empty() && found.warnings.len() == expected.iter().len(), "{found:?}");
+        assert!(expected.is_none_or(|words| found.warnings[0].message.contains(words)), "{found:?}");
+    }
 }

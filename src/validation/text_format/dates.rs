@@ -23,27 +23,41 @@ pub enum DateOrder {
     MonthFirst,
 }
 
-/// Reads a time; without a zone it is UTC.
+/// Reads an expiration; without a zone it is UTC.
 pub(super) fn parse_date(text: &str, order: Option<DateOrder>) -> Result<TimestampMs, String> {
-    let refuse = |problem: &str| format!("{problem}: {text:?}; write it as 2030-01-01T00:00:00Z");
-    let problem = match parse_time(text) {
-        Ok(time) => return Ok(time),
-        Err(problem) => problem,
-    };
-    let (day, time) = split(text);
-    let Some(time) = time_of(time) else { return Err(refuse(problem)) };
+    parse_time(&to_rfc3339("the expiration", text, order)?).map_err(|problem| refusal(problem, text))
+}
+
+/// Converts a time to RFC 3339; without a zone it is UTC. `what` names it in errors.
+pub(super) fn to_rfc3339(what: &str, text: &str, order: Option<DateOrder>) -> Result<String, String> {
+    if let Ok(time) = text.parse::<prost_types::Timestamp>() {
+        return Ok(time.to_string());
+    }
+    // With a zone, but without seconds.
+    if let Ok(time) = text.parse::<jiff::Timestamp>() {
+        return Ok(time.to_string());
+    }
+    let no_time = || refusal(&format!("{what} is not a time in RFC 3339 format"), text);
+    let (day, time) = split(text.strip_suffix(" UTC").unwrap_or(text));
+    let time = time_of(time).ok_or_else(no_time)?;
     let spelled = |day: &Date| if time == Time::midnight() { day.to_string() } else { format!("{day}T{time}Z") };
     match days_of(day, order).as_slice() {
-        [] if !days_of(day, None).is_empty() => Err(refuse("the expiration is not in the order that --dates names")),
-        [] if !readings(day, None).is_empty() => Err(refuse("the year of the expiration needs four digits")),
-        [] => Err(refuse(problem)),
-        [day] => parse_time(&format!("{day}T{time}Z")).map_err(refuse),
+        [] if !days_of(day, None).is_empty() => {
+            Err(refusal(&format!("{what} is not in the order that --dates names"), text))
+        }
+        [] if !readings(day, None).is_empty() => Err(refusal(&format!("the year of {what} needs four digits"), text)),
+        [] => Err(no_time()),
+        [day] => Ok(format!("{day}T{time}Z")),
         [one, other, ..] => Err(format!(
-            "the expiration {text:?} can mean two days: write {} or {}, or import with --dates day-first or month-first",
+            "{what} {text:?} can mean two days: write {} or {}, or import with --dates day-first or month-first",
             spelled(one),
             spelled(other)
         )),
     }
+}
+
+fn refusal(problem: &str, text: &str) -> String {
+    format!("{problem}: {text:?}; write it as 2030-01-01T00:00:00Z")
 }
 
 /// Whether `text` looks like a date, even one that is refused.
@@ -98,6 +112,7 @@ mod tests {
             ("2030-04-03T00:00:00Z", &["2030/4/3", "3-Apr-2030", "Apr 3, 2030", "3 April 2030", "APRIL 3, 2030"]),
             ("2030-04-04T00:00:00Z", &["04/04/2030", "4/4/2030 12:00 AM"]),
             ("2030-12-31T18:05:00Z", &["2030-12-31 18:05", "2030-12-31T18:05", "12/31/2030 6:05\u{202f}pm"]),
+            ("2030-12-31T18:05:00Z", &["2030-12-31T18:05Z", "2030-12-31 19:05+01:00", "31.12.2030 18:05 UTC"]),
             ("2030-12-31T18:05:07Z", &["31.12.2030, 18:05:07", "12/31/2030 6:05:07 PM", "2030-12-31 19:05:07+01:00"]),
         ] {
             for text in texts {

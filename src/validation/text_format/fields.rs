@@ -5,9 +5,10 @@
 //! Object Type` are the same.
 
 use quorate_core::caveat::ValueType;
-use quorate_core::model::{NameError, ObjectRef, Qualifiers, RelationName, SubjectRef, Tuple, TupleKey};
+use quorate_core::model::{NameError, ObjectId, ObjectRef, Qualifiers, RelationName, SubjectRef, Tuple, TupleKey};
 
 use super::dates::{DateOrder, parse_date};
+use super::plain_values;
 use super::relationship_syntax::{
     caveat_use, in_any_language, look_alike_in, parse_object, parse_subject, parse_tuple,
 };
@@ -123,6 +124,78 @@ pub enum FieldError {
     Invalid(String),
 }
 
+/// How the values of fields are read.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct FieldRules {
+    /// The order of day and month, if the user has named one.
+    pub dates: Option<DateOrder>,
+    /// Whether an id may be any text on one line, because the caller escapes it.
+    pub escapes_ids: bool,
+}
+
+impl FieldRules {
+    /// Reads a field with `type:id`.
+    pub(super) fn object(self, text: &str) -> Result<ObjectRef, String> {
+        parse_object(text).or_else(|error| {
+            let (of, id) = text.split_once(':').filter(|_| !text.contains('#')).unwrap_or_default();
+            self.plain_object(of, id, error.to_string())
+        })
+    }
+
+    /// Reads the fields with the type and the id of an object.
+    pub(super) fn object_of(self, of: &str, id: &str) -> Result<ObjectRef, String> {
+        in_any_language(|language| ObjectRef::of(language, of, id))
+            .or_else(|error| self.plain_object(of, id, error.to_string()))
+    }
+
+    /// An object whose id no store takes unless it is escaped. `refusal` says so.
+    fn plain_object(self, of: &str, id: &str, refusal: String) -> Result<ObjectRef, String> {
+        let is_plain = id.trim() == id && id != ObjectId::WILDCARD && !id.contains(char::is_control);
+        let has_id = ValueType::of_name(of).is_none() && ObjectRef::new(of, "a").is_ok();
+        match ObjectRef::kept(of, id).ok().filter(|_| is_plain && has_id) {
+            Some(object) if self.escapes_ids => Ok(object),
+            Some(_) => Err(format!("{refusal}; a store in SpiceDB's language takes it in escaped form (--escape)")),
+            None => Err(refusal),
+        }
+    }
+
+    /// Reads a field with a whole subject.
+    fn subject(self, text: &str) -> Result<SubjectRef, String> {
+        let (of, rest) = text.split_once(':').unwrap_or_default();
+        // The syntax of lines knows no order of dates.
+        let is_time = ValueType::of_name(of) == Some(ValueType::Timestamp) && rest.contains(' ') && !rest.contains('"');
+        match parse_subject(text) {
+            Ok(subject) if !is_time => Ok(subject),
+            Err(error) if rest.is_empty() || rest.starts_with('"') || rest.trim() != rest => Err(error.to_string()),
+            Err(error) if ValueType::of_name(of).is_none() => {
+                let (id, relation) = rest.split_once('#').unwrap_or((rest, ""));
+                let relation = rest.contains('#').then(|| RelationName::new(relation)).transpose();
+                let relation = relation.map_err(|_| error.to_string())?;
+                Ok(SubjectRef { object: self.plain_object(of, id, error.to_string())?, relation })
+            }
+            Ok(_) | Err(_) => self.subject_of(of, rest, ""),
+        }
+    }
+
+    /// Reads the fields with the parts of a subject. A value needs no quotes there.
+    fn subject_of(self, of: &str, text: &str, of_subject: &str) -> Result<SubjectRef, String> {
+        let name = |error: NameError| error.to_string();
+        // `fga tuple read` leaves the relation of a userset in the column of its id.
+        let is_relation = |own: &str| {
+            let is_name = if self.escapes_ids { RelationName::new(own).is_ok() } else { !own.is_empty() };
+            is_name && (of_subject.is_empty() || own == of_subject)
+        };
+        let (id, relation) = text.split_once('#').filter(|(_, own)| is_relation(own)).unwrap_or((text, of_subject));
+        in_any_language(|language| SubjectRef::of(language, of, id, relation)).or_else(|error| {
+            if let Some(value) = ValueType::of_name(of) {
+                return SubjectRef::new(of, &plain_values::spell(value, text, self.dates)?, of_subject).map_err(name);
+            }
+            let relation = SubjectRef::new(of, "a", relation).map_err(|_| error.to_string())?.relation;
+            Ok(SubjectRef { object: self.plain_object(of, id, name(error))?, relation })
+        })
+    }
+}
+
 /// The given parts of one relationship.
 #[derive(Debug, Default)]
 pub struct FieldValues([Option<String>; COUNT]);
@@ -150,14 +223,14 @@ impl FieldValues {
     }
 
     /// Combines the parts into a relationship. Fails if a part is left over: ignoring a condition would grant too much.
-    pub fn into_tuple(mut self, dates: Option<DateOrder>) -> Result<Tuple, FieldError> {
+    pub fn into_tuple(mut self, rules: FieldRules) -> Result<Tuple, FieldError> {
         let whole = self.take(RelationshipField::Relationship);
         let is_whole = whole.is_some();
         let tuple = match whole {
             Some(text) => parse_tuple(&text).map_err(|error| FieldError::Invalid(error.to_string()))?,
             None => Tuple {
-                key: self.key().map_err(FieldError::Invalid)?,
-                qualifiers: self.qualifiers(dates).map_err(FieldError::Invalid)?,
+                key: self.key(rules).map_err(FieldError::Invalid)?,
+                qualifiers: self.qualifiers(rules.dates).map_err(FieldError::Invalid)?,
             },
         };
         let Some((_, (part, names))) = self.0.iter().zip(NAMES).find(|(value, _)| value.is_some()) else {
@@ -171,14 +244,14 @@ impl FieldValues {
         Err(FieldError::Redundant(names[0], other))
     }
 
-    fn key(&mut self) -> Result<TupleKey, String> {
+    fn key(&mut self, rules: FieldRules) -> Result<TupleKey, String> {
         let name = |error: NameError| error.to_string();
         let resource = match self.take(RelationshipField::Resource) {
-            Some(text) => parse_object(&text).map_err(|error| error.to_string())?,
+            Some(text) => rules.object(&text)?,
             None => {
                 let (object_type, id) =
                     self.pair(RelationshipField::ResourceType, RelationshipField::ResourceId, "resource")?;
-                in_any_language(|language| ObjectRef::of(language, &object_type, &id)).map_err(name)?
+                rules.object_of(&object_type, &id)?
             }
         };
         if resource.object_id.is_wildcard() {
@@ -188,25 +261,12 @@ impl FieldValues {
         let relation = in_any_language(|language| RelationName::of(language, &relation)).map_err(name)?;
         let of_subject = self.take(RelationshipField::SubjectRelation).unwrap_or_default();
         let subject = match self.take(RelationshipField::Subject) {
-            Some(text) if of_subject.is_empty() => parse_subject(&text).map_err(|error| error.to_string())?,
-            Some(text) => parse_subject(&format!("{text}#{of_subject}")).map_err(|error| error.to_string())?,
+            Some(text) if of_subject.is_empty() => rules.subject(&text)?,
+            Some(text) => rules.subject(&format!("{text}#{of_subject}"))?,
             None => {
                 let (subject_type, id) =
                     self.pair(RelationshipField::SubjectType, RelationshipField::SubjectId, "subject")?;
-                // A cell needs no quotes around the value of an attribute.
-                let value = ValueType::of_name(&subject_type).and_then(|of| of.spell(&id).ok());
-                // `fga tuple read` leaves the relation of a userset in the column of its id.
-                let (id, relation) = match id.split_once('#') {
-                    Some((id, own)) if !own.is_empty() && (of_subject.is_empty() || own == of_subject) => (id, own),
-                    Some(_) | None => (id.as_str(), of_subject.as_str()),
-                };
-                match in_any_language(|language| SubjectRef::of(language, &subject_type, id, relation)) {
-                    Ok(subject) => subject,
-                    Err(error) => value
-                        .and_then(|id| SubjectRef::new(&subject_type, &id, &of_subject).ok())
-                        .ok_or(error)
-                        .map_err(name)?,
-                }
+                rules.subject_of(&subject_type, &id, &of_subject)?
             }
         };
         Ok(TupleKey { resource, relation, subject })
@@ -251,11 +311,15 @@ mod tests {
     use crate::text_format::relationship_syntax::{RelationshipText, relationship_to_wire};
 
     fn read(parts: &[(&str, &str)]) -> Result<String, String> {
+        read_by(FieldRules::default(), parts)
+    }
+
+    fn read_by(rules: FieldRules, parts: &[(&str, &str)]) -> Result<String, String> {
         let mut all = FieldValues::default();
         for (name, value) in parts {
             all.add(RelationshipField::named(&plain(name)).expect(name), value).map_err(|error| error.to_string())?;
         }
-        all.into_tuple(None)
+        all.into_tuple(rules)
             .map_err(|error| error.to_string())
             .map(|tuple| RelationshipText::from_wire(relationship_to_wire(&tuple)).to_string())
     }
@@ -310,5 +374,38 @@ mod tests {
             let error = read(&parts).expect_err(expected);
             assert!(error.contains(expected), "{parts:?}: {error}");
         }
+    }
+
+    #[test]
+    fn a_field_takes_values_and_ids_to_escape_as_they_are() {
+        let rules = FieldRules { dates: Some(DateOrder::DayFirst), escapes_ids: true };
+        let resource = [("resource", "doc:Q3 plan"), ("relation", "some")];
+        for (subject, expected) in [
+            ("string:Sales North", r#"string:"Sales North""#),
+            ("string:Sales, North; #5 [old]", r#"string:"Sales, North; #5 [old]""#),
+            ("timestamp:03.04.2030 18:00", r#"timestamp:"2030-04-03T18:00:00Z""#),
+            ("user:Bo Lee", "user:Bo Lee"),
+            ("user:urn:bo", "user:urn:bo"),
+            ("group:Sales North#member", "group:Sales North#member"),
+        ] {
+            let (of, id) = subject.split_once(':').expect(subject);
+            for parts in [&[("subject", subject)][..], &[("subject_type", of), ("subject_id", id)]] {
+                let found = read_by(rules, &[&resource[..], parts].concat());
+                assert_eq!(found, Ok(format!("doc:Q3 plan#some@{expected}")), "{parts:?}");
+            }
+        }
+        for (subject, problem) in [
+            ("timestamp:12/31/2030 18:00", "not in the order"),
+            ("int:1 000", "a whole number"),
+            ("user: Bo", "is not valid"),
+            ("user:Bo # left", "is not valid"),
+            ("Bo Lee", "is not a subject"),
+        ] {
+            let error = read_by(rules, &[&resource[..], &[("subject", subject)]].concat()).expect_err(subject);
+            assert!(error.contains(problem), "{subject}: {error}");
+        }
+        let error =
+            read(&[("resource", "doc:1"), ("relation", "some"), ("subject", "user:Bo Lee")]).expect_err("plain");
+        assert!(error.contains("--escape"), "{error}");
     }
 }

@@ -10,4 +10,5 @@ mod fuzz;
 pub mod line_reader;
 pub mod plain_values;
 pub mod relationship_syntax;
+pub mod subject_list;
 pub mod table;

@@ -152,9 +152,7 @@ impl NamingRules {
     pub fn subject(self, text: &str) -> Result<SubjectRef, ReferenceError> {
         let (of, value) = text.split_once(':').unwrap_or_default();
         let id = match plain_values::quoted_id(of, value) {
-            Some(id) => {
-                id.map_err(|error| ReferenceError::Value { text: shorten(text), problem: error.to_string() })?
-            }
+            Some(id) => id.map_err(|problem| ReferenceError::Value { text: shorten(text), problem })?,
             None => match self.named_subject(text) {
                 Ok(subject) => return Ok(subject),
                 Err(error) => plain_values::bare_id(of, value).ok_or(error)?,

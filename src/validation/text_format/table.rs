@@ -9,12 +9,12 @@ use std::io::BufRead;
 use csv_core::{ReadRecordResult, Reader, ReaderBuilder};
 use quorate_core::model::Tuple;
 
-use super::dates::{DateOrder, is_date};
-use super::fields::{FIELD_NAMES, FieldValues, RelationshipField, is_for_people, plain};
+use super::dates::is_date;
+use super::fields::{FIELD_NAMES, FieldRules, FieldValues, RelationshipField, is_for_people, plain};
 use super::line_reader::{LONGEST_LINE, LineError, Records, is_comment, read_line};
 use super::relationship_syntax::NamingRules;
 
-const DIVIDERS: [u8; 4] = [b',', b';', b'\t', b'|'];
+pub(super) const DIVIDERS: [u8; 4] = [b',', b';', b'\t', b'|'];
 /// The maximum number of lines above the header.
 const MAX_TITLES: u64 = 50;
 
@@ -22,7 +22,7 @@ const MAX_TITLES: u64 = 50;
 pub struct Table<R> {
     rows: Rows<R>,
     skip: u64,
-    dates: Option<DateOrder>,
+    rules: FieldRules,
     columns: Option<Columns>,
 }
 
@@ -37,13 +37,13 @@ impl<R: BufRead> Table<R> {
     /// Reads the rows after the first `skip` lines and the header.
     pub fn new(input: R, skip: u64) -> Self {
         let rows = Rows { input, divider: None, first: 0, line: 0, bytes: 0, text: Vec::new() };
-        Self { rows, skip, dates: None, columns: None }
+        Self { rows, skip, rules: FieldRules::default(), columns: None }
     }
 
-    /// Reads dates in this order, if one is named.
+    /// Reads the cells by these rules.
     #[must_use]
-    pub fn with_dates(self, dates: Option<DateOrder>) -> Self {
-        Self { dates, ..self }
+    pub fn with_rules(self, rules: FieldRules) -> Self {
+        Self { rules, ..self }
     }
 
     /// Reads up to the header, and returns the columns. The flag is true if there is no header: then the current row
@@ -129,7 +129,7 @@ impl<R: BufRead> Records for Table<R> {
             let parts = columns.read(text).map_err(|problem| LineError::Record { line, problem })?;
             if !parts.is_empty() {
                 return parts
-                    .into_tuple(self.dates)
+                    .into_tuple(self.rules)
                     .map(|tuple| Some((line, tuple)))
                     .map_err(|error| LineError::Record { line, problem: error.to_string() });
             }
@@ -150,7 +150,7 @@ fn is_number(cell: &str) -> bool {
 }
 
 /// Whether a cell is a long number as spreadsheets save it, such as `1.23457E+11`. Its last digits are gone.
-fn is_shortened(cell: &str) -> bool {
+pub(super) fn is_shortened(cell: &str) -> bool {
     let Some((digits, exponent)) = cell.trim().split_once("E+") else { return false };
     let (first, more) = digits.split_once(['.', ',']).unwrap_or((digits, ""));
     first.len() == 1 && exponent.len() == 2 && [first, more, exponent].into_iter().all(is_number)
@@ -158,7 +158,7 @@ fn is_shortened(cell: &str) -> bool {
 
 /// Whether a line only separates others, as below the header of a table in Markdown or in a terminal, or counts them, as
 /// psql does at the end: `(2 rows)`.
-fn is_rule(text: &str) -> bool {
+pub(super) fn is_rule(text: &str) -> bool {
     let text = text.trim();
     let count = text.strip_prefix('(').and_then(|text| text.strip_suffix(')')).and_then(|text| text.split_once(' '));
     let is_count = |(number, rows): (&str, &str)| is_number(number) && rows.chars().all(char::is_alphabetic);
@@ -291,18 +291,18 @@ impl CellState {
 }
 
 /// Splits a row into cells.
-struct Cells {
+pub(super) struct Cells {
     reader: Reader,
     text: Vec<u8>,
     ends: Vec<usize>,
 }
 
 impl Cells {
-    fn new(divider: u8) -> Self {
+    pub(super) fn new(divider: u8) -> Self {
         Self { reader: ReaderBuilder::new().delimiter(divider).build(), text: Vec::new(), ends: Vec::new() }
     }
 
-    fn cut(&mut self, row: &[u8]) -> impl Iterator<Item = &str> {
+    pub(super) fn cut(&mut self, row: &[u8]) -> impl Iterator<Item = &str> {
         // No cell is longer than the row, and a row has at most one more cell than bytes.
         self.text.resize(row.len() + 1, 0);
         self.ends.resize(row.len() + 2, 0);

@@ -1,10 +1,12 @@
 //! An edge decides by attributes as a node does, and by a replaced value as soon as its write is enforced.
 
+use std::collections::BTreeSet;
+
 use super::enforce;
 use super::process::Edge;
 use crate::attributes::SCHEMA;
 use crate::harness::wire::authzed::LookupSubjectsRequest;
-use crate::harness::{Cluster, check_item, fully, touch};
+use crate::harness::{Cluster, KEY, SETTLE_LIMIT, check_item, fully, run, touch};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_edge_follows_the_values_of_subjects_and_objects() {
@@ -35,4 +37,46 @@ async fn an_edge_follows_the_values_of_subjects_and_objects() {
     let mut found = edge.client.permissions.clone().lookup_subjects(request).await.expect("it begins").into_inner();
     let first = found.message().await.expect("it goes on").and_then(|found| found.subject);
     assert_eq!(first.map(|subject| subject.subject_object_id).as_deref(), Some("ann"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sets_lead_lists_and_a_list_that_nothing_leads_says_so() {
+    let cluster = Cluster::form(1).await;
+    let node = cluster.client(0);
+    let schema = r#"use attributes
+        caveat among(one string, all list<string>) { one in all }
+        definition user { attribute teams: set<string>; attribute admin: bool }
+        definition document {
+            relation viewer: user
+            attribute team: string
+            attribute labels: set<string> = []
+            permission read = among(team, subject.teams)
+            permission audit = among(team, context.teams)
+            permission browse = among("private", labels)
+            permission view = viewer - among("private", labels)
+            permission manage = viewer + subject.admin
+        }"#;
+    node.write_schema(schema).await.expect("valid");
+    let tuples = "user:ann#teams@string:heart user:ann#teams@string:lung user:ann#admin@bool:true \
+        document:a#team@string:heart document:b#team@string:lung document:c#team@string:skin \
+        document:a#viewer@user:ann document:b#viewer@user:ann document:b#labels@string:private";
+    let zookie = node.write(tuples.split(' ').map(touch)).await.expect("valid").token;
+    let edge = Edge::start(&cluster).await;
+    for (endpoint, key) in [(&cluster.nodes[0].client_address, KEY), (&edge.address, "asks")] {
+        for (permission, expected, is_of_known_objects) in [
+            ("read", "a b", false),
+            ("audit", "c", false),
+            ("browse", "b", false),
+            ("view", "a", false),
+            ("manage", "a b c", true),
+        ] {
+            let command = format!(
+                r#"permission lookup-resources document {permission} user:ann --context {{"teams":["skin"]}} --zookie {zookie} --endpoint {endpoint} --key {key}"#
+            );
+            let ran = run(&Vec::from_iter(command.split(' ')), SETTLE_LIMIT).await;
+            let found: BTreeSet<_> = ran.out.lines().filter_map(|line| line.strip_prefix("document:")).collect();
+            assert_eq!((ran.code, found), (Some(0), expected.split(' ').collect()), "{command}: {ran:?}");
+            assert_eq!(ran.err.contains("cannot be named"), is_of_known_objects, "{command}: {ran:?}");
+        }
+    }
 }

@@ -48,6 +48,7 @@ async fn no_edge_goes_on_from_a_history_that_the_cluster_has_lost() {
         Edge::follow(&relay.address, KEY, &ASKS),
     );
     let (stopped, ahead_below, stopped_below) = tokio::join!(stopped.stop(), ahead_below.stop(), stopped_below.stop());
+    let mutant = Edge::mutate(Edge::follow(&address, KEY, &ASKS).await.stop().await, "edge-proves-no-history");
     cable.cut();
     cluster.nodes[0].kill();
     put_back(&image, &cluster.nodes[0].data);
@@ -73,4 +74,6 @@ async fn no_edge_goes_on_from_a_history_that_the_cluster_has_lost() {
         restart(stopped_below, &relay.address, true),
         restart(own, &address, false)
     );
+    let mutant = Edge::in_folder(mutant, &address, KEY, &ASKS).await.ready().await;
+    assert_eq!(mutant.allows(LOST_QUESTION).await, Ok(true), "the bug shows: {}", mutant.log());
 }

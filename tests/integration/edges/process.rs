@@ -39,7 +39,13 @@ impl Edge {
         Self::in_folder(home, endpoint, key, flags).await.ready().await
     }
 
-    /// The same in the folder of another edge, as soon as it listens.
+    /// Gives the next edges in this folder a deliberate bug.
+    pub(crate) fn mutate(home: TempDir, mutant: &str) -> TempDir {
+        fs::write(home.path().join("mutant"), mutant).expect("writable");
+        home
+    }
+
+    /// Like [`Self::follow`] in the folder of another edge, as soon as it listens.
     pub(crate) async fn in_folder(home: TempDir, endpoint: &str, key: &str, flags: &[&str]) -> Self {
         let mut command = binary();
         command.args(["edge", "run", "--exit-with-parent", "--name", "beside", "--listen", "127.0.0.1:0"]);
@@ -47,6 +53,7 @@ impl Edge {
         command.arg("--folder").arg(home.path().join("copy")).arg("--rules").arg(home.path().join("rules.toml"));
         // With this file, a test sets the edge's clock ahead.
         command.envs(Some(("QUORATE_CLOCK_AHEAD_FILE", home.path().join("clock"))).filter(|(_, file)| file.exists()));
+        command.envs(fs::read_to_string(home.path().join("mutant")).map(|name| ("QUORATE_MUTANT", name)));
         let create = |name: &str| File::create(home.path().join(name)).expect("writable");
         let process = command.stdin(Stdio::piped()).stdout(create("out")).stderr(create("log")).spawn();
         let mut edge = Self {

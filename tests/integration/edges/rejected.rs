@@ -1,10 +1,55 @@
 //! Edges that may go on without their cluster, and that it tells to stop.
 
+use tempfile::TempDir;
 use tonic::Code;
 
 use super::process::Edge;
 use super::{QUESTION, TUPLE, comes_to, key_file_for_followers};
-use crate::harness::{Cluster, KEY, SCHEMA, run_at};
+use crate::harness::{Cluster, KEY, SCHEMA, SETTLE_LIMIT, Settings, eventually, run, run_at, touch};
+
+/// The folders of two edges that have written their copies. The second takes a rejection for an outage.
+async fn sound_and_mutant(endpoint: &str, key: &str, flags: &[&str]) -> (TempDir, TempDir) {
+    let stopped = async || Edge::follow(endpoint, key, flags).await.stop().await;
+    let (sound, mutant) = tokio::join!(stopped(), stopped());
+    (sound, Edge::mutate(mutant, "rejection-is-outage"))
+}
+
+/// Waits until a node has answered `edge` with these words, and returns the edge's answer to the question then.
+async fn answer_after(edge: &Edge, words: &str) -> Result<bool, Code> {
+    eventually(words, SETTLE_LIMIT, async || if edge.log().contains(words) { Ok(()) } else { Err(edge.log()) }).await;
+    edge.allows(QUESTION).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_lacks_the_key_of_an_edge_stops_it_but_an_empty_node_does_not() {
+    const FLAGS: [&str; 4] = ["--client-key", "asks", "--max-staleness", "1h"];
+    let home = tempfile::tempdir().expect("a folder");
+    let keys = home.path().join("keys.toml").display().to_string();
+    let created = run(&["key", "create", "edges", "--scope", "edge,read", "--append-to", &keys], SETTLE_LIMIT).await;
+    let key = created.out.trim();
+    let mut cluster =
+        Cluster::form_with(1, Settings { flags: vec!["--key-file".to_owned(), keys], ..Settings::default() }).await;
+    cluster.client(0).write([touch(TUPLE)]).await.expect("valid");
+    let node = &mut cluster.nodes[0];
+    let (edge, mutant) = sound_and_mutant(&node.client_address, key, &FLAGS).await;
+    let edge = Edge::in_folder(edge, &node.client_address, key, &FLAGS).await.ready().await;
+    let mutant = Edge::in_folder(mutant, &node.client_address, key, &FLAGS).await.ready().await;
+
+    node.stop().await;
+    node.flags.clear();
+    let kept = node.data.with_extension("kept");
+    std::fs::rename(&node.data, &kept).expect("movable");
+    assert_eq!(node.start().await, "waiting");
+    assert_eq!(answer_after(&edge, "not a member of a cluster yet").await, Ok(true));
+    assert!(edge.home.path().join("copy/scope").exists());
+
+    node.stop().await;
+    std::fs::remove_dir_all(&node.data).expect("removable");
+    std::fs::rename(&kept, &node.data).expect("movable");
+    assert_eq!(node.start().await, "member");
+    assert_eq!(answer_after(&edge, "invalid preshared key").await, Err(Code::Unavailable));
+    assert_eq!(answer_after(&mutant, "invalid preshared key").await, Ok(true), "the bug shows");
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_edge_of_a_deleted_store_allows_nothing_nor_do_its_followers_or_its_successor() {
@@ -32,8 +77,14 @@ async fn an_edge_of_a_deleted_store_allows_nothing_nor_do_its_followers_or_its_s
     let (first, away_below, away) = tokio::join!(first.stop(), away_below.stop(), away.stop());
     let with_copy = Edge::in_folder(first, &address, KEY, &FLAGS).await.ready().await;
     assert_eq!(with_copy.allows(QUESTION).await, Ok(true));
+    let (sound, mutant) = sound_and_mutant(&address, KEY, &FLAGS).await;
 
     must(&["store", "delete", "acme"]).await;
+    // These were away, so only the refusal of their streams tells them.
+    for (home, answer) in [(sound, Err(Code::Unavailable)), (mutant, Ok(true))] {
+        let edge = Edge::in_folder(home, &address, KEY, &FLAGS).await;
+        assert_eq!(answer_after(&edge, "(NotFound)").await, answer);
+    }
     let back_below = Edge::in_folder(away_below, &relay.address, KEY, &FLAGS).await;
     for edge in [&relay, &below, &with_copy, &back_below] {
         comes_to(edge, QUESTION, Err(Code::Unavailable)).await;

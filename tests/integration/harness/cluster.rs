@@ -77,6 +77,11 @@ impl Cluster {
         cluster
     }
 
+    /// `size` nodes that have not been started.
+    pub(crate) async fn unstarted(size: usize) -> Self {
+        Self::prepare(size, Settings::default(), None, Some(turn_for(size).await))
+    }
+
     /// Prepares nodes, and starts none. `folder` replaces a temporary folder.
     fn prepare(size: usize, settings: Settings, folder: Option<&Path>, turn: Option<Turn>) -> Self {
         // Below the build folder rather than in a temporary folder, which may live in memory, where a flush costs nothing.

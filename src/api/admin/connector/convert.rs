@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use prost_types::Timestamp;
 use quorate_convert::{from_timestamp, from_tuple, to_tuple};
+use quorate_core::caveat::ValueType;
 use quorate_core::model::{
     Error, ErrorCode, Language, RelationName, RowName, RowVersion, SourceFindings, SourceName, TimestampMs, TypeName,
     TypeRelation,
@@ -191,7 +192,9 @@ fn to_change(language: Language, change: wire::RowChange, remainders: &mut RowRe
     let row = RowName::new(&change.table, &change.key)?;
     let mut remainder = RowRemainder { was_read: true, ..RowRemainder::default() };
     let state = match change.change {
-        Some(Change::Gives(wire::RowGives { relationships, failure })) => {
+        Some(Change::Gives(wire::RowGives { relationships, failure, unknown })) => {
+            remainder.lacks_marks = unknown.is_none() && !failure.is_empty();
+            add_marks(language, unknown, &mut remainder);
             match add_relationships(language, relationships, &mut remainder) {
                 Some(error) => RowUpdate::Fails { reason: error.message },
                 None if failure.is_empty() => RowUpdate::Gives(std::mem::take(&mut remainder.made)),
@@ -199,8 +202,13 @@ fn to_change(language: Language, change: wire::RowChange, remainders: &mut RowRe
             }
         }
         Some(Change::Gone(wire::RowGone {})) => RowUpdate::Gone,
-        Some(Change::Waits(wire::RowWaits { reason })) => RowUpdate::Waits { reason },
-        Some(Change::Fails(wire::RowFails { reason, relationships, uncertain, was_read })) => {
+        Some(Change::Waits(wire::RowWaits { reason, unknown })) => {
+            add_marks(language, unknown, &mut remainder);
+            RowUpdate::Waits { reason }
+        }
+        Some(Change::Fails(wire::RowFails { reason, relationships, uncertain, was_read, unknown })) => {
+            remainder.lacks_marks = unknown.is_none();
+            add_marks(language, unknown, &mut remainder);
             add_relationships(language, uncertain, &mut remainder);
             remainder.uncertain.append(&mut remainder.made);
             add_relationships(language, relationships, &mut remainder);
@@ -209,14 +217,28 @@ fn to_change(language: Language, change: wire::RowChange, remainders: &mut RowRe
         }
         None => return Err(invalid(format!("the change of the row {row} is empty; set one of its fields"))),
     };
-    if matches!(state, RowUpdate::Fails { .. }) {
+    if matches!(state, RowUpdate::Fails { .. }) || remainder.lacks_marks || !remainder.marks.is_empty() {
         remainders.insert(row.clone(), remainder);
     }
     let version = RowVersion { number: change.version, part: change.part };
     Ok(RowChange { row, version, state, content: change.content })
 }
 
-/// Adds relationships as made, and malformed ones as uncertain if their names are valid. Returns the first error.
+fn add_marks(language: Language, unknown: Option<wire::UnknownValues>, remainder: &mut RowRemainder) {
+    let marks = unknown.into_iter().flat_map(|unknown| unknown.marks);
+    remainder.marks.extend(marks.filter_map(|mark| to_tuple(language, Some(mark)).ok()));
+}
+
+/// The mark for a relationship, if its subject may be the value of an attribute.
+fn mark_of(relationship: &Relationship) -> Option<Relationship> {
+    ValueType::of_name(&relationship.subject.as_ref()?.object.as_ref()?.object_type)?;
+    let mut mark = Relationship { optional_caveat: None, optional_expires_at: None, ..relationship.clone() };
+    ValueType::UNKNOWN_ID.clone_into(&mut mark.subject.as_mut()?.object.as_mut()?.object_id);
+    Some(mark)
+}
+
+/// Adds relationships as made; malformed ones as uncertain if their names are valid, or else as marks. Returns the first
+/// error.
 fn add_relationships(
     language: Language,
     relationships: Vec<Relationship>,
@@ -230,10 +252,14 @@ fn add_relationships(
             optional_expires_at: None,
             ..relationship.clone()
         });
+        let mark = mark_of(&relationship);
         match to_tuple(language, Some(relationship)) {
             Ok(tuple) => remainder.made.push(tuple),
             Err(error) => {
-                remainder.uncertain.extend(bare.and_then(|bare| to_tuple(language, Some(bare)).ok()));
+                match bare.and_then(|bare| to_tuple(language, Some(bare)).ok()) {
+                    Some(bare) => remainder.uncertain.push(bare),
+                    None => remainder.marks.extend(mark.and_then(|mark| to_tuple(language, Some(mark)).ok())),
+                }
                 first.get_or_insert(error);
             }
         }

@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn a_conditional_decision_says_what_it_lacks() {
-        let recipient = ProofRecipient { binding: &KeyBinding::default(), form: ProofForm::Trace };
+        let recipient = ProofRecipient { binding: &KeyBinding::unlimited(), form: ProofForm::Trace };
         let missing = vec!["one".to_owned(), "two".to_owned()];
         let answer =
             |decision| CheckAnswer { answer: ItemAnswer { decision, explained: None }, zookie: ZOOKIE, raised: None };
@@ -115,7 +115,7 @@ mod tests {
         let no_such = Err(Error::new(ErrorCode::UnknownRelation, "no such"));
         let answers = vec![answered(Decision::Allowed), no_such, answered(Decision::Denied)];
         let answer = BulkCheckAnswer { answers, zookie: ZOOKIE, raised: None };
-        let recipient = ProofRecipient { binding: &KeyBinding::default(), form: ProofForm::Trace };
+        let recipient = ProofRecipient { binding: &KeyBinding::unlimited(), form: ProofForm::Trace };
         let pairs = from_bulk_check(vec![item("first"), item("second"), item("third")], answer, recipient).pairs;
         let shown: Vec<_> = pairs
             .into_iter()

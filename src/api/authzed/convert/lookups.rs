@@ -40,14 +40,16 @@ pub(in crate::authzed) fn to_lookup_resources(
     })
 }
 
-/// A lookup of subjects. As in SpiceDB, there are no limits and no cursors.
+/// A lookup of subjects, with the limit and the cursor of its page.
 pub(in crate::authzed) fn to_lookup_subjects(
     language: Language,
     request: wire::LookupSubjectsRequest,
     contextual: Vec<Tuple>,
-) -> Result<LookupSubjects, Error> {
+) -> Result<(LookupSubjects, usize, Option<String>), Error> {
     let (question, context, wildcards) = to_subject_question(language, &request)?;
-    Ok(LookupSubjects { consistency: to_consistency(request.consistency)?, question, context, wildcards, contextual })
+    let lookup =
+        LookupSubjects { consistency: to_consistency(request.consistency)?, question, context, wildcards, contextual };
+    Ok((lookup, to_limit(request.optional_concrete_limit), request.optional_cursor.map(|cursor| cursor.token)))
 }
 
 /// One message of the answer to a lookup of resources. `zookie` is the token, which all messages share.

@@ -5,7 +5,7 @@ import { code, count, fillWith, h, quiet } from "./dom.js";
 import { check, decisionOf } from "./explain.js";
 import { askAt, contextOf, errorNotice, isPast, namesOf, peopleIn, questionForm, stateText, whenOf } from "./form.js";
 import { linkTo } from "./link.js";
-import { objectLink, objectOf, subjectOf, typeOf } from "./names.js";
+import { inPlain, objectLink, objectOf, subjectOf, typeOf } from "./names.js";
 import { nothing, paged } from "./pager.js";
 import { explanationOf, proofTree, suspension } from "./proof.js";
 import { recordsOf } from "./records.js";
@@ -57,7 +57,7 @@ function row(name, question, zookie, signal, tags, more) {
     const failed = (error) => ((isKnown = false), errorNotice(error));
     fillWith(body, more, await way(question, zookie, name, signal).catch(failed));
   };
-  return h("details", { class: "entry", "data-name": name, ontoggle: open }, h("summary", {}, code(name), tags), body);
+  return h("details", { class: "entry", "data-name": name, ontoggle: open }, h("summary", {}, code(name), inPlain(name), tags), body);
 }
 
 function exceptions(type, excluded, when) {

@@ -101,7 +101,7 @@ function direction(verb, judgement, load) {
   const { example } = judgement;
   const line = (kind, bold, rest) => h("div", { class: `direction ${kind}`, "data-direction": verb }, h("p", {}, h("b", {}, bold), rest), groundsOf(judgement, load));
   if (example?.onlyUnacceptedUsersets) return line("open", `${verb} more only for usersets that no relation accepts`, "; nothing more for all others (proved)");
-  if (example) return line(tone, `${verb} more`);
+  if (example) return line(tone, `${verb} more`, example.openForObjects ? "; not proved for other subjects" : "");
   return line(tone, `${label}: `, isProved(judgement) ? `${verb} nothing more` : `whether it ${verb} more`);
 }
 

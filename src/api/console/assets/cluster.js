@@ -137,7 +137,8 @@ function problems({ problems: all }) {
 function draw(look, history) {
   const leader = look.leader === undefined ? "no leader is known" : `node ${look.leader} leads`;
   const lead = look.isMember ? `Term ${look.term}, ${leader}, as reported by node ${look.asked}.` : "This node is new: it has not joined a cluster yet.";
-  return [h("h1", {}, "Cluster ", code(look.lineage)), h("p", { class: "lead" }, lead), problems(look), look.isMember && [summary(look, history), map(look)]];
+  const backups = look.backups.map(({ place, index, lagMs }) => ` The backup to ${place} ${Number(index) ? `is ${Math.round((lagMs ?? 0) / 1000)} s behind` : "has no base yet"}.`);
+  return [h("h1", {}, "Cluster ", code(look.lineage)), h("p", { class: "lead" }, lead + backups.join("")), problems(look), look.isMember && [summary(look, history), map(look)]];
 }
 
 /** The page; what `watch` gives it is drawn for as long as it is shown. */

@@ -1,5 +1,4 @@
-// Elements out of values. Text is only ever set as text: nothing here, and nothing that uses it, can make markup of a
-// name.
+// Elements out of values. Text is only ever set as text, so no name can become markup.
 
 const SVG = "http://www.w3.org/2000/svg";
 
@@ -23,13 +22,10 @@ function append(element, children) {
 /** An HTML element: `h("p", { class: "quiet", onclick: … }, "text", element, [more])`. */
 export const h = (tag, attributes, ...children) => fill(document.createElement(tag), attributes, children);
 
-/** An SVG element. */
 export const s = (tag, attributes, ...children) => fill(document.createElementNS(SVG, tag), attributes, children);
 
-/** Code, or a name. */
 export const code = (...children) => h("code", {}, children);
 
-/** An element that recedes. */
 export const quiet = (tag, ...children) => h(tag, { class: "quiet" }, children);
 
 /** What went wrong; screen readers announce it. */
@@ -38,13 +34,12 @@ export const alarm = (...children) => h("p", { class: "notice bad", role: "alert
 /** A message, with the names that stand in backticks as code. */
 export const quoted = (message) => message.split(/`([^`]+)`/).map((piece, at) => (at % 2 ? code(piece) : piece));
 
-/** Replaces the children of an element. */
 export function fillWith(element, ...children) {
   element.replaceChildren();
   append(element, children);
 }
 
-/** Makes `old` like `fresh` with as few changes as possible: a selection or the focus in what stays the same is kept. */
+/** Makes `old` like `fresh` with few changes, which keeps selection and focus. */
 export function morph(old, fresh) {
   if (old.nodeType !== fresh.nodeType || old.nodeName !== fresh.nodeName) {
     old.replaceWith(fresh);
@@ -65,7 +60,7 @@ export function morph(old, fresh) {
 
 const LONG = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 
-/** A whole number for people: 12,345. */
+/** 12,345. */
 export const count = (value) => LONG.format(value);
 
 /** A number of the API, which sends long ones as text, and omits 0. */
@@ -74,20 +69,19 @@ export const number = (text) => Number(text ?? 0);
 /** 1 problem, 2 problems. */
 export const counted = (value, noun) => `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
 
-/** A share: 37%. */
 export const percent = (value) => `${Math.round(value * 100)}%`;
 
-/** Something for each second: 0, 0.4, 37, 1,200. */
+/** A rate: 0, 0.4, 37, 1,200. */
 export const rate = (value) => (value >= 10 || value === 0 ? count(value) : value.toFixed(1));
 
-/** A duration in milliseconds: 80 ms, 1.4 s, 3 min. */
+/** 80 ms, 1.4 s, 3 min. */
 export function span(ms) {
   if (ms < 1000) return `${Math.round(ms)} ms`;
   if (ms < 120_000) return `${(ms / 1000).toFixed(1)} s`;
   return `${Math.round(ms / 60_000)} min`;
 }
 
-/** A size: 340 MiB, 1.2 GiB. */
+/** 340 MiB, 1.2 GiB. */
 export function bytes(value) {
   const power = Math.min(4, Math.floor(Math.log2(Math.max(1, value)) / 10));
   const size = value / 1024 ** power;

@@ -2,7 +2,7 @@
 
 import { code, h } from "./dom.js";
 import { linkTo } from "./link.js";
-import { plain } from "./values.js";
+import { isValueType, plain, unescaped } from "./values.js";
 
 export function objectOf(text, what) {
   const colon = text.indexOf(":");
@@ -22,11 +22,17 @@ export const objectText = ({ objectType, objectId }) => `${objectType}:${objectI
 
 export const subjectText = ({ object, optionalRelation }) => `${objectText(object)}${optionalRelation ? `#${optionalRelation}` : ""}`;
 
-/** A relationship as the command line writes it. */
 export const relationshipText = (it) => `${objectText(it.resource)}#${it.relation}@${subjectText(it.subject)}`;
 
+/** What stands beside an escaped id. */
+export function inPlain(text) {
+  const id = /:([\w/|+=-]+)(#|$)/.exec(text)?.[1] ?? "";
+  const said = unescaped(id) ?? id;
+  return said !== id && !/\p{C}/u.test(said) && !isValueType(typeOf(text)) && h("bdi", { class: "tag" }, said);
+}
+
 /** An object or subject that leads to its relationships, in the state that `when` names. */
-export const objectLink = (text, when = {}) => h("a", { href: linkTo("relationships", { object: plain(text.split("#")[0]), ...when }) }, plain(text));
+export const objectLink = (text, when = {}) => [h("a", { href: linkTo("relationships", { object: plain(text.split("#")[0]), ...when }) }, plain(text)), inPlain(text)];
 
 /** The text of a relationship, with a link at each end. */
 export function linked(text, when) {
@@ -34,7 +40,6 @@ export function linked(text, when) {
   return code(resource ? [objectLink(resource, when), h("wbr"), relation, h("wbr"), objectLink(subject, when)] : text);
 }
 
-/** The caveat and the expiration of a relationship. */
 export function qualifiers({ optionalCaveat: caveat, optionalExpiresAt: end }) {
   const context = caveat?.context && Object.keys(caveat.context).length > 0 ? ` ${JSON.stringify(caveat.context)}` : "";
   return [

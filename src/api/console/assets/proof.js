@@ -1,7 +1,7 @@
 // The explanation of a check as a tree, from the `quorate.v1.Explanation` in its answer.
 
 import { code, h, quiet } from "./dom.js";
-import { linked, objectText, relationshipText, subjectText } from "./names.js";
+import { inPlain, linked, objectText, relationshipText, subjectText } from "./names.js";
 import { author, timeText } from "./records.js";
 
 const GLYPHS = { yes: "✓", no: "✕", open: "?" };
@@ -85,7 +85,7 @@ function branch(step, options, lastNote) {
   const below = proof.steps.filter((one) => one.proof && (!options.isWay || outcome(one.proof) !== "no"));
   const own = [step, ...proof.steps.filter((one) => !one.proof)].flatMap((one) => notes(one, options));
   const said = [...own, proof.shownBefore && remark("shown before"), proof.redacted && remark(REDACTED), lastNote].filter(Boolean);
-  const name = [h("span", { class: `glyph ${came}`, role: "img", "aria-label": WORDS[came] }, GLYPHS[came]), h("code", { class: "question" }, objectText(proof.resource), h("wbr"), h("b", {}, `#${proof.permission}`)), isExcluded(step) && h("span", { class: came === "no" ? "tag" : "tag no" }, came === "no" ? "would deny" : "denies")];
+  const name = [h("span", { class: `glyph ${came}`, role: "img", "aria-label": WORDS[came] }, GLYPHS[came]), h("code", { class: "question" }, objectText(proof.resource), h("wbr"), h("b", {}, `#${proof.permission}`)), inPlain(objectText(proof.resource)), isExcluded(step) && h("span", { class: came === "no" ? "tag" : "tag no" }, came === "no" ? "would deny" : "denies")];
   const body = [
     said.length > 0 && h("ul", { class: "notes" }, said),
     condition && !below.some((one) => sameCondition(one.proof.condition, condition)) && conditionLine(condition, came),

@@ -82,6 +82,7 @@ function digest(overview, taken) {
     leader: leader?.nodeId ?? (asked.leaderId !== "0" && !failures.has(asked.leaderId) ? asked.leaderId : undefined),
     committed,
     localRegions: (leader ?? asked).localReads?.regions ?? [],
+    backups: (leader ?? asked).backups ?? [],
     awaited,
     nodes,
     quarrel: quarrel(nodes),

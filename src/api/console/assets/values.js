@@ -7,7 +7,6 @@ let hasAttributes = false;
 /** Whether a type could be one of values. Only the schema's text tells: without `use attributes`, these are ordinary names. */
 export const mayBeValueType = (type) => TYPES.has(type);
 
-/** Takes note of the schema that pages show. */
 export const noteSchema = (text) => (hasAttributes = /^\s*use\s+attributes\b/m.test(text));
 
 export const isValueType = (type) => hasAttributes && TYPES.has(type);
@@ -16,16 +15,18 @@ export const isAttribute = (relation) => isValueType(relation.subjectTypes?.[0]?
 
 const halves = (text) => /^([^:]*):?(.*)$/s.exec(text).slice(1);
 
+export function unescaped(id) {
+  try {
+    return decodeURIComponent(id.replace(/=(?=[0-9A-F]{2})/g, "%"));
+  } catch {}
+}
+
 /** `type:id` for people. Anything but a value stays as it is. */
 export function plain(text) {
   const [type, id] = halves(text);
-  if (!isValueType(type) || !id) return text;
-  try {
-    const value = id === "=" ? "" : decodeURIComponent(id.replaceAll("=", "%"));
-    return `${type}:${/^[\w./|+:-]+$/.test(value) ? value : JSON.stringify(value)}`;
-  } catch {
-    return text;
-  }
+  const value = id === "=" ? "" : unescaped(id);
+  if (!isValueType(type) || !id || value === undefined || id === "=unknown") return text;
+  return `${type}:${/^[\w./|+:-]+$/.test(value) ? value : JSON.stringify(value)}`;
 }
 
 /** `type:id` from what people type. A valid id is taken as it stands. */

@@ -12,6 +12,8 @@ use quorate_audit::{
 use quorate_cli_common::duration::parse_duration;
 use quorate_core::caveat::ValueType;
 use quorate_core::model::{escape_id, unescape_id};
+use quorate_core::text_encoding::unescape_name;
+use quorate_validation::text_format::plain_values::value_id;
 
 /// The calls that change which schema decides, and the actions that the trail has for them.
 const SCHEMA_METHODS: [&str; 7] = [
@@ -35,7 +37,7 @@ pub(super) struct Query {
     #[arg(long, value_name = "NAME")]
     permission: Option<String>,
     /// Only this subject, or all of a type: user:tom, group:finance#member, user
-    #[arg(long, value_name = "SUBJECT")]
+    #[arg(long, value_name = "SUBJECT", value_parser = parse_subject)]
     subject: Option<String>,
     /// Only checks with this answer; denied includes all that were not allowed
     #[arg(long, value_name = "ANSWER", value_parser = ["allowed", "denied"])]
@@ -70,7 +72,22 @@ pub(super) struct Query {
 }
 
 fn parse_object(text: &str) -> Result<String, &'static str> {
-    if text.contains('#') { Err("write TYPE:ID or TYPE; the permission has its own flag") } else { Ok(text.to_owned()) }
+    if text.contains('#') {
+        Err("write TYPE:ID or TYPE; the permission has its own flag")
+    } else {
+        Ok(unescape_name(text).into_owned())
+    }
+}
+
+fn parse_subject(text: &str) -> Result<String, std::convert::Infallible> {
+    // A value in quotes has the escapes of JSON.
+    Ok(if text.ends_with('"') { text.to_owned() } else { unescape_name(text).into_owned() })
+}
+
+/// The type and the id of `subject`, if it can be the value of an attribute. A log has no schema that would say so.
+fn as_value(subject: &str) -> Option<(&str, String)> {
+    let (of, text) = subject.split_once(':')?;
+    Some((of, value_id(ValueType::of_name(of)?, text, None).ok()?))
 }
 
 fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
@@ -161,12 +178,12 @@ impl Query {
         // JSON writes other characters in several ways.
         let is_plain = |wanted: &str| wanted.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"\\/".contains(&byte));
         let has = |wanted: &Option<String>| wanted.as_deref().is_none_or(|it| !is_plain(it) || text.contains(it));
-        // All spellings of an id begin alike.
+        // All spellings of an id begin alike; those of a value share only the type.
         let names = |wanted: &Option<String>| {
             let is_other = |c: char| !c.is_ascii_alphanumeric() && !":_|-+".contains(c);
             wanted
                 .as_deref()
-                .and_then(|name| name.split(is_other).next())
+                .and_then(|name| if is_value(name) { name.split(':').next() } else { name.split(is_other).next() })
                 .is_none_or(|beginning| text.contains(beginning))
         };
         let is_about_all = || text.contains(":*") || text.split('@').skip(1).any(is_value);
@@ -205,7 +222,9 @@ impl Query {
     }
 
     fn matches_subject(&self, subject: &str) -> bool {
-        self.subject.as_deref().is_none_or(|wanted| is_within(subject, wanted))
+        self.subject.as_deref().is_none_or(|wanted| {
+            is_within(subject, wanted) || as_value(wanted).is_some_and(|(of, id)| subject == format!("{of}:{id}"))
+        })
     }
 
     /// Whether a question or a relationship is wanted.
@@ -256,7 +275,10 @@ impl Query {
                 .is_none_or(|(prefix, id)| spellings(id).iter().any(|id| id.starts_with(prefix)))
             && fits(filter.relation.as_deref(), self.permission.as_deref())
             && filter.subject.as_ref().is_none_or(|subject| {
-                fits(Some(&subject.subject_type), subject_type) && fits_id(subject.subject_id.as_deref(), subject_id)
+                let id = subject.subject_id.as_deref();
+                let value = self.subject.as_deref().and_then(as_value);
+                fits(Some(&subject.subject_type), subject_type)
+                    && (fits_id(id, subject_id) || value.is_some_and(|(_, value)| id == Some(&value)))
             })
     }
 
@@ -485,6 +507,28 @@ mod tests {
             }
             let line = json!({ "kind": "trail", "relationships": [format!("touch {name}#manager@user:ann")] });
             assert_eq!(found(&about(&format!("user:{wanted}"), ""), &line).len(), 1, "{wanted} in {line}");
+        }
+    }
+
+    #[test]
+    fn a_value_is_found_in_each_spelling() {
+        for (of, id, spellings) in [
+            ("string", "R=26D=20=231", &["R=26D=20=231", "R&D #1", "\"R&D #1\""][..]),
+            ("bool", "true", &["true", "TRUE"]),
+            ("double", "1=2E5", &["1.50", "\"1.5\""]),
+            ("timestamp", "2030-12-31T00=3A00=3A00Z", &["31.12.2030", "2030-12-31T01:00:00+01:00"]),
+        ] {
+            for (stored, count) in [(id, 1), ("0", 0)] {
+                for what in [
+                    json!({ "relationships": [format!("touch user:ann#some@{of}:{stored}")] }),
+                    json!({ "delete": { "subject": { "subject_type": of, "subject_id": stored } } }),
+                ] {
+                    let line = json!({ "what": what });
+                    for text in spellings {
+                        assert_eq!(found(&about("", &format!("{of}:{text}")), &line).len(), count, "{text} in {line}");
+                    }
+                }
+            }
         }
     }
 

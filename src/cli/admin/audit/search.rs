@@ -122,11 +122,9 @@ impl Matches {
             // A gap has the time at which it was noticed. Its changes may be of any earlier one.
             if query.since.is_none_or(|since| time >= since) {
                 self.trail_gap_count += 1;
-                let text = format!(
-                    "{place}: the trail has a gap from index {} to {}",
-                    gap.previous.saturating_add(1),
-                    gap.index
-                );
+                let lacking =
+                    || format!("the trail has a gap from index {} to {}", gap.previous.saturating_add(1), gap.index);
+                let text = format!("{place}: {}", gap.replaced_history().unwrap_or_else(lacking));
                 self.trail_gaps.extend((self.trail_gaps.len() < MAX_GAPS).then_some(text));
             }
             return Some(());

@@ -108,7 +108,8 @@ impl Trail {
                 digest,
                 place: place.clone(),
             });
-            let text = format!("{place}: the trail states a gap from index {first} to {}", line.index);
+            let lacking = || format!("the trail states a gap from index {first} to {}", line.index);
+            let text = format!("{place}: {}", line.replaced_history().unwrap_or_else(lacking));
             self.findings.push(Finding::at(Severity::Note, "gap", place, text));
         } else {
             let lines = self.lineages.entry(line.lineage.clone()).or_default();

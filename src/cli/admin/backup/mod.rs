@@ -1,17 +1,23 @@
-//! `quorate backup`: creates and manages backups of a running cluster. They are kept in a repository, a folder that
-//! several backups share.
+//! `quorate backup`: creates and manages backups of a running cluster. They are kept in a folder or a bucket.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Subcommand;
 use quorate_cli_common::failure::{Exit, Failure};
-use quorate_cli_common::output::{Output, print_answer, table};
+use quorate_cli_common::output::print_answer;
 use serde_json::json;
 
-use crate::backup_folder::{Access, Repository};
+use crate::backup_folder::{Access, Place, Repository, failure};
 
+mod bases;
 mod create;
+mod file_stream;
+mod list;
+mod log_shipping;
+mod retention;
+mod run;
+mod upload;
 mod verify;
 
 /// The arguments of `quorate backup`.
@@ -23,14 +29,18 @@ pub struct BackupArgs {
 
 #[derive(Debug, Subcommand)]
 enum BackupCommand {
-    /// Back up all data of a node; files of earlier backups are not copied again
+    /// Back up continuously, so that any moment can be restored
+    Run(Box<run::RunArgs>),
+    /// Back up all data of a node to a folder or a bucket
     Create(Box<create::CreateArgs>),
-    /// Show the backups in a folder
-    List(ListArgs),
+    /// Show the backups in a folder or a bucket
+    List(list::ListArgs),
     /// Read whole backups, and check that they are complete and undamaged
     Verify(verify::VerifyArgs),
     /// Remove a backup, and the files that no other backup needs
     Remove(RemoveArgs),
+    /// Tell the cluster that a continuous backup has ended for good
+    Forget(Box<run::ForgetArgs>),
 }
 
 impl BackupArgs {
@@ -40,79 +50,22 @@ impl BackupArgs {
         match self.command {
             BackupCommand::Verify(_) => Some("no backup was changed; repeat the command to start again"),
             BackupCommand::Remove(_) => Some("repeat the command to remove the rest"),
-            BackupCommand::Create(_) | BackupCommand::List(_) => None,
+            BackupCommand::Run(_) | BackupCommand::Create(_) | BackupCommand::List(_) | BackupCommand::Forget(_) => {
+                None
+            }
         }
     }
 }
 
 pub(super) async fn run(args: BackupArgs) -> Result<Exit, Failure> {
     match args.command {
+        BackupCommand::Run(args) => run::run(*args).await,
+        BackupCommand::Forget(args) => run::forget(&args).await,
         BackupCommand::Create(args) => create::run(*args).await,
-        BackupCommand::List(args) => list(&args),
-        BackupCommand::Verify(args) => verify::run(&args),
-        BackupCommand::Remove(args) => remove(&args),
+        BackupCommand::List(args) => list::list(&args).await,
+        BackupCommand::Verify(args) => verify::run(&args).await,
+        BackupCommand::Remove(args) => remove(&args).await,
     }
-}
-
-// `quorate backup list`.
-
-const LIST_EXAMPLES: &str = "\
-Examples:
-  quorate backup list /backup/quorate
-  quorate backup list /backup/quorate --json              one document per line
-
-OLDEST is the oldest index that exact reads can use after a restore. TAKEN is the time by the clock of the machine that \
-created the backup. A backup that is marked `stale` may lack writes from long before that time.";
-
-#[derive(Debug, clap::Args)]
-#[command(after_help = LIST_EXAMPLES)]
-pub(super) struct ListArgs {
-    /// Folder with backups
-    #[arg(value_name = "DIR")]
-    dir: PathBuf,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-}
-
-pub(super) fn list(args: &ListArgs) -> Result<Exit, Failure> {
-    let repository = Repository::open(&args.dir, Access::Shared)?;
-    let manifests = repository.manifests()?;
-    let mut output = Output::new();
-    if args.json {
-        for manifest in &manifests {
-            output.json(&json!({
-                "name": manifest.name(),
-                "lineage": format!("{:016x}", manifest.backed_up.lineage),
-                "index": manifest.backed_up.revision.index(),
-                "oldest_index": manifest.oldest.index(),
-                "zookie": manifest.zookie(),
-                "node_id": manifest.node_id,
-                "taken": manifest.created(),
-                "version": manifest.version,
-                "files": manifest.files.len(),
-                "bytes": manifest.bytes(),
-                "stale": repository.is_stale(&manifest.name()),
-            }))?;
-        }
-    } else {
-        let mut rows = table(&["CLUSTER", "INDEX", "OLDEST", "NODE", "TAKEN", "FILES", "BYTES", "NOTE"]);
-        for manifest in &manifests {
-            rows.add_row([
-                format!("{:016x}", manifest.backed_up.lineage),
-                manifest.backed_up.revision.to_string(),
-                manifest.oldest.to_string(),
-                manifest.node_id.to_string(),
-                manifest.created(),
-                manifest.files.len().to_string(),
-                manifest.bytes().to_string(),
-                if repository.is_stale(&manifest.name()) { "stale" } else { "" }.to_owned(),
-            ]);
-        }
-        output.table(&rows)?;
-    }
-    output.flush()?;
-    Ok(Exit::Done)
 }
 
 // `quorate backup remove`.
@@ -121,13 +74,14 @@ const REMOVE_EXAMPLES: &str = "\
 Examples:
   quorate backup remove /backup/quorate --at 1234
 
-Files that other backups in the folder need are kept. Nothing is removed while the manifest of any backup is damaged.";
+In a folder whose backups share files, those that others need are kept, and nothing is removed while the manifest of any \
+backup is damaged. Elsewhere, damaged and unfinished backups can be removed too. No private key is needed.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = REMOVE_EXAMPLES)]
 pub(super) struct RemoveArgs {
-    /// Folder with backups
-    #[arg(value_name = "DIR")]
+    /// Folder or bucket with backups
+    #[arg(value_name = "PLACE")]
     dir: PathBuf,
     /// Index or name of the backup
     #[arg(long, value_name = "INDEX")]
@@ -137,35 +91,44 @@ pub(super) struct RemoveArgs {
     json: bool,
 }
 
-pub(super) fn remove(args: &RemoveArgs) -> Result<Exit, Failure> {
-    let repository = Repository::open(&args.dir, Access::Exclusive)?;
-    let name = repository.pick(Some(&args.at))?.name();
+pub(super) async fn remove(args: &RemoveArgs) -> Result<Exit, Failure> {
+    let place = Place::open(&args.dir, Access::Exclusive).await?;
+    let name = place.catalog().await?.only_name(&args.at)?;
+    let removed = match &place {
+        Place::Repository(repository) => remove_shared(repository, &name)?,
+        Place::Archive(archive) => archive.remove(&name).await.map_err(failure)?,
+    };
+    print_answer(
+        args.json,
+        json!({ "name": name, "removed_files": removed }),
+        format_args!("removed {name}, and {removed} files that no other backup needs"),
+    )
+}
+
+/// Removes a backup that shares files with others, and returns the number of files that went with it.
+fn remove_shared(repository: &Repository, name: &str) -> Result<usize, Failure> {
     // Read all manifests before removing anything: objects that a damaged manifest needs must stay.
     let others = repository.manifests()?.into_iter().filter(|manifest| manifest.name() != name);
     let needed: BTreeSet<[u8; 32]> = others.flat_map(|manifest| manifest.files).map(|file| file.blake3).collect();
-    repository.remove_manifest(&name)?;
+    repository.remove_manifest(name)?;
     let spare: Vec<[u8; 32]> = repository.objects(usize::MAX)?.difference(&needed).copied().collect();
     for hash in &spare {
         repository.remove_object(hash)?;
     }
-    print_answer(
-        args.json,
-        json!({ "name": name, "removed_files": spare.len() }),
-        format_args!("removed {name}, and {} files that no other backup needs", spare.len()),
-    )
+    Ok(spare.len())
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate::raft::BackupInfo;
+    use quorate::raft::{BackupInfo, Lineage};
     use quorate::store::FileEntry;
     use quorate_core::model::Revision;
 
     use super::*;
     use crate::backup_folder::manifest::Manifest;
 
-    #[test]
-    fn what_other_backups_need_stays() {
+    #[tokio::test]
+    async fn what_other_backups_need_stays() {
         let home = tempfile::tempdir().unwrap();
         let dir = home.path().join("backups");
         let repository = Repository::open_or_create(&dir).unwrap();
@@ -184,13 +147,13 @@ mod tests {
         let shared = file("shared");
         let new = file("new");
         for (index, files) in [(5, vec![old.clone(), shared.clone()]), (6, vec![shared.clone(), new.clone()])] {
-            let backed_up = BackupInfo { lineage: 7, revision: Revision::new(index), term: 1, chain: [0; 32] };
+            let backed_up = BackupInfo { lineage: Lineage(7), revision: Revision::new(index), term: 1, chain: [0; 32] };
             let oldest = Revision::new(1);
             let version = "0".to_owned();
             repository.add(&Manifest { backed_up, node_id: 1, oldest, version, created_ms: 0, files }).unwrap();
         }
         drop(repository);
-        remove(&RemoveArgs { dir: dir.clone(), at: "5".to_owned(), json: false }).unwrap();
+        remove(&RemoveArgs { dir: dir.clone(), at: "5".to_owned(), json: false }).await.unwrap();
         let repository = Repository::open(&dir, Access::Shared).unwrap();
         assert_eq!(repository.names().unwrap().len(), 1);
         let kept = repository.objects(usize::MAX).unwrap();

@@ -1,7 +1,8 @@
 //! The manifest of a backup: a line with its checksum, then JSON. Pure, and safe for any input.
 
-use quorate::raft::BackupInfo;
+use quorate::raft::{BackupInfo, Lineage};
 use quorate::store::FileEntry;
+use quorate_backup::{Base, BaseState, Digest, StoredFile};
 use quorate_convert::Zookie;
 use quorate_core::model::{Revision, StoreId};
 use serde::{Deserialize, Serialize};
@@ -24,7 +25,7 @@ pub struct Manifest {
     pub version: String,
     /// The time of the backup by the clock of the machine that created it, in milliseconds since 1970.
     pub created_ms: i64,
-    /// The files. Each is stored as an object that is named after its hash.
+    /// The files.
     pub files: Vec<FileEntry>,
 }
 
@@ -56,9 +57,48 @@ impl Manifest {
         format!("{:016x}-{:020}", self.backed_up.lineage, self.backed_up.revision.index())
     }
 
+    /// Describes a backup of an archive.
+    pub fn of_base(Base { state, files, .. }: &Base) -> Self {
+        let file = |file: &StoredFile| FileEntry {
+            name: file.name.clone(),
+            bytes: file.clear.bytes,
+            blake3: file.clear.blake3.0,
+        };
+        let revision = Revision::new(state.index);
+        Self {
+            backed_up: BackupInfo {
+                lineage: Lineage(state.lineage),
+                revision,
+                term: state.term,
+                chain: state.state_hash.0,
+            },
+            node_id: state.node_id,
+            oldest: Revision::new(state.oldest_index),
+            version: state.version.clone(),
+            created_ms: state.created_ms,
+            files: files.iter().map(file).collect(),
+        }
+    }
+
+    /// Its state, as an archive keeps it.
+    pub fn base_state(&self, is_stale: bool) -> BaseState {
+        BaseState {
+            lineage: self.backed_up.lineage.0,
+            index: self.backed_up.revision.index(),
+            term: self.backed_up.term,
+            state_hash: Digest(self.backed_up.chain),
+            node_id: self.node_id,
+            oldest_index: self.oldest.index(),
+            version: self.version.clone(),
+            created_ms: self.created_ms,
+            stale: is_stale,
+            sequence: 0,
+        }
+    }
+
     /// The zookie of the state in the backup.
     pub fn zookie(&self) -> String {
-        let lineage = self.backed_up.lineage;
+        let lineage = self.backed_up.lineage.0;
         let revision = self.backed_up.revision;
         Zookie { lineage, shard: 0, revision, store: StoreId::DEFAULT }.encode()
     }
@@ -113,7 +153,7 @@ impl Manifest {
         });
         Ok(Self {
             backed_up: BackupInfo {
-                lineage,
+                lineage: Lineage(lineage),
                 revision: Revision::new(record.index),
                 term: record.term,
                 chain: hash(&record.state_hash)?,
@@ -137,7 +177,7 @@ mod tests {
     use super::*;
 
     fn manifest() -> Manifest {
-        let backed_up = BackupInfo { lineage: 0xab, revision: Revision::new(7), term: 3, chain: [9; 32] };
+        let backed_up = BackupInfo { lineage: Lineage(0xab), revision: Revision::new(7), term: 3, chain: [9; 32] };
         let file = |name: &str| FileEntry { name: name.to_owned(), bytes: 5, blake3: [1; 32] };
         let files = vec![file("000001.sst"), file("CURRENT")];
         let version = "0.1.0".to_owned();

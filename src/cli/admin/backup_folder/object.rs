@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use quorate::store::FileEntry;
+use quorate::store::{FileEntry, verify_table};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::file_permissions;
 
@@ -19,6 +19,15 @@ pub fn failed<'a>(doing: &'a str, path: &'a Path) -> impl FnOnce(io::Error) -> F
 /// Makes the entries of a folder durable.
 pub fn sync_folder(path: &Path) -> Result<(), Failure> {
     File::open(path).and_then(|folder| folder.sync_all()).map_err(failed("sync", path))
+}
+
+/// Checks the blocks of `file` at `path`, if it is a table: its hash may have been taken when it was damaged already. Works in a
+/// new folder inside `temporary`.
+pub fn check_blocks(path: &Path, file: &FileEntry, temporary: &Path) -> Result<(), Failure> {
+    if !file.name.ends_with(".sst") {
+        return Ok(());
+    }
+    verify_table(path, &file.name, &temporary.join("blocks")).map_err(|error| Failure::new(error.to_string()))
 }
 
 /// A file that is being received. It is incomplete until [`IncomingFile::finish`].

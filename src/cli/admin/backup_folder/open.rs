@@ -1,56 +1,33 @@
-//! Opens a backup for questions about the past. Nothing in the folder of backups changes, and its tables are not copied:
-//! a temporary folder gives them their names.
+//! Opens a backup for questions about the past, in a temporary folder. Nothing changes where the backups are kept.
 
-use std::os::unix::fs::DirBuilderExt as _;
-use std::path::{Path, PathBuf};
-use std::{fmt, fs};
+use std::fmt;
+use std::path::Path;
 
 use futures::future::LocalBoxFuture;
 use quorate::node::BackupServer;
+use quorate::raft::{BackupState, Replay, RestorePoint};
 use quorate_cli_common::failure::Failure;
-use quorate_cli_common::output::note;
+use quorate_cli_common::output::{note, progress};
 use quorate_cli_common::past::{BackupChoice, ServedBackup};
 use quorate_convert::Zookie;
-use quorate_core::model::TimestampMs;
+use quorate_core::model::{StoreRef, TimestampMs};
 
 use super::manifest::Manifest;
 use super::object::failed;
-use super::{Access, Repository};
+use super::{Access, Backup, Catalog, Moment, Place, Span, TemporaryFolder, private_keys, time_text};
 
 /// A backup that answers as long as this lives.
-struct OpenBackup {
-    server: BackupServer,
+pub struct OpenBackup {
+    /// Where it answers.
+    pub server: BackupServer,
     files: TemporaryFolder,
     /// Keeps others from removing the backup.
-    _repository: Repository,
+    _place: Place,
 }
 
 impl fmt::Debug for OpenBackup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "OpenBackup({})", self.files.0.display())
-    }
-}
-
-/// A folder that is removed when this is dropped.
-pub struct TemporaryFolder(pub PathBuf);
-
-impl TemporaryFolder {
-    /// Creates one in the system's place for them; where there is none, as in some containers, in the repository.
-    pub fn create(repository: &Repository) -> Result<Self, Failure> {
-        let name = format!("quorate-backup-{:016x}", rand::random::<u64>());
-        let create = |parent: PathBuf| {
-            let path = parent.join(&name);
-            fs::DirBuilder::new().mode(0o700).create(&path).map_err(failed("create", &path))?;
-            Ok::<_, Failure>(Self(path))
-        };
-        create(std::env::temp_dir()).or_else(|failure| create(repository.temporary()).map_err(|_| failure))
-    }
-}
-
-impl Drop for TemporaryFolder {
-    fn drop(&mut self) {
-        // What stays is links and a few small files.
-        let _ = fs::remove_dir_all(&self.0);
+        write!(f, "OpenBackup({})", self.files.path().display())
     }
 }
 
@@ -59,53 +36,103 @@ fn taken(manifest: &Manifest) -> TimestampMs {
 }
 
 /// The first backup that was taken after the state.
-fn first_after(manifests: Vec<Manifest>, choice: BackupChoice<'_>) -> Result<Option<Manifest>, Failure> {
-    let all = manifests.into_iter();
-    Ok(match choice {
-        BackupChoice::Time(time) => all.filter(|one| taken(one) >= time).min_by_key(taken),
-        BackupChoice::Zookie(token) => {
-            let Zookie { lineage, revision, .. } =
-                Zookie::decode(token).map_err(|error| Failure::usage(error.to_string()))?;
-            let after = all.filter(|one| one.backed_up.lineage == lineage && one.backed_up.revision >= revision);
-            after.min_by_key(|one| one.backed_up.revision)
+fn first_after(catalog: Catalog, moment: Moment) -> Result<Option<Backup>, Failure> {
+    let all = catalog.into_backups()?.into_iter();
+    Ok(match moment.point {
+        RestorePoint::Latest => None,
+        // The time of a stale backup says nothing about its state.
+        RestorePoint::Time(time) => {
+            all.filter(|one| !one.is_stale && taken(&one.manifest) >= time).min_by_key(|one| taken(&one.manifest))
+        }
+        RestorePoint::Index(revision) => {
+            let after = all.filter(|one| {
+                Some(one.manifest.backed_up.lineage.0) == moment.lineage && one.manifest.backed_up.revision >= revision
+            });
+            after.min_by_key(|one| one.manifest.backed_up.revision)
         }
     })
 }
 
 impl OpenBackup {
-    /// Opens the first backup in `folder` that was taken after the state, and says which one it is.
-    async fn open(folder: &Path, choice: BackupChoice<'_>) -> Result<Self, Failure> {
-        let repository = Repository::open(folder, Access::Shared)?;
-        let mut manifests = repository.manifests()?;
-        // The time of a stale backup says nothing about its state.
-        manifests.retain(|one| matches!(choice, BackupChoice::Zookie(_)) || !repository.is_stale(&one.name()));
-        let Some(manifest) = first_after(manifests, choice)? else {
-            return Err(Failure::new(format!("{} holds no backup from after that state", folder.display()))
-                .hint("ask the cluster, without --backup; `quorate backup list` shows when each was taken"));
+    /// Opens a state at `address`, and says where it comes from: from a base and its log, or else from the history in the first
+    /// backup after it. If a store is to be `copied`, that state of it is the newest one.
+    pub async fn open(
+        address: &Path,
+        key_file: Option<&Path>,
+        moment: Moment,
+        copied: Option<&StoreRef>,
+    ) -> Result<Self, Failure> {
+        let place = Place::open(address, Access::Shared).await?;
+        let catalog = place.catalog().await?;
+        let found = match moment.point {
+            RestorePoint::Latest => Some(Span::latest(&place, &catalog).await?),
+            RestorePoint::Index(_) | RestorePoint::Time(_) => match Span::find(&place, &catalog, moment).await? {
+                None => first_after(catalog, moment)?.map(Span::without_log),
+                found => found,
+            },
         };
-        let files = TemporaryFolder::create(&repository)?;
-        manifest.files.iter().try_for_each(|file| repository.show(file, &files.0))?;
-        let name = manifest.name();
-        let server = BackupServer::start(&files.0, manifest.backed_up, taken(&manifest)).await.map_err(|error| {
+        let Some(span) = found else {
+            return Err(Failure::new(format!("{place} holds no backup from after that state"))
+                .hint("`quorate backup list` shows the times that it has; for a later one, ask the cluster, without --backup, or make a backup now"));
+        };
+        let Backup { name, manifest, .. } = &span.backup;
+        let unreadable = |error: &dyn fmt::Display| {
             Failure::new(format!("the backup {name} cannot be read: {error}")).hint("`quorate backup verify` checks it")
-        })?;
-        note(format_args!("from the backup {name}, taken {}", manifest.created()));
-        // In earlier versions any node gave a backup, also one that was cut off from the others.
-        if matches!(choice, BackupChoice::Time(time) if server.log_time < time) {
-            let last = server.log_time.to_rfc3339();
-            note(format_args!("its last write is of {last}: if its node was behind, it lacks later ones"));
+        };
+        let keys = private_keys(key_file, &span.backup)?;
+        let files = place.temporary_folder()?;
+        let bar = progress(Some(manifest.bytes()));
+        let has_log = !span.log.segments.is_empty();
+        let state = if has_log {
+            let base = files.path().join("base");
+            std::fs::create_dir(&base).map_err(failed("create", &base))?;
+            place.copy(&span.backup, &keys, &base, &bar).await?;
+            bar.finish_and_clear();
+            let mut state =
+                Replay::open(&base, files.path(), manifest.backed_up).map_err(|error| unreadable(&error))?;
+            span.replay(&place, &keys, &mut state, moment.point).await?;
+            state.into_state()
+        } else {
+            place.show(&span.backup, &keys, files.path(), &bar).await?;
+            bar.finish_and_clear();
+            BackupState::open(files.path(), manifest.backed_up)
+        };
+        let state = state.map_err(|error| unreadable(&error))?;
+        let now = match moment.point {
+            RestorePoint::Time(time) if has_log => time,
+            RestorePoint::Index(_) if has_log => state.applied.cluster_time,
+            RestorePoint::Latest | RestorePoint::Index(_) | RestorePoint::Time(_) => TimestampMs(span.until_ms()),
+        };
+        let server = BackupServer::start(state, now, moment.point, copied).await;
+        let server = server.map_err(|error| Failure::new(error.to_string()).at(format_args!("the backup {name}")))?;
+        if has_log {
+            note(format_args!("from the backup {name}, and its log until {}", time_text(now.0)));
+        } else {
+            note(format_args!("from the backup {name}, taken {}", manifest.created()));
+            // In earlier versions any node gave a backup, also one that was cut off from the others.
+            if matches!(moment.point, RestorePoint::Time(time) if server.log_time < time) {
+                let last = server.log_time.to_rfc3339();
+                note(format_args!("its last write is of {last}: if its node was behind, it lacks later ones"));
+            }
         }
-        Ok(Self { server, files, _repository: repository })
+        Ok(Self { server, files, _place: place })
     }
 }
 
-/// Serves the first backup in `folder` that was taken after the state.
+/// Serves a backup at `address` that has the state.
 pub fn open_backup<'a>(
-    folder: &'a Path,
+    address: &'a Path,
+    key_file: Option<&'a Path>,
     choice: BackupChoice<'a>,
 ) -> LocalBoxFuture<'a, Result<ServedBackup, Failure>> {
     Box::pin(async move {
-        let backup = OpenBackup::open(folder, choice).await?;
+        let moment = match choice {
+            BackupChoice::Time(time) => Moment::at(time),
+            BackupChoice::Zookie(token) => {
+                Moment::of(Zookie::decode(token).map_err(|error| Failure::usage(error.to_string()))?)
+            }
+        };
+        let backup = OpenBackup::open(address, key_file, moment, None).await?;
         Ok(ServedBackup {
             endpoint: backup.server.address.to_string(),
             key: backup.server.key.clone(),

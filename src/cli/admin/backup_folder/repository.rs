@@ -1,4 +1,4 @@
-//! A folder of backups.
+//! A folder of backups in clear, which share their files.
 //!
 //! ```text
 //! quorate-backups              marks the folder as a repository; locked while in use
@@ -19,15 +19,15 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use quorate::store::{FileEntry, verify_table};
+use quorate::store::FileEntry;
+use quorate_backup::MARKER;
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::file_permissions;
 use quorate_io::atomic_file::{self, Durability};
 
 use super::manifest::{self, Manifest};
-use super::object::{IncomingFile, failed, read_checked, sync_folder};
+use super::object::{IncomingFile, check_blocks, failed, read_checked, sync_folder};
 
-const MARKER: &str = "quorate-backups";
 const MARKER_TEXT: &str = "backups of quorate, format 1\n";
 const OBJECTS: &str = "objects";
 const BACKUPS: &str = "backups";
@@ -112,6 +112,11 @@ impl Repository {
             }
             Err(TryLockError::Error(error)) => Err(failed("lock", &marker)(error)),
         }
+    }
+
+    /// Where it is.
+    pub fn path(&self) -> &Path {
+        &self.path
     }
 
     /// The folder for incomplete files.
@@ -204,12 +209,6 @@ impl Repository {
         self.stale_mark(name).try_exists().unwrap_or(true)
     }
 
-    /// The name of the stale backup with the latest state of the same cluster, if that is later than `manifest`'s.
-    pub fn later_stale(&self, manifest: &Manifest) -> Result<Option<String>, Failure> {
-        let own = manifest.name();
-        Ok(self.names()?.into_iter().rfind(|name| is_earlier(&own, name) && self.is_stale(name)))
-    }
-
     /// Removes the mark of a backup that is confirmed now, or gone.
     pub fn remove_stale_mark(&self, name: &str) -> Result<(), Failure> {
         remove(&self.stale_mark(name))
@@ -254,47 +253,6 @@ impl Repository {
         self.remove_stale_mark(name)
     }
 
-    /// The most recent backup that is not stale.
-    fn newest(&self) -> Result<Manifest, Failure> {
-        let all = self.names()?;
-        let current = all.iter().filter(|name| !self.is_stale(name));
-        let read: Vec<_> = current.map(|name| (name, self.manifest(name))).collect();
-        let whole = read.iter().filter_map(|(_, manifest)| manifest.as_ref().ok());
-        let newest = whole.max_by_key(|one| (one.created_ms, one.backed_up.revision)).cloned();
-        // A damaged manifest does not matter if its name shows an earlier state of the same cluster.
-        let is_older = |name: &str| newest.as_ref().is_some_and(|newest| is_earlier(name, &newest.name()));
-        if let Some(damaged) = read.into_iter().find_map(|(name, manifest)| manifest.err().filter(|_| !is_older(name)))
-        {
-            return Err(damaged);
-        }
-        newest.ok_or_else(|| match all.is_empty() {
-            true => Failure::new(format!("{} holds no backup", self.path.display())),
-            false => {
-                Failure::new(format!("{} holds only stale backups, which may lack revocations", self.path.display()))
-                    .hint("`quorate backup list` shows them; to use one all the same, name it with --at")
-            }
-        })
-    }
-
-    /// The backup with this index or full name; by default the most recent one that is not stale.
-    pub fn pick(&self, at: Option<&str>) -> Result<Manifest, Failure> {
-        let Some(at) = at else { return self.newest() };
-        let index = at.parse::<u64>().ok();
-        let is_meant = |name: &String| {
-            *name == at
-                || index.is_some_and(|index| name.rsplit('-').next().and_then(|n| n.parse().ok()) == Some(index))
-        };
-        let meant: Vec<String> = self.names()?.into_iter().filter(is_meant).collect();
-        match meant.as_slice() {
-            [name] => self.manifest(name),
-            [] => Err(Failure::new(format!("{} holds no backup at {at}", self.path.display()))
-                .hint("`quorate backup list` shows the existing ones")),
-            several => {
-                Err(Failure::usage(format!("--at {at} matches several backups; name one of {}", several.join(", "))))
-            }
-        }
-    }
-
     /// Checks that the object of a file exists and is undamaged.
     pub fn check(&self, file: &FileEntry) -> Result<(), Failure> {
         read_checked(&self.object(&file.blake3), file, &mut |_| Ok(()))
@@ -303,11 +261,7 @@ impl Repository {
     /// Checks the blocks of a table file, whose hash may have been taken when it was damaged already. Works in a new folder
     /// inside `temporary`.
     pub fn check_blocks(&self, file: &FileEntry, temporary: &Path) -> Result<(), Failure> {
-        if !file.name.ends_with(".sst") {
-            return Ok(());
-        }
-        let verified = verify_table(&self.object(&file.blake3), &file.name, &temporary.join("blocks"));
-        verified.map_err(|error| Failure::new(error.to_string()))
+        check_blocks(&self.object(&file.blake3), file, temporary)
     }
 
     /// Copies a file of a backup to the folder `into`, and verifies its content.
@@ -328,11 +282,6 @@ impl Repository {
         let object = object.canonicalize().map_err(failed("find", &object))?;
         std::os::unix::fs::symlink(object, &path).map_err(failed("create", &path))
     }
-}
-
-/// Whether the backup `name` has an earlier state of the same cluster than the backup `other`.
-fn is_earlier(name: &str, other: &str) -> bool {
-    name.split('-').next() == other.split('-').next() && name < other
 }
 
 /// The names in a folder. Skips names that are not valid text, which this program never creates.
@@ -362,10 +311,11 @@ fn remove(path: &Path) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use quorate::raft::BackupInfo;
+    use quorate::raft::{BackupInfo, Lineage};
     use quorate_core::model::Revision;
 
     use super::*;
+    use crate::backup_folder::Catalog;
 
     fn entry(name: &str, bytes: &[u8]) -> FileEntry {
         FileEntry { name: name.to_owned(), bytes: bytes.len() as u64, blake3: *blake3::hash(bytes).as_bytes() }
@@ -378,7 +328,7 @@ mod tests {
     }
 
     fn manifest(index: u64, files: Vec<FileEntry>) -> Manifest {
-        let backed_up = BackupInfo { lineage: 7, revision: Revision::new(index), term: 1, chain: [0; 32] };
+        let backed_up = BackupInfo { lineage: Lineage(7), revision: Revision::new(index), term: 1, chain: [0; 32] };
         Manifest { backed_up, node_id: 1, oldest: Revision::new(1), version: "0".to_owned(), created_ms: 0, files }
     }
 
@@ -438,22 +388,24 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let repository = Repository::open_or_create(&home.path().join("backups")).unwrap();
         let taken = |index, created_ms| Manifest { created_ms, ..manifest(index, Vec::new()) };
+        let catalog = || Catalog::of_repository(&repository).unwrap();
+        let pick = |at| catalog().pick(at).map(|backup| backup.manifest);
         assert!(repository.add_stale(&taken(3, 90)).unwrap());
-        assert!(said(repository.pick(None)).contains("only stale"));
+        assert!(said(pick(None)).contains("only stale"));
         repository.add(&taken(5, 10)).unwrap();
         repository.add(&taken(6, 20)).unwrap();
         assert!(!repository.add_stale(&taken(5, 99)).unwrap(), "that state was confirmed before");
-        assert_eq!((repository.pick(None).unwrap(), repository.pick(Some("3")).unwrap()), (taken(6, 20), taken(3, 90)));
-        assert_eq!(repository.later_stale(&taken(6, 20)).unwrap(), None);
+        assert_eq!((pick(None).unwrap(), pick(Some("3")).unwrap()), (taken(6, 20), taken(3, 90)));
+        assert_eq!(catalog().later_stale(&taken(6, 20).name()), None);
         assert!(repository.add_stale(&taken(9, 95)).unwrap());
-        assert_eq!(repository.later_stale(&repository.pick(None).unwrap()).unwrap(), Some(taken(9, 95).name()));
+        assert_eq!(catalog().later_stale(&pick(None).unwrap().name()), Some(&*taken(9, 95).name()));
 
         let damage =
             |index| fs::write(repository.path.join(BACKUPS).join(taken(index, 0).name() + ENDING), "?").unwrap();
         damage(5);
-        assert_eq!(repository.pick(None).unwrap(), taken(6, 20));
+        assert_eq!(pick(None).unwrap(), taken(6, 20));
         damage(7);
-        assert!(said(repository.pick(None)).contains("damaged"), "an older state must not take its place unasked");
+        assert!(said(pick(None)).contains("damaged"), "an older state must not take its place unasked");
     }
 
     #[test]

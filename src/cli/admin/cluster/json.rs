@@ -57,6 +57,9 @@ fn status_json(said: &StatusResponse) -> Value {
         "highest_feature_level": said.highest_feature_level,
         "home_region": said.home_region,
         "local_reads": said.local_reads.as_ref().map(local_reads_json),
+        "backups": Vec::from_iter(said.backups.iter().map(|backup| {
+            json!({ "place": backup.place, "index": backup.index, "lag_ms": backup.lag_ms, "stopped": backup.stopped })
+        })),
         "confirmed_ms": said.confirmed_ms,
         "warnings": said.warnings,
         "warning_codes": said.warning_codes,

@@ -7,7 +7,9 @@ mod lease_holders;
 mod local_reads;
 mod member;
 mod overview;
+mod pods;
 mod problems;
+mod report;
 mod status;
 mod time;
 mod unfence;
@@ -63,6 +65,8 @@ enum ClusterCommand {
     LocalReads(local_reads::LocalReadsArgs),
     /// Raise the feature level once every node runs the new version; this cannot be undone
     Upgrade(UpgradeArgs),
+    /// Replace the pods of a StatefulSet one at a time, each only while all others are well
+    ReplacePods(pods::ReplacePodsArgs),
     /// Tell the nodes that their clocks are right after a jump
     #[command(after_help = time::CONFIRM_EXAMPLES)]
     ConfirmTime,
@@ -71,6 +75,8 @@ enum ClusterCommand {
     /// Write a snapshot on one node now, and purge the log that it covers
     #[command(after_help = SNAPSHOT_EXAMPLES)]
     Snapshot,
+    /// Write an archive for whoever helps: status, settings, metrics
+    Report(report::ReportArgs),
 }
 
 impl ClusterArgs {
@@ -78,7 +84,10 @@ impl ClusterArgs {
     pub fn interruption_hint(&self) -> Option<&'static str> {
         match &self.command {
             ClusterCommand::LocalReads(regions) if regions.only_shows() => None,
-            ClusterCommand::Status(_) | ClusterCommand::RepairTime(time::RepairArgs { dry_run: true }) => None,
+            ClusterCommand::Status(_)
+            | ClusterCommand::Report(_)
+            | ClusterCommand::RepairTime(time::RepairArgs { dry_run: true }) => None,
+            ClusterCommand::ReplacePods(_) => Some("some pods may have the older template; repeat the command"),
             ClusterCommand::Join(_) => Some("the node may continue to join; repeat the command to follow its progress"),
             ClusterCommand::Init
             | ClusterCommand::Promote(_)
@@ -116,9 +125,11 @@ pub(super) async fn run(args: ClusterArgs) -> Result<Exit, Failure> {
         ClusterCommand::HomeRegion(home) => set_home_region(&args.connection, home).await,
         ClusterCommand::LocalReads(regions) => local_reads::run(&args.connection, regions).await,
         ClusterCommand::Upgrade(level) => upgrade(&args.connection, level).await,
+        ClusterCommand::ReplacePods(set) => pods::run(&args.connection, set).await,
         ClusterCommand::ConfirmTime => time::confirm(&args.connection).await,
         ClusterCommand::RepairTime(repair) => time::repair(&args.connection, repair).await,
         ClusterCommand::Snapshot => snapshot(&args.connection).await,
+        ClusterCommand::Report(report) => report::run(&args.connection, report).await,
     }
 }
 

@@ -8,8 +8,6 @@ use quorate_cli_common::output::{Output, table};
 use quorate_wire::quorate::v1::status_response::State;
 use quorate_wire::quorate::v1::{Member, MemberReport, Problem, StatusResponse};
 
-use super::lease_holders::LeaseHolders;
-
 /// Enough of a hash for a person to compare two.
 const HASH_SHOWN: usize = 12;
 
@@ -173,11 +171,18 @@ impl ClusterOverview {
             output.line("This node is new: it has not joined a cluster yet.")?;
             return output.line(
                 "Start a new cluster with `quorate cluster init`, or add the node to one with `quorate \
-                                cluster join`.",
+                                cluster join`. If all nodes have lost their data, run `quorate restore` instead.",
             );
         }
         output.line(format_args!("cluster {}, term {}: {}", asked.lineage, asked.term, self.leader()))?;
         output.line(self.settings())?;
+        for backup in &asked.backups {
+            let (place, seconds) = (&backup.place, backup.lag_ms / 1_000);
+            match backup.index {
+                0 => output.line(format_args!("backup to {place}: no base yet"))?,
+                index => output.line(format_args!("backup to {place}: up to index {index}, {seconds} s behind"))?,
+            }
+        }
         let mut columns =
             vec!["NODE", "STATE", "VOTE", "CLIENTS", "PEERS", "TERM", "OLDEST", "APPLIED", "LAG", "SNAPSHOT", "HASH"];
         // Omit the columns if no member has a region or a zone.
@@ -207,12 +212,12 @@ impl ClusterOverview {
             }
             rows.add_row(row);
         }
-        output.table(&rows)?;
-        LeaseHolders::of(self).print(output)?;
-        for warning in self.members.iter().flatten().flat_map(warnings_of) {
-            output.line(problem_text(&warning))?;
-        }
-        Ok(())
+        output.table(&rows)
+    }
+
+    /// What the members warn of.
+    pub(super) fn warnings(&self) -> impl Iterator<Item = Problem> {
+        self.members.iter().flatten().flat_map(warnings_of)
     }
 }
 

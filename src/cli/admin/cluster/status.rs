@@ -12,6 +12,7 @@ use quorate_wire::quorate::v1::status_response::State;
 use quorate_wire::quorate::v1::{Member, OverviewRequest, Problem, StatusRequest, StatusResponse};
 
 use super::json::to_json;
+use super::lease_holders::LeaseHolders;
 use super::overview::{ClusterOverview, problem_text};
 use super::problems::problems;
 
@@ -90,6 +91,8 @@ pub(super) async fn run(connection: &ConnectionArgs, args: StatusArgs) -> Result
         output.json(&to_json(&view))?;
     } else {
         view.print(&mut output)?;
+        LeaseHolders::of(&view).print(&mut output)?;
+        view.warnings().try_for_each(|warning| output.line(problem_text(&warning)))?;
     }
     output.flush()?;
     let problems = problems(&view);

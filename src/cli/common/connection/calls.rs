@@ -73,6 +73,15 @@ impl Connection {
         self.send(CallKind::Read, None, call).await
     }
 
+    /// Like [`Connection::read`], and keeps the metadata of the answer.
+    pub async fn read_response<T, F, Answer>(&self, call: F) -> Result<Response<T>, CallError>
+    where
+        F: Fn(NodeClient) -> Answer,
+        Answer: Future<Output = Result<Response<T>, Status>>,
+    {
+        self.failover.call(CallKind::Read, |attempt| self.attempt(attempt, &self.metadata, &call)).await
+    }
+
     /// Makes a call that writes.
     pub async fn write<T, F, Answer>(&self, call: F) -> Result<T, CallError>
     where

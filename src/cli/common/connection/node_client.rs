@@ -12,6 +12,7 @@ use quorate_wire::quorate::v1::cluster_service_client::ClusterServiceClient;
 use quorate_wire::quorate::v1::connector_service_client::ConnectorServiceClient;
 use quorate_wire::quorate::v1::consistency_service_client::ConsistencyServiceClient;
 use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
+use quorate_wire::quorate::v1::filter_service_client::FilterServiceClient;
 use quorate_wire::quorate::v1::history_service_client::HistoryServiceClient;
 use quorate_wire::quorate::v1::key_service_client::KeyServiceClient;
 use quorate_wire::quorate::v1::schema_plan_service_client::SchemaPlanServiceClient;
@@ -23,6 +24,8 @@ use tonic_health::pb::health_client::HealthClient;
 
 /// Largest message of a backup: the list of its files.
 const BACKUP_BYTES: usize = 256 << 20;
+/// A filter may have as many ids as it can, each as long as it can be, and quoted twice.
+const FILTER_BYTES: usize = 4 * limits::FILTER_VALUES * limits::OBJECT_ID_BYTES;
 /// A watch sends a whole transaction in one message, and only SpiceDB's own settings limit its size.
 const WATCH_MESSAGE_BYTES: usize = 256 << 20;
 
@@ -87,6 +90,11 @@ impl NodeClient {
     /// A client for floors of consistency.
     pub fn consistency(self) -> ConsistencyServiceClient<NodeChannel> {
         ConsistencyServiceClient::new(self.0)
+    }
+
+    /// A client for filters.
+    pub fn filters(self) -> FilterServiceClient<NodeChannel> {
+        FilterServiceClient::new(self.0).max_decoding_message_size(FILTER_BYTES)
     }
 
     /// A client for the history of writes.

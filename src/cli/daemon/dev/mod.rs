@@ -13,7 +13,7 @@ use std::process::ExitStatus;
 
 use layout::{Folder, OptionalServices};
 use process::{NodeExit, NodeProcess};
-use quorate::config::parse_key;
+use quorate::config::{OpenfgaOverrides, parse_key};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{counted, note, print_line};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -65,10 +65,13 @@ pub struct DevArgs {
     /// Bearer key that clients must present
     #[arg(long, value_name = "KEY", default_value = "quorate-dev", value_parser = parse_key)]
     key: String,
+    #[command(flatten)]
+    openfga: OpenfgaOverrides,
 }
 
 pub(super) async fn run(args: DevArgs) -> Result<Exit, Failure> {
     let mut stop = StopSignals::watch()?;
+    let openfga = args.openfga.clone().validated().map_err(|error| Failure::usage(error.to_string()))?;
     let fronts = OptionalServices { gateway: args.gateway, console: args.console };
     let folder = Folder::open(&args.dir, args.nodes, args.base_port, args.fresh)?.with_fronts(fronts);
     layout::check_free(folder.places())?;
@@ -77,7 +80,7 @@ pub(super) async fn run(args: DevArgs) -> Result<Exit, Failure> {
     }
     folder.record()?;
 
-    let mut nodes = Nodes::start(&folder, &args.key)?;
+    let mut nodes = Nodes::start(&folder, &args.key, &openfga.to_flags())?;
     let outcome = tokio::select! {
         ready = make_ready(&folder, &args, &mut nodes) => ready.map(|()| StartupResult::Ready),
         () = stop.recv() => Ok(StartupResult::Interrupted),
@@ -144,11 +147,11 @@ struct Nodes {
 }
 
 impl Nodes {
-    fn start(folder: &Folder, key: &str) -> Result<Self, Failure> {
+    fn start(folder: &Folder, key: &str, flags: &[String]) -> Result<Self, Failure> {
         let (sender, exits) = mpsc::channel(folder.layout().nodes.into());
         let mut running = Vec::new();
         for place in folder.places() {
-            running.push(NodeProcess::start(place, key, sender.clone())?);
+            running.push(NodeProcess::start(place, key, flags, sender.clone())?);
         }
         Ok(Self { running, exits })
     }

@@ -57,11 +57,16 @@ pub(super) struct NodeProcess {
 }
 
 impl NodeProcess {
-    /// Starts the node. If it ends unexpectedly, this is sent to `exits`.
-    pub(super) fn start(place: NodeLayout, key: &str, exits: mpsc::Sender<NodeExit>) -> Result<Self, Failure> {
+    /// Starts the node, with further `flags`. If it ends unexpectedly, this is sent to `exits`.
+    pub(super) fn start(
+        place: NodeLayout,
+        key: &str,
+        flags: &[String],
+        exits: mpsc::Sender<NodeExit>,
+    ) -> Result<Self, Failure> {
         let number = place.number;
         let mut child =
-            spawn(&place, key).map_err(|error| Failure::new(format!("cannot start node {number}: {error}")))?;
+            spawn(&place, key, flags).map_err(|error| Failure::new(format!("cannot start node {number}: {error}")))?;
         let process = child.id();
         let stdout = child.stdout.take().expect("standard output was asked for as a pipe");
         let (listens, listening) = oneshot::channel();
@@ -105,12 +110,13 @@ impl NodeProcess {
     }
 }
 
-fn spawn(place: &NodeLayout, key: &str) -> io::Result<Child> {
+fn spawn(place: &NodeLayout, key: &str, flags: &[String]) -> io::Result<Child> {
     let log = OpenOptions::new().create(true).append(true).open(&place.log)?;
     let mut command = Command::new(std::env::current_exe()?);
     command
         .arg("serve")
         .arg("--exit-with-parent")
+        .args(flags)
         .arg("--data-dir")
         .arg(&place.data)
         .args(["--client-listen", &place.client.to_string()])

@@ -18,6 +18,7 @@ use serde_json::json;
 use super::proof_tree::ProofTree;
 use super::{explain, proof_writes};
 use crate::permission::ContextArgs;
+use crate::value_speller::ValueSpeller;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -67,8 +68,9 @@ fn parse_resource(text: &str) -> Result<ObjectRef, String> {
     })
 }
 
-pub(super) async fn run(connection: &ConnectionArgs, args: CheckArgs) -> Result<Exit, Failure> {
+pub(super) async fn run(connection: &ConnectionArgs, mut args: CheckArgs) -> Result<Exit, Failure> {
     let connection = &args.consistency.ask(connection).await?;
+    args.subject = ValueSpeller::new(connection).subject(args.subject).await?;
     if args.content_change {
         return content_change(connection, args).await;
     }

@@ -1,4 +1,4 @@
-//! The deletions that a permission rests on: relationships that would deny it if they still stood as they did.
+//! The deletions that a permission rests on: relationships and suspensions that would deny it if they still stood as they did.
 //!
 //! The cluster decides that itself. A check brings a former relationship along, and if the answer gets worse, that was an
 //! exclusion, whether it was a ban, a membership in a banned group, or the start of an arrow. Values of attributes cannot come
@@ -18,10 +18,10 @@ use quorate_core::caveat::ValueType;
 use quorate_core::model::ObjectId;
 use quorate_wire::authzed::v1::check_permission_response::Permissionship;
 use quorate_wire::authzed::v1::{
-    CheckBulkPermissionsRequestItem, CheckPermissionRequest, CheckPermissionResponse, ReflectionDefinition,
-    RelationshipFilter,
+    CheckBulkPermissionsRequestItem, CheckPermissionRequest, CheckPermissionResponse, Consistency,
+    ReflectionDefinition, RelationshipFilter, SubjectReference,
 };
-use quorate_wire::quorate::v1::{ListDeletedRelationshipsRequest, LoggedRelationship, Proof};
+use quorate_wire::quorate::v1::{LiftedSuspension, ListDeletedRelationshipsRequest, LoggedRelationship, Proof};
 use tonic::Code;
 use tonic::metadata::BinaryMetadataValue;
 
@@ -32,6 +32,16 @@ const MAX_CHECKS: usize = 100;
 struct Object {
     object_type: String,
     id: String,
+}
+
+impl Object {
+    fn to_filter(&self) -> RelationshipFilter {
+        RelationshipFilter {
+            resource_type: self.object_type.clone(),
+            optional_resource_id: self.id.clone(),
+            ..RelationshipFilter::default()
+        }
+    }
 }
 
 /// Deleted relationships that are tried together: each but the last leads to the object of the next.
@@ -46,6 +56,7 @@ pub(super) struct DeletedExclusions {
     /// The types that have attributes.
     holders: BTreeSet<String>,
     deleted: Mutex<HashMap<Object, Arc<[LoggedRelationship]>>>,
+    lifted: Mutex<HashMap<Object, Vec<LiftedSuspension>>>,
     is_incomplete: AtomicBool,
 }
 
@@ -56,7 +67,7 @@ impl DeletedExclusions {
             subjects.any(|subject| ValueType::of_name(&subject.subject_definition_name).is_some())
         });
         let holders = holders.map(|definition| definition.name.clone()).collect();
-        Self { holders, deleted: Mutex::default(), is_incomplete: AtomicBool::default() }
+        Self { holders, deleted: Mutex::default(), lifted: Mutex::default(), is_incomplete: AtomicBool::default() }
     }
 
     /// Whether a search may have missed a deletion that history has.
@@ -107,6 +118,42 @@ impl DeletedExclusions {
         self.is_incomplete.fetch_or(!candidates.is_empty(), Ordering::Relaxed);
         found.extend(self.denying_values(cluster, check, answer).await?);
         Ok(found)
+    }
+
+    /// The suspensions that would deny `subject` everything, each with the change that ended it.
+    pub(super) async fn lifted_suspensions(
+        &self,
+        cluster: &Connection,
+        consistency: &Consistency,
+        subject: &SubjectReference,
+    ) -> Result<Vec<LiftedSuspension>, Failure> {
+        let single = subject
+            .object
+            .clone()
+            .filter(|it| subject.optional_relation.is_empty() && it.object_id != ObjectId::WILDCARD);
+        let Some(object) = single.map(|it| Object { object_type: it.object_type, id: it.object_id }) else {
+            return Ok(Vec::new());
+        };
+        let known = self.lifted.lock().get(&object).cloned();
+        if let Some(known) = known {
+            return Ok(known);
+        }
+        let request = ListDeletedRelationshipsRequest {
+            consistency: Some(consistency.clone()),
+            filter: Some(object.to_filter()),
+            suspensions: true,
+            ..ListDeletedRelationshipsRequest::default()
+        };
+        let lifted =
+            match cluster.read(async |node| node.history().list_deleted_relationships(request.clone()).await).await {
+                Ok(listed) => {
+                    self.is_incomplete.fetch_or(listed.truncated || !listed.suspensions, Ordering::Relaxed);
+                    listed.lifted_suspensions
+                }
+                Err(error) => self.pass_over(error).map(|()| Vec::new())?,
+            };
+        self.lifted.lock().insert(object, lifted.clone());
+        Ok(lifted)
     }
 
     /// The former values that would deny it: of the subject, and of the objects that the answer shows.
@@ -182,14 +229,9 @@ impl DeletedExclusions {
         object: &Object,
         denying: Option<CheckBulkPermissionsRequestItem>,
     ) -> Result<Vec<LoggedRelationship>, Failure> {
-        let filter = RelationshipFilter {
-            resource_type: object.object_type.clone(),
-            optional_resource_id: object.id.clone(),
-            ..RelationshipFilter::default()
-        };
-        let consistency = check.consistency.clone();
+        let (consistency, filter) = (check.consistency.clone(), Some(object.to_filter()));
         let request =
-            ListDeletedRelationshipsRequest { consistency, filter: Some(filter), all_versions: true, denying };
+            ListDeletedRelationshipsRequest { consistency, filter, all_versions: true, denying, suspensions: false };
         match cluster.read(async |node| node.history().list_deleted_relationships(request.clone()).await).await {
             Ok(listed) => {
                 self.is_incomplete.fetch_or(listed.truncated || !listed.all_versions, Ordering::Relaxed);

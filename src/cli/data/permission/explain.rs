@@ -96,7 +96,7 @@ mod tests {
     fn received(root: Proof) -> ProofTree {
         let explanation = Explanation { root: Some(root), ..Explanation::default() };
         let [typed, legacy] = [ProofForm::Typed, ProofForm::Trace].map(|form| {
-            let recipient = ProofRecipient { binding: &KeyBinding::default(), form };
+            let recipient = ProofRecipient { binding: &KeyBinding::unlimited(), form };
             proof_in(&recipient.debug_information(explanation.clone(), String::new())).expect("given")
         });
         assert_eq!(typed, legacy);

@@ -1,14 +1,14 @@
 //! `quorate permission lookup-resources` and `lookup-subjects`, and the format of their results.
 
-use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use quorate_cli_common::call_error::CallError;
-use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::connection::{Connection, ConnectionArgs};
 use quorate_cli_common::consistency::ConsistencyArgs;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::{Output, note};
+use quorate_convert::is_of_known_objects;
 use quorate_core::model::{ObjectRef, RelationName, SubjectRef, TypeName, limits};
 use quorate_validation::text_format::plain_values;
 use quorate_validation::text_format::relationship_syntax::{
@@ -19,7 +19,7 @@ use quorate_wire::authzed::v1::{
     LookupSubjectsResponse, PartialCaveatInfo, ResolvedSubject,
 };
 use serde_json::{Value, json};
-use tonic::Streaming;
+use tonic::{Code, Streaming};
 
 use crate::permission::ContextArgs;
 
@@ -63,20 +63,18 @@ pub(super) struct LookupResourcesArgs {
 
 pub(super) async fn run(connection: &ConnectionArgs, args: LookupResourcesArgs) -> Result<Exit, Failure> {
     let connection = &args.consistency.ask(connection).await?;
-    // Servers accept limits only up to a maximum. For a higher one, request everything and stop here.
-    let limit = args.limit.and_then(|limit| u32::try_from(limit).ok()).filter(|l| *l as usize <= limits::LOOKUP_LIMIT);
     let request = LookupResourcesRequest {
         consistency: Some(args.consistency.to_wire()?),
         resource_object_type: args.resource_type.to_string(),
         permission: args.permission.to_string(),
         subject: Some(subject_to_wire(&args.subject)),
         context: args.context.to_wire(),
-        optional_limit: limit.unwrap_or(0),
+        optional_limit: server_limit(args.limit),
         optional_cursor: args.cursor.clone().map(|token| Cursor { token }),
         with_debug: false,
     };
     let cluster = connection.open(RESOURCES_TIMEOUT)?;
-    let stream = cluster.read(async |node| node.permissions().lookup_resources(request.clone()).await).await?;
+    let stream = resources(&cluster, &request).await?;
     let mut cursor = None;
     let show = |output: &mut Output, found: LookupResourcesResponse| {
         let holds = MissingContext::new(found.permissionship(), found.partial_caveat_info);
@@ -93,10 +91,34 @@ pub(super) async fn run(connection: &ConnectionArgs, args: LookupResourcesArgs) 
         output.json(&object)
     };
     if print_stream(stream, args.limit, "resources", show).await? && !connection.json {
-        let next = cursor.map(|cursor| format!(": add --cursor {cursor}")).unwrap_or_default();
-        note(format_args!("{AT_LIMIT}{next}"));
+        note_next_page(cursor);
     }
     Ok(Exit::Done)
+}
+
+/// Begins a list, and says on standard error if it cannot name all objects.
+pub(super) async fn resources(
+    cluster: &Connection,
+    request: &LookupResourcesRequest,
+) -> Result<Streaming<LookupResourcesResponse>, Failure> {
+    let answer = cluster.read_response(async |node| node.permissions().lookup_resources(request.clone()).await).await?;
+    if is_of_known_objects(answer.metadata()) {
+        let LookupResourcesRequest { resource_object_type, permission, .. } = request;
+        note(format_args!(
+            "note: a `{resource_object_type}` without any relationship may have `{permission}` too, and cannot be named"
+        ));
+    }
+    Ok(answer.into_inner())
+}
+
+/// Servers accept limits only up to a maximum. For a higher one, everything is requested, and the command stops by itself.
+fn server_limit(limit: Option<u64>) -> u32 {
+    limit.and_then(|limit| u32::try_from(limit).ok()).filter(|l| *l as usize <= limits::LOOKUP_LIMIT).unwrap_or(0)
+}
+
+fn note_next_page(cursor: Option<String>) {
+    let next = cursor.map(|cursor| format!(": add --cursor {cursor}")).unwrap_or_default();
+    note(format_args!("{AT_LIMIT}{next}"));
 }
 
 /// Prints at most `limit` results as they arrive. Returns whether there were as many.
@@ -165,10 +187,11 @@ const LOOKUP_SUBJECTS_EXAMPLES: &str = "\
 Examples:
   quorate permission lookup-subjects document:readme view user
   quorate permission lookup-subjects document:readme view group#member --json
-  quorate permission lookup-subjects document:readme view user --consistency full
+  quorate permission lookup-subjects document:readme view user --limit 10 --consistency full
 
 Prints each subject on its own line, as soon as it is found. A wildcard means all subjects of the type, except those \
-listed after it.";
+listed after it. A list that stops at --limit prints a cursor on standard error, and with --json in each line: repeat the \
+command with --cursor for the next page.";
 
 /// The time limit for the whole listing, which can be long.
 const SUBJECTS_TIMEOUT: Duration = Duration::from_secs(600);
@@ -188,6 +211,9 @@ pub(super) struct LookupSubjectsArgs {
     /// Maximum number of results
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
+    /// Continue after the result that has this cursor; all other options must be as they were
+    #[arg(long, requires = "limit")]
+    cursor: Option<String>,
     #[command(flatten)]
     context: ContextArgs,
     #[command(flatten)]
@@ -204,10 +230,24 @@ pub(super) async fn lookup_subjects(connection: &ConnectionArgs, args: LookupSub
         subject_object_type: subject_type.to_string(),
         optional_subject_relation: relation.as_ref().map(ToString::to_string).unwrap_or_default(),
         context: args.context.to_wire(),
+        optional_concrete_limit: server_limit(args.limit),
+        optional_cursor: args.cursor.clone().map(|token| Cursor { token }),
         ..LookupSubjectsRequest::default()
     };
+    let is_first_page = request.optional_concrete_limit != 0 && request.optional_cursor.is_none();
     let cluster = connection.open(SUBJECTS_TIMEOUT)?;
-    let stream = cluster.read(async |node| node.permissions().lookup_subjects(request.clone()).await).await?;
+    let stream = cluster
+        .read(async |node| match node.clone().permissions().lookup_subjects(request.clone()).await {
+            // Earlier versions have no pages, and neither has SpiceDB, or an edge that asks no node.
+            Err(status) if is_first_page && matches!(status.code(), Code::Unimplemented | Code::Unavailable) => {
+                node.permissions()
+                    .lookup_subjects(LookupSubjectsRequest { optional_concrete_limit: 0, ..request.clone() })
+                    .await
+            }
+            answer => answer,
+        })
+        .await?;
+    let mut cursor = None;
     let name = |id: &str| match relation {
         None => format!("{subject_type}:{id}"),
         Some(relation) => format!("{subject_type}:{id}#{relation}"),
@@ -215,17 +255,21 @@ pub(super) async fn lookup_subjects(connection: &ConnectionArgs, args: LookupSub
     let show = |output: &mut Output, found: LookupSubjectsResponse| {
         let subject = found.subject.unwrap_or_default();
         let excluded = found.excluded_subjects;
+        cursor = found.after_result_cursor.filter(|_| args.limit.is_some()).map(|cursor| cursor.token);
         if connection.json {
             let mut object = to_json(name, subject);
             object["excluded"] = excluded.into_iter().map(|subject| to_json(name, subject)).collect();
+            if let Some(cursor) = &cursor {
+                object["cursor"] = json!(cursor);
+            }
             return output.json(&object);
         }
         let excluded: Vec<String> = excluded.into_iter().map(|subject| to_line(name, subject)).collect();
         let except = if excluded.is_empty() { String::new() } else { format!("  except {}", excluded.join("; ")) };
         output.line(format_args!("{}{except}", to_line(name, subject)))
     };
-    if print_stream(stream, args.limit, "subjects", show).await? && std::io::stderr().is_terminal() {
-        note(AT_LIMIT);
+    if print_stream(stream, args.limit, "subjects", show).await? && !connection.json {
+        note_next_page(cursor);
     }
     Ok(Exit::Done)
 }

@@ -18,6 +18,7 @@ mod check;
 mod deleted_exclusions;
 mod expand;
 mod explain;
+mod filter;
 mod legacy_trace;
 mod lookup;
 mod proof_tree;
@@ -56,6 +57,8 @@ enum PermissionCommand {
     LookupResources(lookup::LookupResourcesArgs),
     /// List the subjects that have a permission on a resource
     LookupSubjects(lookup::LookupSubjectsArgs),
+    /// Print what a subject may see as a condition for your database
+    Filter(filter::FilterArgs),
     /// Show the relationships that grant a permission on a resource
     Expand(expand::ExpandArgs),
     /// List who can do what with a resource, or what a person can do, and through which relationships
@@ -69,6 +72,7 @@ pub(super) async fn run(args: PermissionArgs) -> Result<Exit, Failure> {
         PermissionCommand::Bulk(bulk) => bulk::run(connection, bulk).await,
         PermissionCommand::LookupResources(lookup) => lookup::run(connection, lookup).await,
         PermissionCommand::LookupSubjects(lookup) => lookup::lookup_subjects(connection, lookup).await,
+        PermissionCommand::Filter(filter) => filter::run(connection, filter).await,
         PermissionCommand::Expand(expand) => expand::run(connection, expand).await,
         PermissionCommand::Review(review) => review::run(connection, review).await,
     }

@@ -41,8 +41,8 @@ Examples:
   quorate permission review --subject user:tom --at 2026-12-01T10:00:00Z
 
 For each permission, it shows one way that suffices: its relationships, when each was written, through which key and why. \
-It also shows who deleted or weakened a ban or a flag that would deny it, while history has that. There may be further \
-ways; `permission expand` shows all. Without --at, it reads the latest state. All of the report is of one state; for \
+It also shows who deleted or weakened a ban, a flag or a suspension that would deny it, while history has that. There may be \
+further ways; `permission expand` shows all. Without --at, it reads the latest state. All of the report is of one state; for \
 types with a floor, that needs a key of the scope `audit`.";
 
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -208,6 +208,7 @@ impl Review {
                         excluded: excluded.iter().map(name).collect(),
                         through: Vec::new(),
                         deleted_exclusions: Vec::new(),
+                        lifted_suspensions: Vec::new(),
                         notes: Vec::new(),
                     };
                     add(&mut grants, grant)?;
@@ -230,8 +231,7 @@ impl Review {
                     context: self.context.clone(),
                     ..LookupResourcesRequest::default()
                 };
-                let found = self.cluster.read(async |node| node.permissions().lookup_resources(request.clone()).await);
-                let mut found = found.await?;
+                let mut found = super::lookup::resources(&self.cluster, &request).await?;
                 while let Some(one) = found.message().await.map_err(CallError::in_stream)? {
                     let grant = Grant {
                         missing: MissingContext::new(one.permissionship(), one.partial_caveat_info),
@@ -244,6 +244,7 @@ impl Review {
                         excluded: Vec::new(),
                         through: Vec::new(),
                         deleted_exclusions: Vec::new(),
+                        lifted_suspensions: Vec::new(),
                         notes: Vec::new(),
                     };
                     add(&mut grants, grant)?;
@@ -292,6 +293,8 @@ impl Review {
             }
         }
         grant.deleted_exclusions = self.exclusions.find(&self.cluster, &check, &answer, &grant.through).await?;
+        grant.lifted_suspensions =
+            self.exclusions.lifted_suspensions(&self.cluster, &self.consistency, &grant.subject).await?;
         Ok(grant)
     }
 

@@ -4,12 +4,12 @@ use clap::ValueEnum;
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::{Output, note, table};
-use quorate_cli_common::write_record::to_cells;
+use quorate_cli_common::write_record::{to_cells, to_json};
 use quorate_validation::text_format::relationship_syntax::{
     RelationshipText, wire_object_to_text, wire_subject_to_text,
 };
 use quorate_wire::authzed::v1::{ObjectReference, SubjectReference};
-use quorate_wire::quorate::v1::LoggedRelationship;
+use quorate_wire::quorate::v1::{LiftedSuspension, LoggedRelationship};
 use serde_json::{Value, json};
 
 use super::lookup::MissingContext;
@@ -38,6 +38,8 @@ pub(super) struct Grant {
     pub(super) through: Vec<LoggedRelationship>,
     /// The relationships that would deny it, each with the write that deleted or replaced it.
     pub(super) deleted_exclusions: Vec<LoggedRelationship>,
+    /// The suspensions of the subject that would deny it, each with the change that ended it.
+    pub(super) lifted_suspensions: Vec<LiftedSuspension>,
     /// What else that way has, such as comparisons of attributes.
     pub(super) notes: Vec<String>,
 }
@@ -69,7 +71,12 @@ impl Grant {
             let [relationship, time, key, reason] = step(logged);
             [format!("{} {relationship}", if logged.replaced { "replaced" } else { "deleted" }), time, key, reason]
         });
-        let steps: Vec<[String; 4]> = self.through.iter().map(step).chain(notes).chain(deleted).collect();
+        let lifted = self.lifted_suspensions.iter().map(|lifted| {
+            let [time, key, reason] = to_cells(None, lifted.write.as_ref());
+            let verb = if lifted.shortened { "shortened" } else { "lifted" };
+            [format!("{verb} suspension of {}", wire_subject_to_text(self.subject.clone())), time, key, reason]
+        });
+        let steps: Vec<[String; 4]> = self.through.iter().map(step).chain(notes).chain(deleted).chain(lifted).collect();
         if steps.is_empty() { vec![Default::default()] } else { steps }
     }
 
@@ -83,9 +90,11 @@ impl Grant {
             object
         };
         let deleted: Vec<Value> = self.deleted_exclusions.into_iter().map(deletion).collect();
+        let lifting = |it: &LiftedSuspension| json!({ "index": it.index, "shortened": it.shortened, "write": to_json(it.write.as_ref()) });
+        let lifted: Vec<Value> = self.lifted_suspensions.iter().map(lifting).collect();
         let mut object = json!({
             "resource": resource, "permission": permission, "subject": subject, "excluded": self.excluded, "through": through,
-            "notes": self.notes, "deleted_exclusions": deleted,
+            "notes": self.notes, "deleted_exclusions": deleted, "lifted_suspensions": lifted,
         });
         self.missing.put(&mut object);
         object

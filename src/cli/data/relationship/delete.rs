@@ -75,7 +75,8 @@ pub(super) struct DeleteArgs {
     awaits: AwaitArgs,
 }
 
-pub(super) async fn run(connection: &ConnectionArgs, args: DeleteArgs) -> Result<Exit, Failure> {
+pub(super) async fn run(connection: &ConnectionArgs, mut args: DeleteArgs) -> Result<Exit, Failure> {
+    args.filter.spell(connection).await?;
     let filter = args.filter.to_wire();
     let exit = delete_matches(connection, args).await?;
     if let Some(own) = filter.and_then(of_subject_itself) {
@@ -111,7 +112,7 @@ async fn delete_matches(connection: &ConnectionArgs, args: DeleteArgs) -> Result
     let key = args.key.key();
     let written = WrittenRange::new(&key);
     let connection = &written.tag(&args.reason.add_to(connection));
-    let named = disambiguate(connection, ValueSpeller::new(connection).spell(args.relationships).await).await?;
+    let named = disambiguate(connection, ValueSpeller::new(connection).spell(args.relationships).await?).await?;
     if args.skip_owned {
         let filters = named.iter().map(|tuple| only(&tuple.key)).chain(args.filter.to_wire_of_full_parts()?).collect();
         return owned::delete_others(connection, filters, args.yes || !named.is_empty(), &written, args.awaits).await;

@@ -1,9 +1,16 @@
 //! The filter flags of commands that read, delete or watch relationships.
 
+use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::Failure;
+use quorate_core::caveat::ValueType;
+use quorate_core::model::SubjectRef;
+use quorate_core::text_encoding::unescape_name;
 use quorate_validation::text_format::plain_values;
+use quorate_validation::text_format::relationship_syntax::in_any_language;
 use quorate_wire::authzed::v1::subject_filter::RelationFilter;
 use quorate_wire::authzed::v1::{RelationshipFilter, SubjectFilter};
+
+use crate::value_speller::ValueSpeller;
 
 /// Parts of relationships. Omitted parts match anything.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -23,8 +30,8 @@ pub(crate) struct FilterArgs {
     /// Only subjects of this type
     #[arg(long, value_name = "TYPE", help_heading = "Filter")]
     subject_type: Option<String>,
-    /// Only subjects with this id
-    #[arg(long, value_name = "ID", requires = "subject_type", help_heading = "Filter")]
+    /// Only subjects with this id, or this value of an attribute
+    #[arg(long, value_name = "ID", requires = "subject_type", allow_negative_numbers = true, help_heading = "Filter")]
     subject_id: Option<String>,
     /// Only subjects with this relation; if empty, only subjects without one
     #[arg(long, value_name = "RELATION", requires = "subject_type", help_heading = "Filter")]
@@ -32,14 +39,36 @@ pub(crate) struct FilterArgs {
 }
 
 impl FilterArgs {
+    /// Replaces what `relationship touch` takes and `relationship read` prints with the names that are stored.
+    pub(crate) async fn spell(&mut self, connection: &ConnectionArgs) -> Result<(), Failure> {
+        let names = [&mut self.resource_type, &mut self.resource_id, &mut self.resource_id_prefix, &mut self.relation];
+        for name in names.into_iter().chain([&mut self.subject_type, &mut self.subject_relation]).flatten() {
+            *name = unescape_name(name).into_owned();
+        }
+        let (Some(of), Some(id)) = (self.subject_type.as_deref(), &mut self.subject_id) else { return Ok(()) };
+        // Left for `to_wire_of_full_parts` to refuse.
+        if id.trim().is_empty() {
+            return Ok(());
+        }
+        let name = unescape_name(id).into_owned();
+        let value = ValueType::of_name(of);
+        let spelled = match (plain_values::quoted_id(of, id), in_any_language(|it| SubjectRef::of(it, of, &name, ""))) {
+            (Some(spelled), _) => spelled,
+            (None, Ok(subject)) => {
+                Ok(ValueSpeller::new(connection).subject(subject).await?.object.object_id.to_string())
+            }
+            (None, Err(_)) => value.map_or(Ok(name), |value| plain_values::spell(value, id, None)),
+        };
+        *id = spelled.map_err(|problem| Failure::usage(format!("--subject-id: {problem}")))?;
+        Ok(())
+    }
+
     /// Converts the filter to the wire format; `None` without any part, since that would match everything.
     pub(crate) fn to_wire(&self) -> Option<RelationshipFilter> {
         let text = |part: &Option<String>| part.clone().unwrap_or_default();
         let optional_subject_filter = self.subject_type.as_ref().map(|subject_type| SubjectFilter {
             subject_type: subject_type.clone(),
-            optional_subject_id: plain_values::quoted_id(subject_type, &text(&self.subject_id))
-                .and_then(Result::ok)
-                .unwrap_or_else(|| text(&self.subject_id)),
+            optional_subject_id: text(&self.subject_id),
             optional_relation: self.subject_relation.clone().map(|relation| RelationFilter { relation }),
         });
         let filter = RelationshipFilter {

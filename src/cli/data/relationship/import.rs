@@ -8,6 +8,7 @@
 //! A batch that is refused for lack of space only grants. Later ones may have bans, so they are still sent.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_cli_common::connection::ConnectionArgs;
@@ -19,8 +20,10 @@ use quorate_cli_common::write_record::ReasonArgs;
 use quorate_core::model::Tuple;
 use quorate_core::text_encoding::{EncodingError, EncodingErrorKind};
 use quorate_validation::text_format::dates::DateOrder;
+use quorate_validation::text_format::fields::FieldRules;
 use quorate_validation::text_format::line_reader::LineError;
 use quorate_wire::authzed::v1::relationship_update::Operation;
+use tokio::runtime::Handle;
 
 use super::format::{self, AddressCase, Capitals, EscapedIds, Format, RelationshipFile};
 use super::import_batches;
@@ -30,7 +33,7 @@ use super::narrow::{self, RefusedBatch};
 use super::write::write_request;
 use super::written_range::WrittenRange;
 use crate::batch_reader::{Batches, Duplicates};
-use crate::value_speller::ValueSpeller;
+use crate::value_speller::{SpelledValues, ValueSpeller};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -66,7 +69,7 @@ pub(super) struct ImportArgs {
     /// Format of the file [default: detected from its content]
     #[arg(long, value_enum, value_name = "FORM")]
     format: Option<Format>,
-    /// Order of day and month in the dates of a table [default: refuse a date that can mean two days]
+    /// Order of day and month in dates [default: refuse a date that can mean two days]
     #[arg(long, value_enum, value_name = "ORDER")]
     dates: Option<DateOrder>,
     /// Escape what ids cannot contain: ann@example.com becomes ann=40example=2Ecom
@@ -92,8 +95,11 @@ pub(super) struct ImportArgs {
 }
 
 impl ImportArgs {
-    fn open(&self) -> Result<RelationshipFile, Failure> {
-        let mut file = format::open(&self.file, self.format, self.dates, self.skip)?;
+    fn open(&self, speller: &Arc<ValueSpeller>) -> Result<RelationshipFile, Failure> {
+        let rules = FieldRules { dates: self.dates, escapes_ids: self.escape };
+        let mut file = format::open(&self.file, self.format, rules, self.skip)?;
+        let (speller, runtime) = (Arc::clone(speller), Handle::current());
+        file.records = Box::new(SpelledValues { records: file.records, speller, dates: self.dates, runtime });
         if self.lower || self.escape {
             let capitals = if self.lower { Capitals::Lower } else { Capitals::Warn };
             file.records = Box::new(AddressCase { records: file.records, capitals });
@@ -103,22 +109,22 @@ impl ImportArgs {
 }
 
 pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result<Exit, Failure> {
+    let values = &Arc::new(ValueSpeller::new(connection));
     if args.dry_run {
-        return super::import_check::run(connection, args.open()?).await;
+        return super::import_check::run(connection, args.open(values)?).await;
     }
     let written = &WrittenRange::new(&WriteKey::random());
     let cluster = written.tag(&args.reason.add_to(connection)).open(TIMEOUT)?;
-    let RelationshipFile { records, size, unit } = args.open()?;
+    let RelationshipFile { records, size, unit } = args.open(values)?;
     // Listen only from here on: while the file is being opened, which may wait for a terminal or a pipe, nothing would
     // react to the request.
     let mut interrupt = Interrupt::listen()?;
     let batches = Batches::from_records(records, usize::from(args.batch), Duplicates::Drop, args.skip);
     let in_flight = usize::from(args.in_flight);
     let cluster = &cluster;
-    let values = &ValueSpeller::new(connection);
     let mut window = InFlightBatches::new(batches.ahead(in_flight), in_flight, |batch| async move {
         let touch = |items: Vec<Tuple>| async move {
-            let items = values.last_values(values.spell(items).await).await;
+            let items = values.last_values(items).await;
             let sent = import_batches::send(cluster, write_request(&items, Operation::Touch)).await;
             sent.inspect(|sent| sent.zookie.iter().for_each(|zookie| written.add(&zookie.token)))
         };
@@ -140,7 +146,9 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
         match answer {
             None => break None,
             Some(Err(error)) => break Some(ImportStop::Line(error)),
-            Some(Ok((batch, Err(refused)))) if refused.error.detail("limit_of").as_deref() == Some("disk") => {
+            Some(Ok((batch, Err(refused))))
+                if matches!(refused.error.detail("limit_of").as_deref(), Some("disk" | "relationships")) =>
+            {
                 bar.set_position(batch.bytes);
                 skipped.get_or_insert(refused);
             }

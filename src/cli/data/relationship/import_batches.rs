@@ -16,7 +16,7 @@ use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::Connection;
 use quorate_cli_common::idempotency_key::WriteKey;
 use quorate_core::caveat::ValueType;
-use quorate_core::model::Tuple;
+use quorate_core::model::{Backoff, Tuple};
 use quorate_validation::text_format::line_reader::LineError;
 use quorate_wire::authzed::v1::{WriteRelationshipsRequest, ZedToken};
 
@@ -119,8 +119,7 @@ where
 
 /// With the pauses below, this is long enough for an election and a restart.
 const MAX_ATTEMPTS: u32 = 10;
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
 /// The result of a batch that was written.
 pub(super) struct WrittenBatch {
@@ -150,16 +149,12 @@ pub(super) async fn send(cluster: &Connection, request: WriteRelationshipsReques
         match attempt {
             Ok(answer) => return Ok(WrittenBatch { zookie: answer.written_at, took: started.elapsed(), retries }),
             Err(error) if error.is_transient() && retries + 1 < MAX_ATTEMPTS => {
-                tokio::time::sleep(pause(retries)).await;
+                tokio::time::sleep(BACKOFF.nth(retries)).await;
                 retries += 1;
             }
             Err(error) => return Err(error),
         }
     }
-}
-
-fn pause(retries: u32) -> Duration {
-    FIRST_PAUSE.saturating_mul(1 << retries.min(16)).min(LONGEST_PAUSE)
 }
 
 #[cfg(test)]
@@ -236,13 +231,5 @@ mod tests {
         let (state, _, answered, failed) = send(text, 1, 8).await;
         assert_eq!((state.len(), answered), (2, vec![1, 2]));
         assert!(failed.expect("told").starts_with("line 3:"));
-    }
-
-    #[test]
-    fn pauses_grow_to_a_bound() {
-        assert_eq!(pause(0), FIRST_PAUSE);
-        assert_eq!(pause(3), Duration::from_millis(800));
-        assert_eq!(pause(6), LONGEST_PAUSE);
-        assert_eq!(pause(u32::MAX), LONGEST_PAUSE);
     }
 }

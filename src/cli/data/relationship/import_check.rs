@@ -14,7 +14,6 @@ use serde_json::json;
 use super::expired::Expired;
 use super::format::RelationshipFile;
 use super::import_conflicts::{Conflict, WrittenRelations};
-use crate::value_speller::spell;
 
 /// The file is read up to this many faults.
 const MAX_FAULTS: usize = 100;
@@ -66,8 +65,7 @@ fn validate(
     while faults.len() < MAX_FAULTS {
         match records.next() {
             Ok(None) => break,
-            Ok(Some((line, mut tuple))) => {
-                spell(schema, &mut tuple);
+            Ok(Some((line, tuple))) => {
                 // As a node receives it: a file may have the names of either language, and a store takes only its own.
                 match to_tuple(language, Some(relationship_to_wire(&tuple)))
                     .and_then(|tuple| schema.check_tuple(&tuple))

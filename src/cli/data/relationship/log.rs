@@ -7,11 +7,16 @@ use quorate_cli_common::consistency::ConsistencyArgs;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note, table};
 use quorate_cli_common::write_record::{to_cells, to_json};
-use quorate_core::model::{ObjectRef, RelationName};
-use quorate_validation::text_format::relationship_syntax::{RelationshipText, parse_object, parse_relation};
+use quorate_core::model::{ObjectRef, RelationName, SubjectRef};
+use quorate_validation::text_format::relationship_syntax::{
+    RelationshipText, parse_object, parse_relation, parse_subject,
+};
+use quorate_wire::authzed::v1::subject_filter::RelationFilter;
 use quorate_wire::authzed::v1::{Consistency, RelationshipFilter, SubjectFilter};
 use quorate_wire::quorate::v1::{LoggedRelationship, ReadRelationshipLogRequest};
 use serde_json::{Value, json};
+
+use crate::value_speller::ValueSpeller;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -32,9 +37,9 @@ pub(super) struct LogArgs {
     /// The resource, type:id
     #[arg(value_parser = parse_object, required_unless_present = "subject")]
     resource: Option<ObjectRef>,
-    /// Only relationships of this subject, type:id
-    #[arg(long, value_parser = parse_object)]
-    subject: Option<ObjectRef>,
+    /// Only relationships of this subject: type:id, type:id#relation, or the value of an attribute
+    #[arg(long, value_parser = parse_subject)]
+    subject: Option<SubjectRef>,
     /// Only this relation
     #[arg(long, value_parser = parse_relation)]
     relation: Option<RelationName>,
@@ -46,23 +51,26 @@ impl LogArgs {
     fn filter(&self) -> RelationshipFilter {
         let names = |object: &ObjectRef| (object.object_type.to_string(), object.object_id.to_string());
         let (resource_type, optional_resource_id) = self.resource.as_ref().map(names).unwrap_or_default();
-        let of_subject = |(subject_type, optional_subject_id)| SubjectFilter {
-            subject_type,
-            optional_subject_id,
-            optional_relation: None,
+        let of_subject = |subject: &SubjectRef| {
+            let (subject_type, optional_subject_id) = names(&subject.object);
+            let optional_relation = subject.relation.as_ref().map(|it| RelationFilter { relation: it.to_string() });
+            SubjectFilter { subject_type, optional_subject_id, optional_relation }
         };
         RelationshipFilter {
             resource_type,
             optional_resource_id,
             optional_relation: self.relation.as_ref().map(ToString::to_string).unwrap_or_default(),
-            optional_subject_filter: self.subject.as_ref().map(names).map(of_subject),
+            optional_subject_filter: self.subject.as_ref().map(of_subject),
             ..RelationshipFilter::default()
         }
     }
 }
 
-pub(super) async fn run(connection: &ConnectionArgs, args: LogArgs) -> Result<Exit, Failure> {
+pub(super) async fn run(connection: &ConnectionArgs, mut args: LogArgs) -> Result<Exit, Failure> {
     let connection = &args.consistency.ask(connection).await?;
+    if let Some(subject) = args.subject {
+        args.subject = Some(ValueSpeller::new(connection).subject(subject).await?);
+    }
     let mut all = read_log(&connection.open(TIMEOUT)?, &args.consistency.to_wire_or_full()?, args.filter()).await?;
     all.sort_by_key(|logged| logged.index);
     let has_all_records = all.iter().all(|logged| logged.write.is_some());

@@ -89,8 +89,9 @@ async fn all(cluster: &Connection, request: ExportBulkRelationshipsRequest) -> R
     Ok(stream.map_ok(move |page| (zookie.clone(), page.relationships)).boxed())
 }
 
-pub(super) async fn run(connection: &ConnectionArgs, args: ReadArgs) -> Result<Exit, Failure> {
+pub(super) async fn run(connection: &ConnectionArgs, mut args: ReadArgs) -> Result<Exit, Failure> {
     let connection = &args.consistency.ask(connection).await?;
+    args.filter.spell(connection).await?;
     let cluster = connection.open(NO_TIME_LIMIT)?;
     let mut pages = if args.all {
         let consistency = Some(args.consistency.to_wire()?);

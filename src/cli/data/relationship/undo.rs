@@ -58,10 +58,10 @@ pub(super) struct UndoArgs {
     /// Take it back without asking
     #[arg(long)]
     yes: bool,
-    /// Exit with 1 if access remains that the write gave
+    /// Exit with 1 if access may remain that the write or its operation gave
     #[arg(long)]
     require_complete: bool,
-    /// Also restore what lets somebody in only together with later writes
+    /// Also restore what lets somebody in only with later writes or schemas
     #[arg(long)]
     allow_new_access: bool,
     #[command(flatten)]
@@ -101,7 +101,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: UndoArgs) -> Result<E
     output.flush()?;
     let tally = tally.inspect_err(|_| written.print_undo_command(connection, false))?;
     tally.warn();
-    let mut document = tally.to_json(args.dry_run);
+    let mut document = tally.to_json(connection, args.dry_run);
     let text = tally.to_text(args.dry_run);
     if args.dry_run {
         print_answer(connection.json, document, text)?;
@@ -168,6 +168,9 @@ async fn undo(
             let is_copy = part.write.as_ref().is_some_and(|write| write.operation == format!("{:016x}", Author::MOVE));
             tally.warning = Some(if is_copy { COPIED } else { UNTRACED });
         }
+        if let Some(write) = part.write.as_ref().filter(|_| !part.operation_since.is_empty()) {
+            tally.rest = Some(format!("--operation {} --since {}", write.operation, part.operation_since));
+        }
         if part.index > tally.last.0 {
             tally.writes += 1;
             tally.last = (part.index, part.write);
@@ -224,12 +227,23 @@ struct Tally {
     /// The number of relationships that still give access which the write gave, and the first of them.
     remaining: u64,
     first_remaining: Vec<String>,
+    /// The arguments that take back the write's whole operation, if that has other writes.
+    rest: Option<String>,
     /// Why later writes that changed nothing may be unknown.
     warning: Option<&'static str>,
     zookie: String,
 }
 
 impl Tally {
+    fn is_complete(&self) -> bool {
+        self.remaining == 0 && self.rest.is_none()
+    }
+
+    fn command_for_rest(&self, connection: &ConnectionArgs) -> Option<String> {
+        let store = connection.store().map(|store| format!(" --store {store}")).unwrap_or_default();
+        self.rest.as_ref().map(|rest| format!("quorate relationship undo {rest}{store}"))
+    }
+
     fn warn(&self) {
         if let Some(warning) = self.warning.filter(|_| self.restored + self.deleted > 0) {
             note(warning);
@@ -273,6 +287,11 @@ impl Tally {
                 counted(self.undecided, "relationship", "relationships")
             ));
         }
+        if let Some(command) = self.command_for_rest(connection).filter(|_| !connection.json) {
+            print_line(format_args!(
+                "incomplete: this is one of several writes of an operation; to take back all: {command}"
+            ))?;
+        }
         if self.remaining > 0 && !connection.json {
             let more = if self.remaining > SHOWN as u64 { ", …" } else { "" };
             print_line(format_args!(
@@ -281,7 +300,7 @@ impl Tally {
                 self.first_remaining.join(", ")
             ))?;
         }
-        Ok(if has_failed || (requires_complete && self.remaining > 0) { Exit::Failed } else { Exit::Done })
+        Ok(if has_failed || (requires_complete && !self.is_complete()) { Exit::Failed } else { Exit::Done })
     }
 
     fn to_text(&self, is_dry_run: bool) -> String {
@@ -301,7 +320,7 @@ impl Tally {
         )
     }
 
-    fn to_json(&self, is_dry_run: bool) -> Value {
+    fn to_json(&self, connection: &ConnectionArgs, is_dry_run: bool) -> Value {
         json!({
             "dry_run": is_dry_run,
             "writes": self.writes,
@@ -313,7 +332,8 @@ impl Tally {
             "left": self.left,
             "undecided": self.undecided,
             "remaining": self.remaining,
-            "complete": self.remaining == 0,
+            "complete": self.is_complete(),
+            "undo_operation": self.command_for_rest(connection),
             "traced": self.warning.is_none(),
             "zookie": self.zookie,
         })

@@ -44,7 +44,7 @@ pub(super) struct WriteArgs {
 }
 
 pub(super) async fn run(connection: &ConnectionArgs, args: WriteArgs, operation: Operation) -> Result<Exit, Failure> {
-    let tuples = ValueSpeller::new(connection).spell(args.relationships).await;
+    let tuples = ValueSpeller::new(connection).spell(args.relationships).await?;
     write(&args.reason.add_to(connection), &tuples, &args.key.key(), args.awaits, operation).await
 }
 

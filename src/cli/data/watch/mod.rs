@@ -14,7 +14,7 @@ use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::note;
 use quorate_cli_common::past::{PastArgs, parse_past_time};
-use quorate_core::model::TimestampMs;
+use quorate_core::model::{Backoff, TimestampMs};
 use quorate_wire::authzed::v1::{ReflectSchemaRequest, WatchKind, WatchRequest, ZedToken};
 use quorate_wire::quorate::v1::GetFloorsRequest;
 use tonic::metadata::MetadataValue;
@@ -36,9 +36,8 @@ changes. Ctrl-C stops it and prints the zookie from which to continue.
 
 Written relationships are shown as touches, whether or not they existed.";
 
-/// The limits for the pause between two attempts to continue.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+/// The pauses between attempts to continue.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
 /// The arguments of `quorate watch`.
 #[derive(Debug, clap::Args)]
@@ -68,7 +67,8 @@ pub struct WatchArgs {
     checkpoints: bool,
 }
 
-pub(super) async fn run(args: WatchArgs) -> Result<Exit, Failure> {
+pub(super) async fn run(mut args: WatchArgs) -> Result<Exit, Failure> {
+    args.filter.spell(&args.connection).await?;
     let mut watch = Watch {
         after: match (&args.zookie, args.at) {
             (Some(zookie), _) => zookie.clone(),
@@ -118,7 +118,7 @@ struct Watch {
 impl Watch {
     /// Watches until nobody reads the output any more, or a permanent error occurs.
     async fn follow(&mut self) -> Result<(), Failure> {
-        let mut pause = SHORTEST_PAUSE;
+        let mut backoff = BACKOFF;
         let mut was_there = false;
         loop {
             let before = self.after.clone();
@@ -128,13 +128,12 @@ impl Watch {
                 return Err(error.into());
             }
             if self.after != before {
-                pause = SHORTEST_PAUSE;
+                backoff.reset();
             }
-            if pause == SHORTEST_PAUSE {
+            if backoff.is_reset() {
                 note(format_args!("the watch was interrupted and continues: {}", Failure::from(error).message()));
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     }
 

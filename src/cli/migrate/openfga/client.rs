@@ -15,8 +15,8 @@ use quorate_wire::openfga::v1::{
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Code, Request, Response, Status};
 
-use crate::backoff::Backoff;
 use crate::openfga::TargetArgs;
+use crate::retry_budget::RetryBudget;
 use crate::source::SourceArgs;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -113,7 +113,7 @@ impl OpenfgaEndpoint {
         F: Fn(OpenfgaClient) -> Answer,
         Answer: Future<Output = Result<Response<T>, Status>>,
     {
-        let mut backoff = Backoff::new(self.retry_timeout);
+        let mut budget = RetryBudget::new(self.retry_timeout);
         loop {
             let answer = self.calls.call(kind, async |node| call(node.openfga()).await.map_err(with_grpc_code));
             match answer.await {
@@ -121,7 +121,7 @@ impl OpenfgaEndpoint {
                 Err(error) if kind == CallKind::Write && error.outcome_unknown() => return Err(error),
                 // Existing data conflicts with the call, so a retry would fail too.
                 Err(error) if error.code() == Code::Aborted => return Err(error),
-                Err(error) => backoff.wait(error).await?,
+                Err(error) => budget.wait(error).await?,
             }
         }
     }

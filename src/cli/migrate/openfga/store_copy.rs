@@ -71,6 +71,28 @@ pub(super) struct StoreCopy {
 }
 
 impl StoreCopy {
+    /// A copy that has not begun.
+    pub(super) fn new(
+        source: &OpenfgaEndpoint,
+        destination: &OpenfgaEndpoint,
+        store: Store,
+        copied: CopiedStore,
+        args: &CopyArgs,
+    ) -> Self {
+        let (from, to) = (source.in_store(&store.id), destination.in_store(&copied.id));
+        Self {
+            restrictions: RestrictionCopy::new(from, Some(to), Language::Openfga, args.patience, args.restrictions),
+            moved: StoreCopyResult { id: store.id, name: store.name, ..StoreCopyResult::default() },
+            copied,
+            latest: String::new(),
+            models: Vec::new(),
+            earlier: AtomicUsize::new(0),
+            start: Timestamp::from(SystemTime::now() - CLOCK_SKEW_MARGIN),
+            token: String::new(),
+            touched: None,
+        }
+    }
+
     /// Copies the data of the source, and deletes data that only the destination has.
     pub(super) async fn begin(
         source: &OpenfgaEndpoint,
@@ -79,29 +101,15 @@ impl StoreCopy {
         store: Store,
         args: &CopyArgs,
     ) -> Result<Self, Failure> {
-        let start = Timestamp::from(SystemTime::now() - CLOCK_SKEW_MARGIN);
         let there = destination.stores().await?;
         let copied = match ids.copy_of(&store.id).filter(|copied| there.iter().any(|known| known.id == copied.id)) {
             Some(copied) => copied,
             None => CopiedStore { id: destination.create_store(&store).await?, ..CopiedStore::default() },
         };
         ids.keep(&store.id, &copied)?;
-        let target = Some(destination.in_store(&copied.id));
-        let mut restrictions = RestrictionCopy::new(
-            source.in_store(&store.id),
-            target,
-            Language::Openfga,
-            args.patience,
-            args.restrictions,
-        );
+        let mut moving = Self::new(source, destination, store, copied, args);
         // First, so that no tuple ever counts there without them.
-        restrictions.tighten().await.map_err(|failure| failure.at(format_args!("store {}", store.id)))?;
-        let moved = StoreCopyResult { id: store.id, name: store.name, ..StoreCopyResult::default() };
-        let latest = String::new();
-        let models = Vec::new();
-        let earlier = AtomicUsize::new(0);
-        let token = String::new();
-        let mut moving = Self { moved, copied, restrictions, latest, models, earlier, start, token, touched: None };
+        moving.restrictions.tighten().await.map_err(|failure| failure.at(format_args!("store {}", moving.moved.id)))?;
         moving.copy_models(source, destination, ids).await?;
         let there = moving.copy_tuples(source, destination).await?;
         moving.delete_others(destination, &there).await?;
@@ -110,7 +118,7 @@ impl StoreCopy {
 
     /// Copies missing models with their assertions. Begins with the oldest, so that the latest model is the same on
     /// both sides.
-    async fn copy_models(
+    pub(super) async fn copy_models(
         &mut self,
         source: &OpenfgaEndpoint,
         destination: &OpenfgaEndpoint,
@@ -149,7 +157,7 @@ impl StoreCopy {
         Ok(())
     }
 
-    async fn copy_tuples(
+    pub(super) async fn copy_tuples(
         &mut self,
         source: &OpenfgaEndpoint,
         destination: &OpenfgaEndpoint,

@@ -7,7 +7,7 @@ use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note};
 use quorate_cli_common::text_file::{self, Disk};
 use quorate_io::wall_clock;
-use quorate_validation::{Counts, Environment, FILE_BYTES, JudgedInvariant, Report, ValidationProblem, validate};
+use quorate_validation::{Counts, Environment, FILE_BYTES, InvariantVerdict, Report, ValidationProblem, validate};
 use serde_json::json;
 
 use crate::large_stack;
@@ -110,7 +110,7 @@ fn print_json(output: &mut Output, path: &Path, report: &Report) -> Result<(), F
         None => {}
     }
     if !invariants.is_empty() {
-        line["invariants"] = invariants.iter().map(JudgedInvariant::json).collect();
+        line["invariants"] = invariants.iter().map(InvariantVerdict::json).collect();
         line["assumptions"] = json!(assumptions);
     }
     output.json(&line)

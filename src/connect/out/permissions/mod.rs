@@ -10,6 +10,7 @@ mod sets;
 mod subject_evaluation;
 mod table_plan;
 mod tables;
+mod terms;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,7 @@ use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::{FollowScope, PointQuestion};
 pub use table_plan::{TableKind, TablePlan};
 pub use tables::function_name;
+pub use terms::Term;
 
 use self::refresh::{RefreshScope, work};
 use self::rows::RowBatch;

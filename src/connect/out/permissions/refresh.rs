@@ -162,6 +162,7 @@ impl<'w> Worker<'w> {
             let object = ObjectRef { object_type: table_plan.definition.clone(), object_id: id.clone() };
             let found = match &table_plan.kind {
                 TableKind::Sets => sets.grants(&object, &table_plan.member).map_err(Error::from),
+                TableKind::Exclusions(terms) => sets.terms(&object, terms).map_err(Error::from),
                 TableKind::Each { .. } => self.evaluator.grants(table_plan, &object),
             };
             grants.extend(found.map_err(|error| about(&object, table_plan, error))?);
@@ -184,14 +185,14 @@ impl<'w> Worker<'w> {
         let by_sets = self.above(leading.iter().cloned().chain(filled))?;
         let mut by_each = BTreeMap::new();
         let mut pairs = BTreeMap::new();
-        if self.table_plans.all.iter().any(|table_plan| table_plan.kind != TableKind::Sets) {
+        if self.table_plans.all.iter().any(|table_plan| !table_plan.kind.has_sets()) {
             let (everyone, others): (Vec<&TupleKey>, Vec<&TupleKey>) =
                 others.into_iter().partition(|key| key.subject.is_wildcard());
             by_each = self.above(leading.into_iter().chain(everyone.into_iter().map(node)))?;
             pairs = self.pairs(&others, &by_each)?;
         }
         for (of, table_plan) in self.table_plans.all.iter().enumerate() {
-            let is_by_sets = table_plan.kind == TableKind::Sets;
+            let is_by_sets = table_plan.kind.has_sets();
             let objects = if is_by_sets { by_sets.get(&of) } else { by_each.get(&of) };
             if let Some(objects) = objects {
                 self.objects(of, table_plan, objects)?;

@@ -39,15 +39,22 @@ pub(super) enum GrantKind {
     Conditional,
     /// The subject is an exception: everyone else has the permission.
     Excluded,
+    /// The set is on one side of the term with this number.
+    InTerm { term: usize, is_ban: bool, is_conditional: bool },
 }
 
 impl GrantKind {
-    /// The value in the table.
-    pub(super) fn text(self) -> &'static str {
+    /// The value in the table. The kinds of tables have different values, so that a function which meets rows of another
+    /// kind finds no grant in them: a transaction with an older snapshot calls the newest function.
+    pub(super) fn text(self) -> String {
         match self {
-            Self::Allowed => "allowed",
-            Self::Conditional => "conditional",
-            Self::Excluded => "excluded",
+            Self::Allowed => "allowed".to_owned(),
+            Self::Conditional => "conditional".to_owned(),
+            Self::Excluded => "excluded".to_owned(),
+            Self::InTerm { term, is_ban, is_conditional } => {
+                let side = if is_ban { "ban" } else { "grant" };
+                format!("{}{side} {term}", if is_conditional { "conditional " } else { "" })
+            }
         }
     }
 }

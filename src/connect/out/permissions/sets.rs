@@ -1,5 +1,5 @@
-//! Finds the sets that have a permission on an object, if the permission consists only of unions. Results are cached
-//! for the next objects: most objects share their folders and groups.
+//! Finds the sets that have a permission on an object, if the permission consists of unions, or of exclusions between
+//! them. Results are cached for the next objects: most objects share their folders and groups.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::ControlFlow;
@@ -12,6 +12,7 @@ use quorate_core::store::{StoreError, SubjectRow, TupleReader};
 
 use super::rows::{Grant, GrantKind};
 use super::table_plan::{Node, written};
+use super::terms::{Operand, Term};
 
 /// The most cached nodes; beyond that, the cache is cleared.
 const MAX_CACHED_NODES: usize = 500_000;
@@ -93,34 +94,86 @@ impl<'s> Sets<'s> {
 
     /// The sets that have `member` on `object`.
     pub(super) fn grants(&mut self, object: &ObjectRef, member: &RelationName) -> Result<Vec<Grant>, StoreError> {
-        let start = (object.clone(), member.clone());
-        let (certain, has_open) = self.reach(&start, false)?;
-        let mut grants = Vec::new();
-        let grant = |set: &str, limits: Limits| {
+        let found = self.union(object, [&Operand::Member(member.clone())])?;
+        let grant = |(who, limits): (String, Limits)| {
             let (grant_kind, until) = limits.row_values();
-            Grant { object: object.object_id.to_string(), who: set.to_owned(), grant_kind, until }
+            Grant { object: object.object_id.to_string(), who, grant_kind, until }
         };
-        for (set, until) in &certain {
-            grants.push(grant(set, Limits { until: *until, is_conditional: false }));
-        }
-        if has_open {
-            // Adds conditional grants that last longer than the unconditional ones.
-            for (set, until) in self.reach(&start, true)?.0 {
-                if certain.get(&set).is_none_or(|certain| *certain < until) {
-                    grants.push(grant(&set, Limits { until, is_conditional: true }));
+        Ok(found.into_iter().map(grant).collect())
+    }
+
+    /// The sets on both sides of each term, on `object`.
+    pub(super) fn terms(&mut self, object: &ObjectRef, terms: &[Term]) -> Result<Vec<Grant>, StoreError> {
+        let mut rows = Vec::new();
+        for (term, Term { grants, bans }) in terms.iter().enumerate() {
+            for (is_ban, operands) in [(false, grants), (true, bans)] {
+                for (who, limits) in self.union(object, operands)? {
+                    let grant_kind = GrantKind::InTerm { term, is_ban, is_conditional: limits.is_conditional };
+                    rows.push(Grant {
+                        object: object.object_id.to_string(),
+                        who,
+                        grant_kind,
+                        until: limits.row_values().1,
+                    });
                 }
             }
         }
-        Ok(grants)
+        Ok(rows)
     }
 
-    /// The sets reachable from `start`, each with its expiration; and whether there were conditional links. Follows
+    /// The sets whose members have one of `operands` on `object`.
+    fn union<'o>(
+        &mut self,
+        object: &ObjectRef,
+        operands: impl IntoIterator<Item = &'o Operand>,
+    ) -> Result<Vec<(String, Limits)>, StoreError> {
+        let mut start = Links::default();
+        let mut own = BTreeMap::new();
+        for operand in operands {
+            match operand {
+                Operand::Member(name) => start.to.push(((object.clone(), name.clone()), Limits::NONE)),
+                Operand::Arrow { tupleset, target } => self.arrow(object, tupleset, target, &mut start)?,
+                Operand::Written(name) => {
+                    let Some(relation) = written(self.schema, &(object.object_type.clone(), name.clone())) else {
+                        continue;
+                    };
+                    self.subjects(&(object.clone(), name.clone()), &relation.allowed, &mut start)?;
+                    if std::mem::take(&mut start.is_set) {
+                        own.insert(format!("{object}#{name}"), NO_EXPIRATION);
+                    }
+                }
+            }
+        }
+        let (mut certain, has_open) = self.reach(&start.to, false)?;
+        certain.append(&mut own);
+        let mut found = Vec::new();
+        if has_open {
+            // Adds conditional grants that last longer than the unconditional ones.
+            for (set, until) in self.reach(&start.to, true)?.0 {
+                if certain.get(&set).is_none_or(|certain| *certain < until) {
+                    found.push((set, Limits { until, is_conditional: true }));
+                }
+            }
+        }
+        found.extend(certain.into_iter().map(|(set, until)| (set, Limits { until, is_conditional: false })));
+        Ok(found)
+    }
+
+    /// The sets reachable from `starts`, each with its expiration; and whether there were conditional links. Follows
     /// these only if `open`.
-    fn reach(&mut self, start: &Node, open: bool) -> Result<(BTreeMap<String, TimestampMs>, bool), StoreError> {
-        let mut best: HashMap<Node, TimestampMs> = HashMap::from([(start.clone(), NO_EXPIRATION)]);
-        let mut queue = vec![start.clone()];
+    fn reach(
+        &mut self,
+        starts: &[(Node, Limits)],
+        open: bool,
+    ) -> Result<(BTreeMap<String, TimestampMs>, bool), StoreError> {
+        let mut best: HashMap<Node, TimestampMs> = HashMap::new();
+        for (node, limits) in starts.iter().filter(|(_, limits)| open || !limits.is_conditional) {
+            let known = best.entry(node.clone()).or_default();
+            *known = limits.until.max(*known);
+        }
+        let mut queue: Vec<Node> = best.keys().cloned().collect();
         let mut sets = BTreeMap::new();
-        let mut has_open = false;
+        let mut has_open = starts.iter().any(|(_, limits)| limits.is_conditional);
         while let Some(node) = queue.pop() {
             let until = best[&node];
             let links = self.links(&node)?;

@@ -1,8 +1,8 @@
 //! Decides from the schema how a permission becomes rows, and which objects a changed relationship can affect.
 //!
 //! If a permission consists only of unions, objects grant it to *sets*: relations of objects that name subjects
-//! directly. The members of a set are stored once, however many objects use it. Any other permission has a row for each
-//! subject.
+//! directly. The members of a set are stored once, however many objects use it. An exclusion between unions has sets on
+//! both sides. Any other permission has a row for each subject.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -14,6 +14,8 @@ use quorate_core::schema::{
     subject_types,
 };
 use quorate_core::store::{StoreError, TupleReader};
+
+use super::terms::{Term, terms};
 
 /// A relation or permission of a type.
 pub(super) type TypeMember = (TypeName, RelationName);
@@ -36,6 +38,8 @@ pub struct TablePlan {
 pub enum TableKind {
     /// A row for each set whose members have it.
     Sets,
+    /// For each term, a row for each set that is granted it, and for each set that is excluded.
+    Exclusions(Vec<Term>),
     /// A row for each subject that has it.
     Each {
         /// The possible types of these subjects.
@@ -45,6 +49,16 @@ pub enum TableKind {
         /// Whether it can be granted to everyone of a type.
         everyone: bool,
     },
+}
+
+impl TableKind {
+    /// Whether rows name sets, not subjects.
+    pub(super) fn has_sets(&self) -> bool {
+        match self {
+            Self::Sets | Self::Exclusions(_) => true,
+            Self::Each { .. } => false,
+        }
+    }
 }
 
 /// All permissions of an output, and the relations that they depend on.
@@ -106,10 +120,15 @@ impl TablePlans {
         if let Some(read) = met.of_subject {
             return Err(format!("it reads `{read}`, so a change of one subject could change the rows of all objects"));
         }
-        if met.is_union {
+        let by_sets = if met.is_union {
+            Some(TableKind::Sets)
+        } else {
+            terms(schema, definition, &member, has_only_unions).map(TableKind::Exclusions)
+        };
+        if let Some(kind) = by_sets {
             let is_relation = |place: &&TypeMember| written(schema, place).is_some();
             self.sets.extend(met.places.iter().filter(is_relation).cloned());
-            return Ok(TablePlan { definition: definition.clone(), member, kind: TableKind::Sets });
+            return Ok(TablePlan { definition: definition.clone(), member, kind });
         }
         let subjects = subject_types(schema, definition, &member).into_iter().cloned().collect();
         let kind = TableKind::Each { subjects, expires: met.expires, everyone: met.everyone };
@@ -267,6 +286,11 @@ impl TablePlans {
 
 pub(super) fn written<'s>(schema: &'s Schema, (object_type, name): &TypeMember) -> Option<&'s Relation> {
     schema.member(object_type.as_str(), name.as_str())?.written()
+}
+
+/// Whether a relation or permission, and all that it depends on, consists only of unions.
+pub(super) fn has_only_unions(schema: &Schema, definition: &TypeName, member: &RelationName) -> bool {
+    TablePlans::default().collect_dependencies(schema, (definition.clone(), member.clone())).is_union
 }
 
 fn is_union(rewrite: &Rewrite) -> bool {

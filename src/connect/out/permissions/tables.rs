@@ -198,7 +198,9 @@ impl Tables {
              SELECT (SELECT count(*) FROM put WHERE is_new) - (SELECT count(*) FROM gone)"
         );
         let column = |of: fn(&Grant) -> &str| texts(grants.iter().map(of));
-        let mut values = vec![column(|it| &it.object), column(|it| &it.who), column(|it| it.grant_kind.text())];
+        let standings: Vec<String> = grants.iter().map(|it| it.grant_kind.text()).collect();
+        let mut values =
+            vec![column(|it| &it.object), column(|it| &it.who), texts(standings.iter().map(String::as_str))];
         values.push(times(grants.iter().map(|it| it.until)));
         values.extend(them);
         let counted = position_table.run(&sql, &[values]).await?;
@@ -261,9 +263,22 @@ fn function(name: &str, table: &str, members: &str, kind: &TableKind) -> String 
     let body = match kind {
         TableKind::Sets => format!(
             "SELECT t.object_id FROM {table} t JOIN {members} m ON m.set = t.who WHERE m.subject IN ($1, {everyone}) \
-             AND ($2 OR t.standing = 'allowed' AND NOT m.conditional) AND {} AND {}",
+             AND (t.standing = 'allowed' AND NOT m.conditional OR $2 AND t.standing IN ('allowed', 'conditional')) \
+             AND {} AND {}",
             lasts("t"),
             lasts("m")
+        ),
+        // A ban that depends on a request's context counts, unless conditional results are wanted.
+        TableKind::Exclusions(_) => format!(
+            "SELECT t.object_id FROM {table} t JOIN {members} m ON m.set = t.who WHERE m.subject IN ($1, {everyone}) \
+             AND (t.standing LIKE 'grant _' AND NOT m.conditional OR $2 AND t.standing LIKE '%grant _') AND {} AND {} \
+             AND NOT EXISTS (SELECT FROM {table} x JOIN {members} b ON b.set = x.who WHERE b.subject IN ($1, {everyone}) \
+             AND x.object_id = t.object_id AND right(x.standing, 1) = right(t.standing, 1) \
+             AND (x.standing LIKE 'ban _' AND NOT b.conditional OR NOT $2 AND x.standing LIKE '%ban _') AND {} AND {})",
+            lasts("t"),
+            lasts("m"),
+            lasts("x"),
+            lasts("b")
         ),
         TableKind::Each { .. } => format!(
             "SELECT t.object_id FROM {table} t WHERE t.who IN ($1, {everyone}) AND {} \

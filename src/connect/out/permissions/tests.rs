@@ -43,15 +43,20 @@ definition document {
     relation folder: folder
     relation viewer: user | bot | group#member | group#member with at_work | user with expiration
     relation banned: user | group#member
+    relation blocked: user | user:* | group#member | group#member with at_work | user with expiration | folder#view
     relation needed: user | user:*
     permission view = viewer + folder->view
     permission read = view - banned
+    permission layered = needed + (read + viewer - folder->view) + (view - blocked)
+    permission doubled = (read + needed) - banned - blocked
+    permission pardoned = view - (banned - needed)
     permission both = viewer & needed
     attribute public: bool
     attribute level: int
     permission open = (view + public) & low(level) - banned
 }";
-const RELATIONS: [&str; 9] = [
+const RELATIONS: [&str; 10] = [
+    "document#blocked",
     "document#public",
     "document#level",
     "group#member",
@@ -62,7 +67,16 @@ const RELATIONS: [&str; 9] = [
     "document#banned",
     "document#needed",
 ];
-const QUESTIONS: [&str; 5] = ["document#open", "document#view", "document#read", "document#both", "folder#view"];
+const QUESTIONS: [&str; 8] = [
+    "document#layered",
+    "document#doubled",
+    "document#pardoned",
+    "document#open",
+    "document#view",
+    "document#read",
+    "document#both",
+    "folder#view",
+];
 const HOUR: u64 = 3_600_000;
 
 fn tuple(random: &mut StdRng, now: TimestampMs) -> Tuple {
@@ -83,7 +97,9 @@ fn tuple(random: &mut StdRng, now: TimestampMs) -> Tuple {
         }
         "document#public" => vec![(format!("bool:{}", b > 0), "")],
         "document#level" => vec![(format!("int:{}", b.min(1) * 2), ""), ("int:0".to_owned(), "")],
+        "document#blocked" if a == 0 => vec![(everyone, ""), (format!("folder:{b}#view"), ""), (user, "ends")],
         "document#banned" => vec![(user, ""), (group, "")],
+        "document#blocked" => vec![(user.clone(), ""), (user, "ends"), (group.clone(), ""), (group, "at_work")],
         _ => vec![(user, ""), (everyone, "")],
     };
     let (subject, limit) = &choices[random.random_range(0..choices.len())];
@@ -151,7 +167,22 @@ impl Tables {
         let lasts = |until: &Option<TimestampMs>| until.is_none_or(|until| until > now);
         let mut rows = self.rows[of].iter().filter(|((id, ..), until)| id == object && lasts(until));
         let excluded = (object.to_owned(), subject.to_owned(), GrantKind::Excluded);
+        let is_on_side = |wanted: (usize, bool), takes_conditional: bool| {
+            self.rows[of].iter().any(|((id, who, grant_kind), until)| {
+                let GrantKind::InTerm { term, is_ban, is_conditional } = *grant_kind else { return false };
+                let is_member = |subject: &str| {
+                    let member = self.members.get(&(who.clone(), subject.to_owned()));
+                    member.is_some_and(|(open, until)| lasts(until) && (takes_conditional || !is_conditional && !open))
+                };
+                id == object && (term, is_ban) == wanted && lasts(until) && (is_member(subject) || is_member(&everyone))
+            })
+        };
+        if let TableKind::Exclusions(terms) = kind {
+            return (0..terms.len())
+                .any(|term| is_on_side((term, false), conditional) && !is_on_side((term, true), !conditional));
+        }
         rows.any(|((_, who, grant_kind), _)| match kind {
+            TableKind::Exclusions(_) => false,
             TableKind::Sets => [subject, &everyone].into_iter().any(|subject| {
                 let member = self.members.get(&(who.clone(), subject.to_owned()));
                 member.is_some_and(|(open, until)| {
@@ -228,6 +259,11 @@ fn follow(seed: u64) {
     let questions: Vec<_> = QUESTIONS.iter().map(|text| text.parse().expect("valid")).collect();
     let table_plans = Arc::new(TablePlans::new(first.plan().schema(), &questions).expect("each can be a table"));
     assert_eq!(table_plans.all.iter().filter(|table_plan| table_plan.kind == TableKind::Sets).count(), 2);
+    let terms = table_plans.all.iter().map(|table_plan| match &table_plan.kind {
+        TableKind::Exclusions(terms) => terms.len(),
+        TableKind::Sets | TableKind::Each { .. } => 0,
+    });
+    assert_eq!(terms.collect::<Vec<_>>(), [4, 1, 0, 0, 0, 1, 0, 0]);
     let mut tables = Tables { rows: vec![BTreeMap::new(); questions.len()], ..Tables::default() };
     for index in 2..60 {
         let mut touched = BTreeSet::new();
@@ -271,6 +307,33 @@ fn tables_say_what_checks_say_whatever_changes() {
     match given {
         Some(seed) => follow(seed),
         None => (0..6).chain([rand::random::<u64>()]).for_each(follow),
+    }
+}
+
+#[test]
+fn only_exclusions_between_unions_keep_sets() {
+    let schema = quorate_core::schema::openfga::parse(
+        "model
+  schema 1.1
+type user
+type team
+  relations
+    define left: [user]
+    define member: [user]
+    define active: member but not left
+type doc
+  relations
+    define parent: [doc]
+    define blocked: [user, team#member]
+    define viewer: [user, team#member] but not blocked
+    define by_active: [team#active] but not blocked
+    define inherited: ([user] or inherited from parent) but not blocked
+",
+    )
+    .expect("valid");
+    for (question, has_sets) in [("doc#viewer", true), ("doc#by_active", false), ("doc#inherited", false)] {
+        let plans = super::plan_tables(&schema, &[question.parse().expect("valid")]).expect("it can");
+        assert_eq!(plans[0].kind.has_sets(), has_sets, "{question}");
     }
 }
 

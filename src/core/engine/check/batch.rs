@@ -8,9 +8,10 @@ use super::node::{Node, TruthBound};
 use super::outcome::{CAVEAT_STEPS_PER_READ, CheckOutcome};
 use super::qualifiers::QualifierEvaluator;
 use super::residual::Residual;
+use crate::caveat::EvaluationError;
 use crate::engine::budget::Meter;
 use crate::engine::explanation::Verdict;
-use crate::engine::plan::{CallPlan, Expr, MemberId, Operand, Plan, SubjectKind};
+use crate::engine::plan::{CallPlan, Edge, Expr, MemberId, Operand, Plan, SubjectKind};
 use crate::engine::{Budget, CheckContext, CheckError, Explanation, ExplanationLimits};
 use crate::model::{Decision, ObjectId, SubjectRef, TimestampMs};
 use crate::store::TupleReader;
@@ -118,7 +119,42 @@ impl<'a> SubjectChecks<'a> {
 // Parts of permissions, for the walks of lookups. Each is asked of a member of an object, and comes with its cost in
 // tuples.
 
+/// A member, or a part of one.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::engine) enum Part<'a> {
+    Member(MemberId),
+    Edge(&'a Edge),
+    Expr(&'a Expr),
+}
+
 impl<'a> SubjectChecks<'a> {
+    /// The value of a part and, if that is open, the missing parameters. A caveat that fails only leaves the value open, unless
+    /// a value of the context has the wrong type.
+    pub(in crate::engine) fn judge(
+        &mut self,
+        part: Part<'a>,
+        at: (MemberId, &ObjectId),
+        budget: &Budget,
+    ) -> Result<((Verdict, Vec<String>), u64), CheckError> {
+        // As for a decision.
+        if self.plan.member(at.0).circular {
+            self.evaluation = None;
+        }
+        self.ask(at, budget, |evaluation, at| {
+            let verdict = match part {
+                Part::Member(member) => evaluation.value(at.beside(member)),
+                Part::Edge(edge) => evaluation.value_of_edge(edge, at),
+                Part::Expr(expr) => evaluation.value_of_expr(expr, at),
+            }?;
+            match (verdict == Verdict::Open).then(|| evaluation.missing_in_part(part, at)).transpose() {
+                Err(CheckError::Caveat(EvaluationError::Failed { .. } | EvaluationError::TooExpensive { .. })) => {
+                    Ok((verdict, Vec::new()))
+                }
+                missing => Ok((verdict, missing?.unwrap_or_default())),
+            }
+        })
+    }
+
     /// The value of a part of the member's rewrite. The member must not be circular.
     pub(in crate::engine) fn part(
         &mut self,

@@ -3,7 +3,8 @@
 //!
 //! Invariant: a parameter gets its value from its argument alone, so no request overrules what is stored. An attribute
 //! without a usable value makes the call *unknown*, whatever its other arguments are: it is then false for granting and
-//! true for excluding, and never open. Only the values of the subject are kept, and only for that subject.
+//! true for excluding, and never open. A default applies only where nothing at all is stored. Only the values of the subject
+//! are kept, and only for that subject.
 
 use std::ops::ControlFlow;
 
@@ -16,16 +17,16 @@ use super::reader::Reader;
 use crate::caveat::{ArgumentValue, CaveatContext, CaveatOutcome, ContextError, Dialect, EvaluationError, ValueType};
 use crate::engine::CheckError;
 use crate::engine::explanation::{CallProof, CaveatResult, Condition, Step, Verdict};
-use crate::engine::plan::{CallPlan, MemberId, Operand, SubjectKind};
+use crate::engine::plan::{CallPlan, Operand, SubjectKind};
 use crate::model::{ObjectRef, RelationName, TupleFilter, limits};
-use crate::schema::{Argument, AttributeHolder, AttributeRef, AttributeType, Call};
+use crate::schema::{Argument, AttributeHolder, AttributeRef, AttributeType, Call, Relation};
 
 /// What an operand is in one question.
 #[derive(Debug)]
 pub(in crate::engine) enum OperandValue {
     /// This value.
     Known(ArgumentValue),
-    /// An attribute that is not stored, or has more values than it may, or one of another type.
+    /// An attribute that is not stored and has no default, or whose relationships are [`StoredValue::Unusable`].
     Unknown,
     /// The request does not have it.
     Missing,
@@ -33,10 +34,21 @@ pub(in crate::engine) enum OperandValue {
     Invalid(String),
 }
 
+/// What the store has of one attribute.
+#[derive(Debug, Clone)]
+pub(super) enum StoredValue {
+    /// This value, or this set of at least one.
+    Usable(ArgumentValue),
+    /// No relationship.
+    Absent,
+    /// More values than it may have, one of another type, or the mark of one that could not be read.
+    Unusable,
+}
+
 /// The result of a call, with missing values named as the request names them; `None` if it is unknown.
 type CallResult = Option<Result<CaveatOutcome, EvaluationError>>;
 
-impl Evaluation<'_> {
+impl<'a> Evaluation<'a> {
     /// Whether the call holds for the object of `at` and the subject.
     pub(super) fn call(&mut self, call: &CallPlan, at: Node) -> Result<Verdict, CheckError> {
         let verdict = verdict(call, &self.run_call(call, at)?);
@@ -89,7 +101,7 @@ impl Evaluation<'_> {
 
     /// The value of an operand of a call in the member of `at`.
     pub(super) fn operand(&mut self, operand: &Operand, at: Node) -> Result<OperandValue, CheckError> {
-        let stored = match operand {
+        let value = match operand {
             Operand::Constant(value) => return Ok(OperandValue::Known(value.clone())),
             Operand::Context(name, of) => {
                 let Some(json) = self.reader.conditions.context().get(name) else { return Ok(OperandValue::Missing) };
@@ -97,49 +109,65 @@ impl Evaluation<'_> {
                     ArgumentValue::from_context(of, json).map_or_else(OperandValue::Invalid, OperandValue::Known)
                 );
             }
-            Operand::Attribute(AttributeRef { holder: AttributeHolder::Object, name }, of) => {
-                let object = self.reader.resource(at);
-                self.reader.attribute(&object, name, *of)?
-            }
-            Operand::Attribute(AttributeRef { holder: AttributeHolder::Subject, name }, of) => {
-                self.subject_attribute(name, *of)?
+            Operand::Attribute(read, of) => match self.stored(read, *of, at)? {
+                StoredValue::Usable(value) => Some(value),
+                StoredValue::Absent => match self.declaration(read, at).and_then(|it| it.default.as_ref()) {
+                    Some(default) => Some(default.value()),
+                    None => (*of == AttributeType::BOOL).then(|| ArgumentValue::from_bool(false)),
+                },
+                StoredValue::Unusable => None,
+            },
+            Operand::Presence(read) => {
+                let of = self.declaration(read, at).and_then(|it| it.attribute);
+                match of.map(|of| self.stored(read, of, at)).transpose()? {
+                    Some(StoredValue::Usable(_)) => Some(ArgumentValue::from_bool(true)),
+                    Some(StoredValue::Absent) | None => Some(ArgumentValue::from_bool(false)),
+                    Some(StoredValue::Unusable) => None,
+                }
             }
         };
-        Ok(stored.map_or(OperandValue::Unknown, OperandValue::Known))
+        Ok(value.map_or(OperandValue::Unknown, OperandValue::Known))
     }
 
-    fn subject_attribute(
-        &mut self,
-        name: &RelationName,
-        of: AttributeType,
-    ) -> Result<Option<ArgumentValue>, CheckError> {
-        let Some(member) = self.attribute_of_subject(name) else { return Ok(not_stored(of)) };
+    /// The attribute in the schema; `None` if its holder is a userset, or of a type that has no such attribute.
+    fn declaration(&self, read: &AttributeRef, at: Node) -> Option<&'a Relation> {
+        let plan = self.reader.plan;
+        let holder = match (read.holder, self.knowledge.subject.kind) {
+            (AttributeHolder::Object, _) => &plan.member(at.member).object_type,
+            (AttributeHolder::Subject, SubjectKind::Object(of)) => plan.type_name(of),
+            (AttributeHolder::Subject, SubjectKind::Userset(_)) => return None,
+        };
+        plan.schema().member(holder.as_str(), read.name.as_str())?.written().filter(|it| it.attribute.is_some())
+    }
+
+    fn stored(&mut self, read: &AttributeRef, of: AttributeType, at: Node) -> Result<StoredValue, CheckError> {
+        if read.holder == AttributeHolder::Object {
+            let object = self.reader.resource(at);
+            return self.reader.attribute(&object, &read.name, of);
+        }
+        let subject = &self.knowledge.subject;
+        let member = match subject.kind {
+            SubjectKind::Object(of) if !subject.reference.is_wildcard() => self.reader.plan.attribute(of, &read.name),
+            SubjectKind::Object(_) | SubjectKind::Userset(_) => None,
+        };
+        let Some(member) = member else { return Ok(StoredValue::Absent) };
         if let Some(known) = self.subject_values.get(&member) {
             return Ok(known.clone());
         }
-        let value = self.reader.attribute(&self.knowledge.subject.reference.object, name, of)?;
+        let value = self.reader.attribute(&subject.reference.object, &read.name, of)?;
         self.subject_values.insert(member, value.clone());
         Ok(value)
-    }
-
-    /// The subject's attribute called `name`; `None` if the subject cannot have a value for such an attribute.
-    fn attribute_of_subject(&self, name: &RelationName) -> Option<MemberId> {
-        let subject = &self.knowledge.subject;
-        match subject.kind {
-            SubjectKind::Object(of) if !subject.reference.is_wildcard() => self.reader.plan.attribute(of, name),
-            SubjectKind::Object(_) | SubjectKind::Userset(_) => None,
-        }
     }
 }
 
 impl Reader<'_> {
-    /// The value of an attribute of `holder`; `None` if it has no usable one.
+    /// Reads an attribute of `holder`.
     fn attribute(
         &mut self,
         holder: &ObjectRef,
         name: &RelationName,
         of: AttributeType,
-    ) -> Result<Option<ArgumentValue>, CheckError> {
+    ) -> Result<StoredValue, CheckError> {
         let limit = if of.is_set { limits::VALUES_PER_SET } else { 1 };
         let now = self.conditions.now().earliest;
         let meter = &mut self.meter;
@@ -166,17 +194,12 @@ impl Reader<'_> {
         })?;
         end?;
         Ok(match values.len() {
-            _ if !is_usable => None,
-            0 => not_stored(of),
-            _ if of.is_set => Some(ArgumentValue::from_set(values)),
-            _ => values.pop(),
+            _ if !is_usable && crate::mutant::chosen() == Some("default-for-unknown") => StoredValue::Absent,
+            _ if !is_usable => StoredValue::Unusable,
+            1.. if of.is_set => StoredValue::Usable(ArgumentValue::from_set(values)),
+            _ => values.pop().map_or(StoredValue::Absent, StoredValue::Usable),
         })
     }
-}
-
-/// The value of an attribute that is not stored.
-fn not_stored(of: AttributeType) -> Option<ArgumentValue> {
-    (of == AttributeType::BOOL).then(|| ArgumentValue::from_bool(false))
 }
 
 fn verdict(call: &CallPlan, result: &CallResult) -> Verdict {
@@ -191,7 +214,7 @@ fn verdict(call: &CallPlan, result: &CallResult) -> Verdict {
 fn context_name(operand: &Operand) -> Option<&String> {
     match operand {
         Operand::Context(name, _) => Some(name),
-        Operand::Attribute(..) | Operand::Constant(_) => None,
+        Operand::Attribute(..) | Operand::Presence(_) | Operand::Constant(_) => None,
     }
 }
 
@@ -215,12 +238,18 @@ impl Evaluation<'_> {
         let mut steps = Vec::new();
         let mut values = Vec::new();
         for read in call.call.attributes() {
-            let typed = call.operands.iter().find(|it| matches!(it, Operand::Attribute(other, _) if other == read));
-            let Some(operand @ Operand::Attribute(_, of)) = typed else { continue };
-            let is_usable = matches!(self.operand(operand, at)?, OperandValue::Known(_));
-            let stored = self.stored_values(read, *of, at, &mut steps, builder)?;
+            let Some(Relation { attribute: Some(of), default, .. }) = self.declaration(read, at) else {
+                values.push(format!("{read} is not stored"));
+                continue;
+            };
+            let is_usable = matches!(self.stored(read, *of, at)?, StoredValue::Usable(_));
+            let (stored, is_marked) = self.stored_values(read, *of, at, &mut steps, builder)?;
             values.push(match (stored.len(), stored.join(", ")) {
-                (0, _) => format!("{read} is not stored"),
+                _ if is_marked => format!("{read} could not be read from its source"),
+                (0, _) => match default.as_ref().filter(|_| !matches!(call.call, Call::Has(_))) {
+                    Some(default) => format!("{read} is {default} by default"),
+                    None => format!("{read} is not stored"),
+                },
                 (_, all) if is_usable && of.is_set => format!("{read} is [{all}]"),
                 (_, all) if is_usable => format!("{read} is {all}"),
                 (count, _) if of.is_set && count > limits::VALUES_PER_SET => {
@@ -257,7 +286,8 @@ impl Evaluation<'_> {
         Ok((steps, condition))
     }
 
-    /// Adds a step for each relationship of an attribute, and returns their values as people write them.
+    /// Adds a step for each relationship of an attribute, and returns their values as people write them, and whether the
+    /// mark is among them.
     fn stored_values(
         &mut self,
         read: &AttributeRef,
@@ -265,10 +295,9 @@ impl Evaluation<'_> {
         at: Node,
         steps: &mut Vec<Step>,
         builder: &mut ExplanationBuilder,
-    ) -> Result<Vec<String>, CheckError> {
+    ) -> Result<(Vec<String>, bool), CheckError> {
         let holder = match read.holder {
             AttributeHolder::Object => self.reader.resource(at),
-            AttributeHolder::Subject if self.attribute_of_subject(&read.name).is_none() => return Ok(Vec::new()),
             AttributeHolder::Subject => self.knowledge.subject.reference.object.clone(),
         };
         let filter = TupleFilter {
@@ -279,9 +308,11 @@ impl Evaluation<'_> {
         };
         let now = self.reader.conditions.now().earliest;
         let mut values = Vec::new();
+        let mut is_marked = false;
         // A page has room for more values than a set.
         for row in self.page(&filter, None)?.into_iter().filter(|row| !row.tuple.qualifiers.expired(now)) {
             let subject = &row.tuple.key.subject;
+            is_marked |= subject.object.object_id.as_str() == ValueType::UNKNOWN_ID;
             let is_of_type = subject.object.object_type.as_str() == of.value.name();
             values.push(match of.value.plain(subject.object.object_id.as_str()).filter(|_| is_of_type) {
                 Some(text) if of.value == ValueType::String => format!("{text:?}"),
@@ -292,6 +323,6 @@ impl Evaluation<'_> {
                 steps.push(Step { exclusions: 0, tuple: Some(self.reader.explain(row)?), proof: None, call: None });
             }
         }
-        Ok(values)
+        Ok((values, is_marked))
     }
 }

@@ -5,6 +5,7 @@
 use std::ops::ControlFlow;
 
 use super::breadth_first::{BreadthFirstSearch, SearchState};
+use super::calls::StoredValue;
 use super::memo::{Memo, Subject, SubjectMemo};
 use super::node::{Node, ObjectInterner, ObjectIx, TruthBound};
 use super::outcome::CheckOutcome;
@@ -12,7 +13,6 @@ use super::qualifiers::QualifierEvaluator;
 use super::reader::{Reader, first_held};
 use super::reverse_scan::ReverseScans;
 use super::small_map::SmallMap;
-use crate::caveat::ArgumentValue;
 use crate::engine::CheckError;
 use crate::engine::budget::{Budget, Meter};
 use crate::engine::explanation::Verdict;
@@ -338,5 +338,5 @@ impl<'a> Evaluation<'a> {
     }
 }
 
-/// The values of the subject's attributes that were read; `None` for an attribute without a usable one.
-type SubjectValues = foldhash::HashMap<MemberId, Option<ArgumentValue>>;
+/// The values of the subject's attributes that were read.
+type SubjectValues = foldhash::HashMap<MemberId, StoredValue>;

@@ -9,6 +9,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::mem;
 use std::ops::ControlFlow;
 
+use super::batch::Part;
 use super::evaluation::Evaluation;
 use super::node::{Node, TruthBound};
 use super::reader::TupleEdge;
@@ -117,6 +118,21 @@ impl<'a> Evaluation<'a> {
             self.reader.plan.schema().paradox == ExclusionCycle::Denied || !self.reader.conditions.now().is_exact();
         assert!(may_be_none || !names.is_empty(), "what is open hangs on a caveat that lacks parameters or failed");
         Ok(names.into_iter().collect())
+    }
+
+    /// The same for a part of the member of `at`, whose value must be open. A name may come more than once.
+    pub(super) fn missing_in_part(&mut self, part: Part<'a>, at: Node) -> Result<Vec<String>, CheckError> {
+        let mut walk = Walk { parts: vec![(at, BTreeSet::new())], ..Walk::default() };
+        match part {
+            Part::Member(member) => walk.enqueue(at.beside(member)),
+            Part::Edge(edge) => self.missing_in_edge(edge, at, &mut walk)?,
+            Part::Expr(expr) => self.missing_in_expr(expr, at, &mut walk)?,
+        }
+        let mut names: Vec<String> = walk.parts.into_iter().flat_map(|(_, names)| names).collect();
+        for node in walk.queue {
+            names.extend(self.missing(node)?);
+        }
+        Ok(names)
     }
 
     fn missing_in_relation(

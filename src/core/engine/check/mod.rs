@@ -29,7 +29,7 @@ mod small_map;
 #[cfg(test)]
 mod tests;
 
-pub(super) use batch::{ResourceChecks, SubjectChecks};
+pub(super) use batch::{Part, ResourceChecks, SubjectChecks};
 pub(super) use calls::{OperandValue, wrong_type};
 pub use context::CheckContext;
 pub(super) use name_resolution::{kind, member, resource_member, subject_kind};

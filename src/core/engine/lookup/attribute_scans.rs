@@ -1,10 +1,13 @@
-//! Where the walks go at a call: to the holders of one value, by the index that all relationships have.
+//! Where the walks go at a call: to the holders of certain values, by the index that all relationships have.
 //!
 //! What they find is a candidate and nothing more. A check decides, which also sees whether a second value stands there.
+
+use std::collections::BTreeSet;
 
 use super::LookupError;
 use super::budget::LookupMeter;
 use super::scan::Scan;
+use crate::caveat::ArgumentValue;
 use crate::engine::CheckError;
 use crate::engine::check::{OperandValue, SubjectChecks, wrong_type};
 use crate::engine::explanation::Verdict;
@@ -12,41 +15,34 @@ use crate::engine::plan::{CallPlan, IndexedAttribute, MemberId, Plan, TypeId};
 use crate::model::{ObjectId, ObjectRef, SubjectRef};
 use crate::schema::AttributeHolder;
 
-/// The scan for the objects on which a call in `member` can hold for the subject of `checks`; `None` if it holds on
-/// none. Refuses a call that can hold on objects that no index finds.
+/// The scans for the objects on which a call in `member` can hold for the subject of `checks`; `None` if it can hold on
+/// objects that no index finds.
 pub(super) fn of_objects(
     plan: &Plan,
     member: MemberId,
     call: &CallPlan,
     checks: &mut SubjectChecks<'_>,
     spent: &mut LookupMeter,
-) -> Result<Option<Scan>, LookupError> {
-    let of = plan.member(member);
-    let refused = |reason: &'static str| LookupError::AllObjects {
-        definition: of.object_type.clone(),
-        permission: of.name.clone(),
-        call: call.call.to_string(),
-        reason,
-    };
-    // No operand that is evaluated here reads the object, so any object id will do.
+) -> Result<Option<Vec<Scan>>, LookupError> {
+    // No relationship has this id as its resource, so it stands for an object that stores nothing.
     let at = (member, &ObjectId::wildcard());
+    if has_unknown(call, AttributeHolder::Subject, at, checks, spent)? {
+        return Ok(Some(Vec::new()));
+    }
     let Some(indexed) = call.indexed(AttributeHolder::Object) else {
-        if call.attributes_of(AttributeHolder::Object).next().is_some() {
-            return Err(refused("is neither a `bool` nor a single `==` with one attribute of the object"));
-        }
-        let (verdict, work) = checks.call(call, at, spent.budget())?;
-        spent.read(work)?;
-        return if verdict == Verdict::False { Ok(None) } else { Err(refused("can hold whatever the object is")) };
+        let reads_object = call.attributes_of(AttributeHolder::Object).next().is_some();
+        return Ok((!reads_object && is_false(call, at, checks, spent)?).then(Vec::new));
     };
     let (value, work) = checks.operand(indexed.value, at, spent.budget())?;
     spent.read(work)?;
     match value {
-        OperandValue::Known(value) if value.as_bool() == Some(false) => {
-            Err(refused("holds for every object that does not store the `bool`"))
+        // No index has the objects with a default.
+        OperandValue::Known(value) => {
+            Ok(is_false(call, at, checks, spent)?
+                .then(|| by_values(plan, plan.member(member).type_id, indexed, &value)))
         }
-        OperandValue::Known(value) => Ok(by_value(plan, of.type_id, indexed, value.spelling(indexed.of.value))),
-        OperandValue::Unknown => Ok(None),
-        OperandValue::Missing => Err(refused("compares with a value that the context of the request lacks")),
+        OperandValue::Unknown => Ok(Some(Vec::new())),
+        OperandValue::Missing => Ok(None),
         OperandValue::Invalid(reason) => Err(CheckError::Caveat(wrong_type(call, indexed.value, reason)).into()),
     }
 }
@@ -63,28 +59,55 @@ pub(super) fn of_subjects(
 ) -> Result<Vec<Scan>, LookupError> {
     let names = call.attributes_of(AttributeHolder::Subject);
     let attributes: Vec<MemberId> = names.filter_map(|name| plan.attribute(subject_type, name)).collect();
-    if attributes.is_empty() {
+    if attributes.is_empty() || has_unknown(call, AttributeHolder::Object, at, checks, spent)? {
         return Ok(Vec::new());
     }
-    for operand in call.operands.iter().filter(|operand| operand.is_of(AttributeHolder::Object)) {
-        let (value, work) = checks.operand(operand, at, spent.budget())?;
-        spent.read(work)?;
-        if matches!(value, OperandValue::Unknown) {
-            return Ok(Vec::new());
-        }
-    }
-    // For excluding, a subject with another value differs from a subject without a value, so the index does not suffice.
+    // A subject with another value, or with two, differs from one without a value if the call is used for excluding, or holds
+    // by a default. Then the index does not suffice.
     if let Some(indexed) = call.indexed(AttributeHolder::Subject).filter(|_| !call.excludes)
         && let (OperandValue::Known(value), _) = checks.operand(indexed.value, at, spent.budget())?
-        && value.as_bool() != Some(false)
+        && is_false(call, at, checks, spent)?
     {
-        return Ok(by_value(plan, subject_type, indexed, value.spelling(indexed.of.value)).into_iter().collect());
+        return Ok(by_values(plan, subject_type, indexed, &value));
     }
     Ok(attributes.into_iter().map(|attribute| Scan::whole(plan, attribute)).collect())
 }
 
-/// The objects of a type whose attribute has the value of this spelling; `None` if none can have it.
-fn by_value(plan: &Plan, holder: TypeId, indexed: IndexedAttribute<'_>, spelling: Option<String>) -> Option<Scan> {
-    let value = ObjectRef { object_type: indexed.of.subject_type(), object_id: ObjectId::new(&spelling?).ok()? };
-    Some(Scan::naming(plan, plan.attribute(holder, indexed.name)?, &SubjectRef::direct(value)))
+/// Whether an attribute of `holder` makes the call unknown, whatever the other arguments are.
+fn has_unknown(
+    call: &CallPlan,
+    holder: AttributeHolder,
+    at: (MemberId, &ObjectId),
+    checks: &mut SubjectChecks<'_>,
+    spent: &mut LookupMeter,
+) -> Result<bool, LookupError> {
+    for operand in call.operands.iter().filter(|operand| operand.is_of(holder)) {
+        let (value, work) = checks.operand(operand, at, spent.budget())?;
+        spent.read(work)?;
+        if matches!(value, OperandValue::Unknown) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn is_false(
+    call: &CallPlan,
+    at: (MemberId, &ObjectId),
+    checks: &mut SubjectChecks<'_>,
+    spent: &mut LookupMeter,
+) -> Result<bool, LookupError> {
+    let (verdict, work) = checks.call(call, at, spent.budget())?;
+    spent.read(work)?;
+    Ok(verdict == Verdict::False)
+}
+
+/// The objects of a type whose attribute has `value`, or one of its elements.
+fn by_values(plan: &Plan, holder: TypeId, indexed: IndexedAttribute<'_>, value: &ArgumentValue) -> Vec<Scan> {
+    let Some(attribute) = plan.attribute(holder, indexed.name) else { return Vec::new() };
+    let elements = value.elements();
+    let ids: BTreeSet<ObjectId> =
+        elements.iter().filter_map(|element| ObjectId::new(&element.spelling(indexed.of.value)?).ok()).collect();
+    let values = ids.into_iter().map(|object_id| ObjectRef { object_type: indexed.of.subject_type(), object_id });
+    values.map(|value| Scan::naming(plan, attribute, &SubjectRef::direct(value))).collect()
 }

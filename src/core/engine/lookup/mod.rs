@@ -6,6 +6,7 @@
 
 mod attribute_scans;
 mod budget;
+mod exceptions;
 mod resource_walk;
 mod resources;
 mod scan;
@@ -15,6 +16,7 @@ mod subjects;
 mod tests;
 
 pub use budget::{BatchContext, LookupBudget};
+pub(super) use exceptions::{ExceptionSearch, Verdicts};
 pub use resources::{FoundResource, ResourceLookup, ResourceQuestion};
 pub use subjects::{ExcludedSubject, FoundSubject, SubjectLookup, SubjectQuestion};
 #[cfg(test)]

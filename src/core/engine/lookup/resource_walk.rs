@@ -2,17 +2,20 @@
 //!
 //! Breadth first, and in the order of plan and store only: over one view, with one `walked_at`, two walks find the same
 //! candidates in the same order, on every node. Cursors depend on that.
+//!
+//! Where neither a relation nor an index leads to the objects for which a call holds, the candidates are all objects of the
+//! type that are the resource of a relationship. No other object of the type is known.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use foldhash::{HashSet, HashSetExt as _};
+use foldhash::{HashMap, HashMapExt as _, HashSet, HashSetExt as _};
 
 use super::budget::LookupMeter;
 use super::scan::{CertainUntil, Scan, object_of};
 use super::{LookupError, attribute_scans};
 use crate::engine::check::SubjectChecks;
-use crate::engine::plan::{MemberId, Plan, ReverseEdgeKind, ReversePlan, SubjectKind};
+use crate::engine::plan::{CallPlan, Lead, Leaders, MemberId, Plan, ReverseEdgeKind, ReversePlan, SubjectKind};
 use crate::model::{ObjectId, ObjectRef, SubjectRef, TimestampMs};
 use crate::store::TupleReader;
 
@@ -40,6 +43,14 @@ struct PendingScan {
     certain: CertainUntil,
 }
 
+/// The scan of all objects of the wanted type.
+#[derive(Debug)]
+struct TypeScan {
+    scan: Scan,
+    /// The object of the last tuple that counted. The tuples of one object follow each other.
+    last: Option<ObjectId>,
+}
+
 /// A walk under way.
 #[derive(Debug)]
 pub(super) struct ResourceWalk {
@@ -54,6 +65,10 @@ pub(super) struct ResourceWalk {
     candidates: VecDeque<Candidate>,
     /// Whether the scans from calls are still to begin. That takes the view.
     has_calls_left: bool,
+    /// Whether nothing leads, so that only known objects are candidates.
+    scans_type: bool,
+    /// That scan, until it is over.
+    type_scan: Option<TypeScan>,
 }
 
 impl ResourceWalk {
@@ -74,6 +89,8 @@ impl ResourceWalk {
             pending_scans: VecDeque::new(),
             candidates: VecDeque::new(),
             has_calls_left: false,
+            scans_type: false,
+            type_scan: None,
         };
         if plan.reach(kind).contains(wanted) {
             walk.begin(plan, subject, kind);
@@ -117,15 +134,72 @@ impl ResourceWalk {
         }
     }
 
+    /// Begins the scans from calls, which takes the view. To be called before the first step; does nothing later.
+    pub(super) fn examine_calls(
+        &mut self,
+        plan: &Plan,
+        (subject, kind): (&SubjectRef, SubjectKind),
+        checks: &mut SubjectChecks<'_>,
+        spent: &mut LookupMeter,
+    ) -> Result<(), LookupError> {
+        if !std::mem::take(&mut self.has_calls_left) || self.begin_at_calls(plan, checks, spent)? {
+            return Ok(());
+        }
+        // For this question, other operands of the intersections may lead better than the first.
+        let mut leads = HashMap::new();
+        for (member, call) in ReversePlan::all_calls(plan, self.wanted) {
+            let lead = match attribute_scans::of_objects(plan, member, &call, checks, spent)? {
+                Some(scans) if scans.is_empty() => Lead::Relation,
+                Some(_) => Lead::Index,
+                None => Lead::None,
+            };
+            leads.insert(Arc::as_ptr(&call), lead);
+        }
+        let of_call = |call: &CallPlan| leads.get(&std::ptr::from_ref(call)).copied().unwrap_or(Lead::None);
+        let leaders = Leaders::new(plan, &of_call);
+        self.backward = Arc::new(ReversePlan::led_by(plan, self.wanted, &leaders));
+        self.seen.clear();
+        self.nodes.clear();
+        self.pending_scans.clear();
+        self.candidates.clear();
+        self.begin(plan, subject, kind);
+        if leaders.member(self.wanted) == Lead::None || !self.begin_at_calls(plan, checks, spent)? {
+            self.pending_scans.clear();
+            self.scans_type = true;
+            self.type_scan = Some(TypeScan { scan: Scan::of_type(plan, self.wanted), last: None });
+        }
+        Ok(())
+    }
+
+    /// False if one of the calls cannot lead.
+    fn begin_at_calls(
+        &mut self,
+        plan: &Plan,
+        checks: &mut SubjectChecks<'_>,
+        spent: &mut LookupMeter,
+    ) -> Result<bool, LookupError> {
+        for (to, call) in self.backward.calls() {
+            let Some(scans) = attribute_scans::of_objects(plan, *to, call, checks, spent)? else { return Ok(false) };
+            let pending = |scan| PendingScan { scan, to: *to, certain: CertainUntil::NEVER };
+            self.pending_scans.extend(scans.into_iter().map(pending));
+        }
+        Ok(true)
+    }
+
+    /// Whether nothing leads, so that objects without relationships are no candidates. Known once the calls were examined.
+    pub(super) fn scans_type(&self) -> bool {
+        self.scans_type
+    }
+
     /// The next candidate that is known without another step.
     pub(super) fn take(&mut self) -> Option<Candidate> {
-        // A call can make the lookup refuse the whole list, so no candidate is returned before the calls were examined.
-        if self.has_calls_left { None } else { self.candidates.pop_front() }
+        self.candidates.pop_front()
     }
 
     /// Whether nothing is left.
     pub(super) fn is_over(&self) -> bool {
-        !self.has_calls_left && self.candidates.is_empty() && self.pending_scans.is_empty() && self.nodes.is_empty()
+        let has_scans = self.has_calls_left || self.type_scan.is_some() || !self.pending_scans.is_empty();
+        !has_scans && self.candidates.is_empty() && self.nodes.is_empty()
     }
 
     /// Takes a step: reads a piece of one scan, or begins the scans from one member. False if nothing is left.
@@ -133,16 +207,8 @@ impl ResourceWalk {
         &mut self,
         plan: &Plan,
         view: &dyn TupleReader,
-        checks: &mut SubjectChecks<'_>,
         spent: &mut LookupMeter,
     ) -> Result<bool, LookupError> {
-        if std::mem::take(&mut self.has_calls_left) {
-            for (to, call) in self.backward.calls() {
-                let scan = attribute_scans::of_objects(plan, *to, call.as_ref(), checks, spent)?;
-                self.pending_scans.extend(scan.map(|scan| PendingScan { scan, to: *to, certain: CertainUntil::NEVER }));
-            }
-            return Ok(true);
-        }
         if let Some(mut way) = self.pending_scans.pop_front() {
             let walked_at = self.walked_at;
             let relation = way.scan.relation();
@@ -163,12 +229,31 @@ impl ResourceWalk {
             return Ok(true);
         }
         match self.nodes.pop_front() {
-            None => Ok(false),
+            None => self.scan_type(view, spent),
             Some(node) => {
                 self.follow_edges(plan, &node);
                 Ok(true)
             }
         }
+    }
+
+    /// Reads a piece of the scan of the type. False if there is none.
+    fn scan_type(&mut self, view: &dyn TupleReader, spent: &mut LookupMeter) -> Result<bool, LookupError> {
+        let Some(TypeScan { scan, last }) = &mut self.type_scan else { return Ok(false) };
+        let more = scan.piece(view, spent, &mut |row| {
+            let object = &row.tuple.key.resource.object_id;
+            if !row.tuple.qualifiers.expired(self.walked_at) && last.as_ref() != Some(object) {
+                *last = Some(object.clone());
+                if !self.seen.contains(&(self.wanted, object.clone())) {
+                    self.candidates.push_back(Candidate { object: object.clone(), certain: CertainUntil::NEVER });
+                }
+            }
+            Ok(())
+        })?;
+        if !more {
+            self.type_scan = None;
+        }
+        Ok(true)
     }
 
     fn meet(&mut self, node: Node) {
@@ -192,6 +277,8 @@ impl ResourceWalk {
                     self.meet(Node { member: lead.to, object: node.object.clone(), certain });
                     continue;
                 }
+                // These lead to resources of relationships, which the scan of the type finds.
+                ReverseEdgeKind::Userset | ReverseEdgeKind::Arrow { .. } if self.scans_type => continue,
                 ReverseEdgeKind::Userset => (lead.to, Some(plan.member(node.member).name.clone())),
                 ReverseEdgeKind::Arrow { tupleset, relation } => (*tupleset, relation.clone()),
             };

@@ -39,6 +39,7 @@ pub struct FoundResource {
 pub struct ResourceLookup {
     wanted: MemberId,
     subject: SubjectRef,
+    kind: SubjectKind,
     check_context: CheckContext,
     walk: ResourceWalk,
     spent: LookupMeter,
@@ -70,6 +71,7 @@ impl ResourceLookup {
         Ok(Self {
             wanted,
             subject,
+            kind,
             check_context,
             walk,
             spent: LookupMeter::new(bounds),
@@ -108,6 +110,13 @@ impl ResourceLookup {
         }
     }
 
+    /// Whether the list goes through the objects that are the resource of a relationship, since nothing else leads it. Other
+    /// objects may then have the permission too, and cannot be named. Known after the first batch.
+    #[must_use]
+    pub fn is_of_known_objects(&self) -> bool {
+        self.walk.scans_type()
+    }
+
     /// Whether it is certain that there is no more, without another batch.
     #[must_use]
     pub fn is_over(&self) -> bool {
@@ -122,11 +131,12 @@ impl ResourceLookup {
         limit: usize,
         found: &mut Vec<FoundResource>,
     ) -> Result<bool, LookupError> {
-        let Self { wanted, subject, check_context, walk, spent, skip, position, .. } = self;
+        let Self { wanted, subject, kind, check_context, walk, spent, skip, position, .. } = self;
         let mut checks = SubjectChecks::new(plan, view, subject, check_context)?;
+        walk.examine_calls(plan, (subject, *kind), &mut checks, spent)?;
         while !spent.batch_is_spent() && found.len() < limit {
             let Some(Candidate { object, certain }) = walk.take() else {
-                if walk.step(plan, view, &mut checks, spent)? {
+                if walk.step(plan, view, spent)? {
                     continue;
                 }
                 return Ok(false);

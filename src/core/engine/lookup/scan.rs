@@ -43,6 +43,13 @@ impl Scan {
         Self::new(plan, relation, None, None)
     }
 
+    /// All tuples whose resource has the type of `member`, in the order of their resources. They are read from the store, too.
+    pub(super) fn of_type(plan: &Plan, member: MemberId) -> Self {
+        let mut scan = Self::whole(plan, member);
+        scan.filter.relation = None;
+        scan
+    }
+
     fn new(plan: &Plan, relation: MemberId, object: Option<ObjectId>, subject: Option<SubjectFilter>) -> Self {
         let member = plan.member(relation);
         let filter = TupleFilter {

@@ -3,6 +3,9 @@
 //! If no wildcard grants it, every subject is returned once, as it is found. If one does, the answer is everyone (`*`)
 //! except for the excluded subjects, and also the subjects that are granted it by name. To find out what a wildcard
 //! grants, the lookup checks a subject that no tuple names. A call that holds for such a subject counts as a wildcard.
+//!
+//! A lookup can continue after any result. Without a wildcard, the position of a result counts the candidates of the walk up
+//! to it; that walk is the same at any later time. With one, results are in order of their ids, and the wildcard is last.
 
 use std::mem;
 use std::sync::Arc;
@@ -41,6 +44,9 @@ pub struct FoundSubject {
     pub decision: Decision,
     /// The subjects that the wildcard does not stand for; in order of their ids.
     pub excluded: Vec<ExcludedSubject>,
+    /// The position for [`SubjectLookup::after_position`]. `None` in a list with a wildcard, which continues by
+    /// [`SubjectLookup::after_id`].
+    pub position: Option<u64>,
 }
 
 /// A subject that a wildcard does not stand for.
@@ -61,6 +67,14 @@ pub struct SubjectLookup {
     question: SubjectQuestion,
     check_context: CheckContext,
     walk: SubjectWalk,
+    /// The time by which the walk chooses its way.
+    walked_at: TimestampMs,
+    /// The candidates of the walk that an earlier lookup has handled.
+    skip: u64,
+    /// The id up to which an earlier lookup has returned a list with a wildcard.
+    after: Option<ObjectId>,
+    /// The most results of this batch.
+    limit: usize,
     spent: LookupMeter,
     met: HashMap<ObjectId, SubjectEvidence>,
     stage: Stage,
@@ -106,7 +120,8 @@ impl SubjectLookup {
         let everyone = question.subject(ObjectId::wildcard());
         let kind = kind(plan, &everyone)?;
         let object = question.resource.object_id.clone();
-        let walk = SubjectWalk::new(plan, wanted, &object, kind, check_context.now.earliest);
+        let walked_at = check_context.now.earliest;
+        let walk = SubjectWalk::new(plan, wanted, &object, kind, walked_at);
         let spent = LookupMeter::new(bounds);
         let met = HashMap::new();
         Ok(Self {
@@ -116,11 +131,29 @@ impl SubjectLookup {
             question,
             check_context,
             walk,
+            walked_at,
+            skip: 0,
+            after: None,
+            limit: 0,
             spent,
             met,
             stage: Stage::New,
             holds_until: None,
         })
+    }
+
+    /// Continues after the result with this position, of a lookup that began at `walked_at`.
+    #[must_use]
+    pub fn after_position(self, plan: &Plan, walked_at: TimestampMs, position: u64) -> Self {
+        let walk = SubjectWalk::new(plan, self.wanted, &self.object, self.kind, walked_at);
+        Self { walk, walked_at, skip: position, stage: Stage::ByName, ..self }
+    }
+
+    /// Continues after the result with this id, which had no position.
+    #[must_use]
+    pub fn after_id(self, id: ObjectId) -> Self {
+        let stage = if id.is_wildcard() { Stage::Done } else { Stage::New };
+        Self { after: Some(id), stage, ..self }
     }
 
     /// The next results; an empty list may be followed by more. `None` at the end. After an error there is no more.
@@ -130,12 +163,25 @@ impl SubjectLookup {
         view: &dyn TupleReader,
         turn: &BatchContext,
     ) -> Result<Option<Vec<FoundSubject>>, LookupError> {
+        self.next_batch_up_to(plan, view, turn, usize::MAX)
+    }
+
+    /// The same, with at most `limit` results. What comes after them is not evaluated.
+    pub fn next_batch_up_to(
+        &mut self,
+        plan: &Plan,
+        view: &dyn TupleReader,
+        turn: &BatchContext,
+        limit: usize,
+    ) -> Result<Option<Vec<FoundSubject>>, LookupError> {
+        self.limit = limit.min(self.spent.bounds().batch_results);
         self.spent.begin_batch(&turn.cancel_token);
         self.check_context.now = self.check_context.now.at_least(turn.now);
         let check_context = self.check_context.clone();
         let mut checks = ResourceChecks::new(plan, view, self.wanted, &self.object, &check_context);
         let everyone = self.question.subject(ObjectId::wildcard());
-        let mut unnamed = SubjectChecks::new(plan, view, &everyone, &check_context)?;
+        let of_walk = CheckContext { now: self.walked_at.into(), ..check_context.clone() };
+        let mut unnamed = SubjectChecks::new(plan, view, &everyone, &of_walk)?;
         let batch = self.batch(plan, view, &mut checks, &mut unnamed)?;
         self.holds_until = earlier(self.holds_until, checks.holds_until());
         Ok(batch
@@ -181,8 +227,9 @@ impl SubjectLookup {
             return Ok(Stage::ByName);
         }
         match self.decide(checks, ObjectId::wildcard(), None)? {
-            Decision::Denied => Ok(Stage::ByName),
-            everyone @ (Decision::Allowed | Decision::Conditional { .. }) => {
+            // A list that began with a wildcard keeps its order, even if the wildcard has expired since.
+            Decision::Denied if self.after.is_none() => Ok(Stage::ByName),
+            everyone @ (Decision::Denied | Decision::Allowed | Decision::Conditional { .. }) => {
                 self.walk.find_all_excluded();
                 Ok(Stage::Gathering(everyone))
             }
@@ -197,7 +244,7 @@ impl SubjectLookup {
         unnamed: &mut SubjectChecks<'a>,
     ) -> Result<Option<Vec<FoundSubject>>, LookupError> {
         let mut found = Vec::new();
-        while !self.spent.batch_is_spent() && found.len() < self.spent.bounds().batch_results {
+        while !self.spent.batch_is_spent() && found.len() < self.limit {
             let Some(Candidate { object, status }) = self.walk.take() else {
                 if self.walk.step(plan, view, unnamed, &mut self.spent)? {
                     continue;
@@ -212,13 +259,17 @@ impl SubjectLookup {
             if mem::replace(&mut self.met.entry(object.clone()).or_default().is_decided, true) {
                 continue;
             }
+            let position = self.met.len() as u64;
+            if position <= self.skip {
+                continue;
+            }
             let is_certain = status.certain.at(self.check_context.now.latest);
             let decision = match status.rest.filter(|_| is_certain) {
                 None if is_certain => Decision::Allowed,
                 rest => self.decide(checks, object.clone(), rest.as_deref())?,
             };
             if decision != Decision::Denied {
-                found.push(FoundSubject { id: object, decision, excluded: Vec::new() });
+                found.push(FoundSubject { id: object, decision, excluded: Vec::new(), position: Some(position) });
             }
         }
         self.stage = Stage::ByName;
@@ -256,8 +307,14 @@ impl SubjectLookup {
 
     fn deciding_stage(&self, everyone: Decision) -> Stage {
         let mut left: Vec<ObjectId> = self.met.keys().cloned().collect();
-        left.sort_unstable_by(|a, b| b.cmp(a));
+        // Those of earlier pages matter only to the wildcard's exceptions, so only the last page checks them again.
+        left.sort_unstable_by(|a, b| (self.was_returned(b), b).cmp(&(self.was_returned(a), a)));
         Stage::Deciding { everyone, left, excluded: Vec::new() }
+    }
+
+    /// Whether the subject belongs on an earlier page.
+    fn was_returned(&self, id: &ObjectId) -> bool {
+        self.after.as_ref().is_some_and(|after| id <= after)
     }
 
     fn decide_candidates(
@@ -268,7 +325,10 @@ impl SubjectLookup {
         mut excluded: Vec<ExcludedSubject>,
     ) -> Result<Option<Vec<FoundSubject>>, LookupError> {
         let mut found = Vec::new();
-        while !self.spent.batch_is_spent() && found.len() < self.spent.bounds().batch_results {
+        while !self.spent.batch_is_spent() && found.len() < self.limit {
+            if everyone == Decision::Denied && left.last().is_none_or(|id| self.was_returned(id)) {
+                return Ok(Some(found));
+            }
             let Some(id) = left.pop() else {
                 if self.holds_until.is_some_and(|expires_at| expires_at <= self.check_context.now.latest) {
                     // The subjects that the wildcard stands for may have changed since the first of them was checked.
@@ -279,7 +339,8 @@ impl SubjectLookup {
                     };
                     return Ok(Some(found));
                 }
-                found.push(FoundSubject { id: ObjectId::wildcard(), decision: everyone, excluded });
+                excluded.sort_unstable_by(|a, b| a.id.cmp(&b.id));
+                found.push(FoundSubject { id: ObjectId::wildcard(), decision: everyone, excluded, position: None });
                 return Ok(Some(found));
             };
             let SubjectEvidence { given, taken_away, sure, rest, .. } = self.met.get(&id).cloned().unwrap_or_default();
@@ -291,9 +352,9 @@ impl SubjectLookup {
                 }
                 excluded.push(ExcludedSubject { id: id.clone(), missing });
             }
-            let given = given && decision != Decision::Denied;
+            let given = given && decision != Decision::Denied && !self.was_returned(&id);
             if given && !mem::replace(&mut self.met.entry(id.clone()).or_default().is_decided, true) {
-                found.push(FoundSubject { id, decision, excluded: Vec::new() });
+                found.push(FoundSubject { id, decision, excluded: Vec::new(), position: None });
             }
         }
         self.stage = Stage::Deciding { everyone, left, excluded };

@@ -15,7 +15,7 @@ use crate::schema::{Argument, AttributeHolder, AttributeRef, AttributeType, Call
 pub(in crate::engine) struct CallPlan {
     /// The call in the schema.
     pub(in crate::engine) call: Call,
-    /// Its caveat; `None` for a `bool` that stands for itself, which is the only operand.
+    /// Its caveat; `None` for a `bool` that stands for itself and for `has`, which have one operand.
     pub(in crate::engine) caveat: Option<Arc<Caveat>>,
     /// An operand for each parameter, in the order of their names.
     pub(in crate::engine) operands: Box<[Operand]>,
@@ -23,6 +23,8 @@ pub(in crate::engine) struct CallPlan {
     pub(in crate::engine) excludes: bool,
     /// The two operands, if the call is true exactly when they are equal.
     equality: Option<[Operand; 2]>,
+    /// The two operands, if the call is true exactly when the first is an element of the second.
+    membership: Option<[Operand; 2]>,
 }
 
 /// Where a parameter gets its value.
@@ -30,6 +32,8 @@ pub(in crate::engine) struct CallPlan {
 pub(in crate::engine) enum Operand {
     /// From the store.
     Attribute(AttributeRef, AttributeType),
+    /// From the store: whether the attribute has a value there.
+    Presence(AttributeRef),
     /// From the request, under this name.
     Context(String, ParameterType),
     /// From the schema.
@@ -41,19 +45,20 @@ pub(in crate::engine) enum Operand {
 pub(in crate::engine) struct IndexedAttribute<'a> {
     pub(in crate::engine) name: &'a RelationName,
     pub(in crate::engine) of: AttributeType,
-    /// The value that the attribute must have. The value does not depend on the holder.
+    /// The value that the attribute must have, or a list of which it must have one. It does not depend on the holder.
     pub(in crate::engine) value: &'a Operand,
 }
 
 impl CallPlan {
     /// Compiles a call of a valid schema.
     pub(in crate::engine) fn new(schema: &Schema, call: &Call, excludes: bool) -> Self {
-        let (caveat, operands, equality) = match call {
+        let (caveat, operands, equality, membership) = match call {
             Call::Flag(flag) => {
                 let flag = Operand::Attribute(flag.clone(), AttributeType::BOOL);
                 let equality = [flag.clone(), Operand::Constant(ArgumentValue::from_bool(true))];
-                (None, vec![flag], Some(equality))
+                (None, vec![flag], Some(equality), None)
             }
+            Call::Has(read) => (None, vec![Operand::Presence(read.clone())], None, None),
             Call::Caveat { name, arguments } => {
                 let caveat = schema.caveats.get(name).expect("a valid schema defines the caveats that it calls");
                 let mut arguments: Vec<&(String, Argument)> = arguments.iter().collect();
@@ -61,10 +66,11 @@ impl CallPlan {
                 let typed = arguments.into_iter().zip(caveat.parameters().values());
                 let operands: Vec<Operand> = typed.map(|((_, argument), of)| Operand::new(argument, of)).collect();
                 let equality = equality(caveat, &operands);
-                (Some(Arc::clone(caveat)), operands, equality)
+                let membership = membership(caveat, &operands);
+                (Some(Arc::clone(caveat)), operands, equality, membership)
             }
         };
-        Self { call: call.clone(), caveat, operands: operands.into(), excludes, equality }
+        Self { call: call.clone(), caveat, operands: operands.into(), excludes, equality, membership }
     }
 
     /// The attributes of `holder` that the call reads.
@@ -74,18 +80,28 @@ impl CallPlan {
 
     /// The attribute of `holder` that the call compares with something else, if that is all it does.
     pub(in crate::engine) fn indexed(&self, holder: AttributeHolder) -> Option<IndexedAttribute<'_>> {
-        let [left, right] = self.equality.as_ref()?;
+        self.compared(holder).or_else(|| Self::attribute_among(self.membership.as_ref()?, holder))
+    }
+
+    /// The single attribute of `holder` that must equal something else.
+    fn compared(&self, holder: AttributeHolder) -> Option<IndexedAttribute<'_>> {
+        Self::attribute_among(self.equality.as_ref()?, holder).filter(|indexed| !indexed.of.is_set)
+    }
+
+    fn attribute_among([left, right]: &[Operand; 2], holder: AttributeHolder) -> Option<IndexedAttribute<'_>> {
         let (attribute, value) = if left.is_of(holder) { (left, right) } else { (right, left) };
         match attribute {
-            Operand::Attribute(read, of) if read.holder == holder && !of.is_set && !value.is_of(holder) => {
+            Operand::Attribute(read, of) if read.holder == holder && !value.is_of(holder) => {
                 Some(IndexedAttribute { name: &read.name, of: *of, value })
             }
-            Operand::Attribute(..) | Operand::Context(..) | Operand::Constant(_) => None,
+            Operand::Attribute(..) | Operand::Presence(_) | Operand::Context(..) | Operand::Constant(_) => None,
         }
     }
 
+    /// How well the call leads, whatever the question is. Cursors depend on the order that follows from this, also those of
+    /// other builds; so `in` gets its turn only when a question is known, and the first operand cannot lead.
     pub(super) fn lead(&self) -> Lead {
-        match self.indexed(AttributeHolder::Object) {
+        match self.compared(AttributeHolder::Object) {
             // A `bool` attribute that is false is not stored, so no index finds its holders.
             Some(IndexedAttribute { value: Operand::Constant(value), .. }) if value.as_bool() == Some(false) => {
                 Lead::None
@@ -113,7 +129,7 @@ impl Operand {
 
     /// Whether the operand is an attribute of `holder`.
     pub(in crate::engine) fn is_of(&self, holder: AttributeHolder) -> bool {
-        matches!(self, Self::Attribute(read, _) if read.holder == holder)
+        matches!(self, Self::Attribute(read, _) | Self::Presence(read) if read.holder == holder)
     }
 }
 
@@ -129,9 +145,22 @@ fn equality(caveat: &Caveat, operands: &[Operand]) -> Option<[Operand; 2]> {
     Some([left?, right?])
 }
 
+/// The sides of a caveat that is a single `in`, if all values have the same type.
+fn membership(caveat: &Caveat, operands: &[Operand]) -> Option<[Operand; 2]> {
+    let mut types = caveat.parameters().values().map(|of| Some(AttributeType::of_parameter(of)?.value));
+    let of = types.next().filter(|first| types.all(|other| other == *first))??;
+    let [element, list] = caveat.membership()?.map(|side| match side {
+        EqualitySide::Parameter(place) => operands.get(place).cloned(),
+        EqualitySide::Constant(value) => {
+            value.elements().iter().all(|it| it.spelling(of).is_some()).then_some(Operand::Constant(value))
+        }
+    });
+    Some([element?, list?])
+}
+
 /// How a part of a permission can lead a list of resources; the best comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Lead {
+pub(in crate::engine) enum Lead {
     /// By relationships that name the subject.
     Relation,
     /// By the objects that have a value.
@@ -140,6 +169,6 @@ pub(super) enum Lead {
     IndexOrNone,
     /// The call holds for all objects or for none, depending on the question.
     AllOrNothing,
-    /// Not at all: it can only narrow.
+    /// Not at all, or only where nothing else does.
     None,
 }

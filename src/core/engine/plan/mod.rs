@@ -12,9 +12,10 @@ mod reach_set;
 mod reachability;
 mod reverse;
 
-pub(super) use calls::{CallPlan, IndexedAttribute, Operand};
+pub(super) use calls::{CallPlan, IndexedAttribute, Lead, Operand};
 pub use compiled_schema::Plan;
 pub(super) use compiled_schema::{Arrow, Body, Edge, Expr, RelationPlan};
 pub(super) use ids::{MemberId, SubjectKind, TypeId};
+pub(super) use leads::Leaders;
 pub(super) use reach_set::ReachSet;
 pub(super) use reverse::{ReverseEdgeKind, ReversePlan};

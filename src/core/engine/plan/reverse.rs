@@ -12,7 +12,11 @@ use foldhash::{HashMap, HashMapExt as _};
 use super::calls::CallPlan;
 use super::compiled_schema::{Arrow, Body, Edge, Expr, Plan, RelationPlan};
 use super::ids::{MemberId, SubjectKind, TypeId};
+use super::leads::Leaders;
 use crate::model::RelationName;
+
+/// Says which operand of an intersection to follow.
+type Choose<'a> = &'a dyn Fn(&[Expr]) -> Option<&Expr>;
 
 /// What leads to one member.
 #[derive(Debug)]
@@ -54,13 +58,40 @@ pub(in crate::engine) enum ReverseEdgeKind {
 }
 
 impl ReversePlan {
-    /// Everything that leads to `wanted`.
+    /// Everything that leads to `wanted`. Of an intersection, it follows the first operand, which leads best by the schema and
+    /// is the cheapest.
     pub(in crate::engine) fn towards(plan: &Plan, wanted: MemberId) -> Self {
+        Self::following(plan, wanted, &|operands| operands.first())
+    }
+
+    /// The same, but `leaders` says which operand to follow.
+    pub(in crate::engine) fn led_by(plan: &Plan, wanted: MemberId, leaders: &Leaders<'_>) -> Self {
+        Self::following(plan, wanted, &|operands| leaders.best(operands))
+    }
+
+    /// The calls that some choice of operands would make a first step.
+    pub(in crate::engine) fn all_calls(plan: &Plan, wanted: MemberId) -> Vec<(MemberId, Arc<CallPlan>)> {
+        let mut calls = Vec::new();
+        for member in plan.members_met_from(wanted).into_iter().filter(|member| plan.named(*member) == *member) {
+            let mut open: Vec<&Expr> = plan.member(member).rewrite().into_iter().collect();
+            while let Some(expr) = open.pop() {
+                match expr {
+                    Expr::Nil | Expr::Itself | Expr::Edge(_) | Expr::All(_) => {}
+                    Expr::Call(call) => calls.push((member, Arc::clone(call))),
+                    Expr::Union(operands) | Expr::Intersection(operands) => open.extend(operands),
+                    Expr::Exclusion(sides) => open.push(&sides.0),
+                }
+            }
+        }
+        calls
+    }
+
+    fn following(plan: &Plan, wanted: MemberId, choose: Choose<'_>) -> Self {
         let mut backward = Self { leads: HashMap::new(), relations: Vec::new(), own: Vec::new(), calls: Vec::new() };
         let mut seen = HashSet::from([wanted]);
         let mut open = vec![wanted];
         while let Some(member) = open.pop() {
-            backward.member(plan, member, &mut |from| {
+            backward.member(plan, member, choose, &mut |from| {
                 if seen.insert(from) {
                     open.push(from);
                 }
@@ -99,7 +130,7 @@ impl ReversePlan {
         &self.calls
     }
 
-    fn member(&mut self, plan: &Plan, to: MemberId, visit: &mut dyn FnMut(MemberId)) {
+    fn member(&mut self, plan: &Plan, to: MemberId, choose: Choose<'_>, visit: &mut dyn FnMut(MemberId)) {
         match &plan.member(to).body {
             Body::Relation(relation) => {
                 self.relations.push(to);
@@ -112,23 +143,25 @@ impl ReversePlan {
                 }
             }
             Body::Union(edges) => edges.iter().for_each(|edge| self.edge(edge, to, true, visit)),
-            Body::Rewrite(expr) => self.expr(expr, to, true, visit),
+            Body::Rewrite(expr) => self.expr(expr, to, true, choose, visit),
         }
     }
 
-    fn expr(&mut self, expr: &Expr, to: MemberId, suffices: bool, visit: &mut dyn FnMut(MemberId)) {
+    fn expr(&mut self, expr: &Expr, to: MemberId, suffices: bool, choose: Choose<'_>, visit: &mut dyn FnMut(MemberId)) {
         match expr {
             Expr::Nil => {}
             Expr::Itself => self.own.push((to, suffices)),
             Expr::Call(call) => self.calls.push((to, Arc::clone(call))),
             Expr::Edge(edge) => self.edge(edge, to, suffices, visit),
             Expr::All(arrow) => self.arrow(arrow, to, false, visit),
-            Expr::Union(operands) => operands.iter().for_each(|operand| self.expr(operand, to, suffices, visit)),
-            // A subject that has all operands has the first, which leads best and is the cheapest.
-            Expr::Intersection(operands) => {
-                operands.iter().take(1).for_each(|first| self.expr(first, to, false, visit))
+            Expr::Union(operands) => {
+                operands.iter().for_each(|operand| self.expr(operand, to, suffices, choose, visit))
             }
-            Expr::Exclusion(sides) => self.expr(&sides.0, to, false, visit),
+            // A subject that has all operands has any one.
+            Expr::Intersection(operands) => {
+                choose(operands).into_iter().for_each(|one| self.expr(one, to, false, choose, visit));
+            }
+            Expr::Exclusion(sides) => self.expr(&sides.0, to, false, choose, visit),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Attributes by example: checks, lists, what lists read and when they are refused, explanations, trees.
+//! Attributes by example: checks, lists, defaults, what lists read, explanations, trees.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use crate::engine::testbed::{Fixture, in_graph, object, qualified, relation_name
 use crate::engine::*;
 use crate::model::{Decision, Error, ErrorCode, SuspendedSubjects, limits};
 use crate::schema::{Schema, spicedb};
+use crate::store::StoreError;
 
 const DATA: [&str; 20] = [
     "user:ann#clearance@int:3",
@@ -38,7 +39,12 @@ fn schema(top: &str) -> Schema {
         caveat cleared(have int, need int) {{ have >= need }}
         caveat same(a string, b string) {{ a == b }}
         caveat sorted(numbers list<int>) {{ numbers == [-1, 9, 10] || size(numbers) >= 100 }}
-        definition user {{ attribute clearance: int; attribute department: string; attribute admin: bool }}
+        caveat among(one string, all list<string>) {{ one in all }}
+        caveat is_secret(all list<string>) {{ \"secret\" in all }}
+        definition user {{
+            attribute clearance: int; attribute department: string; attribute admin: bool
+            attribute units: set<string> = [\"guests\"]
+        }}
         definition team {{ relation member: user; attribute clearance: int }}
         definition doc {{
             relation parent: doc
@@ -48,6 +54,9 @@ fn schema(top: &str) -> Schema {
             attribute department: string
             attribute public: bool
             attribute numbers: set<int>
+            attribute labels: set<string> = []
+            attribute status: string = \"draft\"
+            attribute shown: bool = true
             permission allowed = cleared(subject.clearance, level)
             permission top = {top}
         }}"
@@ -84,6 +93,8 @@ fn documents(bench: &Fixture, user: &str) -> Result<String, LookupError> {
         all.extend(batch.into_iter().map(|found| found.id.to_string()));
     }
     all.sort();
+    // Stands for the objects that cannot be named.
+    all.extend(lookup.is_of_known_objects().then(|| "…".to_owned()));
     Ok(all.join(" "))
 }
 
@@ -181,17 +192,128 @@ fn a_relation_or_an_index_leads_a_list_wherever_it_stands() {
 }
 
 #[test]
-fn a_list_of_all_objects_is_refused_with_the_reason() {
+fn where_nothing_leads_a_list_goes_through_the_known_objects_and_says_so() {
     let cases = [
-        ("reader + allowed", "in `doc#allowed`, `cleared(subject.clearance, level)` is neither a `bool` nor"),
-        ("parent->allowed", "`cleared(subject.clearance, level)`"),
-        ("reader + subject.admin", "`subject.admin` can hold whatever the object is"),
-        ("same(department, context.unit)", "the context of the request lacks"),
+        ("listed + allowed", "ann", "plan wide …"),
+        ("parent->allowed", "ann", "memo …"),
+        ("reader + subject.admin", "ann", "bare memo plan wide …"),
+        ("same(department, context.unit)", "ann", "plan …"),
+        (r#"same(status, "draft") - reader"#, "ann", "memo …"),
+        ("has(level)", "new", "plan wide …"),
+        // Without a clearance, no object is worth a look.
+        ("listed + allowed", "new", ""),
+        (r#"same(status, "signed")"#, "ann", ""),
     ];
-    for (top, reason) in cases {
-        let error = Error::from(documents(&bench(top), "ann").unwrap_err());
-        assert!(error.code == ErrorCode::InvalidArgument && error.message.contains(reason), "{top}: {error}");
+    for (top, user, expected) in cases {
+        assert_eq!(documents(&bench(top), user).unwrap(), expected, "{top}");
     }
+    // The parent is the resource of no relationship, and has its defaults all the same.
+    let more = ["doc:child#parent@doc:blank", "doc:child#shown@bool:false"].map(String::from);
+    assert_eq!(documents(&bench_with("shown + parent->top", &more), "ann").unwrap(), "bare child memo plan wide …");
+    // A graph does not know all objects, so an edge passes the list on.
+    let narrow = Fixture { view: in_graph(DATA.map(qualified)), ..bench("subject.admin") };
+    assert!(matches!(documents(&narrow, "ann"), Err(LookupError::Store(StoreError::NotInMemory))));
+    assert_eq!(documents(&narrow, "bob").unwrap(), "");
+}
+
+#[test]
+fn a_list_of_known_objects_keeps_to_its_budget() {
+    let bench = bench("subject.admin");
+    let question = ResourceQuestion {
+        resource_type: type_name("doc"),
+        permission: relation_name("top"),
+        subject: subject("user:ann"),
+    };
+    let bounds = LookupBudget { max_reads: 8, ..LookupBudget::default() };
+    let now = bench.check_context.now.earliest;
+    let mut lookup = ResourceLookup::new(&bench.plan, question, bench.check_context.clone(), now, 0, bounds).unwrap();
+    let first = lookup.next_batch(&bench.plan, &*bench.view, &BatchContext::default(), usize::MAX);
+    assert!(matches!(first, Err(LookupError::ReadsExceeded { .. })), "{first:?}");
+}
+
+#[test]
+fn a_value_in_a_set_leads_lists_in_both_directions() {
+    let more = [
+        "user:ann#units@string:R=26D",
+        "user:ann#units@string:sales",
+        "doc:bare#department@string:sales",
+        "doc:wide#department@string:guests",
+        "doc:memo#labels@string:secret",
+        "doc:memo#labels@string:R=26D",
+    ];
+    // A graph has indexes, and nothing else.
+    let narrow = |top: &str| Fixture { view: in_graph(DATA.into_iter().chain(more).map(qualified)), ..bench(top) };
+    let cases = [
+        ("among(department, subject.units)", "ann", "bare plan"),
+        ("among(department, subject.units)", "new", "wide"),
+        ("among(subject.department, labels)", "bob", "memo"),
+        (r#"among(department, ["sales", "guests", "sales"])"#, "new", "bare wide"),
+        ("is_secret(labels)", "new", "memo"),
+        // The first operand cannot lead for her, and another can.
+        ("(reader + subject.admin) & allowed & among(department, subject.units)", "ann", "plan"),
+        ("shown & is_secret(labels)", "ann", "memo"),
+    ];
+    for (top, user, expected) in cases {
+        assert_eq!(documents(&narrow(top), user).unwrap(), expected, "{top}");
+    }
+    let by_request = narrow("among(department, context.units)").under(0, r#"{"units":["sales"]}"#);
+    assert_eq!(documents(&by_request, "new").unwrap(), "bare");
+    assert_eq!(users(&narrow("among(department, subject.units)"), "plan").unwrap(), "ann");
+    assert_eq!(users(&narrow("among(subject.department, labels)"), "memo").unwrap(), "ann bob");
+    assert_eq!(
+        users(&bench_with("among(department, subject.units)", &more.map(String::from)), "wide").unwrap(),
+        "*-ann"
+    );
+}
+
+#[test]
+fn a_default_applies_only_where_nothing_is_stored() {
+    let all = "ann bob eve new";
+    let cases: [(&str, &[&str], &str); 11] = [
+        ("reader - is_secret(labels)", &[], all),
+        ("reader - is_secret(labels)", &["labels@string:secret"], ""),
+        ("reader - is_secret(labels)", &["labels@string:=unknown"], ""),
+        ("reader - is_secret(labels)", &["labels@string:open", "labels@string:=unknown"], ""),
+        (r#"same(status, "draft")"#, &[], all),
+        (r#"same(status, "draft")"#, &["status@string:signed"], ""),
+        (r#"same(status, "draft")"#, &["status@string:draft", "status@string:signed"], ""),
+        (r#"same(status, "draft")"#, &["status@string:=unknown"], ""),
+        ("shown", &[], all),
+        ("shown", &["shown@bool:false"], ""),
+        ("shown", &["shown@bool:false", "shown@bool:true"], ""),
+    ];
+    for (top, values, expected) in cases {
+        let more: Vec<String> = values.iter().map(|value| format!("doc:plan#{value}")).collect();
+        assert_eq!(who(&bench_with(top, &more), "plan"), expected, "{top} {values:?}");
+    }
+    let of_subject = bench(r#"among("guests", subject.units)"#);
+    of_subject.expect(&[("doc:plan#top@user:new", true), ("doc:plan#top@team:red", false)]);
+    of_subject.expect(&[("doc:plan#top@team:red#member", false)]);
+}
+
+#[test]
+fn has_asks_what_is_stored() {
+    // Whether it grants, and whether it excludes.
+    let cases: [(&str, &[&str], [bool; 2]); 7] = [
+        ("status", &[], [false, false]),
+        ("status", &["string:draft"], [true, true]),
+        ("status", &["string:draft", "string:signed"], [false, true]),
+        ("status", &["string:=unknown"], [false, true]),
+        ("labels", &[], [false, false]),
+        ("labels", &["string:a", "string:b"], [true, true]),
+        ("public", &["bool:false"], [true, true]),
+    ];
+    for (name, values, [grants, excludes]) in cases {
+        let more: Vec<String> = values.iter().map(|value| format!("doc:bare#{name}@{value}")).collect();
+        let asked = |top: String| bench_with(&top, &more).ask("doc:bare#top@user:ann").unwrap();
+        assert_eq!(
+            [asked(format!("has({name})")), !asked(format!("reader - has({name})"))],
+            [grants, excludes],
+            "{more:?}"
+        );
+    }
+    assert_eq!(who(&bench("has(subject.clearance)"), "plan"), "ann bob");
+    assert_eq!(users(&bench("reader - has(subject.clearance)"), "wide").unwrap(), "*-ann-bob-eve");
 }
 
 #[test]
@@ -227,7 +349,7 @@ fn a_list_reads_the_attributes_of_its_subject_once() {
 #[test]
 fn an_explanation_names_the_values() {
     let explained = |top: &str, question: &str| {
-        let bench = bench(top);
+        let bench = bench_with(top, &["doc:wide#status@string:=unknown".to_owned()]);
         let key = tuple(question);
         let context = bench.check_context.context.clone();
         let item = CheckItem { resource: key.resource, permission: key.relation, subject: key.subject, context };
@@ -253,6 +375,10 @@ fn an_explanation_names_the_values() {
         "user:ann#department@string:R=26D\nsame(subject.department, department): unknown, so it counts as true \
          (subject.department is \"R&D\", department is not stored)\n"
     );
+    let draft = r#"same(status, "draft")"#;
+    assert!(explained(draft, "doc:bare#top@user:ann").ends_with("true (status is \"draft\" by default)\n"));
+    assert!(explained(draft, "doc:wide#top@user:ann").ends_with("false (status could not be read from its source)\n"));
+    assert_eq!(explained("has(status)", "doc:bare#top@user:ann"), "has(status): false (status is not stored)\n");
 }
 
 #[test]

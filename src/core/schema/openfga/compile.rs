@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::error::{ModelError, ModelRule, RuleViolation, of_conditions};
+use super::error::{ModelError, ModelRule, RuleViolation};
 use super::model::{Condition, Model, Restriction, Subjects, Userset, is_json};
 use super::names::{NamedRelation, Names};
 use super::validate::validate;
@@ -87,7 +87,7 @@ impl Model {
             let stands = text.get(place.start..place.end).unwrap_or_default();
             // JSON escapes line breaks and quotation marks, so the error can only point to the whole expression.
             let within = if is_json(text) { 0 } else { place_in(stands, &condition.expression.value, error.offset) };
-            let why = of_conditions(&error.message);
+            let why = &error.message;
             let message = format!("the expression of condition `{}` is not valid: {why}", condition.name);
             SchemaError::parse(text, place.start + within, message).with_source(text, place.end, stands)
         })

@@ -50,12 +50,6 @@ impl ModelRule {
     }
 }
 
-/// Replaces the other language's word for a condition in messages about expressions, but not in names.
-pub(super) fn of_conditions(message: &str) -> String {
-    let message = message.replacen("of a caveat must", "of a condition must", 1);
-    message.replacen("at the end of the caveat", "at the end of the condition", 1)
-}
-
 /// A broken rule and its position.
 #[derive(Debug)]
 pub(super) struct RuleViolation {

@@ -1,10 +1,9 @@
 //! Reads the text of a model by the official grammar: lines and blanks count, `define` stands on a line of its own,
 //! parentheses separate different operators, and the types that can be written come first.
 
-use super::error::of_conditions;
 use super::model::{At, Condition, File, Model, Origin, Relation, Restriction, Subjects, TypeDefinition, Userset};
 use super::text_cursor::{TextCursor, without_comments};
-use crate::caveat::ParameterType;
+use crate::caveat::{Dialect, ParameterType};
 use crate::model::limits;
 use crate::schema::SchemaError;
 use crate::schema::caveat_text::{self, Extent};
@@ -374,7 +373,7 @@ impl Reader<'_> {
         let begin = self.cursor.at;
         let Extent { expression, close } = caveat_text::extent(self.cursor.rest()).map_err(|fault| {
             let at = begin + fault.offset;
-            let mut message = of_conditions(fault.message);
+            let mut message = fault.message(Dialect::Openfga);
             if self.cursor.has_comment_after(at) {
                 message.push_str("; a comment begins at ` #`, even between quotes");
             }

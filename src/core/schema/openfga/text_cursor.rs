@@ -166,6 +166,11 @@ impl<'t> TextCursor<'t> {
     pub(super) fn name(&mut self, what: &str) -> Result<At<String>, SchemaError> {
         let start = self.at;
         let word = self.word();
+        if self.rest().starts_with("$expression") {
+            const MESSAGE: &str = "`$expression`, with which a tuple brings its own condition, is experimental in OpenFGA \
+                                   and not supported; define the condition in the model";
+            return Err(self.refuse(start, MESSAGE));
+        }
         if word.is_empty() {
             return Err(self.unexpected(&format!("the name of {what}")));
         }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::features::Features;
 use crate::model::{CaveatName, RelationName, TypeName};
-use crate::schema::{Argument, ArrowKind, AttributeRef, AttributeType, TypeRestriction};
+use crate::schema::{Argument, ArrowKind, AttributeDefault, AttributeRef, AttributeType, TypeRestriction};
 
 /// A value and its place in the text.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ pub(super) struct MemberNode {
 #[derive(Debug)]
 pub(super) enum MemberBody {
     Relation(Vec<At<TypeRestriction>>),
-    Attribute(AttributeType),
+    Attribute(AttributeType, Option<AttributeDefault>),
     Permission {
         /// `permission name: type | type = …`; types need not exist.
         annotation: Option<Vec<String>>,

@@ -8,7 +8,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::annotations::{Annotations, incomplete_annotations};
-use super::ast::{Block, CaveatNode, Expr, File, MemberBody, MemberNode, ParameterNode, Statement, StatementKind};
+use super::ast::{
+    Block, CaveatNode, Expr, File, Item, MemberBody, MemberNode, ParameterNode, Statement, StatementKind,
+};
 use super::features::Feature;
 use super::parser::{parse_implication, parse_text};
 use super::partials::Partials;
@@ -18,8 +20,8 @@ use crate::schema::error::{position, quoted};
 use crate::schema::validate::{ExpressionRules, MAX_PATTERNS_BYTES, SchemaViolation, find_faults};
 use crate::schema::warnings::{MAX_WARNINGS, SchemaPart, SchemaWarning, doubtful_parts, mixed_operators};
 use crate::schema::{
-    AttributeHolder, AttributeRef, Call, Definition, DefinitionLayout, Implication, Member, Permission, Position,
-    Relation, Rewrite, Schema, SchemaError, implication,
+    Argument, AttributeHolder, AttributeRef, Call, Definition, DefinitionLayout, Implication, Member, Permission,
+    Position, Relation, Rewrite, Schema, SchemaError, implication,
 };
 
 /// Reads and validates a schema text. A text without definitions is a valid, empty schema.
@@ -112,6 +114,7 @@ fn compile(text: &str) -> Result<(Compiler<'_>, Annotations), SchemaError> {
         return Err(SchemaError::parse(text, 0, message));
     }
     let File { features, statements, prefixed_annotation, unterminated: _ } = parse_text(text)?;
+    let has_default = statements.iter().any(has_default);
     let (partials, statements) = split(text, statements)?;
     let mut compiler = Compiler {
         text,
@@ -132,10 +135,21 @@ fn compile(text: &str) -> Result<(Compiler<'_>, Annotations), SchemaError> {
         }
     }
     define_value_types(&mut compiler.schema);
+    compiler.schema.outline.uses_defaults =
+        has_default || compiler.schema.calls().any(|(_, call)| matches!(call, Call::Has(_)));
     let annotations = std::mem::take(&mut compiler.annotations);
     // Without the feature, annotations are read but ignored, as in SpiceDB.
     let annotations = if features.has(Feature::Typechecking) { annotations } else { Annotations::new() };
     Ok((compiler, annotations))
+}
+
+fn has_default(statement: &Statement) -> bool {
+    let is_default =
+        |item: &Item| matches!(item, Item::Member(MemberNode { body: MemberBody::Attribute(_, Some(_)), .. }));
+    match &statement.kind {
+        StatementKind::Definition(_, block) | StatementKind::Partial(_, block) => block.items.iter().any(is_default),
+        StatementKind::Caveat(_) | StatementKind::Import(_) => false,
+    }
 }
 
 /// The names of the parameters of each caveat, in the order of the text, which is that of the arguments of a call.
@@ -217,7 +231,7 @@ impl Compiler<'_> {
         let mut places = BTreeMap::new();
         let mut outline = DefinitionLayout { comment: block.comment, members: Vec::new() };
         let nodes = self.partials.members_of(block.items)?;
-        let attributes = nodes.iter().filter(|node| matches!(node.body, MemberBody::Attribute(_)));
+        let attributes = nodes.iter().filter(|node| matches!(node.body, MemberBody::Attribute(..)));
         let scope =
             Scope { attributes: attributes.map(|node| &node.name.value).collect(), parameters: &self.parameters };
         for member in &nodes {
@@ -316,7 +330,7 @@ fn lower(body: &MemberBody, scope: &Scope<'_>) -> (Member, Vec<usize>) {
             let allowed = subjects.iter().map(|subject| subject.value.clone()).collect();
             Member::Relation(Relation::of(allowed))
         }
-        MemberBody::Attribute(attribute) => Member::Relation(Relation::of_attribute(*attribute)),
+        MemberBody::Attribute(of, default) => Member::Relation(Relation::of_attribute(*of, default.clone())),
         MemberBody::Permission { annotation: _, expr, mixed: _ } => {
             let rewrite = lower_expression(expr, scope, &mut parts);
             Member::Permission(Permission::computed(rewrite))
@@ -349,6 +363,11 @@ fn lower_expression(expr: &Expr, scope: &Scope<'_>, parts: &mut Vec<usize>) -> R
         }
         Expr::Call { caveat, arguments } => {
             parts.push(caveat.place.start);
+            if let (Call::HAS, [Argument::Attribute(read)]) = (caveat.value.as_str(), &arguments[..])
+                && !scope.parameters.contains_key(&caveat.value)
+            {
+                return Rewrite::Call(Box::new(Call::Has(read.clone())));
+            }
             // Arguments without a parameter get no name, and are reported with the other faults.
             let names = scope.parameters.get(&caveat.value).into_iter().flatten().cloned();
             let arguments = names.chain(std::iter::repeat(String::new())).zip(arguments.iter().cloned()).collect();

@@ -7,6 +7,7 @@
 use serde_json::Value as Json;
 
 use super::features::{Feature, Features};
+use crate::caveat::Dialect;
 use crate::schema::SchemaError;
 use crate::schema::caveat_text::{self, Extent};
 use crate::text_encoding::look_alike;
@@ -202,7 +203,7 @@ impl<'a> Lexer<'a> {
     pub(super) fn expression(&mut self) -> Result<(usize, usize), SchemaError> {
         let begin = self.offset;
         let Extent { expression, close } = caveat_text::extent(&self.text[begin..])
-            .map_err(|fault| SchemaError::parse(self.text, begin + fault.offset, fault.message))?;
+            .map_err(|fault| SchemaError::parse(self.text, begin + fault.offset, fault.message(Dialect::Spicedb)))?;
         self.offset = begin + close;
         Ok((begin + expression.start, begin + expression.end))
     }
@@ -232,6 +233,12 @@ impl<'a> Lexer<'a> {
         };
         self.offset = begin + values.byte_offset();
         Ok(Some(json))
+    }
+
+    /// Says that a statement can end with the constant that was just read. Returns where the constant ends.
+    pub(super) fn end_with_constant(&mut self) -> usize {
+        self.last = TokenKind::Identifier;
+        self.offset
     }
 
     fn ends_statement(&self) -> bool {

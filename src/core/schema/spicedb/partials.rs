@@ -133,7 +133,7 @@ fn share(items: Vec<Item>) -> Vec<SharedItem> {
 fn weight(member: &MemberNode) -> usize {
     match &member.body {
         MemberBody::Relation(allowed) => 1 + allowed.len(),
-        MemberBody::Attribute(_) => 2,
+        MemberBody::Attribute(_, default) => 2 + default.as_ref().map_or(0, |default| default.ids().len()),
         MemberBody::Permission { annotation, expr, mixed: _ } => {
             1 + expr.size() + annotation.as_ref().map_or(0, Vec::len)
         }

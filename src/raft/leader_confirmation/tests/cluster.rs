@@ -25,8 +25,8 @@ use crate::network::{MessageKind, OrderedStream};
 use crate::simulation::ReplicaDependencies;
 use crate::testing::quick_replica;
 use crate::{
-    Announcement, CallError, CommandBody, NodeAddress, NodeIdentity, PeerServer, Propose as _, Replica, ReplicaOptions,
-    Rpc, SupportedLevels, Transport,
+    Announcement, CallError, CommandBody, Lineage, NodeAddress, NodeId, NodeIdentity, PeerServer, Propose as _,
+    Replica, ReplicaOptions, Rpc, SupportedLevels, Transport,
 };
 
 const LIMIT: Duration = Duration::from_secs(20);
@@ -98,7 +98,7 @@ impl Cluster {
                 waiting_writes: 1000,
                 graph_bytes: 0,
                 announcement: Announcement { levels: member.levels, locality: Locality { region, zone: None } },
-                ..quick_replica(&dir, NodeIdentity { lineage: 7, node_id })
+                ..quick_replica(&dir, NodeIdentity { lineage: Lineage(7), node_id: NodeId(node_id) })
             };
             let parts = ReplicaDependencies {
                 log: Arc::new(MemoryLog::default()),
@@ -115,9 +115,13 @@ impl Cluster {
                 cluster.node(1).bootstrap(address(1)).await.unwrap();
                 cluster.write(1).await.unwrap();
             } else {
-                let joining =
-                    JoinRequest { node_id, address: address(node_id), voter: member.is_voter, levels: member.levels };
-                cluster.node(1).promote_here(joining).await.unwrap();
+                let joining = JoinRequest {
+                    node_id: NodeId(node_id),
+                    address: address(node_id),
+                    voter: member.is_voter,
+                    levels: member.levels,
+                };
+                cluster.node(1).members.promote_here(joining).await.unwrap();
             }
         }
         sleep(Duration::from_secs(5)).await;
@@ -161,10 +165,10 @@ impl Cluster {
     /// Returns once another leader has acknowledged a write, while the first node believes that it leads.
     pub(crate) async fn replace_first(&self) {
         let first = address(1).peer;
-        let elected = self.node(2).leader().await_other_leader(1, &first);
+        let elected = self.node(2).leader.await_other_leader(NodeId(1), &first);
         tokio::time::timeout(LIMIT, elected).await.expect("the others elect a leader");
         self.write(2).await.expect("they are a majority");
-        assert!(self.node(1).leader().leads());
+        assert!(self.node(1).leader.leads());
     }
 }
 

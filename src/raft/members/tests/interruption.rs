@@ -18,9 +18,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Request;
 
 use crate::members::JoinRequest;
+use crate::state_machine::metrics_of;
 use crate::testing::quick_replica;
 use crate::{
-    CallError, NodeAddress, NodeIdentity, PeerServer, Replica, ReplicaOptions, Rpc, SupportedLevels, Transport,
+    CallError, Lineage, NodeAddress, NodeId, NodeIdentity, PeerServer, Replica, ReplicaOptions, Rpc, SupportedLevels,
+    Transport,
 };
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -86,8 +88,10 @@ fn address(id: u64) -> NodeAddress {
 
 async fn start(net: &Arc<Net>, dir: &TempDir, id: u64) -> Arc<Replica> {
     let dir = dir.path().join(id.to_string());
-    let options =
-        ReplicaOptions { keep_entries: 1000, ..quick_replica(&dir, NodeIdentity { lineage: 0xabc, node_id: id }) };
+    let options = ReplicaOptions {
+        keep_entries: 1000,
+        ..quick_replica(&dir, NodeIdentity { lineage: Lineage(0xabc), node_id: NodeId(id) })
+    };
     Replica::format(&options.dir, options.membership, &options.store).await.unwrap();
     let replica = Replica::open(options, Arc::new(Arc::clone(net))).await.unwrap();
     let server = PeerServer::default();
@@ -97,8 +101,8 @@ async fn start(net: &Arc<Net>, dir: &TempDir, id: u64) -> Arc<Replica> {
 }
 
 /// The sets of voters that are in force together.
-fn sets(replica: &Replica) -> Vec<BTreeSet<u64>> {
-    replica.metrics().membership_config.membership().get_joint_config().clone()
+fn sets(replica: &Replica) -> Vec<BTreeSet<NodeId>> {
+    metrics_of(&replica.raft).membership_config.membership().get_joint_config().clone()
 }
 
 async fn until(what: &str, mut holds: impl FnMut() -> bool) {
@@ -110,22 +114,23 @@ async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 /// Three voters and a learner. The first leads, begins `change` and dies when only the second has heard of it.
-async fn begun_and_left(change: ChangeMembers<u64, NodeAddress>, expected: &[u64]) {
+async fn begun_and_left(change: ChangeMembers<NodeId, NodeAddress>, expected: &[u64]) {
     let net = Arc::new(Net::default());
     let dir = tempfile::tempdir().unwrap();
     let first = start(&net, &dir, 1).await;
     first.bootstrap(address(1)).await.unwrap();
-    until("the first leads", || first.membership().leads).await;
+    until("the first leads", || first.members.membership().leads).await;
     let mut others = Vec::new();
     for id in 2..=4 {
         others.push(start(&net, &dir, id).await);
-        let joining = JoinRequest { node_id: id, address: address(id), voter: id < 4, levels: SupportedLevels::OURS };
-        first.promote_here(joining).await.unwrap();
+        let joining =
+            JoinRequest { node_id: NodeId(id), address: address(id), voter: id < 4, levels: SupportedLevels::OURS };
+        first.members.promote_here(joining).await.unwrap();
     }
-    until("all know of all", || others.iter().all(|r| sets(r) == [BTreeSet::from([1, 2, 3])])).await;
+    until("all know of all", || others.iter().all(|r| sets(r) == [BTreeSet::from([1, 2, 3].map(NodeId))])).await;
 
     *net.muffled.lock() = Some((1, address(2).peer));
-    let raft = first.raft().clone();
+    let raft = first.raft.clone();
     let begun = tokio::spawn(async move { raft.change_membership(change, true).await });
     until("the second knows of it", || sets(&others[0]).len() == 2).await;
     net.servers.lock().remove(&address(1).peer);
@@ -133,9 +138,9 @@ async fn begun_and_left(change: ChangeMembers<u64, NodeAddress>, expected: &[u64
     begun.abort();
     assert!(sets(&others[1]).len() == 1 && sets(&others[2]).len() == 1, "nobody else has heard of it");
 
-    let wanted: BTreeSet<u64> = expected.iter().copied().collect();
+    let wanted: BTreeSet<NodeId> = expected.iter().copied().map(NodeId).collect();
     until("the change is finished", || others.iter().all(|r| sets(r).len() == 1 && sets(r)[0] == wanted)).await;
-    assert!(others[0].membership().leads, "only the second could lead");
+    assert!(others[0].members.membership().leads, "only the second could lead");
     for replica in others {
         replica.shutdown().await;
     }
@@ -143,10 +148,10 @@ async fn begun_and_left(change: ChangeMembers<u64, NodeAddress>, expected: &[u64
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_vote_that_was_half_given_is_given_by_the_next_leader() {
-    begun_and_left(ChangeMembers::AddVoterIds(BTreeSet::from([4])), &[1, 2, 3, 4]).await;
+    begun_and_left(ChangeMembers::AddVoterIds(BTreeSet::from([4].map(NodeId))), &[1, 2, 3, 4]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_vote_that_was_half_taken_is_taken_by_the_next_leader() {
-    begun_and_left(ChangeMembers::RemoveVoters(BTreeSet::from([1])), &[2, 3]).await;
+    begun_and_left(ChangeMembers::RemoveVoters(BTreeSet::from([1].map(NodeId))), &[2, 3]).await;
 }

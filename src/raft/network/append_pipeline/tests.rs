@@ -16,15 +16,15 @@ use tokio_stream::wrappers::{ReceiverStream, UnboundedReceiverStream};
 
 use super::*;
 use crate::network::append_limits::MAX_APPEND_BYTES;
-use crate::network::{Announcement, PeerIdentity, Transport};
-use crate::{Command, CommandBody, NodeAddress};
+use crate::network::{Announcement, Transport};
+use crate::{Command, CommandBody, Lineage, NodeAddress, NodeId, NodeIdentity};
 
-const NODE: u64 = 2;
+const NODE: NodeId = NodeId(2);
 const FAR: Duration = Duration::from_millis(60);
 const NEAR: Duration = Duration::from_millis(1);
 
 fn log_id(index: u64) -> LogId {
-    LogId { leader_id: LeaderId::new(1, 1).to_committed(), index }
+    LogId { leader_id: LeaderId::new(1, NodeId(1)).to_committed(), index }
 }
 
 /// An entry of a little more than `bytes`.
@@ -35,7 +35,7 @@ fn entry(index: u64, bytes: usize) -> Entry {
 
 fn request(indexes: Range<u64>, bytes: usize) -> Request {
     Request {
-        vote: Vote::new_committed(1, 1),
+        vote: Vote::new_committed(1, NodeId(1)),
         prev_log_id: Some(log_id(indexes.start - 1)),
         entries: indexes.map(|index| entry(index, bytes)).collect(),
         leader_commit: None,
@@ -125,7 +125,11 @@ impl Session {
     fn new(stream: Option<usize>) -> Self {
         let (arrive, arrived) = mpsc::unbounded_channel();
         let link = Arc::new(Link { calls: Way { stream: None, arrive }, stream: Mutex::new(stream) });
-        let peers = Peers::new(PeerIdentity { lineage: 7, node_id: 1 }, Announcement::none(), Arc::clone(&link) as _);
+        let peers = Peers::new(
+            NodeIdentity { lineage: Lineage(7), node_id: NodeId(1) },
+            Announcement::none(),
+            Arc::clone(&link) as _,
+        );
         let target = Arc::new(Target {
             peers: Arc::new(peers),
             node_id: NODE,
@@ -297,7 +301,7 @@ async fn under_load_appends_keep_their_spacing_and_their_number_is_limited() {
 
 #[tokio::test(start_paused = true)]
 async fn the_first_append_that_is_not_accepted_ends_the_session() {
-    let higher = AppendEntriesResponse::HigherVote(Vote::new(2, 3));
+    let higher = AppendEntriesResponse::HigherVote(Vote::new(2, NodeId(3)));
     for response in [Some(higher), Some(AppendEntriesResponse::PartialSuccess(None)), None] {
         let mut session = Session::begun(Some(1), FAR).await;
         (2..5).for_each(|index| session.write(index..index + 1));
@@ -313,7 +317,7 @@ async fn the_first_append_that_is_not_accepted_ends_the_session() {
             other => panic!("{other:?}"),
         }
         assert!(session.outcomes.recv().await.is_none() && third.reply.is_closed());
-        assert_eq!(session.target.peers.acknowledgements().index_of(NODE, Vote::new_committed(1, 1)), Some(1));
+        assert_eq!(session.target.peers.acknowledgements().index_of(NODE, Vote::new_committed(1, NodeId(1))), Some(1));
     }
 }
 
@@ -368,7 +372,7 @@ fn an_append_that_overtakes_another_proves_no_loss() {
 fn an_append_has_the_bytes_of_its_parts() {
     let entries = [Entry { log_id: log_id(5), payload: EntryPayload::Blank }, entry(6, 0), entry(7, 1)];
     for (count, prev_log_id, leader_commit) in [(0, None, Some(log_id(4))), (3, Some(log_id(4)), None)] {
-        let vote = Vote::new_committed(1, 1);
+        let vote = Vote::new_committed(1, NodeId(1));
         let request = Request { vote, prev_log_id, entries: entries[..count].to_vec(), leader_commit };
         assert_eq!(encode_append(&request, &records_within(&request.entries, usize::MAX)), codec::encode(&request));
     }

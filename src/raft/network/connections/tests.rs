@@ -9,6 +9,7 @@ use tonic::transport::Endpoint;
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 use super::*;
+use crate::{Lineage, NodeId};
 
 #[test]
 fn a_refusal_says_of_which_kind_it_is() {
@@ -35,7 +36,7 @@ fn a_refusal_says_of_which_kind_it_is() {
 #[test]
 fn what_stands_between_two_nodes_removes_none() {
     let said = |status: &Status| CallError::from_status("a:1".to_owned(), status);
-    let removal = NodeRemoval::new(0xfeed, 3);
+    let removal = NodeRemoval::new(Lineage(0xfeed), NodeId(3));
     assert_eq!(said(&removal.to_status()), CallError::Removed { address: "a:1".to_owned(), removal });
     let who = [("lineage", "feed"), ("node_id", "3")].map(|(name, value)| (name.to_owned(), value.to_owned()));
     let forbidden = ErrorDetails::with_error_info("FORBIDDEN", "proxy", HashMap::from(who));

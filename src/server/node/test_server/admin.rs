@@ -8,13 +8,13 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use quorate_consistency::ViewSource as _;
 use quorate_core::model::{Error, ErrorCode, Locality, PlaceName};
-use quorate_raft::{NodeIdentity, SupportedLevels};
+use quorate_raft::{NodeId, SupportedLevels};
 use quorate_service::{
     BackupRequest, BackupStream, ClusterAdmin, ClusterFormed, ClusterStatus, JoinAs, JoinProgress, MemberChange,
     MemberChangeResult, MemberReport, MemberStatus, NodePosition, NodeState, SnapshotTaken, Work,
 };
 
-use super::stores::TestStore;
+use super::key_store::TestStore;
 
 /// The administration of one store, or of none.
 pub(in crate::node) struct StoreAdmin {
@@ -58,7 +58,7 @@ impl ClusterAdmin for StoreAdmin {
         let none = ClusterStatus::waiting(Work::default(), level);
         let Some(store) = &self.store else { return std::future::ready(Ok(none)).boxed() };
         let applied = store.applied();
-        let node_id = NodeIdentity::FIRST_NODE_ID;
+        let node_id = NodeId::FIRST;
         let member = MemberStatus {
             node_id,
             client_address: self.address.clone(),
@@ -92,7 +92,7 @@ impl ClusterAdmin for StoreAdmin {
 
     fn position(&self) -> Option<NodePosition> {
         let applied = self.store.as_ref()?.applied().revision;
-        Some(NodePosition { node_id: NodeIdentity::FIRST_NODE_ID, applied })
+        Some(NodePosition { node_id: NodeId::FIRST, applied })
     }
 
     fn change_members(&self, _: MemberChange, _: Instant) -> BoxFuture<'_, Result<MemberChangeResult, Error>> {

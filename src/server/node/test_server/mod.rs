@@ -3,6 +3,7 @@
 //! Only the storage of entries and tuples differs from a node. The API, evaluation, and applying commands are the same.
 
 mod admin;
+mod key_store;
 mod stores;
 mod template;
 
@@ -13,6 +14,7 @@ use std::time::Duration;
 pub(super) use admin::StoreAdmin;
 use futures::future::BoxFuture;
 use quorate_api::{ApiServices, Listeners, RequestLimits};
+use quorate_runtime::config::OpenfgaSection;
 use quorate_runtime::security::{ConnectionLimits, Listener, Protocol, RateLimits};
 use quorate_service::{ServiceLimits, Services};
 use quorate_validation::StoreData;
@@ -44,14 +46,25 @@ pub struct TestServer {
     pub data: Vec<StoreData>,
 }
 
-/// Serves tests until `shutdown`. Prints one `ready` line when it begins. Boxed for the reason given at
-/// [`serve`](super::serve).
-#[inline(never)]
-pub fn serve_tests(server: TestServer, shutdown: CancellationToken) -> BoxFuture<'static, Result<(), ServeError>> {
-    Box::pin(run(server, shutdown))
+impl TestServer {
+    /// Serves tests until `shutdown`. Prints one `ready` line when it begins. Boxed for the reason given at
+    /// [`serve`](super::serve).
+    #[inline(never)]
+    pub fn serve(
+        self,
+        openfga: OpenfgaSection,
+        shutdown: CancellationToken,
+    ) -> BoxFuture<'static, Result<(), ServeError>> {
+        Box::pin(run(self, openfga, shutdown))
+    }
 }
 
-async fn run(server: TestServer, shutdown: CancellationToken) -> Result<(), ServeError> {
+/// [`TestServer::serve`] with the default limits.
+pub fn serve_tests(server: TestServer, shutdown: CancellationToken) -> BoxFuture<'static, Result<(), ServeError>> {
+    server.serve(OpenfgaSection::default(), shutdown)
+}
+
+async fn run(server: TestServer, openfga: OpenfgaSection, shutdown: CancellationToken) -> Result<(), ServeError> {
     let client = bind(server.client, "clients").await?;
     let gateway = match server.gateway {
         Some(address) => Some(bind(address, "the JSON gateway").await?),
@@ -71,7 +84,7 @@ async fn run(server: TestServer, shutdown: CancellationToken) -> Result<(), Serv
         request_timeout: REQUEST_TIMEOUT,
     };
     // For clients without a key. Its threads also serve all stores.
-    let services = Arc::new(Services::new(limits));
+    let services = Arc::new(Services::new(limits).with_openfga_limits(openfga));
     services.set_ready(true);
     let written = template::write(&services, server.data).await;
     let (template, created) =

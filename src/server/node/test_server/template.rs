@@ -8,12 +8,12 @@ use quorate_service::{Call, Past, Services, StalenessBound, WriteTuples};
 use quorate_storage::store::MemoryStore;
 use quorate_validation::StoreData;
 
-use super::stores::TestStore;
+use super::key_store::TestStore;
 
 /// A write takes this many relationships, which fit into one entry even with the largest contexts.
 const PER_WRITE: usize = limits::UPDATES_PER_WRITE / 10;
 
-/// Writes `data` on the threads of `shared`. Returns the state, and the ids of the stores that were created in it.
+/// Writes `data` on the threads of `shared`. Returns the state, and the ids of the stores for OpenFGA models in it.
 pub(super) async fn write(
     shared: &Services,
     data: Vec<StoreData>,
@@ -35,13 +35,16 @@ pub(super) async fn write(
         version: None,
         past: Past::default(),
     };
-    for StoreData { openfga_store, schema, tuples } in data {
+    for StoreData { openfga_store, spicedb_store, schema, tuples } in data {
         let mut store = (StoreId::DEFAULT, Language::Spicedb);
         if let Some(name) = openfga_store {
             let new = services.openfga.create_store(call(store), name, None).await;
             let new = new.map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
             created.push(new.ulid);
             store = (new.id, Language::Openfga);
+        }
+        if let Some(name) = spicedb_store {
+            store.0 = services.stores.create_store(call(store), name, Language::Spicedb).await?.store.id;
         }
         services.schemas.write_schema(call(store), schema).await?;
         for part in tuples.chunks(PER_WRITE) {

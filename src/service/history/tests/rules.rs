@@ -16,6 +16,8 @@ const RULES: &str = "use attributes
         attribute clearance: int
         attribute regions: set<string>
         attribute embargoes: set<string>
+        attribute rank: int = 5
+        attribute markets: set<string> = [\"eu\"]
     }
     definition group { relation member: user | user with over }
     definition folder {
@@ -35,6 +37,10 @@ const RULES: &str = "use attributes
         relation reader: user
         attribute level: int
         attribute region: string
+        attribute deleted: bool
+        permission sign = reader & cleared(subject.rank, level)
+        permission sell = reader & among(region, subject.markets)
+        permission open = reader - has(deleted)
         permission view = (viewer + parent->viewer) - banned
         permission read = reader & cleared(subject.clearance, level)
         permission ship = among(region, subject.regions) - among(region, subject.embargoes)
@@ -112,6 +118,23 @@ const STORIES: &[[&str; 3]] = &[
          -user:u#regions@string:eu, -user:u#embargoes@string:eu, undo 1",
         "doc:a#region@string:eu user:u#embargoes@string:us",
         "",
+    ],
+    // A value that goes leaves a default, or makes `has` false, and so can give access too.
+    [
+        "doc:a#level@int:3, user:u#rank@int:1, doc:a#reader@user:u, undo 1",
+        "doc:a#level@int:3 doc:a#reader@user:u user:u#rank@int:1",
+        "",
+    ],
+    ["doc:a#level@int:3, user:u#rank@int:9, doc:a#reader@user:u, undo 1", "doc:a#level@int:3 doc:a#reader@user:u", ""],
+    [
+        "doc:a#region@string:eu, user:u#markets@string:us, doc:a#reader@user:u, undo 1",
+        "doc:a#reader@user:u doc:a#region@string:eu user:u#markets@string:us",
+        "user:u#markets@string:us",
+    ],
+    [
+        "doc:a#deleted@bool:false, doc:a#reader@user:u, undo 0",
+        "doc:a#deleted@bool:false doc:a#reader@user:u",
+        "doc:a#deleted@bool:false",
     ],
     // Later grants beside it are no reason, whatever their ends and conditions.
     [
@@ -274,7 +297,7 @@ impl World {
     }
 
     async fn tell(story: &str, allows_new_access: bool) -> (Self, Vec<String>) {
-        let world = Self::at(FeatureLevel::UNDO_TRACES).await;
+        let world = Self::at(FeatureLevel::ATTRIBUTE_DEFAULTS).await;
         let mut zookie = world.services.schemas.write_schema(call(), RULES.to_owned()).await.expect("valid").zookie;
         let mut zookies: Vec<Zookie> = Vec::new();
         let mut remaining = Vec::new();
@@ -367,12 +390,35 @@ async fn no_grant_returns_without_the_restrictions_of_its_write() {
 }
 
 #[tokio::test]
+async fn no_grant_returns_that_a_later_schema_makes_worth_more() {
+    let grant = "folder:f#viewer@user:u";
+    let edit = "permission edit = editor + parent->edit";
+    // What stands beside the grant, what becomes of `edit`, and whether the grant returns.
+    for case @ (beside, later, returns) in [
+        ("folder:f#editor@user:v", "permission edit = editor + viewer + parent->edit", false),
+        ("folder:f#editor@user:u", "permission edit = editor + viewer + parent->edit", true),
+        ("folder:f#editor@user:v", "permission edit = parent->edit + editor", true),
+        ("folder:f#editor@user:u", "permission edit = parent->edit", false),
+        ("folder:f#editor@user:v", "permission edit = editor + parent->edit\n permission print = viewer", true),
+    ] {
+        let (world, _) = World::tell(&format!("{grant} {beside}"), false).await;
+        let wrong = world.write(updates(&format!("-{grant}"))).await;
+        world.services.schemas.write_schema(call(), RULES.replace(edit, later)).await.expect("valid");
+        world.take_back(undo_of(wrong)).await;
+        assert_eq!(world.stored().await.iter().any(|it| it == grant), returns, "{case:?}");
+        world.take_back(Undo { allows_new_access: true, ..undo_of(wrong) }).await;
+        assert!(world.stored().await.iter().any(|it| it == grant), "{case:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_refused_write_is_a_revocation_from_its_level_on() {
     let ban = "doc:a#banned@user:u";
     let grant = "doc:a#viewer@user:v";
     for (level, expected) in [(FeatureLevel::TRACES, grant), (FeatureLevel::UNDO_TRACES, ban)] {
         let world = World::at(level).await;
-        world.services.schemas.write_schema(call(), RULES.to_owned()).await.expect("valid");
+        let without_defaults = RULES.replace(" = 5", "").replace(" = [\"eu\"]", "").replace(" - has(deleted)", "");
+        world.services.schemas.write_schema(call(), without_defaults).await.expect("valid");
         world.write(updates(grant)).await;
         let wrong = world.write(updates(&format!("{ban} -{grant}"))).await;
         let again = world.write_as(Author::default(), vec![update(UpdateKind::Create, ban)]).await;

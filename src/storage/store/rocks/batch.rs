@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use foldhash::{HashMap, HashMapExt as _};
 use quorate_core::model::{
-    Counter, IdempotencyKey, ModelUlid, Qualifiers, Revision, SchemaReleases, StoreId, StoreRecord, TimestampMs, Tuple,
-    TupleKey, WriteRecord,
+    Counter, IdempotencyKey, ModelUlid, Qualifiers, Revision, SchemaReleases, StoreId, StoreName, StoreRecord,
+    TimestampMs, Tuple, TupleKey, WriteRecord,
 };
 use quorate_runtime::mutants::Mutant;
 use rocksdb::WriteBatch;
@@ -51,7 +51,8 @@ pub struct RocksBatch<'a> {
     expirations: bool,
     /// The last revision whose time is unknown, if this batch begins to keep the times of writes.
     write_times: Option<Revision>,
-    deletes_stores: bool,
+    /// Whether a store is deleted or renamed.
+    removes_names: bool,
     order: WriteOrder,
     permit: WriterPermit<'a>,
 }
@@ -121,7 +122,7 @@ impl<'a> RocksBatch<'a> {
             key_values: HashMap::new(),
             expirations,
             write_times: None,
-            deletes_stores: false,
+            removes_names: false,
             order,
             permit,
         }
@@ -333,10 +334,16 @@ impl StateBatch for RocksBatch<'_> {
         Ok(())
     }
 
+    fn rename_store(&mut self, store: &StoreRecord, name: &StoreName) -> Result<(), StoreError> {
+        store_catalog::rename(&self.generation, &mut self.batch, store, name);
+        self.removes_names = true;
+        Ok(())
+    }
+
     fn delete_store(&mut self, at: Revision, store: &StoreRecord) -> Result<(), StoreError> {
         self.order.note(at);
         store_catalog::delete(&self.generation, &mut self.batch, at, store);
-        self.deletes_stores = true;
+        self.removes_names = true;
         self.permit.note(store.id, at, || StoreChange::DeleteStore);
         Ok(())
     }
@@ -510,7 +517,7 @@ impl StateBatch for RocksBatch<'_> {
         if let Some(unknown) = self.write_times {
             self.generation.keep_write_times(unknown);
         }
-        if self.deletes_stores {
+        if self.removes_names {
             self.generation.stores().forget();
         }
         self.generation.publish(retained);

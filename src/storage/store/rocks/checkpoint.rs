@@ -3,7 +3,7 @@
 //! The revision is read from the checkpoint itself, not from the store beside it, which may have moved on meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
@@ -13,7 +13,7 @@ use rocksdb::checkpoint::Checkpoint;
 use super::super::{CheckpointInfo, FileEntry, StoreError};
 use super::database::{Database, engine, read_meta};
 use super::durable_files;
-use super::file_verification::{scratch_beside, unread, verify_table};
+use super::file_verification::{describe, scratch_beside, verify_table};
 use super::instance::{open_read_only, read_retained};
 use super::keys::MetaRecord;
 use super::options::StoreOptions;
@@ -134,15 +134,6 @@ fn remove_diagnostics(folder: &Path) -> Result<(), StoreError> {
         }
     }
     Ok(())
-}
-
-/// The list entry of a file.
-pub(in crate::store) fn describe(path: &Path, name: String) -> Result<FileEntry, StoreError> {
-    let file = File::open(path).map_err(unread(path))?;
-    let bytes = file.metadata().map_err(durable_files::failed("read", path))?.len();
-    let mut hasher = blake3::Hasher::new();
-    hasher.update_reader(file).map_err(unread(path))?;
-    Ok(FileEntry { name, bytes, blake3: *hasher.finalize().as_bytes() })
 }
 
 /// Verifies that `dir` holds exactly `files`. The list comes from another node, so its names are not trusted.

@@ -13,7 +13,6 @@ use quorate_runtime::mutants::Mutant;
 use rocksdb::{ErrorKind, LogLevel, Options, ReadOptions};
 
 use super::super::{FileEntry, StoreError};
-use super::checkpoint::describe;
 use super::database::Database;
 use super::durable_files::{self, failed};
 use super::wal_repair::{BLOCK, HEADER};
@@ -171,4 +170,13 @@ pub fn verify_hash(path: &Path, entry: &FileEntry) -> Result<(), StoreError> {
         return Ok(());
     }
     Err(damaged(&path.display().to_string(), "it has changed since it was written"))
+}
+
+/// The list entry of a file.
+pub(in crate::store) fn describe(path: &Path, name: String) -> Result<FileEntry, StoreError> {
+    let file = File::open(path).map_err(unread(path))?;
+    let bytes = file.metadata().map_err(failed("read", path))?.len();
+    let mut hasher = blake3::Hasher::new();
+    hasher.update_reader(file).map_err(unread(path))?;
+    Ok(FileEntry { name, bytes, blake3: *hasher.finalize().as_bytes() })
 }

@@ -35,9 +35,9 @@ mod wal_repair;
 mod write_times;
 
 pub use batch::RocksBatch;
-pub(super) use checkpoint::describe;
 pub use checkpoint::verify_checkpoint;
 pub use checkpoint_verification::{Inspection, inspect_checkpoint};
+pub(super) use file_verification::describe;
 pub use file_verification::{verify_hash, verify_records, verify_table, verify_tables};
 pub use gc::Collector;
 pub use keys::{decode_tuple_key, tuple_key};

@@ -60,6 +60,11 @@ impl RocksStore {
         Arc::clone(&self.live.read())
     }
 
+    /// The stores that are deleted, and whose data is not yet removed.
+    pub fn deleted_stores(&self) -> Result<Vec<StoreId>, StoreError> {
+        store_catalog::deleted(&self.generation(), self.applied(), usize::MAX)
+    }
+
     /// Makes all that was committed before the call survive a power cut, and returns the revision that is now safe.
     /// Entries of the log above it must be kept: they may be needed again.
     pub fn sync(&self) -> Result<Revision, StoreError> {
@@ -120,6 +125,10 @@ impl StoreCatalog for RocksStore {
 impl KeyValues for RocksStore {
     fn kept(&self, store: StoreId, from: &[u8], until: &[u8], visit: KeyValueVisitor<'_>) -> Result<(), StoreError> {
         key_values::visit(&self.generation(), store, from, until, visit)
+    }
+
+    fn stored_value(&self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        key_values::get(&self.generation(), &key_values::place(store, key))
     }
 }
 

@@ -186,6 +186,12 @@ pub(super) fn put(generation: &DatabaseInstance, batch: &mut WriteBatch, store: 
     batch.put_cf(meta, key(BY_NAME, store.name.as_str().as_bytes()), number);
 }
 
+/// Gives a store another name.
+pub(super) fn rename(generation: &DatabaseInstance, batch: &mut WriteBatch, store: &StoreRecord, name: &StoreName) {
+    batch.delete_cf(generation.handle(Family::Meta), key(BY_NAME, store.name.as_str().as_bytes()));
+    put(generation, batch, &StoreRecord { name: name.clone(), ..store.clone() });
+}
+
 /// Deletes a store at `at`, and records that its data is still there.
 pub(super) fn delete(generation: &DatabaseInstance, batch: &mut WriteBatch, at: Revision, store: &StoreRecord) {
     let meta = generation.handle(Family::Meta);
@@ -202,17 +208,29 @@ pub(super) fn is_deleted(generation: &DatabaseInstance, store: StoreId) -> Resul
 
 /// A store that was deleted at or below `limit`, and whose data is not yet removed.
 pub(super) fn first_deleted(generation: &DatabaseInstance, limit: Revision) -> Result<Option<StoreId>, StoreError> {
+    Ok(deleted(generation, limit, 1)?.pop())
+}
+
+/// At most `max_count` such stores.
+pub(super) fn deleted(
+    generation: &DatabaseInstance,
+    limit: Revision,
+    max_count: usize,
+) -> Result<Vec<StoreId>, StoreError> {
     let mut options = ReadOptions::default();
     options.set_iterate_upper_bound([DELETED + 1]);
     let mut iterator = generation.db().raw_iterator_cf_opt(generation.handle(Family::Meta), options);
     iterator.seek([DELETED]);
-    while let Some((key, value)) = iterator.item() {
+    let mut found = Vec::new();
+    while found.len() < max_count
+        && let Some((key, value)) = iterator.item()
+    {
         if values::decode_revision(value)? <= limit {
-            return decode_number(&key[1..]).map(Some);
+            found.push(decode_number(&key[1..])?);
         }
         iterator.next();
     }
-    iterator.status().map_err(engine).map(|()| None)
+    iterator.status().map_err(engine).map(|()| found)
 }
 
 /// Removes the data of a deleted store.

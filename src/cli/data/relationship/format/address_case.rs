@@ -36,7 +36,7 @@ impl Records for AddressCase {
             }
             match self.capitals {
                 Capitals::Lower => {
-                    let lower = ObjectId::of_any(&id.to_lowercase());
+                    let lower = ObjectId::kept(&id.to_lowercase());
                     object.object_id = lower
                         .map_err(|error| LineError::Record { line, problem: format!("in lower case, {error}") })?;
                 }

@@ -8,7 +8,9 @@
 use std::io::{BufRead, ErrorKind};
 
 use quorate_core::model::Tuple;
-use quorate_validation::text_format::fields::{FIELD_NAMES, FieldValues, RelationshipField, is_for_people, plain};
+use quorate_validation::text_format::fields::{
+    FIELD_NAMES, FieldRules, FieldValues, RelationshipField, is_for_people, plain,
+};
 use quorate_validation::text_format::line_reader::{LONGEST_LINE, LineError, Records};
 use quorate_validation::text_format::relationship_syntax::parse_tuple;
 use serde_json::Value;
@@ -22,6 +24,7 @@ const ANSWER: &[u8] = b"{\"result\":{";
 pub(super) struct JsonRecords<R> {
     input: R,
     skip: u64,
+    rules: FieldRules,
     /// The line of the next byte, counted from 1, the number of bytes before it there, and whether one of them is not
     /// white space.
     line: u64,
@@ -59,10 +62,11 @@ enum JsonFragment {
 
 impl<R: BufRead> JsonRecords<R> {
     /// Reads the objects that begin after the first `skip` lines.
-    pub(super) fn new(input: R, skip: u64) -> Self {
+    pub(super) fn new(input: R, skip: u64, rules: FieldRules) -> Self {
         Self {
             input,
             skip,
+            rules,
             line: 1,
             column: 0,
             in_line: false,
@@ -213,7 +217,8 @@ impl<R: BufRead> Records for JsonRecords<R> {
             // Read ahead, so that the last line counts as complete if nothing follows in it.
             let ended = self.pass_gap();
             if line > self.skip {
-                let tuple = tuple(&self.value, line, column).map_err(|problem| LineError::Record { line, problem })?;
+                let tuple = tuple(&self.value, line, column, self.rules)
+                    .map_err(|problem| LineError::Record { line, problem })?;
                 // An error in what follows is returned by the next call.
                 return Ok(Some((line, tuple)));
             }
@@ -246,7 +251,7 @@ fn is_list(text: &[u8], depth: usize) -> bool {
 }
 
 /// Parses a value that begins on this line of the file, behind so many bytes.
-fn tuple(text: &[u8], line: u64, column: u64) -> Result<Tuple, String> {
+fn tuple(text: &[u8], line: u64, column: u64, rules: FieldRules) -> Result<Tuple, String> {
     let value: Value = serde_json::from_slice(text).map_err(|error| {
         // The parser counts from the beginning of the value.
         let below = error.line().saturating_sub(1) as u64;
@@ -261,7 +266,7 @@ fn tuple(text: &[u8], line: u64, column: u64) -> Result<Tuple, String> {
     }
     let mut parts = FieldValues::default();
     read("", &value, &mut parts)?;
-    parts.into_tuple(None).map_err(|error| error.to_string())
+    parts.into_tuple(rules).map_err(|error| error.to_string())
 }
 
 /// Adds the fields of `value`, an object at `path`, to `parts`.
@@ -303,7 +308,7 @@ mod tests {
 
     /// Returns the relationships with their lines, each with the last complete line after it; and the error.
     fn records(text: &str, skip: u64) -> (Vec<(u64, String, u64)>, Option<String>) {
-        let mut records = JsonRecords::new(text.as_bytes(), skip);
+        let mut records = JsonRecords::new(text.as_bytes(), skip, FieldRules::default());
         let mut found = Vec::new();
         loop {
             match records.next() {
@@ -395,7 +400,7 @@ mod tests {
             (snake, "doc:1#viewer@group:g#member"),
             (answer.as_str(), "doc:1#viewer@user:a"),
         ] {
-            let tuple = tuple(text.as_bytes(), 1, 1).expect(text);
+            let tuple = tuple(text.as_bytes(), 1, 1, FieldRules::default()).expect(text);
             assert_eq!(tuple.key.to_string(), expected);
             let caveat = tuple.qualifiers.caveat.map(|caveat| caveat.name + &caveat.context_json);
             let expected = [(snake, r#"odd{"b":[1,"}"]}"#), (openfga, "near")].into_iter().find(|(of, _)| *of == text);

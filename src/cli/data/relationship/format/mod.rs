@@ -15,8 +15,7 @@ use quorate_cli_common::text_file;
 use quorate_cli_common::zed_backup::{BACKUP, BackupReader, check_complete};
 use quorate_core::model::Tuple;
 use quorate_core::text_encoding::TextReader;
-use quorate_validation::text_format::dates::DateOrder;
-use quorate_validation::text_format::fields;
+use quorate_validation::text_format::fields::{self, FieldRules};
 use quorate_validation::text_format::file_kind::{FileKind, Finder};
 use quorate_validation::text_format::line_reader::{LineError, Lines, Records, read_line};
 use quorate_validation::text_format::relationship_syntax::{RelationshipText, parse_tuple};
@@ -58,11 +57,11 @@ pub(super) struct RelationshipFile {
 /// The maximum number of bytes that are searched for the first significant line.
 const HEAD_BYTES: usize = 1 << 20;
 
-/// Opens `path`, or standard input for `-`, and skips the first `skip` lines. `dates` is for tables.
+/// Opens `path`, or standard input for `-`, and skips the first `skip` lines. `rules` are for tables and JSON.
 pub(super) fn open(
     path: &Path,
     format: Option<Format>,
-    dates: Option<DateOrder>,
+    rules: FieldRules,
     skip: u64,
 ) -> Result<RelationshipFile, Failure> {
     let (mut input, size) = input_file::open_bytes(path)?;
@@ -84,8 +83,8 @@ pub(super) fn open(
     let text = Cursor::new(head).chain(text);
     let records: RelationshipRecords = match format {
         Format::Lines | Format::Backup => Box::new(Lines::<_, Tuple>::new(text, skip)),
-        Format::Json => Box::new(JsonRecords::new(text, skip)),
-        Format::Csv => Box::new(Table::new(text, skip).with_dates(dates)),
+        Format::Json => Box::new(JsonRecords::new(text, skip, rules)),
+        Format::Csv => Box::new(Table::new(text, skip).with_rules(rules)),
         Format::Yaml => {
             let records = ValidationRecords::read(text, skip).map_err(|error| match size {
                 Some(size) if size > FILE_BYTES as u64 => unreadable(&error)
@@ -237,7 +236,8 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join(name);
         std::fs::write(&path, bytes).expect("writable");
-        let mut opened = open(&path, None, None, skip).map_err(|failure| failure.message().to_owned())?;
+        let mut opened =
+            open(&path, None, FieldRules::default(), skip).map_err(|failure| failure.message().to_owned())?;
         let mut all = Vec::new();
         while let Some((_, tuple)) = opened.records.next().map_err(|error| error.to_string())? {
             all.push(tuple.key.to_string());
@@ -306,7 +306,7 @@ mod tests {
         for (name, text) in [("a.json", &json[..]), ("a.csv", &table[..])] {
             let path = folder.path().join(name);
             std::fs::write(&path, text).expect("writable");
-            let records = open(&path, None, None, 0).expect("readable").records;
+            let records = open(&path, None, FieldRules::default(), 0).expect("readable").records;
             let mut batches = Batches::from_records(records, 10, Duplicates::Drop, 0);
             let batch = batches.next().expect("one is valid").expect("one is valid");
             assert_eq!((batch.items.len(), batch.last_line), (1, 2), "{name}");

@@ -1,10 +1,11 @@
 //! Tests both lookups against the check: every question that can be asked over a few objects must have the same answer.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 
 use crate::engine::lookup::*;
 use crate::engine::{Budget, CheckContext, CheckError, Plan, check};
-use crate::model::{Decision, ObjectId, ObjectRef, RelationName, SubjectRef, TypeName};
+use crate::model::{Decision, ObjectId, ObjectRef, RelationName, SubjectRef, TupleFilter, TypeName};
 use crate::store::{StoreError, TupleReader};
 
 /// What the lookups are asked over.
@@ -78,7 +79,7 @@ impl World<'_> {
         subject: &SubjectRef,
     ) -> Result<(), String> {
         let mut expected = Decisions::new();
-        // A list that is not refused is complete, so a call never holds for an object that it cannot name.
+        // A list is complete unless it says otherwise, so a call never holds for an object that it cannot name.
         let unnamed = ObjectRef::new(resource_type.as_str(), "unnamed").expect("valid");
         for object in self.universe.iter().filter(|object| object.object_type == *resource_type).chain([&unnamed]) {
             match self.check(object, permission, subject) {
@@ -94,14 +95,16 @@ impl World<'_> {
             subject: subject.clone(),
         };
         let text = format!("resources {resource_type}#{permission}@{subject}");
-        let whole = match self.resources(&question, 0, usize::MAX) {
-            Err(LookupError::AllObjects { .. }) if self.plan.has_calls() => return Ok(()),
+        let (whole, is_of_known_objects) = match self.resources(&question, 0, usize::MAX) {
+            // A graph alone cannot name all objects of a type, and says so.
+            Err(LookupError::Store(StoreError::NotInMemory)) if self.plan.has_calls() => return Ok(()),
             whole => whole.map_err(|error| format!("{text}: {error}"))?,
         };
         let mut paged = Vec::new();
         while let page @ [_, ..] = self
             .resources(&question, paged.last().map_or(0, |last: &FoundResource| last.position), 2)
             .map_err(|error| format!("{text}: {error}"))?
+            .0
             .as_slice()
         {
             paged.extend_from_slice(page);
@@ -110,10 +113,29 @@ impl World<'_> {
             return Err(format!("{text}: {whole:?} in one, {paged:?} in pages of 2"));
         }
         let found: Decisions = whole.iter().map(|found| (found.id.clone(), found.decision.clone())).collect();
+        if is_of_known_objects {
+            expected.retain(|id, _| found.contains_key(id) || self.is_known(resource_type, id));
+        }
         if found.len() != whole.len() || found != expected {
             return Err(format!("{text}: found {whole:?}, checks say {expected:?}"));
         }
         Ok(())
+    }
+
+    /// Whether the object is the resource of a relationship.
+    fn is_known(&self, object_type: &TypeName, id: &ObjectId) -> bool {
+        let filter = TupleFilter {
+            resource_type: Some(object_type.clone()),
+            resource_id: Some(id.clone()),
+            ..TupleFilter::default()
+        };
+        let mut is_known = false;
+        let scanned = self.view.scan(&filter, None, &mut |row| {
+            is_known |= !row.tuple.qualifiers.expired(self.check_context.now.earliest);
+            ControlFlow::Continue(())
+        });
+        scanned.expect("the list has read them");
+        is_known
     }
 
     fn resources(
@@ -121,7 +143,7 @@ impl World<'_> {
         question: &ResourceQuestion,
         position: u64,
         limit: usize,
-    ) -> Result<Vec<FoundResource>, LookupError> {
+    ) -> Result<(Vec<FoundResource>, bool), LookupError> {
         let now = self.check_context.now.earliest;
         let bounds = LookupBudget { batch_reads: 3, ..LookupBudget::default() };
         let mut lookup =
@@ -131,7 +153,7 @@ impl World<'_> {
             all.extend(batch);
         }
         all.truncate(limit);
-        Ok(all)
+        Ok((all, lookup.is_of_known_objects()))
     }
 
     fn subjects_agree(&self, question: SubjectQuestion) -> Result<(), String> {

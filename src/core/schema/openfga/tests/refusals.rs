@@ -46,6 +46,7 @@ fn the_grammar_is_that_of_the_official_tools() {
         ("aaa  from", 26, "expected a blank"),
         ("[user:1]", 23, "expected `*`"),
         ("[]", 18, "the name of a type"),
+        ("[user with $expression]", 28, "is experimental in OpenFGA and not supported"),
         ("aaa + bbb", 21, "`but not` or the end of the line, found `+`"),
         ("aaa OR bbb", 21, "`but not` or the end of the line, found `OR`"),
         ("aaa or\n      bbb", 21, "on one line with both operands"),

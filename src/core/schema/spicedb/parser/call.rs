@@ -1,4 +1,4 @@
-//! What `use attributes` adds to the grammar: attributes, `subject.name`, and calls with their arguments.
+//! What `use attributes` adds to the grammar: attributes and their defaults, `subject.name`, and calls with their arguments.
 //!
 //! `attribute`, `subject` and `context` are not keywords: they keep their meaning as names wherever they had one.
 
@@ -10,14 +10,14 @@ use super::super::lexer::TokenKind;
 use super::{Outcome, Parser};
 use crate::caveat::ValueType;
 use crate::schema::error::quoted;
-use crate::schema::{Argument, AttributeHolder, AttributeRef, AttributeType};
+use crate::schema::{Argument, AttributeDefault, AttributeHolder, AttributeRef, AttributeType};
 
 impl Parser<'_> {
     pub(super) fn has_attributes(&self) -> bool {
         self.lexer.features().has(Feature::Attributes)
     }
 
-    /// `attribute name: type`.
+    /// `attribute name: type`, perhaps with `= default`.
     pub(super) fn attribute(&mut self) -> Outcome<MemberNode> {
         if !self.has_attributes() {
             return Err(self.unexpected("`relation`, `permission` or `}`, or `use attributes` before `attribute`"));
@@ -35,9 +35,31 @@ impl Parser<'_> {
                 format!("{} is no type of an attribute: there are {types}, and set<…> of each", quoted(&type_text));
             return Err(self.refused(place, &type_text, message));
         };
+        let default = if self.at(TokenKind::Equals) { Some(self.default(attribute)?) } else { None };
         let name = At { value: name, place: start..self.end };
         self.statement_end()?;
-        Ok(MemberNode { name, comment, body: MemberBody::Attribute(attribute) })
+        Ok(MemberNode { name, comment, body: MemberBody::Attribute(attribute, default) })
+    }
+
+    /// The constant after the current token, which is `=`.
+    fn default(&mut self, of: AttributeType) -> Outcome<AttributeDefault> {
+        let start = self.current.offset;
+        let json = if let Some(json) = self.lexer.constant()? {
+            let end = self.lexer.end_with_constant();
+            self.advance()?;
+            self.end = end;
+            json
+        } else {
+            self.advance()?;
+            if !matches!(self.current.text, "true" | "false") {
+                return Err(self.unexpected(r#"a constant as in JSON, like 3, true, "text" or []"#));
+            }
+            Json::Bool(self.advance()?.text == "true")
+        };
+        AttributeDefault::new(of, &json).map_err(|reason| {
+            let message = format!("this is no default for an attribute of type `{of}`: {reason}");
+            self.refused(start..self.end, &self.text[start..self.end], message)
+        })
     }
 
     /// A call or `subject.name`, if one begins at the current name.

@@ -37,6 +37,7 @@ fn calls_are_read_and_written_the_same() {
         "reader - cleared(-9223372036854775808, context.permission)",
         r#"org/among(tags, "a \"b\")") & org/among(["x","y"], context.x)"#,
         "subject.all(reader) + subject->reader",
+        "has(tags) - has(subject.rank)",
     ] {
         assert_eq!(shown(expression), expression);
     }
@@ -48,6 +49,16 @@ fn mistakes_are_refused_where_they_stand() {
     let cases = [
         ("attribute size: float", 21, "`float` is no type of an attribute"),
         ("attribute size: list<int>", 21, "set<…>"),
+        ("attribute size: int = 1.5", 25, "no default for an attribute of type `int`: expected a whole number"),
+        ("attribute size: uint = -1", 26, "not negative"),
+        ("attribute size: set<int> = 1", 30, "expected a list"),
+        ("attribute size: int = []", 25, "found a list"),
+        ("attribute size: int = null", 27, "expected a constant"),
+        ("attribute size: int = level", 27, "expected a constant"),
+        ("attribute size: int = 1 2", 29, "the end of the statement"),
+        ("permission top = has(reader)", 22, "is not an attribute"),
+        ("permission top = has(level, tags)", 22, "`has` takes one attribute"),
+        ("permission top = has(context.x)", 22, "`has` takes one attribute"),
         ("attribute reader: int", 5, "defined twice"),
         ("relation size: int", 20, "write `attribute size: int`"),
         ("relation other: doc#public", 21, "an attribute has no members"),
@@ -90,7 +101,9 @@ fn the_feature_decides_what_its_words_mean() {
 
 #[test]
 fn no_beginning_of_a_text_panics() {
-    let whole = text(r#"permission top = org/among(["ü"], /* c */ "é") & cleared(-1, context.x) - subject.admin"#);
+    let whole = text(
+        r#"attribute size: set<int> = [1]; permission top = org/among(["ü"], /* c */ "é") & cleared(-1, context.x) - subject.admin"#,
+    );
     let read = whole.char_indices().filter(|(end, _)| parse(&whole[..*end]).is_ok()).count();
     assert!(read < 10 && parse(&whole).is_ok(), "{read}");
 }
@@ -140,4 +153,53 @@ fn a_set_that_becomes_single_is_a_change() {
     };
     assert_eq!([before, after].map(|it| it.attribute.unwrap().to_string()), ["set<int>", "int"]);
     assert!(matters(&set, &single));
+}
+
+#[test]
+fn a_default_is_any_constant_in_one_form() {
+    let cases = [
+        ("bool = true", "true"),
+        ("int = -9223372036854775808 // the least", "-9223372036854775808"),
+        ("uint = 18446744073709551615", "18446744073709551615"),
+        ("double = 1.50", "1.5"),
+        (r#"string = "R&D }""#, r#""R&D }""#),
+        (r#"string = """#, r#""""#),
+        (r#"timestamp = "2030-01-01T01:00:00+01:00""#, r#""2030-01-01T00:00:00Z""#),
+        (r#"duration = "1h""#, r#""3600s""#),
+        (r#"ipaddress = "10.0.0.1""#, r#""10.0.0.1""#),
+        ("set<string>=[]", "[]"),
+        ("set<int> = [2,\n 1, 2]", "[1,2]"),
+    ];
+    for (declared, expected) in cases {
+        let schema = schema(&format!("attribute size: {declared}\n permission top = public"));
+        assert_eq!(schema.attribute_default("doc", "size").unwrap().to_string(), expected);
+        assert!(schema.outline.uses_defaults && schema.member("doc", "top").is_some());
+    }
+    let refusal = |declared: String| parse(&text(&format!("attribute size: {declared}"))).unwrap_err().message;
+    assert!(refusal(format!("set<int> = {:?}", (0..101).collect::<Vec<_>>())).contains("at most 100 values"));
+    assert!(refusal(format!("string = {:?}", ".".repeat(400))).contains("at most 1024 bytes"));
+}
+
+#[test]
+fn a_caveat_named_has_keeps_its_meaning() {
+    let own = parse(&(text("permission top = has(level)") + "\ncaveat has(level int) { level > 0 }")).unwrap();
+    assert!(!own.outline.uses_defaults && !own.asks_presence("doc", "level"));
+    let built_in = schema("permission top = has(level)");
+    assert!(built_in.outline.uses_defaults && built_in.asks_presence("doc", "level"));
+    assert!(!schema("relation has: user; permission top = has").outline.uses_defaults);
+    // Earlier versions cannot read this either.
+    assert!(
+        parse("use attributes\nuse partial\npartial unused { attribute size: int = 1 }").unwrap().outline.uses_defaults
+    );
+}
+
+#[test]
+fn another_default_is_a_change() {
+    let [none, one, same] = ["", " = [1, 2]", " = [2, 1]"].map(|it| schema(&format!("attribute size: set<int>{it}")));
+    assert!(diff(&one, &same).unwrap().is_empty() && !matters(&one, &same) && matters(&none, &one));
+    let changes = diff(&none, &one).unwrap();
+    let [SchemaChange::SubjectTypeRemoved(before, _), SchemaChange::SubjectTypeAdded(after, _)] = &changes[..] else {
+        panic!("{changes:?}");
+    };
+    assert!(before.default.is_none() && after.default.is_some());
 }

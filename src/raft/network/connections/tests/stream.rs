@@ -20,8 +20,9 @@ use tower::Service as _;
 use crate::network::connections::*;
 use crate::network::envelope::MessageKind;
 use crate::openraft_types::{Entry, LogId, TypeConfig, Vote};
+use crate::state_machine::metrics_of;
 use crate::testing::lone_member;
-use crate::{NodeAddress, PeerServer, Replica, codec};
+use crate::{NodeAddress, NodeId, PeerServer, Replica, codec};
 
 const LIMIT: Duration = Duration::from_secs(10);
 /// The calls of the service, by their names.
@@ -49,7 +50,7 @@ impl Member {
     async fn start(tls: Option<Arc<Tls>>) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let (server, replica) = lone_member(dir.path()).await;
-        let leads = replica.raft().wait(Some(LIMIT));
+        let leads = replica.raft.wait(Some(LIMIT));
         leads.metrics(|metrics| metrics.last_applied.is_some_and(|id| id.index >= 1), "a leader").await.unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = format!("localhost:{}", listener.local_addr().unwrap().port());
@@ -68,13 +69,27 @@ impl Member {
 
     /// A question for the read index of this member.
     fn question(&self) -> Envelope {
-        let to = self.replica.identity().node_id;
-        self.replica.peers().envelope(to, MessageKind::ReadIndex, codec::encode(&()))
+        let to = self.replica.peers.me().node_id;
+        self.replica.peers.envelope(to, MessageKind::ReadIndex, codec::encode(&()))
     }
 
     async fn ask(&self, connections: &Connections, question: Envelope) -> Result<Reply, CallError> {
         let asked = connections.call(Rpc::ReadIndex, &self.address, question);
         tokio::time::timeout(LIMIT, asked).await.expect("an answer")
+    }
+
+    /// Asks over a connection that has ended. The HTTP/2 client notices that a moment after its socket is closed, in a task of
+    /// its own, and until then loses what it is given.
+    async fn ask_after_the_end(&self, connections: &Connections) -> Result<Reply, CallError> {
+        let asking = async {
+            loop {
+                match self.ask(connections, self.question()).await {
+                    Err(CallError::Lost { .. }) => tokio::task::yield_now().await,
+                    outcome => return outcome,
+                }
+            }
+        };
+        tokio::time::timeout(LIMIT, asking).await.expect("a new connection")
     }
 }
 
@@ -150,13 +165,13 @@ async fn a_node_without_streams_gets_calls_for_a_minute() {
 async fn appends_that_follow_one_another_on_the_stream_of_the_log_are_all_accepted() {
     let member = Member::start(None).await;
     let connections = Connections::new(None);
-    let mut last = member.replica.metrics().last_applied.unwrap();
+    let mut last = metrics_of(&member.replica.raft).last_applied.unwrap();
     let term = last.leader_id.term + 1;
     // The next entry of a later leader.
     let mut append = || {
-        let log_id = LogId { leader_id: LeaderId::new(term, 2).to_committed(), index: last.index + 1 };
+        let log_id = LogId { leader_id: LeaderId::new(term, NodeId(2)).to_committed(), index: last.index + 1 };
         let request = AppendEntriesRequest::<TypeConfig> {
-            vote: Vote::new_committed(term, 2),
+            vote: Vote::new_committed(term, NodeId(2)),
             prev_log_id: Some(std::mem::replace(&mut last, log_id)),
             entries: vec![Entry { log_id, payload: EntryPayload::Blank }],
             leader_commit: None,
@@ -208,12 +223,12 @@ async fn a_removed_member_hears_so_over_the_stream_that_it_has() {
     let member = Member::start(None).await;
     let connections = Connections::new(None);
     let question = || Envelope { from: 2, ..member.question() };
-    let change = |change| member.replica.raft().change_membership(change, true);
-    change(ChangeMembers::AddNodes(BTreeMap::from([(2, NodeAddress::default())]))).await.unwrap();
+    let change = |change| member.replica.raft.change_membership(change, true);
+    change(ChangeMembers::AddNodes(BTreeMap::from([(NodeId(2), NodeAddress::default())]))).await.unwrap();
     member.ask(&connections, question()).await.unwrap();
-    let index = change(ChangeMembers::RemoveNodes(BTreeSet::from([2]))).await.unwrap().log_id.index;
+    let index = change(ChangeMembers::RemoveNodes(BTreeSet::from([NodeId(2)]))).await.unwrap().log_id.index;
     member.replica.applied().wait_for(|mark| mark.revision.index() >= index).await.unwrap();
-    let removal = NodeRemoval::new(member.replica.identity().lineage, 2);
+    let removal = NodeRemoval::new(member.replica.peers.me().lineage, NodeId(2));
     let removed = Err(CallError::Removed { address: member.address.clone(), removal });
     assert_eq!(member.ask(&connections, question()).await, removed);
     assert_eq!(member.ask(&Connections::new(None), question()).await, removed);
@@ -236,7 +251,7 @@ async fn an_open_stream_does_not_keep_a_node_from_stopping() {
     while !is_closed() {
         tokio::task::yield_now().await;
     }
-    let error = member.ask(&connections, member.question()).await.unwrap_err();
+    let error = member.ask_after_the_end(&connections).await.unwrap_err();
     assert!(matches!(error, CallError::NobodyListens { .. }), "{error}");
     member.replica.shutdown().await;
 }
@@ -273,7 +288,7 @@ async fn after_a_stream_that_broke_the_next_message_opens_another() {
     while !is_closed() {
         tokio::task::yield_now().await;
     }
-    member.ask(&connections, member.question()).await.unwrap();
+    member.ask_after_the_end(&connections).await.unwrap();
     assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (2, 0));
     member.replica.shutdown().await;
 }

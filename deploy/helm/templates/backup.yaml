@@ -1,0 +1,49 @@
+{{- with $backup := .Values.backup }}
+{{- if $backup.to }}
+{{- if not (contains "://" $backup.to) }}{{ fail "backup.to must be a bucket, such as s3://BUCKET/PATH: a pod keeps no folder" }}{{ end }}
+{{- if not (or $backup.keySecret $.Values.keys.operator) }}{{ fail "without the operator's key, the backup needs backup.keySecret" }}{{ end }}
+{{- $labels := include "quorate.labels" (list $ "backup") }}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ include "quorate.name" $ }}-backup
+  labels: {{- $labels | nindent 4 }}
+spec:
+  replicas: {{ int $backup.replicas }}
+  selector:
+    matchLabels: {{- $labels | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- $labels | nindent 8 }}
+    spec:
+      {{- include "quorate.pod" (list $ $backup) | nindent 6 }}
+      automountServiceAccountToken: false
+      {{- with $backup.serviceAccount }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- $labels | nindent 14 }}
+      containers:
+        - {{- include "quorate.container" (list $ $backup) | nindent 10 }}
+          args:
+            - backup
+            - run
+            - {{ print "--to=" $backup.to | quote }}
+            - --keep={{ $backup.keep }}
+            - --base-every={{ $backup.baseEvery }}
+            {{- range $backup.encryptTo }}
+            - {{ print "--encrypt-to=" . | quote }}
+            {{- end }}
+          env: {{- include "quorate.client" (list $ ($backup.keySecret | default (include "quorate.operatorSecret" $))) | nindent 12 }}
+          volumeMounts:
+            - { name: ca, mountPath: /etc/quorate/ca, readOnly: true }
+            - { name: scratch, mountPath: /tmp }
+      volumes:
+        - {{- include "quorate.caVolume" $ | nindent 10 }}
+        - { name: scratch, emptyDir: {} }
+{{- end }}
+{{- end }}

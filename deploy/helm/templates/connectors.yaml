@@ -1,0 +1,53 @@
+{{- range $component, $all := dict "connect" .Values.connectors "out" .Values.outputs }}
+{{- range $key, $own := $all }}
+{{- $name := printf "%s-%s-%s" (include "quorate.name" $) $component $key }}
+{{- $labels := include "quorate.labels" (list $ $component $key) }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+data:
+  {{ $key }}.toml: {{ required (printf "%s needs file" $key) $own.file | quote }}
+---
+# One is active, and another takes over when it stops.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ $name }}
+  labels: {{- $labels | nindent 4 }}
+spec:
+  replicas: {{ dig "replicas" 2 $own | int }}
+  selector:
+    matchLabels: {{- $labels | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- $labels | nindent 8 }}
+      annotations:
+        checksum/file: {{ sha256sum $own.file | quote }}
+    spec:
+      {{- include "quorate.pod" (list $ $own) | nindent 6 }}
+      automountServiceAccountToken: false
+      containers:
+        - {{- include "quorate.container" (list $ $own) | nindent 10 }}
+          args:
+            - connect
+            {{- if eq $component "out" }}
+            - out
+            {{- end }}
+            - run
+            - /etc/quorate/file/{{ $key }}.toml
+            - --metrics=0.0.0.0:9464
+            {{- range $own.args }}
+            - {{ quote . }}
+            {{- end }}
+          env: {{- include "quorate.client" (list $ (required (printf "%s needs keySecret" $key) $own.keySecret)) | nindent 12 }}
+          ports: [{ name: metrics, containerPort: 9464 }]
+          volumeMounts:
+            - { name: ca, mountPath: /etc/quorate/ca, readOnly: true }
+            - { name: file, mountPath: /etc/quorate/file, readOnly: true }
+      volumes:
+        - {{- include "quorate.caVolume" $ | nindent 10 }}
+        - { name: file, configMap: { name: {{ $name }} } }
+{{- end }}
+{{- end }}

@@ -1,0 +1,69 @@
+{{- range $key, $edge := .Values.edges }}
+{{- $name := printf "%s-edge-%s" (include "quorate.name" $) $key }}
+{{- $labels := include "quorate.labels" (list $ "edge" $key) }}
+{{- if not (or $edge.tlsSecret $edge.plaintext) }}{{ fail (printf "edges.%s needs tlsSecret, or plaintext: true" $key) }}{{ end }}
+{{- $scheme := $edge.tlsSecret | empty | ternary "HTTP" "HTTPS" }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+spec:
+  selector: {{- $labels | nindent 4 }}
+  ports: [{ name: edge, port: 50201, targetPort: edge }]
+---
+# An edge is known to the cluster by the name of its pod, so the names must stay.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- $labels | nindent 4 }}
+spec:
+  serviceName: {{ $name }}
+  replicas: {{ dig "replicas" 2 $edge | int }}
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{- $labels | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- $labels | nindent 8 }}
+    spec:
+      {{- include "quorate.pod" (list $ $edge) | nindent 6 }}
+      automountServiceAccountToken: false
+      containers:
+        - {{- include "quorate.container" (list $ $edge) | nindent 10 }}
+          args:
+            - edge
+            - run
+            - --listen=0.0.0.0:50201
+            - --folder=/var/lib/quorate/edge
+            {{- range $edge.questions }}
+            - {{ print "--question=" . | quote }}
+            {{- end }}
+            {{- if $edge.tlsSecret }}
+            - --tls-certificate=/etc/quorate/tls/tls.crt
+            - --tls-key=/etc/quorate/tls/tls.key
+            {{- else }}
+            - --plaintext
+            {{- end }}
+            {{- range $edge.args }}
+            - {{ quote . }}
+            {{- end }}
+          env: {{- include "quorate.client" (list $ (required (printf "edges.%s needs keySecret" $key) $edge.keySecret)) | nindent 12 }}
+          ports: [{ name: edge, containerPort: 50201 }]
+          readinessProbe:
+            httpGet: { path: /readyz, port: edge, scheme: {{ $scheme }} }
+            periodSeconds: 5
+          volumeMounts:
+            - { name: ca, mountPath: /etc/quorate/ca, readOnly: true }
+            - { name: copy, mountPath: /var/lib/quorate }
+            {{- if $edge.tlsSecret }}
+            - { name: tls, mountPath: /etc/quorate/tls, readOnly: true }
+            {{- end }}
+      volumes:
+        - {{- include "quorate.caVolume" $ | nindent 10 }}
+        - { name: copy, emptyDir: {} }
+        {{- with $edge.tlsSecret }}
+        - { name: tls, secret: { secretName: {{ quote . }}, defaultMode: 0440 } }
+        {{- end }}
+{{- end }}

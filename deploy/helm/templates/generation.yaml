@@ -1,0 +1,138 @@
+{{- /* Fills the first volume of a new generation, before its pods exist; they join that node. */}}
+{{- $voters := include "quorate.voters" . }}
+{{- $claim := printf "data-%s-0" $voters }}
+{{- $restore := .Values.restore }}
+{{- $recover := .Values.recover }}
+{{- if and $restore.from $recover.claim }}{{ fail "set restore.from or recover.claim, not both" }}{{ end }}
+{{- $generation := int .Values.generation }}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $voters }}
+{{- $abandoned := printf "%s-abandoned" $voters }}
+{{- if lookup "v1" "ConfigMap" .Release.Namespace $abandoned }}
+{{- fail (printf "generation %d was given up for a later one, whose writes and revocations it lacks: keep `generation` in your values. To go back all the same, delete the later nodes and the ConfigMap %s" $generation $abandoned) }}
+{{- end }}
+{{- if and $running (gt (int $running.spec.replicas) (int .Values.voters.replicas)) }}
+{{- fail "fewer voters would stay members, and could cost the majority: first run `quorate cluster remove` for the pods with the highest numbers, and `kubectl scale` the StatefulSet" }}
+{{- end }}
+{{- $origin := include "quorate.origin" . }}
+{{- if and $origin (or (eq $generation 1) (and $running (ne $origin (dig "metadata" "annotations" "quorate-origin" "" $running)))) }}
+{{- fail (printf "a restore or a recovery begins a new generation: set `generation: %d`" (add1 $generation)) }}
+{{- end }}
+{{- range $earlier := untilStep 1 $generation 1 }}
+---
+# Keeps the pods of that generation from starting. As a hook, it outlasts `helm rollback`.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "quorate.name" $ }}{{ if gt $earlier 1 }}-g{{ $earlier }}{{ end }}-abandoned
+  annotations:
+    helm.sh/hook: pre-install,pre-upgrade
+    helm.sh/hook-weight: "1"
+data: { by: {{ quote $generation }} }
+{{- end }}
+{{- if and $origin (not $running) }}
+{{- if lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-1" $voters) }}
+{{- fail (printf "generation %d has had its nodes: raise it for another restore or recovery, or remove those settings" $generation) }}
+{{- end }}
+{{- $pods := (lookup "v1" "Pod" .Release.Namespace "").items | default list }}
+{{- range $pods }}
+{{- $labels := .metadata.labels | default dict }}
+{{- if and (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) (eq (get $labels "app.kubernetes.io/component") "node") }}
+{{- fail (printf "the pod %s of the old cluster still exists, and may accept writes that the new one would lack. Delete its StatefulSet (the volumes stay), and wait until the pods are gone" .metadata.name) }}
+{{- end }}
+{{- end }}
+{{- if not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace $claim) }}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: {{ $claim }}
+  labels: {{- include "quorate.labels" (list $ "node" $voters) | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-install,pre-upgrade
+    helm.sh/hook-weight: "-1"
+    # In place of the default, which would delete a claim of this name.
+    helm.sh/hook-delete-policy: hook-failed
+spec: {{- include "quorate.claim" .Values.voters | nindent 2 }}
+{{- end }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $voters }}-{{ if $restore.from }}restore{{ else }}recover{{ end }}
+  annotations:
+    helm.sh/hook: pre-install,pre-upgrade
+spec:
+  backoffLimit: 0
+  template:
+    metadata:
+      labels: {{- include "quorate.labels" (list $ "job") | nindent 8 }}
+    spec:
+      {{- include "quorate.pod" (list $ .Values.voters) | nindent 6 }}
+      restartPolicy: Never
+      automountServiceAccountToken: false
+      {{- with .Values.backup.serviceAccount }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      containers:
+        - {{- include "quorate.container" (list $ (dict "resources" .Values.voters.resources "envFromSecret" .Values.backup.envFromSecret)) | nindent 10 }}
+          # Tools that render the chart cannot look for pods, and repeat this job: so it looks for their names.
+          command:
+            - sh
+            - -ec
+            - |
+              if getent hosts {{ include "quorate.domain" . }}; then
+                  echo "these nodes still exist: no second cluster is made beside them" >&2
+                  exit 1
+              fi
+              {{- if $recover.claim }}
+              if [ -e /var/lib/quorate/identity ] && [ ! -e /var/lib/quorate/copying ]; then
+                  echo "{{ $claim }} already has a node: raise the generation" >&2
+                  exit 1
+              fi
+              cd /var/lib/quorate
+              find . -mindepth 1 -maxdepth 1 ! -name lost+found ! -name copying -exec rm -r {} +
+              touch copying
+              find /old -mindepth 1 -maxdepth 1 ! -name lost+found -exec cp -R -t . {} +
+              quorate "$@"
+              rm copying
+              {{- else }}
+              exec quorate "$@"
+              {{- end }}
+            - sh
+          args:
+            {{- if $restore.from }}
+            - restore
+            - {{ print "--from=" $restore.from | quote }}
+            {{- with $restore.at }}
+            - {{ toJson . | trimAll "\"" | print "--at=" | quote }}
+            {{- end }}
+            {{- if $restore.keepZookies }}
+            - --keep-zookies
+            {{- end }}
+            {{- if $restore.identitySecret }}
+            - --decrypt-with=/etc/quorate/identity/identity
+            {{- end }}
+            {{- else }}
+            - recover
+            {{- with $recover.abandonCluster }}
+            - {{ print "--abandon-cluster=" . | quote }}
+            {{- end }}
+            {{- end }}
+            - --data-dir=/var/lib/quorate
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/quorate }
+            - { name: scratch, mountPath: /tmp }
+            {{- if $recover.claim }}
+            - { name: old, mountPath: /old, readOnly: true }
+            {{- else if $restore.identitySecret }}
+            - { name: identity, mountPath: /etc/quorate/identity, readOnly: true }
+            {{- end }}
+      volumes:
+        - { name: data, persistentVolumeClaim: { claimName: {{ $claim }} } }
+        - { name: scratch, emptyDir: {} }
+        {{- if $recover.claim }}
+        - { name: old, persistentVolumeClaim: { claimName: {{ quote $recover.claim }}, readOnly: true } }
+        {{- else if $restore.identitySecret }}
+        - { name: identity, secret: { secretName: {{ quote $restore.identitySecret }}, defaultMode: 0440 } }
+        {{- end }}
+{{- end }}

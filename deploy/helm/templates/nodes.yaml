@@ -1,0 +1,180 @@
+{{- $name := include "quorate.name" . }}
+{{- $voters := include "quorate.voters" . }}
+{{- $domain := include "quorate.domain" . }}
+{{- if not (or .Values.keys.operator .Values.keys.fileSecret) }}
+{{- fail "nodes need a key: set keys.fileSecret, or keys.operator" }}
+{{- end }}
+# Names for the single nodes. Those that wait are not ready, and have to find each other all the same.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-peers
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "quorate.labels" (list $ "node") | nindent 4 }}
+  ports:
+    - { name: grpc, port: 50051, targetPort: grpc }
+    - { name: peer, port: 50151, targetPort: peer }
+
+{{- $groups := dict "" .Values.voters }}
+{{- range $region, $own := .Values.learners }}
+{{- $_ := set $groups (printf "-%s" $region) (mergeOverwrite (deepCopy (omit $.Values.voters "nodeSelector")) (dict "region" $region) ($own | default dict)) }}
+{{- end }}
+{{- range $suffix, $group := $groups }}
+{{- $set := print $voters $suffix }}
+{{- $labels := include "quorate.labels" (list $ "node" $set) }}
+---
+# For clients. It selects the pods of one generation, so it never has two clusters behind it.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}{{ $suffix }}
+spec:
+  selector: {{- $labels | nindent 4 }}
+  ports:
+    - { name: grpc, port: 50051, targetPort: grpc }
+    - { name: https, port: 8443, targetPort: https }
+---
+# Drains take one node at a time. With three voters a second one would be the majority.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $set }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- $labels | nindent 6 }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $set }}
+  labels: {{- $labels | nindent 4 }}
+  annotations: { quorate-origin: {{ include "quorate.origin" $ | quote }} }
+spec:
+  serviceName: {{ $name }}-peers
+  replicas: {{ int $group.replicas }}
+  # A node is ready only as a member, and the cluster is formed of nodes that wait: all of them have to be there.
+  podManagementPolicy: Parallel
+  {{- if not $suffix }}
+  # A rolling update would stop a voter while another one is down.
+  updateStrategy: { type: OnDelete }
+  {{- end }}
+  selector:
+    matchLabels: {{- $labels | nindent 6 }}
+  persistentVolumeClaimRetentionPolicy: { whenDeleted: Retain, whenScaled: Retain }
+  template:
+    metadata:
+      labels: {{- $labels | nindent 8 }}
+      annotations:
+        # Here and not in a ConfigMap, so that a pod keeps its own until it is replaced.
+        configuration: |
+          {{- include "quorate.configuration" (list $ $group) | nindent 10 }}
+    spec:
+      {{- include "quorate.pod" (list $ $group) | nindent 6 }}
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 30
+      affinity:
+        podAntiAffinity:
+          # Two nodes on one machine fail together.
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- $labels | nindent 18 }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- $labels | nindent 14 }}
+      initContainers:
+        - {{- include "quorate.container" (list $ $group) | replace "name: quorate" "name: generation" | nindent 10 }}
+          command: [sh, -c, 'test -z "$BY" || { echo "generation $BY has replaced this one: run helm upgrade with it"; exit 1; }']
+          env:
+            - name: BY
+              valueFrom: { configMapKeyRef: { name: {{ $voters }}-abandoned, key: by, optional: true } }
+      containers:
+        - {{- include "quorate.container" (list $ $group) | nindent 10 }}
+          args: [serve]
+          env:
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - { name: QUORATE_CONFIG, value: /etc/quorate/configuration/quorate.toml }
+            - { name: QUORATE_CLIENT_ADVERTISE, value: "$(POD_NAME).{{ $domain }}:50051" }
+            - { name: QUORATE_PEER_ADVERTISE, value: "$(POD_NAME).{{ $domain }}:50151" }
+            {{- if $.Values.keys.operator }}
+            - name: QUORATE_KEYS
+              valueFrom: { secretKeyRef: { name: {{ include "quorate.operatorSecret" $ }}, key: key } }
+            {{- end }}
+            {{- if and $.Values.membership.automatic (not $suffix) }}
+            # It exists only during the first install: after a loss of all volumes, nodes wait for a restore.
+            - name: QUORATE_CLUSTER_FORM
+              valueFrom: { configMapKeyRef: { name: {{ $name }}-first-install, key: form, optional: true } }
+            {{- end }}
+          ports:
+            - { name: grpc, containerPort: 50051 }
+            - { name: https, containerPort: 8443 }
+            - { name: peer, containerPort: 50151 }
+            - { name: metrics, containerPort: 9464 }
+          # /openapi.json says that the process works, /healthz that it is a member and has caught up. A node that waits, or
+          # catches up, must not be restarted for it.
+          startupProbe:
+            httpGet: { path: /openapi.json, port: https, scheme: HTTPS }
+            periodSeconds: 5
+            failureThreshold: 120
+          livenessProbe:
+            httpGet: { path: /openapi.json, port: https, scheme: HTTPS }
+            periodSeconds: 20
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /healthz, port: https, scheme: HTTPS }
+            periodSeconds: 5
+            timeoutSeconds: 2
+            failureThreshold: 2
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/quorate }
+            - { name: configuration, mountPath: /etc/quorate/configuration, readOnly: true }
+            - { name: tls, mountPath: /etc/quorate/tls, readOnly: true }
+            {{- if $.Values.keys.fileSecret }}
+            - { name: keys, mountPath: /etc/quorate/keys, readOnly: true }
+            {{- end }}
+      volumes:
+        - name: configuration
+          downwardAPI:
+            items: [{ path: quorate.toml, fieldRef: { fieldPath: "metadata.annotations['configuration']" } }]
+        - name: tls
+          secret: { secretName: {{ include "quorate.tlsSecret" $ }}, defaultMode: 0440 }
+        {{- with $.Values.keys.fileSecret }}
+        - name: keys
+          secret: { secretName: {{ quote . }}, defaultMode: 0440 }
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec: {{- include "quorate.claim" $group | nindent 8 }}
+{{- end }}
+
+{{- if .Values.networkPolicy }}
+---
+# Only nodes have business with the port of nodes. Metrics name no object, and the other ports want a key.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}
+spec:
+  podSelector:
+    matchLabels: {{- include "quorate.labels" (list $ "node") | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports:
+        - { port: grpc }
+        - { port: https }
+        - { port: metrics }
+    - ports:
+        - { port: peer }
+      from:
+        - podSelector:
+            matchLabels: {{- include "quorate.labels" (list $ "node") | nindent 14 }}
+{{- end }}

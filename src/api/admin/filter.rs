@@ -1,0 +1,206 @@
+//! `quorate.v1.FilterService`: a permission as a condition for the application's own database.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use prost_types::value::Kind as ValueKind;
+use prost_types::{ListValue, Value};
+use quorate_convert::{to_permission, to_resource_question, with_metadata_consistency};
+use quorate_core::caveat::{CaveatContext, ValueType};
+use quorate_core::engine::{
+    Column, ColumnNames, ColumnTest, Comparison, FilterQuestion, Order, Placeholder, RowCondition, RowFilter, Sql,
+    SqlDialect, SqlOptions, elasticsearch_query,
+};
+use quorate_core::model::{Error, ErrorCode, Language};
+use quorate_runtime::request_attributes::note_what;
+use quorate_service::{QuestionState, Services};
+use quorate_wire::authzed::v1::LookupResourcesRequest;
+use quorate_wire::quorate::v1::filter_operand::Node;
+use quorate_wire::quorate::v1::filter_plan::Kind;
+use quorate_wire::quorate::v1::filter_service_server::FilterService;
+use quorate_wire::quorate::v1::{
+    FilterExpression, FilterFormat, FilterOperand, FilterPlan, FilterResourcesRequest, FilterResourcesResponse,
+    SqlFilter,
+};
+use tonic::{Request, Response, Status};
+
+use crate::audit::summary;
+use crate::authzed::{call, to_consistency, to_zed_token};
+use crate::headers::{contextual_tuples, respond};
+use crate::key_binding::{binding, redact_error};
+use crate::to_status;
+
+/// Serves filters.
+pub(crate) struct Filters {
+    services: Arc<Services>,
+}
+
+impl Filters {
+    pub(crate) fn new(services: Arc<Services>) -> Self {
+        Self { services }
+    }
+}
+
+#[tonic::async_trait]
+impl FilterService for Filters {
+    async fn filter_resources(
+        &self,
+        request: Request<FilterResourcesRequest>,
+    ) -> Result<Response<FilterResourcesResponse>, Status> {
+        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
+        let call = call(&self.services, &request).await?;
+        let binding = binding(&request)?;
+        let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
+        let request = request.into_inner();
+        let (question, context) = to_question(call.language, &request).map_err(to_status)?;
+        note_what(|| summary::with_contextual(summary::resources(&question.resources), &contextual));
+        let format = to_format(&request, &question).map_err(to_status)?;
+        let consistency = to_consistency(request.consistency).map_err(to_status)?;
+        let state = QuestionState { consistency: &consistency, contextual: &contextual };
+        let write = move |filter| from_filter(filter, &format);
+        let answer = self.services.lookups.filter(call, state, (question, context), &binding, write).await;
+        let answer = answer.map_err(|error| to_status(redact_error(&binding, error)))?;
+        let message = FilterResourcesResponse { filtered_at: Some(to_zed_token(answer.zookie)), ..answer.filter };
+        Ok(respond(message, answer.raised.as_ref()))
+    }
+}
+
+/// How the condition is to be written.
+enum Format {
+    Plan,
+    Sql(ColumnNames, SqlOptions),
+    Elasticsearch(ColumnNames),
+}
+
+fn to_question(language: Language, request: &FilterResourcesRequest) -> Result<(FilterQuestion, CaveatContext), Error> {
+    let lookup = LookupResourcesRequest {
+        resource_object_type: request.resource_object_type.clone(),
+        permission: request.permission.clone(),
+        subject: request.subject.clone(),
+        context: request.context.clone(),
+        ..LookupResourcesRequest::default()
+    };
+    let (resources, context) = to_resource_question(language, &lookup)?;
+    let columns = request.columns.iter().map(|name| to_permission(language, name)).collect::<Result<_, _>>()?;
+    Ok((FilterQuestion { resources, columns, escaped_ids: request.escaped_ids }, context))
+}
+
+fn to_format(request: &FilterResourcesRequest, question: &FilterQuestion) -> Result<Format, Error> {
+    let invalid = |message: &'static str| Error::new(ErrorCode::InvalidArgument, message);
+    let names = |default_id| {
+        let id = if request.id_column.is_empty() { default_id } else { request.id_column.as_str() };
+        ColumnNames::new(id, &question.columns, &request.column_names.clone().into_iter().collect())
+    };
+    let dialect = match FilterFormat::try_from(request.format) {
+        Ok(FilterFormat::Unspecified | FilterFormat::Plan) => return Ok(Format::Plan),
+        Ok(FilterFormat::Elasticsearch) => return Ok(Format::Elasticsearch(names("_id")?)),
+        Ok(FilterFormat::Postgresql) => SqlDialect::Postgresql,
+        Ok(FilterFormat::Mysql) => SqlDialect::Mysql,
+        Ok(FilterFormat::Sqlite) => SqlDialect::Sqlite,
+        Err(_) => return Err(invalid("this version does not know the format; ask for a plan, SQL or Elasticsearch")),
+    };
+    let placeholder = match request.placeholder.as_str() {
+        "" => None,
+        "$1" => Some(Placeholder::Numbered),
+        "?" => Some(Placeholder::QuestionMark),
+        "%s" => Some(Placeholder::PercentS),
+        _ => return Err(invalid("placeholder must be `$1`, `?` or `%s`, or be left out")),
+    };
+    Ok(Format::Sql(names("id")?, SqlOptions { dialect, placeholder, native_ids: request.native_ids }))
+}
+
+fn from_filter(RowFilter { condition, left_out }: RowFilter, format: &Format) -> FilterResourcesResponse {
+    let kind = match condition {
+        RowCondition::Constant(true) => Kind::AlwaysAllowed,
+        RowCondition::Constant(false) => Kind::AlwaysDenied,
+        RowCondition::All(_) | RowCondition::Any(_) | RowCondition::Test(_) => Kind::Conditional,
+    };
+    let mut plan = FilterPlan { kind: kind.into(), condition: None };
+    let mut message = FilterResourcesResponse {
+        incomplete: left_out.is_some(),
+        missing_required_context: left_out.into_iter().flatten().collect(),
+        ..FilterResourcesResponse::default()
+    };
+    match format {
+        Format::Plan => plan.condition = (kind == Kind::Conditional).then(|| from_condition(&condition)),
+        Format::Sql(names, options) => {
+            let Sql { condition, parameters } = Sql::new(condition, names, *options);
+            message.sql = Some(SqlFilter { condition, parameters });
+        }
+        Format::Elasticsearch(names) => {
+            message.elasticsearch_query = elasticsearch_query(&condition, names).to_string()
+        }
+    }
+    FilterResourcesResponse { filter: Some(plan), ..message }
+}
+
+// A condition as a plan of Cerbos. Its adapters translate a plan word for word, and engines differ in what `not` makes of
+// NULL, so each test says what it means for NULL.
+
+fn from_condition(condition: &RowCondition) -> FilterOperand {
+    match condition {
+        RowCondition::Constant(value) => constant(ValueKind::BoolValue(*value)),
+        RowCondition::All(parts) => expression("and", parts.iter().map(from_condition)),
+        RowCondition::Any(parts) => expression("or", parts.iter().map(from_condition)),
+        RowCondition::Test(test) => from_test(test),
+    }
+}
+
+fn from_test(ColumnTest { column, comparison, or_null }: &ColumnTest) -> FilterOperand {
+    let beside_null = |operator| expression(operator, [variable(column), constant(ValueKind::NullValue(0))]);
+    let test = match comparison {
+        Comparison::In(values) if values.is_empty() => return beside_null("eq"),
+        Comparison::NotIn(values) if values.is_empty() => return beside_null("ne"),
+        Comparison::In(values) => among(column, values),
+        Comparison::NotIn(values) if *or_null || *column == Column::Id => expression("not", [among(column, values)]),
+        Comparison::NotIn(values) => expression("and", [beside_null("ne"), expression("not", [among(column, values)])]),
+        Comparison::Order(Order::Less, value) => compare("lt", column, value),
+        Comparison::Order(Order::AtMost, value) => compare("le", column, value),
+        Comparison::Order(Order::Greater, value) => compare("gt", column, value),
+        Comparison::Order(Order::AtLeast, value) => compare("ge", column, value),
+    };
+    if *or_null { expression("or", [test, beside_null("eq")]) } else { test }
+}
+
+fn among(column: &Column, values: &BTreeSet<String>) -> FilterOperand {
+    match values.first() {
+        Some(only) if values.len() == 1 => compare("eq", column, only),
+        // Adapters take a time only in a comparison.
+        Some(_) if column.value_type() == ValueType::Timestamp => {
+            expression("or", values.iter().map(|value| compare("eq", column, value)))
+        }
+        Some(_) | None => {
+            let values = values.iter().map(|value| Value { kind: Some(typed(column, value)) }).collect();
+            expression("in", [variable(column), constant(ValueKind::ListValue(ListValue { values }))])
+        }
+    }
+}
+
+fn compare(operator: &str, column: &Column, value: &str) -> FilterOperand {
+    let is_time = column.value_type() == ValueType::Timestamp;
+    let sides = [variable(column), constant(typed(column, value))];
+    expression(operator, sides.map(|side| if is_time { expression("timestamp", [side]) } else { side }))
+}
+
+fn typed(column: &Column, value: &str) -> ValueKind {
+    let json = column.json(value);
+    let typed = json.as_bool().map(ValueKind::BoolValue).or_else(|| json.as_f64().map(ValueKind::NumberValue));
+    typed.unwrap_or_else(|| ValueKind::StringValue(value.to_owned()))
+}
+
+fn variable(column: &Column) -> FilterOperand {
+    let name = match column {
+        Column::Id => "request.resource.id".to_owned(),
+        Column::Relation(name) | Column::Attribute(name, _) => format!("request.resource.attr.{name}"),
+    };
+    FilterOperand { node: Some(Node::Variable(name)) }
+}
+
+fn constant(kind: ValueKind) -> FilterOperand {
+    FilterOperand { node: Some(Node::Value(Value { kind: Some(kind) })) }
+}
+
+fn expression(operator: &str, operands: impl IntoIterator<Item = FilterOperand>) -> FilterOperand {
+    let expression = FilterExpression { operator: operator.to_owned(), operands: operands.into_iter().collect() };
+    FilterOperand { node: Some(Node::Expression(expression)) }
+}

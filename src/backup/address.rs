@@ -1,0 +1,138 @@
+//! The address of a place for backups: a folder, or a path in a bucket.
+//!
+//! Invariant: whatever looks like the address of a server is a bucket or is refused. It never becomes a local folder.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use crate::ArchiveError;
+
+const FORMS: &str = "write a folder, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH; AWS_ENDPOINT_URL names another \
+                     server that speaks S3's protocol";
+
+/// Whose protocol a bucket speaks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cloud {
+    Amazon,
+    Google,
+    Azure,
+}
+
+impl Cloud {
+    fn of(scheme: &str) -> Option<Self> {
+        match scheme {
+            "s3" | "s3a" => Some(Self::Amazon),
+            "gs" => Some(Self::Google),
+            "az" | "azure" | "abfs" | "abfss" => Some(Self::Azure),
+            _ => None,
+        }
+    }
+}
+
+/// A path in a bucket.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Bucket {
+    pub(crate) cloud: Cloud,
+    /// The address without the path.
+    pub(crate) url: String,
+    pub(crate) path: object_store::path::Path,
+}
+
+/// A place for backups.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Address {
+    /// A folder of this machine.
+    Folder(PathBuf),
+    /// A path in a bucket.
+    Bucket(Bucket),
+}
+
+impl Address {
+    /// Parses what a user has written. No error repeats it, since it may hold a secret.
+    pub fn parse(given: &Path) -> Result<Self, ArchiveError> {
+        let refuse = |why: &str| Err(ArchiveError::new(format!("the address of the backups {why}")).hint(FORMS));
+        let text = given.to_string_lossy();
+        let is_scheme = |word: &str| word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-".contains(&byte));
+        // A value from a file may have white space or quotes around it.
+        let bare = text.trim().trim_matches(['"', '\'']);
+        let Some((scheme, rest)) = bare.split_once(':').filter(|(scheme, _)| is_scheme(scheme)) else {
+            return Ok(Self::Folder(given.to_owned()));
+        };
+        let scheme = scheme.to_ascii_lowercase();
+        let (cloud, rest) = match (Cloud::of(&scheme), rest.strip_prefix("//")) {
+            (Some(cloud), Some(rest)) => (cloud, rest),
+            (Some(_), None) => return refuse(&format!("needs two slashes after `{scheme}:`")),
+            (None, Some(path)) if scheme == "file" && path.starts_with('/') => return Ok(Self::Folder(path.into())),
+            (None, Some(_)) => return refuse(&format!("begins with `{scheme}://`, which names no kind of bucket")),
+            (None, None) => return Ok(Self::Folder(given.to_owned())),
+        };
+        let (name, path) = rest.split_once('/').unwrap_or((rest, ""));
+        // Azure's long form is CONTAINER@ACCOUNT.dfs.core.windows.net.
+        let is_allowed =
+            |c: char| c.is_ascii_alphanumeric() || "-._".contains(c) || (c == '@' && cloud == Cloud::Azure);
+        if name.is_empty() || !name.chars().all(is_allowed) || path.contains('?') {
+            return refuse("needs the name of a bucket, without a port, credentials or options");
+        }
+        let Ok(path) = object_store::path::Path::parse(path) else {
+            return refuse("has a path with an empty part, `.`, `..` or a control character");
+        };
+        Ok(Self::Bucket(Bucket { cloud, url: format!("{scheme}://{name}"), path }))
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Folder(path) => path.display().fmt(f),
+            Self::Bucket(Bucket { url, path, .. }) if path.as_ref().is_empty() => url.fmt(f),
+            Self::Bucket(Bucket { url, path, .. }) => write!(f, "{url}/{path}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Result<Address, ArchiveError> {
+        Address::parse(Path::new(text))
+    }
+
+    #[test]
+    fn buckets_and_folders_are_told_apart() {
+        for (text, shown) in [
+            ("s3://bucket/quorate/", "s3://bucket/quorate"),
+            (" \"S3://bucket\"\n", "s3://bucket"),
+            ("gs://a.b/c/d", "gs://a.b/c/d"),
+            ("az://container/c", "az://container/c"),
+            ("abfss://c@account.dfs.core.windows.net/d", "abfss://c@account.dfs.core.windows.net/d"),
+        ] {
+            let address = parse(text).unwrap();
+            assert!(matches!(address, Address::Bucket(_)), "{text}");
+            assert_eq!(address.to_string(), shown);
+        }
+        for folder in ["backups", "/backup/12:00", "2026-12-01T12:00", "./s3://bucket", "s3"] {
+            assert_eq!(parse(folder), Ok(Address::Folder(folder.into())));
+        }
+        assert_eq!(parse("file:///backup"), Ok(Address::Folder("/backup".into())));
+    }
+
+    #[test]
+    fn what_only_looks_like_a_bucket_is_no_folder_and_is_not_repeated() {
+        for text in [
+            "s3:/hidden",
+            "s3:hidden",
+            "s3://",
+            "s3:///hidden",
+            "s3://id:hidden@bucket/a",
+            "s3://bucket/a?secret=hidden",
+            "s3://bucket/a/../hidden",
+            "https://hidden/bucket",
+            "gcs://hidden",
+            "file://hidden/a",
+        ] {
+            let refused = parse(text).unwrap_err();
+            assert!(!refused.message.contains("hidden") && refused.hint.is_some(), "{text}: {refused}");
+        }
+    }
+}

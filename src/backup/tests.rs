@@ -1,0 +1,194 @@
+//! Archives in folders.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+
+use age::secrecy::ExposeSecret as _;
+use tempfile::TempDir;
+
+use super::*;
+use crate::writer::PART_BYTES;
+
+struct Place {
+    home: TempDir,
+    archive: Archive,
+}
+
+impl Place {
+    async fn new() -> Self {
+        let home = tempfile::tempdir().unwrap();
+        let archive = Archive::open_or_create(&Address::Folder(home.path().join("backups"))).await.unwrap();
+        Self { home, archive }
+    }
+
+    fn path(&self, object: &str) -> PathBuf {
+        self.home.path().join("backups").join(object)
+    }
+
+    fn key(&self) -> (String, PrivateKeys) {
+        let key = age::pq::Identity::generate();
+        let path = self.home.path().join("key");
+        fs::write(&path, format!("# a comment\n{}\n", key.to_string().expose_secret())).unwrap();
+        (key.to_public().to_string(), PrivateKeys::read(&path).unwrap())
+    }
+
+    async fn begin(&self, keys: &[String], files: &[(&str, &[u8])]) -> BaseWriter {
+        let keys = PublicKeys::parse(keys).unwrap();
+        self.archive.admit(&keys).await.unwrap();
+        let mut writer = self.archive.begin(state(), &keys).unwrap();
+        for (name, bytes) in files {
+            writer.begin_file(name, bytes.len() as u64).unwrap();
+            for piece in bytes.chunks(300_000) {
+                writer.write(piece).await.unwrap();
+            }
+            writer.end_file().await.unwrap();
+        }
+        writer
+    }
+
+    async fn write(&self, keys: &[String], files: &[(&str, &[u8])]) -> Base {
+        self.begin(keys, files).await.finish().await.unwrap()
+    }
+
+    async fn read(&self, base: &Base, at: usize, keys: &PrivateKeys) -> Result<Vec<u8>, ArchiveError> {
+        let into = tempfile::tempdir().unwrap();
+        self.archive.download(base, &base.files[at], keys, into.path()).await?;
+        assert_eq!(fs::read_dir(into.path()).unwrap().count(), 1, "nothing else is left");
+        Ok(fs::read(into.path().join(&base.files[at].name)).unwrap())
+    }
+}
+
+fn state() -> BaseState {
+    BaseState {
+        lineage: 0xab,
+        index: 7,
+        term: 3,
+        state_hash: Digest([9; 32]),
+        node_id: 2,
+        oldest_index: 1,
+        version: "0.1.0".to_owned(),
+        created_ms: 1_700_000_000_000,
+        stale: false,
+        sequence: 0,
+    }
+}
+
+#[tokio::test]
+async fn files_of_every_size_come_back() {
+    let place = Place::new().await;
+    let (public, private) = place.key();
+    let mut bytes = vec![0; 2 * PART_BYTES + 1];
+    blake3::Hasher::new().finalize_xof().fill(&mut bytes);
+    let sizes = [("a", 0), ("b", 1), ("c", 64 << 10), ("d", PART_BYTES), ("e", bytes.len())];
+    let files = sizes.map(|(name, size)| (name, &bytes[..size]));
+    for keys in [Vec::new(), vec![public]] {
+        let base = place.write(&keys, &files).await;
+        for (at, (name, expected)) in files.iter().enumerate() {
+            place.archive.check(&base, &base.files[at]).await.unwrap();
+            assert!(place.read(&base, at, &private).await.unwrap() == *expected, "{name} for {keys:?}");
+        }
+        assert!(place.archive.bases().await.unwrap().contains(&(base.name.clone(), Ok(Some(base)))));
+    }
+}
+
+#[tokio::test]
+async fn only_the_owners_of_its_keys_read_a_backup() {
+    let place = Place::new().await;
+    let clear = place.write(&[], &[("a", b"user:tom")]).await;
+    assert_eq!(fs::metadata(place.path(&format!("{}/files", clear.name))).unwrap().permissions().mode() & 0o777, 0o700);
+    let [one, two, other] = [(); 3].map(|()| place.key());
+    let base = place.write(&[one.0.clone(), two.0], &[("a", b"user:tom")]).await;
+    assert!(!String::from_utf8_lossy(&fs::read(place.path(&base.object("a"))).unwrap()).contains("user:tom"));
+    for keys in [one.1, two.1] {
+        assert_eq!(place.read(&base, 0, &keys).await.unwrap(), b"user:tom");
+    }
+    for keys in [other.1, PrivateKeys::default()] {
+        let refused = place.read(&base, 0, &keys).await.unwrap_err().message;
+        assert!(refused.contains(&one.0) && !refused.contains("damaged"), "{refused}");
+    }
+    assert!(place.archive.admit(&PublicKeys::default()).await.unwrap_err().message.contains("none in clear"));
+}
+
+#[test]
+fn a_private_key_in_the_wrong_place_is_not_repeated() {
+    let key = age::pq::Identity::generate().to_string();
+    let key = key.expose_secret();
+    let errors = [PublicKeys::parse(&[key.to_owned()]).err(), PrivateKeys::read(key.as_ref()).err()];
+    assert!(errors.into_iter().all(|error| !error.unwrap().message.contains(key)));
+    assert!(PublicKeys::parse(&[String::new()]).is_err(), "an empty variable does not mean clear text");
+}
+
+#[tokio::test]
+async fn damage_is_found_without_a_key() {
+    let place = Place::new().await;
+    let (public, private) = place.key();
+    for keys in [Vec::new(), vec![public]] {
+        let base = place.write(&keys, &[("a", b"what was sent")]).await;
+        let path = place.path(&base.object("a"));
+        let whole = fs::read(&path).unwrap();
+        let mut flipped = whole.clone();
+        flipped[whole.len() - 1] ^= 1;
+        for damaged in [Some(flipped), Some(whole[1..].to_vec()), Some([&whole[..], b"!"].concat()), None] {
+            damaged.map_or_else(|| fs::remove_file(&path), |bytes| fs::write(&path, bytes)).unwrap();
+            assert!(place.archive.check(&base, &base.files[0]).await.unwrap_err().message.contains("damaged"));
+            assert!(place.read(&base, 0, &private).await.unwrap_err().message.contains("damaged"));
+        }
+    }
+}
+
+#[tokio::test]
+async fn what_is_unfinished_is_no_backup_and_writers_share_nothing() {
+    let place = Place::new().await;
+    let slow = place.begin(&[], &[("a", b"one")]).await;
+    let [(name, Ok(None))] = &place.archive.bases().await.unwrap()[..] else { panic!("it has no manifest") };
+    let base = place.write(&[], &[("a", b"two")]).await;
+    assert_eq!(place.archive.remove(name).await, Ok(1));
+    assert!(slow.finish().await.unwrap_err().message.contains("no backup was created"));
+    let mut stopped = place.begin(&[], &[("a", b"three")]).await;
+    stopped.begin_file("b", 0).unwrap();
+    stopped.write(&vec![0; PART_BYTES + 1]).await.unwrap();
+    stopped.abandon().await;
+    assert_eq!(place.archive.bases().await.unwrap(), [(base.name.clone(), Ok(Some(base.clone())))]);
+    assert_eq!(place.read(&base, 0, &PrivateKeys::default()).await.unwrap(), b"two");
+    place.archive.remove("").await.unwrap_err();
+}
+
+#[tokio::test]
+async fn places_with_other_content_are_refused() {
+    for (file, text, expected) in [
+        ("notes", "mine", "is not empty"),
+        (MARKER, "backups of quorate, format 1\n", "share their files"),
+        (MARKER, "backups of quorate, format 3\n", "another version"),
+    ] {
+        let home = tempfile::tempdir().unwrap();
+        fs::write(home.path().join(file), text).unwrap();
+        let address = Address::Folder(home.path().to_owned());
+        assert!(Archive::open_or_create(&address).await.unwrap_err().message.contains(expected), "{text}");
+        assert!(!Archive::is_at(&address) && fs::read_dir(home.path()).unwrap().count() == 1);
+    }
+}
+
+#[test]
+fn a_manifest_is_read_as_it_was_first_written_and_only_whole() {
+    const NAME: &str = "00000000000000ab-00000000000000000007-0000000000000001";
+    let hash = "09".repeat(32);
+    let body = format!(
+        r#"{{"name":"{NAME}","state":{{"lineage":"00000000000000ab","index":7,"term":3,"state_hash":"{hash}","node_id":2,
+        "oldest_index":1,"version":"0.1.0","created_ms":1700000000000,"stale":false}},"encrypted_to":[],"later":1,
+        "files":[{{"name":"a","clear":{{"bytes":5,"blake3":"{hash}"}},"stored":{{"bytes":5,"blake3":"{hash}"}}}}]}}"#
+    );
+    let text = format!("quorate backup 2 blake3 {}\n{body}", blake3::hash(body.as_bytes())).into_bytes();
+    let mut base = Base::decode(NAME, &text).unwrap();
+    assert_eq!((&base.state, base.files[0].stored.bytes), (&state(), 5));
+    for at in 0..text.len() {
+        let mut flipped = text.clone();
+        flipped[at] ^= 1;
+        assert!(Base::decode(NAME, &flipped).is_err() && Base::decode(NAME, &text[..at]).is_err(), "byte {at}");
+    }
+    Base::decode(&NAME.replace("01", "02"), &text).unwrap_err();
+    for name in ["../x", "a/b", "", ".hidden"] {
+        base.files[0].name = name.to_owned();
+        assert!(Base::decode(NAME, base.encode().as_bytes()).unwrap_err().contains("not a valid file name"));
+    }
+}

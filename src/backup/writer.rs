@@ -1,0 +1,170 @@
+//! Writes one backup to an archive, a file at a time, without keeping more than a few parts of it in memory.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use age::stream::StreamWriter;
+use object_store::{ObjectStoreExt as _, WriteMultipart};
+use parking_lot::Mutex;
+
+use crate::archive::manifest_path;
+use crate::base::is_plain;
+use crate::{Archive, ArchiveError, Base, Content, PublicKeys, StoredFile};
+
+/// The size of the parts of a large object. S3 takes none below 5 MiB but the last, and some servers only equal ones.
+pub(crate) const PART_BYTES: usize = 8 << 20;
+/// S3 takes 10,000 parts, and encryption adds a little to a file.
+const MAX_PARTS: u64 = 9_000;
+const CONCURRENT_PARTS: usize = 4;
+
+/// A backup that is being written. It is none until [`BaseWriter::finish`].
+pub struct BaseWriter {
+    archive: Archive,
+    base: Base,
+    keys: PublicKeys,
+    upload: Option<Upload>,
+}
+
+/// The file that is being written.
+struct Upload {
+    name: String,
+    path: String,
+    part_bytes: usize,
+    cipher: Option<StreamWriter<Unsent>>,
+    unsent: Unsent,
+    /// `None` while one request can still carry the whole object.
+    parts: Option<WriteMultipart>,
+    clear: blake3::Hasher,
+    stored: blake3::Hasher,
+}
+
+/// The bytes of an object that are not sent yet. Shared, since the cipher owns what it writes to.
+#[derive(Clone, Default)]
+struct Unsent(Arc<Mutex<Vec<u8>>>);
+
+impl Write for Unsent {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.lock().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Upload {
+    fn take_unsent(&mut self) -> Vec<u8> {
+        let bytes = std::mem::take(&mut *self.unsent.0.lock());
+        self.stored.update(&bytes);
+        bytes
+    }
+}
+
+impl BaseWriter {
+    pub(crate) fn new(archive: Archive, base: Base, keys: PublicKeys) -> Self {
+        Self { archive, base, keys, upload: None }
+    }
+
+    /// The name of the backup.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.base.name
+    }
+
+    /// Begins a file of about so many bytes. The one before must have ended.
+    pub fn begin_file(&mut self, name: &str, bytes: u64) -> Result<(), ArchiveError> {
+        assert!(self.upload.is_none(), "the file before has not ended");
+        if !is_plain(name) || self.base.files.iter().any(|file| file.name == name) {
+            return Err(ArchiveError::new(format!("{name:?} is not a valid file name, or comes twice")));
+        }
+        let unsent = Unsent::default();
+        let cipher = (!self.keys.is_empty()).then(|| self.keys.encrypt(unsent.clone())).transpose();
+        self.upload = Some(Upload {
+            name: name.to_owned(),
+            path: self.base.object(name),
+            part_bytes: PART_BYTES.max(usize::try_from(bytes / MAX_PARTS).unwrap_or(usize::MAX)),
+            cipher: cipher.map_err(|error| ArchiveError::cannot("encrypt", name, error))?,
+            unsent,
+            parts: None,
+            clear: blake3::Hasher::new(),
+            stored: blake3::Hasher::new(),
+        });
+        Ok(())
+    }
+
+    /// Adds bytes to the file that was begun. Waits while too many parts are on their way.
+    pub async fn write(&mut self, bytes: &[u8]) -> Result<(), ArchiveError> {
+        let upload = self.upload.as_mut().expect("a file was begun");
+        upload.clear.update(bytes);
+        let written = match &mut upload.cipher {
+            Some(cipher) => cipher.write_all(bytes),
+            None => upload.unsent.write_all(bytes),
+        };
+        written.map_err(|error| ArchiveError::cannot("encrypt", &upload.name, error))?;
+        if upload.parts.is_none() && upload.unsent.0.lock().len() <= upload.part_bytes {
+            return Ok(());
+        }
+        let unsent = upload.take_unsent();
+        let parts = match &mut upload.parts {
+            Some(parts) => parts,
+            none => {
+                let begun = self.archive.store.put_multipart(&upload.path.as_str().into()).await;
+                let begun = begun.map_err(self.archive.failed("write", &upload.path))?;
+                none.insert(WriteMultipart::new_with_chunk_size(begun, upload.part_bytes))
+            }
+        };
+        parts.wait_for_capacity(CONCURRENT_PARTS).await.map_err(self.archive.failed("write", &upload.path))?;
+        parts.put(unsent.into());
+        Ok(())
+    }
+
+    /// Completes the object of the file that was begun.
+    pub async fn end_file(&mut self) -> Result<(), ArchiveError> {
+        let mut upload = self.upload.take().expect("a file was begun");
+        if let Some(cipher) = upload.cipher.take() {
+            cipher.finish().map_err(|error| ArchiveError::cannot("encrypt", &upload.name, error))?;
+        }
+        let rest = upload.take_unsent();
+        match upload.parts {
+            None => self.archive.put(&upload.path, rest).await?,
+            Some(mut parts) => {
+                parts.put(rest.into());
+                parts.finish().await.map_err(self.archive.failed("write", &upload.path))?;
+            }
+        }
+        let (clear, stored) = (Content::of(&upload.clear), Content::of(&upload.stored));
+        self.base.files.push(StoredFile { name: upload.name, clear, stored });
+        Ok(())
+    }
+
+    /// Makes the files a backup, if the archive lists each of them with its size: somebody may have removed the unfinished
+    /// prefix meanwhile.
+    pub async fn finish(self) -> Result<Base, ArchiveError> {
+        let Self { archive, base, upload, .. } = self;
+        assert!(upload.is_none(), "the last file has not ended");
+        let listed = archive.objects(&base.name).await?;
+        let sizes: BTreeMap<&str, u64> = listed.iter().map(|object| (object.location.as_ref(), object.size)).collect();
+        for file in &base.files {
+            let path = base.object(&file.name);
+            if sizes.get(path.as_str()) != Some(&file.stored.bytes) {
+                let place = archive.place(&path);
+                return Err(ArchiveError::new(format!(
+                    "{place} is not listed as it was written; no backup was created"
+                )));
+            }
+        }
+        let written = archive.put(&manifest_path(&base.name), base.encode().into()).await;
+        written
+            .map_err(|error| error.hint("the backup may be complete all the same: `quorate backup list` shows it"))?;
+        Ok(base)
+    }
+
+    /// Removes what was written, as far as the archive allows. What stays is listed as unfinished.
+    pub async fn abandon(self) {
+        if let Some(parts) = self.upload.and_then(|upload| upload.parts) {
+            let _ = parts.abort().await;
+        }
+        let _ = self.archive.remove(&self.base.name).await;
+    }
+}

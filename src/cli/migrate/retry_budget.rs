@@ -1,0 +1,63 @@
+//! Retries after transient errors, with growing pauses, up to a time limit.
+
+use std::time::{Duration, Instant};
+
+use quorate_cli_common::call_error::CallError;
+use quorate_core::model::Backoff;
+
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
+
+/// The state of one repeated operation. The time limit begins at the first failure after a success.
+#[derive(Debug)]
+pub(super) struct RetryBudget {
+    limit: Duration,
+    failing_since: Option<Instant>,
+    backoff: Backoff,
+    /// The number of failed attempts.
+    pub(super) retries: u64,
+}
+
+impl RetryBudget {
+    pub(super) fn new(limit: Duration) -> Self {
+        Self { limit, failing_since: None, backoff: BACKOFF, retries: 0 }
+    }
+
+    /// Resets the time limit after a success.
+    pub(super) fn reset(&mut self) {
+        self.failing_since = None;
+        self.backoff.reset();
+    }
+
+    /// Waits before the next attempt, or returns the error if it is permanent or the time limit would pass.
+    pub(super) async fn wait(&mut self, error: CallError) -> Result<(), CallError> {
+        let since = *self.failing_since.get_or_insert_with(Instant::now);
+        if !error.is_transient() || since.elapsed() + self.backoff.peek() > self.limit {
+            return Err(error);
+        }
+        self.retries += 1;
+        tokio::time::sleep(self.backoff.next_pause()).await;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Status;
+
+    use super::*;
+
+    fn error(status: Status) -> CallError {
+        CallError::in_stream(status)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_passes_is_waited_for_and_what_does_not_is_not() {
+        let mut budget = RetryBudget::new(Duration::from_secs(60));
+        budget.wait(error(Status::unavailable("away"))).await.expect("it may come back");
+        budget.wait(error(Status::resource_exhausted("busy"))).await.expect("it may be free again");
+        budget.wait(error(Status::out_of_range("gone"))).await.expect_err("gone for good");
+        assert_eq!(budget.retries, 2);
+        let mut expired = RetryBudget::new(Duration::ZERO);
+        expired.wait(error(Status::unavailable("away"))).await.expect_err("no time is left");
+    }
+}

@@ -1,0 +1,188 @@
+//! Evaluates a caveat with some parameters left open, as far as what remains only compares them with known values.
+//!
+//! A caveat has three results, so "not true" is not "false": a formula says when the result is the one that was asked for.
+//! A part that lacks context or fails has neither result, whatever the open parameters are.
+
+use std::collections::BTreeSet;
+
+use super::argument::ArgumentValue;
+use super::ast::Operator;
+use super::compiled_caveat::Caveat;
+use super::evaluate::{Evaluator, MAX_STEPS, Stop};
+use super::operators::binary;
+use super::typed_ast::Node;
+use super::value::Value;
+
+/// The most comparisons of one formula. The condition of `?:` counts twice, so their number could double with each level.
+const MAX_COMPARISONS: usize = 256;
+
+/// What a parameter gets.
+#[derive(Debug, Clone)]
+pub(crate) enum PartialArgument {
+    Known(ArgumentValue),
+    /// The request lacks it.
+    Missing,
+    /// It is left open. Comparisons also say whether they hold for this default.
+    Open(Option<ArgumentValue>),
+}
+
+/// How an open parameter, on the left, is compared.
+#[derive(Debug, Clone)]
+pub(crate) enum ValueTest {
+    Among(Vec<ArgumentValue>),
+    Below(ArgumentValue),
+    Above(ArgumentValue),
+}
+
+/// A condition on the open parameters.
+#[derive(Debug)]
+pub(crate) enum Formula {
+    Constant(bool),
+    /// All parts must hold if `is_all`, else one.
+    Junction {
+        is_all: bool,
+        parts: Vec<Formula>,
+    },
+    /// The test of the parameter at `place` has the result `wanted`.
+    Test {
+        place: usize,
+        test: ValueTest,
+        wanted: bool,
+        holds_by_default: bool,
+    },
+}
+
+/// What is left of a caveat.
+#[derive(Debug)]
+pub(crate) struct PartialResult {
+    pub(crate) formula: Formula,
+    /// If a part has no result: the places of the missing parameters, of which a failure has none.
+    pub(crate) undecided: Option<BTreeSet<usize>>,
+}
+
+impl Caveat {
+    /// When the caveat results in `wanted`; `None` if that takes more than comparisons. There is an argument for each
+    /// parameter, in the order of their names.
+    pub(crate) fn partially(&self, arguments: &[PartialArgument], wanted: bool) -> Option<PartialResult> {
+        let known = |argument: &PartialArgument| match argument {
+            PartialArgument::Known(value) => Some(value.0.clone()),
+            PartialArgument::Missing | PartialArgument::Open(_) => None,
+        };
+        let values: Vec<Option<Value>> = arguments.iter().map(known).collect();
+        let evaluator = Evaluator::new(&values, MAX_STEPS);
+        let mut partial = PartialEvaluator { arguments, evaluator, undecided: None, comparisons: 0 };
+        let formula = partial.when(&self.node, wanted)?;
+        Some(PartialResult { formula, undecided: partial.undecided })
+    }
+}
+
+struct PartialEvaluator<'a> {
+    arguments: &'a [PartialArgument],
+    evaluator: Evaluator<'a>,
+    undecided: Option<BTreeSet<usize>>,
+    comparisons: usize,
+}
+
+impl PartialEvaluator<'_> {
+    fn when(&mut self, node: &Node, wanted: bool) -> Option<Formula> {
+        match node {
+            Node::And(operands) | Node::Or(operands) => {
+                let parts = operands.iter().map(|operand| self.when(operand, wanted)).collect::<Option<_>>()?;
+                Some(Formula::Junction { is_all: matches!(node, Node::And(_)) == wanted, parts })
+            }
+            Node::Operator { operator: Operator::Not, operands } => self.when(operands.first()?, !wanted),
+            Node::Verdict(parts) => {
+                let [condition, yes, no] = &**parts;
+                let mut branch = |taken, result| {
+                    let parts = vec![self.when(condition, taken)?, self.when(result, wanted)?];
+                    Some(Formula::Junction { is_all: true, parts })
+                };
+                Some(Formula::Junction { is_all: false, parts: vec![branch(true, yes)?, branch(false, no)?] })
+            }
+            _ => self.leaf(node, wanted),
+        }
+    }
+
+    fn leaf(&mut self, node: &Node, wanted: bool) -> Option<Formula> {
+        self.comparisons += 1;
+        if self.comparisons > MAX_COMPARISONS {
+            return None;
+        }
+        if let Some(place) = self.open(node) {
+            return self.compare(place, Operator::Equal, Value::Bool(true), wanted);
+        }
+        if let Node::Operator { operator, operands } = node
+            && let [left, right] = &operands[..]
+        {
+            let sides = match (self.open(left), self.open(right)) {
+                (Some(place), None) => Some((place, *operator, right)),
+                (None, Some(place)) => Some((place, mirrored(*operator)?, left)),
+                (Some(_), Some(_)) | (None, None) => None,
+            };
+            if let Some((place, operator, other)) = sides {
+                let Some(value) = self.value(other)? else { return Some(Formula::Constant(false)) };
+                return self.compare(place, operator, value, wanted);
+            }
+        }
+        match self.value(node)? {
+            Some(Value::Bool(result)) => Some(Formula::Constant(result == wanted)),
+            Some(_) => None,
+            None => Some(Formula::Constant(false)),
+        }
+    }
+
+    /// The place of the open parameter that `node` is.
+    fn open(&self, node: &Node) -> Option<usize> {
+        if let Node::Parameter(place) = node { Some(*place).filter(|place| self.is_open(*place)) } else { None }
+    }
+
+    fn is_open(&self, place: usize) -> bool {
+        matches!(self.arguments[place], PartialArgument::Open(_))
+    }
+
+    /// The value of a part, or `Some(None)` if it has none. `None` if that depends on an open parameter.
+    fn value(&mut self, node: &Node) -> Option<Option<Value>> {
+        let missing = match self.evaluator.evaluate(node) {
+            Ok(value) => return Some(Some(value)),
+            Err(Stop::Missing(places)) if !places.iter().any(|place| self.is_open(*place)) => places,
+            Err(Stop::Failed(_)) => BTreeSet::new(),
+            Err(Stop::Missing(_) | Stop::Exhausted) => return None,
+        };
+        self.undecided.get_or_insert_default().extend(missing);
+        Some(None)
+    }
+
+    fn compare(&self, place: usize, operator: Operator, value: Value, wanted: bool) -> Option<Formula> {
+        let holds_by_default = match &self.arguments[place] {
+            PartialArgument::Open(Some(default)) => {
+                matches!(binary(operator, &default.0, &value).ok()?, Value::Bool(result) if result == wanted)
+            }
+            PartialArgument::Open(None) | PartialArgument::Known(_) | PartialArgument::Missing => false,
+        };
+        let (test, wanted) = match (operator, value) {
+            (Operator::In, Value::List(list)) => {
+                (ValueTest::Among(list.iter().cloned().map(ArgumentValue).collect()), wanted)
+            }
+            (Operator::Equal, value) => (ValueTest::Among(vec![ArgumentValue(value)]), wanted),
+            (Operator::NotEqual, value) => (ValueTest::Among(vec![ArgumentValue(value)]), !wanted),
+            (Operator::Less, value) => (ValueTest::Below(ArgumentValue(value)), wanted),
+            (Operator::GreaterEqual, value) => (ValueTest::Below(ArgumentValue(value)), !wanted),
+            (Operator::Greater, value) => (ValueTest::Above(ArgumentValue(value)), wanted),
+            (Operator::LessEqual, value) => (ValueTest::Above(ArgumentValue(value)), !wanted),
+            _ => return None,
+        };
+        Some(Formula::Test { place, test, wanted, holds_by_default })
+    }
+}
+
+/// The comparison that says the same with its sides exchanged.
+fn mirrored(operator: Operator) -> Option<Operator> {
+    match operator {
+        Operator::Equal | Operator::NotEqual => Some(operator),
+        Operator::Less => Some(Operator::Greater),
+        Operator::LessEqual => Some(Operator::GreaterEqual),
+        Operator::Greater => Some(Operator::Less),
+        Operator::GreaterEqual => Some(Operator::LessEqual),
+        _ => None,
+    }
+}

@@ -1,0 +1,125 @@
+//! Filters: a permission of one subject as a condition over the columns of the application's own table.
+//!
+//! Invariant: if the columns say what the relationships say, the condition is true for exactly the objects that a check
+//! allows, including those that no relationship names. [`evaluation`] evaluates the permission with the object left open, and
+//! [`comparisons`] its calls; [`sql`] and [`elasticsearch`] write the [`condition`] down.
+
+mod columns;
+mod comparisons;
+mod condition;
+mod elasticsearch;
+mod error;
+mod evaluation;
+mod sql;
+
+use std::collections::BTreeSet;
+
+pub use columns::{ColumnNames, listed_types};
+pub use condition::{Column, ColumnTest, Comparison, Order, RowCondition};
+pub use elasticsearch::elasticsearch_query;
+pub use error::FilterError;
+pub use sql::{Placeholder, Sql, SqlDialect, SqlOptions};
+
+use self::evaluation::OpenEvaluation;
+use super::check::member;
+use super::lookup::ExceptionSearch;
+use super::{CancelToken, CheckContext, CheckError, LookupError, Plan, ResourceQuestion, suspension};
+use crate::model::{RelationName, escape_id, limits, unescape_id};
+use crate::store::TupleReader;
+
+/// Which rows of a table may a subject see?
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FilterQuestion {
+    /// The type of the rows, the permission and the subject.
+    pub resources: ResourceQuestion,
+    /// The relations and attributes that the table has as columns, each with one value or none.
+    pub columns: BTreeSet<RelationName>,
+    /// Whether the ids of relationships are the escaped forms of those in the table.
+    pub escaped_ids: bool,
+}
+
+/// The answer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RowFilter {
+    /// True for the rows that a check allows.
+    pub condition: RowCondition,
+    /// If rows were left out whose check is neither an allow nor a denial: the parameters that the context lacks. A caveat
+    /// that fails has none.
+    pub left_out: Option<BTreeSet<String>>,
+}
+
+/// The filter for `question`, as `view` shows the tuples.
+pub fn filter(
+    plan: &Plan,
+    view: &dyn TupleReader,
+    question: &FilterQuestion,
+    check_context: &CheckContext,
+    cancel_token: &CancelToken,
+) -> Result<RowFilter, FilterError> {
+    let ResourceQuestion { resource_type, permission, subject } = &question.resources;
+    let wanted = member(plan, resource_type, permission)?;
+    let columns = columns::resolve(plan, question)?;
+    let search = ExceptionSearch::new(plan, view, subject, check_context, cancel_token)?;
+    if suspension::since(&check_context.suspended, subject)?.is_some() && !has_bug("filter-ignores-suspensions") {
+        return Ok(RowFilter { condition: RowCondition::Constant(false), left_out: None });
+    }
+    let mut evaluation = OpenEvaluation::new(plan, subject, columns, search);
+    let condition = evaluation.certain(wanted)?;
+    // What is open may not matter, as for an administrator.
+    let is_whole = evaluation.undecided().is_none()
+        || match evaluation.possible(wanted) {
+            Ok(possible) => possible == condition,
+            Err(error @ FilterError::Lookup(LookupError::Check(CheckError::GivenUp))) => return Err(error),
+            Err(_) => false,
+        };
+    let left_out = evaluation.undecided().filter(|_| !is_whole).cloned();
+    Ok(RowFilter {
+        condition: if question.escaped_ids { condition.with_lists(&unescaped) } else { condition },
+        left_out,
+    })
+}
+
+impl RowFilter {
+    /// The rows that pass both filters. If these differ, rows count as left out.
+    pub fn and(self, other: Self) -> Result<Self, FilterError> {
+        let is_whole = self.condition == other.condition && self.left_out.is_none() && other.left_out.is_none();
+        let left_out = (!is_whole).then(|| self.left_out.into_iter().chain(other.left_out).flatten().collect());
+        let differs = self.condition != other.condition;
+        let condition =
+            RowCondition::join(true, [self.condition].into_iter().chain(differs.then_some(other.condition)));
+        if condition.values() > limits::FILTER_VALUES {
+            return Err(FilterError::TooManyValues { column: None });
+        }
+        Ok(Self { condition, left_out })
+    }
+}
+
+/// The ids of the table for those of relationships. An id that is not the escaped form of any text lets no row pass, and
+/// excludes the row that it most likely means.
+fn unescaped(column: &Column, ids: BTreeSet<String>, pass: bool) -> BTreeSet<String> {
+    if matches!(column, Column::Attribute(..)) {
+        return ids;
+    }
+    let plain = |id: String| {
+        let text = unescape_id(&id).unwrap_or_else(|| id.replace("=3D", "="));
+        let mut escaped = String::new();
+        escape_id(&text, &mut escaped);
+        (escaped == id || !pass).then_some(text)
+    };
+    ids.into_iter().filter_map(plain).collect()
+}
+
+/// Whether this process has the deliberate bug of that name.
+fn has_bug(name: &str) -> bool {
+    #[cfg(test)]
+    if BUG.get() == Some(name) {
+        return true;
+    }
+    crate::mutant::chosen() == Some(name)
+}
+
+#[cfg(test)]
+thread_local! {
+    /// The deliberate bug of a test's thread.
+    pub(super) static BUG: std::cell::Cell<Option<&'static str>> = const { std::cell::Cell::new(None) };
+}

@@ -1,0 +1,243 @@
+//! What filters look like: which parts stay conditions, what is refused, and how they are written down.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rusqlite::Connection;
+use serde_json::json;
+
+use super::filter_property::selected;
+use crate::engine::testbed::{context, in_graph, qualified, relation_name, stored, subject, type_name};
+use crate::engine::{
+    CancelToken, CheckContext, ColumnNames, FilterError, FilterQuestion, Plan, ResourceQuestion, RowFilter, Sql,
+    SqlDialect, SqlOptions, elasticsearch_query, filter, listed_types,
+};
+use crate::model::{TimestampMs, limits};
+use crate::schema::spicedb;
+use crate::store::TupleReader;
+
+const SCHEMA: &str = r#"
+    use attributes
+    use expiration
+    caveat cleared(have int, need int) { have >= need }
+    caveat before(left string, right string) { left < right }
+    caveat over(now timestamp, end timestamp) { now >= end }
+    caveat fits(label string, weight double, strict bool) { strict ? label == "a'b" : !(label in ["x", "y"]) && weight < 1.5 }
+    caveat at_work(office bool) { office }
+    definition user { attribute clearance: int; attribute admin: bool }
+    definition folder {
+        relation parent: folder
+        relation viewer: user
+        attribute closed: bool
+        permission view = viewer + parent->view
+        permission open = subject.admin - closed
+    }
+    definition document {
+        relation parent: folder
+        relation owner: user
+        relation viewer: user | user with at_work
+        relation guest: user with expiration
+        relation anyone: user:*
+        relation banned: user
+        attribute level: int
+        attribute label: string
+        attribute weight: double
+        attribute end: timestamp
+        attribute tags: set<string>
+        permission view = (viewer + owner + parent->view) - banned
+        permission manage = view + subject.admin
+        permission read = parent->view & cleared(subject.clearance, level)
+        permission own = owner & parent->view
+        permission filed = parent->open
+        permission early = before(label, "m")
+        permission current = subject.admin - over(context.now, end)
+        permission light = fits(label, weight, context.strict)
+    }"#;
+
+const TUPLES: [&str; 12] = [
+    "folder:top#viewer@user:ann",
+    "folder:sub#parent@folder:top",
+    "document:a#parent@folder:sub",
+    "document:b#viewer@user:ann",
+    "document:c#banned@user:ann",
+    "document:d#viewer@user:bob with at_work",
+    "document:e#viewer@user:root with at_work",
+    "document:a#label@string:k",
+    "document:b#label@string:z",
+    "document:x=40y=3Dz#viewer@user:eve",
+    "user:ann#clearance@int:3",
+    "user:root#admin@bool:true",
+];
+
+fn plan() -> Plan {
+    Plan::new(Arc::new(spicedb::parse(SCHEMA).unwrap()))
+}
+
+/// `PERMISSION USER COLUMN…`
+fn question(text: &str) -> FilterQuestion {
+    let mut words = text.split(' ');
+    let resources = ResourceQuestion {
+        resource_type: type_name("document"),
+        permission: relation_name(words.next().unwrap()),
+        subject: subject(&format!("user:{}", words.next().unwrap())),
+    };
+    FilterQuestion { resources, columns: words.map(relation_name).collect(), escaped_ids: false }
+}
+
+fn ask_in(view: &dyn TupleReader, question: &FilterQuestion, json: &str) -> Result<RowFilter, FilterError> {
+    let check_context = CheckContext::without_suspensions(TimestampMs(1), context(json));
+    filter(&plan(), view, question, &check_context, &CancelToken::default())
+}
+
+fn ask(question: &FilterQuestion, json: &str) -> Result<RowFilter, FilterError> {
+    ask_in(&*stored(TUPLES.map(qualified)), question, json)
+}
+
+fn names(question: &FilterQuestion) -> ColumnNames {
+    ColumnNames::new("id", &question.columns, &BTreeMap::new()).unwrap()
+}
+
+fn sql(question: &FilterQuestion, json: &str, dialect: SqlDialect) -> Sql {
+    let options = SqlOptions { dialect, placeholder: None, native_ids: false };
+    Sql::new(ask(question, json).unwrap().condition, &names(question), options)
+}
+
+/// The SQL for PostgreSQL with its parameters in place, without quotes and casts.
+fn shown(question: &FilterQuestion, json: &str) -> String {
+    let Sql { mut condition, parameters } = sql(question, json, SqlDialect::Postgresql);
+    for (place, parameter) in parameters.iter().enumerate() {
+        condition = condition.replace(&format!("${}", place + 1), parameter);
+    }
+    condition.replace("::text COLLATE \"default\"", "").replace("::text[]", "").replace('"', "")
+}
+
+#[test]
+fn what_reads_a_column_stays_a_condition_and_the_rest_becomes_ids() {
+    for (asked, json, expected) in [
+        ("view ann", "{}", "id = ANY({a,b})"),
+        (
+            "view ann parent owner",
+            "{}",
+            "((id = ANY({b}) OR owner = ANY({ann}) OR parent = ANY({sub,top})) AND id <> ALL({c}))",
+        ),
+        ("view nobody parent", "{}", "1 = 0"),
+        ("manage root parent", "{}", "1 = 1"),
+        ("read ann parent level", "{}", "(parent = ANY({sub,top}) AND level <= CAST(3 AS bigint))"),
+        ("filed root parent", "{}", "parent IS NOT NULL"),
+        ("filed root", "{}", "id = ANY({a})"),
+        ("early ann label", "{}", "id = ANY({a})"),
+        ("light ann label weight", r#"{"strict":true}"#, "(weight IS NOT NULL AND label = ANY({a'b}))"),
+        ("light ann label weight", r#"{"strict":false}"#, "(label <> ALL({x,y}) AND weight < CAST(1.5 AS float8))"),
+        (
+            "current root end",
+            r#"{"now":"2030-01-01T01:00:00.123456789+01:00"}"#,
+            "end > CAST(2030-01-01T00:00:00.123456Z AS timestamptz)",
+        ),
+    ] {
+        assert_eq!(shown(&question(asked), json), expected, "{asked}");
+    }
+}
+
+#[test]
+fn the_answer_says_what_it_left_out_if_that_matters() {
+    let left_out = |asked, json| ask(&question(asked), json).unwrap().left_out.map(Vec::from_iter);
+    assert_eq!(left_out("view bob parent", "{}"), Some(vec!["office".to_owned()]));
+    assert_eq!(left_out("current root end", "{}"), Some(vec!["now".to_owned()]));
+    assert_eq!((left_out("view bob", r#"{"office":true}"#), left_out("manage root", "{}")), (None, None));
+    ask(&question("view bob"), r#"{"office":3}"#).unwrap_err();
+}
+
+#[test]
+fn a_column_must_be_able_to_say_all() {
+    for (column, reason) in [
+        ("viewer", "caveat"),
+        ("guest", "expire"),
+        ("anyone", "exactly one type"),
+        ("tags", "a set"),
+        ("view", "computed"),
+        ("absent", "has no relation"),
+    ] {
+        let error = ask(&question(&format!("view ann {column}")), "{}").unwrap_err().to_string();
+        assert!(error.contains(reason), "{error}");
+    }
+    let columns = question("view ann parent").columns;
+    for (column, name) in [("parent", "a\"b"), ("parent", "a`b"), ("parent", "a?"), ("parent", "a."), ("owner", "fine")]
+    {
+        ColumnNames::new("id", &columns, &BTreeMap::from([(column.to_owned(), name.to_owned())])).unwrap_err();
+    }
+}
+
+#[test]
+fn only_arrows_list_objects_of_other_types() {
+    let types = |asked| listed_types(&plan(), &question(asked)).iter().map(ToString::to_string).collect::<Vec<_>>();
+    assert_eq!(types("manage ann parent owner"), ["document", "folder"]);
+    assert_eq!(types("manage ann owner"), ["document"]);
+}
+
+#[test]
+fn escaped_ids_become_those_of_the_table() {
+    assert_eq!(shown(&question("view eve"), "{}"), "id = ANY({x=40y=3Dz})");
+    assert_eq!(shown(&FilterQuestion { escaped_ids: true, ..question("view eve") }, "{}"), "id = ANY({x@y=z})");
+}
+
+#[test]
+fn a_long_filter_is_refused_with_the_column_that_would_shorten_it() {
+    let filed = (0..=limits::FILTER_VALUES).map(|n| qualified(&format!("document:n{n}#parent@folder:top")));
+    let view = in_graph(filed.chain([TUPLES[0], "document:n7#owner@user:ann"].map(qualified)));
+    let error = ask_in(&*view, &question("view ann"), "{}").unwrap_err();
+    assert!(
+        matches!(&error, FilterError::TooManyValues { column: Some(name) } if name.as_str() == "parent"),
+        "{error}"
+    );
+    for asked in ["view ann parent", "own ann"] {
+        assert!(ask_in(&*view, &question(asked), "{}").unwrap().condition.values() <= 2, "{asked}");
+    }
+}
+
+#[test]
+fn sqlite_compares_times_to_the_microsecond_in_any_zone() {
+    let database = Connection::open_in_memory().unwrap();
+    let rows = "('a', '2030-01-01T00:00:00Z'), ('b', '2030-01-01 00:00:00.999999'), ('c', '2030-01-01T02:00:00.5+02:00'), \
+                ('d', '2029-12-31T23:00:01-01:00'), ('e', NULL)";
+    database.execute_batch(&format!("CREATE TABLE document (id, `end`); INSERT INTO document VALUES {rows}")).unwrap();
+    for (now, expected) in [("00", "bcd"), ("00.5", "bd"), ("00.9999989", "bd"), ("00.999999", "d")] {
+        let sql =
+            sql(&question("current root end"), &format!(r#"{{"now":"2030-01-01T00:00:{now}Z"}}"#), SqlDialect::Sqlite);
+        assert_eq!(selected(&database, "document", &sql).into_iter().collect::<String>(), expected, "{now}");
+    }
+}
+
+#[test]
+fn sqlite_takes_no_other_spelling_of_a_number_for_an_id() {
+    let database = Connection::open_in_memory().unwrap();
+    let table = "CREATE TABLE document (id, number INTEGER); INSERT INTO document VALUES ('a', 7), ('b', 8), ('c', 10)";
+    database.execute_batch(table).unwrap();
+    let names = ColumnNames::new("number", &question("view ann").columns, &BTreeMap::new()).unwrap();
+    let options = SqlOptions { dialect: SqlDialect::Sqlite, placeholder: None, native_ids: false };
+    for ids in [&["8"][..], &["07", "8", "1e1"]] {
+        let view = stored(ids.iter().map(|id| qualified(&format!("document:{id}#owner@user:ann"))));
+        let sql = Sql::new(ask_in(&*view, &question("view ann"), "{}").unwrap().condition, &names, options);
+        assert_eq!(Vec::from_iter(selected(&database, "document", &sql)), ["b"], "{ids:?}");
+    }
+}
+
+#[test]
+fn a_value_that_could_not_be_read_overrules_its_column() {
+    let view = stored(TUPLES.into_iter().chain(["document:m#level@int:=unknown"]).map(qualified));
+    let question = question("read ann parent level");
+    let query = elasticsearch_query(&ask_in(&*view, &question, "{}").unwrap().condition, &names(&question));
+    assert_eq!(
+        query["bool"]["filter"][2],
+        json!({ "bool": { "must_not": [{ "terms": { "id": ["m"] } }] } }),
+        "{query}"
+    );
+}
+
+#[test]
+fn a_search_engine_gets_the_same_condition() {
+    let question = question("light ann label weight");
+    let query = elasticsearch_query(&ask(&question, r#"{"strict":false}"#).unwrap().condition, &names(&question));
+    let label =
+        json!({ "filter": [{ "exists": { "field": "label" } }], "must_not": [{ "terms": { "label": ["x", "y"] } }] });
+    assert_eq!(query, json!({ "bool": { "filter": [{ "bool": label }, { "range": { "weight": { "lt": 1.5 } } }] } }));
+}

@@ -1,0 +1,372 @@
+//! Decides one question for every kind of subject: tries to prove it, and searches an example where that fails.
+//!
+//! Invariant: a question is proved only if [`Reasoner::doubts`] or [`Prover::proves_by_shape`] has found a proof for each
+//! class of subjects. Running out of steps leaves a class in doubt.
+
+use std::cell::Cell;
+
+use foldhash::{HashMap, HashSet};
+use quorate_core::model::{RelationName, TypeName};
+use quorate_core::schema::Schema;
+
+use crate::budget::{Exhausted, Meter};
+use crate::formula::{Formula, Variable};
+use crate::inclusion::InclusionCache;
+use crate::induction::{Induction, Lemmas};
+use crate::mutants::Mutant;
+use crate::question::{Question, Term};
+use crate::replay::Replay;
+use crate::search::Search;
+use crate::subjects::{Askers, Mentions, SubjectKind};
+use crate::system::{Cone, System};
+use crate::translation::{Reading, Translation};
+use crate::verdict::{Example, Reason, Verdict};
+use crate::vocabulary::{Side, Tier};
+use crate::world::{MAX_OBJECTS, StoredContexts, gates};
+
+/// The objects of each type that suffice for nearly every example. More are tried only if these give none.
+const USUAL_OBJECTS: usize = 3;
+/// With more classes of subjects than this, one proof for all of them is tried first.
+const FEW_CLASSES: usize = 2;
+/// Worlds whose circuit takes more gates than this are searched only if those without cycles have no example.
+const FEW_GATES: usize = 60_000;
+/// The longest chain of objects in a world without cycles.
+const LONGEST_CHAIN: usize = 6;
+const TIERS: [Tier; 3] = [Tier::Objects, Tier::AcceptedUsersets, Tier::OtherUsersets];
+
+/// Answers questions about two schemas, or about one.
+pub(crate) struct Prover<'a> {
+    pub(crate) translation: Translation<'a>,
+    pub(crate) system: System,
+    pub(crate) assumptions: Vec<Question>,
+    /// What the assumptions say of each object of a type.
+    assumed: Vec<(TypeName, Formula)>,
+    /// For each schema, once it is asked for: the formulas that hold for no subject that only this schema knows.
+    closed_to_own_subjects: [Option<HashSet<Formula>>; 2],
+    inclusions: InclusionCache,
+    lemmas: HashMap<Askers, Lemmas>,
+    pub(crate) contexts: StoredContexts,
+    pub(crate) replay: Replay<'a>,
+}
+
+impl<'a> Prover<'a> {
+    /// For comparing two schemas, with every subject.
+    pub(crate) fn of_change(old: &'a Schema, new: &'a Schema, meter: &mut Meter<'_>) -> Result<Self, Exhausted> {
+        Self::new(Translation::new([old, new], 2, Tier::OtherUsersets, meter)?, meter)
+    }
+
+    /// For one schema, with the subjects that it accepts.
+    pub(crate) fn of_schema(schema: &'a Schema, meter: &mut Meter<'_>) -> Result<Self, Exhausted> {
+        Self::new(Translation::new([schema; 2], 1, Tier::AcceptedUsersets, meter)?, meter)
+    }
+
+    fn new(translation: Translation<'a>, meter: &mut Meter<'_>) -> Result<Self, Exhausted> {
+        Ok(Self {
+            system: System::new(&translation, meter)?,
+            assumptions: Vec::new(),
+            assumed: Vec::new(),
+            closed_to_own_subjects: [None, None],
+            inclusions: InclusionCache::new(&translation.subjects),
+            lemmas: HashMap::default(),
+            contexts: StoredContexts::default(),
+            replay: Replay::new(translation.schemas),
+            translation,
+        })
+    }
+
+    /// A member of one schema. Nobody has it if the schema lacks it.
+    pub(crate) fn term(&self, side: Side, object_type: &TypeName, name: &RelationName) -> Term {
+        self.term_of(Reading::asked(side, object_type, name))
+    }
+
+    pub(crate) fn term_of(&self, reading: Reading) -> Term {
+        let variable = self.translation.find(reading.clone());
+        Term {
+            side: reading.side,
+            name: reading.name,
+            formula: variable.map_or(Formula::FALSE, |it| self.system.value(it)),
+            paradox: variable.and_then(|it| self.system.paradoxes[it.0]),
+            is_edited: variable.is_none_or(|it| self.system.is_edited[it.0]),
+        }
+    }
+
+    /// Takes a claim for granted. Lemmas stay true, since there is only less data to consider.
+    pub(crate) fn assume(&mut self, assumption: Question) {
+        let formulas = &mut self.system.formulas;
+        let lacks_premise = formulas.not(assumption.premise.formula);
+        let holds = formulas.or(vec![lacks_premise, assumption.conclusion.formula]);
+        self.assumed.push((assumption.object_type.clone(), holds));
+        self.assumptions.push(assumption);
+    }
+
+    /// Whether the question is proved for the subjects up to `last_tier`. Searches no example.
+    pub(crate) fn proves(&mut self, question: &Question, last_tier: Tier, meter: &mut Meter<'_>) -> bool {
+        let steps = meter.budget.steps_per_question;
+        meter.within(steps, |meter| self.first_doubt(question, last_tier, meter)) == Ok(None)
+    }
+
+    /// Whether the question is proved for all subjects without a solver.
+    pub(crate) fn proves_by_shape(&mut self, question: &Question, meter: &mut Meter<'_>) -> bool {
+        let Question { premise, conclusion, .. } = question;
+        let Self { translation, system, inclusions, .. } = self;
+        let mut tiers = TIERS.into_iter().filter(|tier| *tier <= translation.subjects.last_tier);
+        let pair = (premise.formula, conclusion.formula);
+        let holds = question.is_evident()
+            || (question.paradox().is_none()
+                && tiers.all(|tier| inclusions.of_tier(tier).proves(pair, system, &translation.vocabulary, meter)));
+        premise.formula == Formula::FALSE || (holds && self.is_closed_to_own_subjects(premise, meter) == Ok(true))
+    }
+
+    /// Whether no subject has the term that the other schema does not know, and so allows nothing.
+    fn is_closed_to_own_subjects(&mut self, term: &Term, meter: &mut Meter<'_>) -> Result<bool, Exhausted> {
+        let Self { translation, system, closed_to_own_subjects, .. } = self;
+        let own = || translation.subjects.kinds.iter().filter(|kind| !kind.is_known[1 - term.side]);
+        let known = &mut closed_to_own_subjects[term.side];
+        if known.is_none() {
+            // If the steps run out, nothing is known, and nobody tries again.
+            *known = Some(HashSet::default());
+            let mut bodies = system.bodies.clone();
+            if own().next().is_some() {
+                let cone = system.cone(&translation.vocabulary, bodies.iter().copied(), meter)?;
+                for kind in Mentions::of(cone.atoms()).representatives(own()) {
+                    let possible = cone.possible(&Askers::Kind(kind.clone()), meter)?;
+                    bodies.retain(|body| !possible[cone.index(*body)]);
+                }
+            }
+            *known = Some(bodies.into_iter().collect());
+        }
+        Ok(known.as_ref().is_some_and(|closed| closed.contains(&term.formula)))
+    }
+
+    /// The first tier up to `last_tier` for which the question has no proof; an error if more steps might give one.
+    pub(crate) fn first_doubt(
+        &mut self,
+        question: &Question,
+        last_tier: Tier,
+        meter: &mut Meter<'_>,
+    ) -> Result<Option<Tier>, Exhausted> {
+        let (mut reasoner, _) = self.reasoner(question, meter)?;
+        for tier in TIERS.into_iter().filter(|tier| *tier <= last_tier) {
+            if !reasoner.doubts(tier, 1, meter)?.is_empty() {
+                return if reasoner.is_exhausted { Err(Exhausted) } else { Ok(Some(tier)) };
+            }
+        }
+        Ok(None)
+    }
+
+    /// Searches the smallest example for the subjects for which there is no proof.
+    pub(crate) fn decide(&mut self, question: &Question, meter: &mut Meter<'_>) -> Verdict {
+        let steps = meter.budget.steps_per_question;
+        let verdict = meter.within(steps, |meter| self.decide_by_tiers(question, meter));
+        verdict.unwrap_or(Verdict::Undecided(Reason::OutOfBudget))
+    }
+
+    fn decide_by_tiers(&mut self, question: &Question, meter: &mut Meter<'_>) -> Result<Verdict, Exhausted> {
+        let (mut reasoner, contexts) = self.reasoner(question, meter)?;
+        let mut unproved = Vec::new();
+        let most = meter.budget.objects_per_type.min(MAX_OBJECTS);
+        let usual = most.clamp(1, USUAL_OBJECTS);
+        let mut searched = Ok(usual);
+        for tier in TIERS {
+            // Such a userset would only hide that nothing is known of the subjects that matter.
+            if tier == Tier::OtherUsersets && !unproved.is_empty() {
+                break;
+            }
+            let doubts = reasoner.doubts(tier, usize::MAX, meter)?;
+            match reasoner.example(&doubts, usual, contexts, meter) {
+                Ok(Some(example)) => {
+                    // A larger example for an object says more than one for a userset.
+                    let larger = (most > usual).then(|| reasoner.example(&unproved, most, contexts, meter).ok()?);
+                    return Ok(larger
+                        .flatten()
+                        .unwrap_or(example)
+                        .after_proofs_below(unproved.first().map_or(tier, |it| it.tier)));
+                }
+                Ok(None) => unproved.extend(doubts),
+                Err(Exhausted) => {
+                    unproved.extend(doubts);
+                    searched = Err(Exhausted);
+                    break;
+                }
+            }
+        }
+        let Some(tier) = unproved.first().map(|kind| kind.tier) else { return Ok(Verdict::Proved) };
+        if let Some(Reading { object_type, name, .. }) =
+            reasoner.paradox.and_then(|it| reasoner.translation.reading(it))
+        {
+            return Ok(Verdict::Undecided(Reason::ExcludesItself {
+                object_type: object_type.clone(),
+                name: name.clone(),
+            }));
+        }
+        if let Some(name) = reasoner.cone.changed_caveat() {
+            return Ok(Verdict::Undecided(Reason::ChangedCaveat(name.clone())));
+        }
+        let mut objects_per_type = searched?;
+        if most > usual {
+            match reasoner.example(&unproved, most, contexts, meter) {
+                Ok(Some(example)) => return Ok(example.after_proofs_below(tier)),
+                Ok(None) => objects_per_type = most,
+                Err(Exhausted) => {}
+            }
+        }
+        // The usersets that were left out come last: "no example" would be untrue if they have one.
+        if tier != Tier::OtherUsersets {
+            let doubts = reasoner.doubts(Tier::OtherUsersets, usize::MAX, meter);
+            if let Ok(Some(example)) = doubts.and_then(|it| reasoner.example(&it, objects_per_type, contexts, meter)) {
+                return Ok(example.after_proofs_below(tier));
+            }
+        }
+        Ok(Verdict::NoExample { objects_per_type, lacks_values: reasoner.lacks_values.get() })
+    }
+
+    fn reasoner<'p>(
+        &'p mut self,
+        question: &'p Question,
+        meter: &mut Meter<'_>,
+    ) -> Result<(Reasoner<'p>, &'p mut StoredContexts), Exhausted> {
+        let Self { translation, system, assumptions, assumed, inclusions, lemmas, contexts, replay, .. } = self;
+        let sides = [question.premise.formula, question.conclusion.formula];
+        let cone = system.cone(&translation.vocabulary, assumed.iter().map(|it| it.1).chain(sides), meter)?;
+        let paradox = question.paradox().or_else(|| assumptions.iter().find_map(Question::paradox));
+        let mentions = Mentions::of(cone.atoms());
+        let reasoner = Reasoner {
+            question,
+            translation,
+            system,
+            assumptions,
+            assumed,
+            inclusions,
+            lemmas,
+            replay,
+            cone,
+            mentions,
+            paradox,
+            lacks_values: Cell::new(false),
+            is_exhausted: false,
+        };
+        Ok((reasoner, contexts))
+    }
+}
+
+/// The work on one question.
+struct Reasoner<'p> {
+    question: &'p Question,
+    translation: &'p Translation<'p>,
+    system: &'p System,
+    assumptions: &'p [Question],
+    assumed: &'p [(TypeName, Formula)],
+    inclusions: &'p mut InclusionCache,
+    lemmas: &'p mut HashMap<Askers, Lemmas>,
+    replay: &'p Replay<'p>,
+    cone: Cone<'p>,
+    mentions: Mentions<'p>,
+    /// A variable that excludes itself, and that the question or an assumption depends on.
+    paradox: Option<Variable>,
+    /// Whether a search has passed over a world for want of values.
+    lacks_values: Cell<bool>,
+    /// Whether the last attempt at a proof ran out of steps.
+    is_exhausted: bool,
+}
+
+impl<'p> Reasoner<'p> {
+    /// A kind for each class of the tier for which there is no proof, but at most `limit`.
+    fn doubts(&mut self, tier: Tier, limit: usize, meter: &mut Meter<'_>) -> Result<Vec<&'p SubjectKind>, Exhausted> {
+        let Question { premise, conclusion, .. } = self.question;
+        let kinds = &self.translation.subjects.kinds;
+        let kinds = &kinds[kinds.partition_point(|it| it.tier < tier)..kinds.partition_point(|it| it.tier <= tier)];
+        meter.spend(1 + kinds.len() / 4)?;
+        let is_shared = |kind: &SubjectKind| kind.is_known[conclusion.side];
+        let is_evident = self.question.is_evident() || self.is_included(&Askers::Tier(tier), meter);
+        let asking = kinds.iter().filter(|kind| kind.is_known[premise.side] && !(is_evident && is_shared(kind)));
+        let mut classes = self.mentions.representatives(asking);
+        if tier == Tier::Objects {
+            classes.retain(|kind| !self.is_included(&Askers::Kind((*kind).clone()), meter));
+        }
+        let is_worth_trying = classes.iter().filter(|kind| is_shared(kind)).count() > FEW_CLASSES;
+        if is_worth_trying && self.proves(Askers::Tier(tier), conclusion.formula, meter) {
+            classes.retain(|kind| !is_shared(kind));
+        }
+        let mut doubts = Vec::new();
+        for kind in classes {
+            let askers = Askers::Kind(kind.clone());
+            let conclusion = if is_shared(kind) { conclusion.formula } else { Formula::FALSE };
+            let is_possible = self.cone.possible(&askers, meter)?[self.cone.index(premise.formula)];
+            if is_possible && !self.proves(askers, conclusion, meter) {
+                doubts.push(kind);
+            }
+            if doubts.len() == limit {
+                break;
+            }
+        }
+        Ok(doubts)
+    }
+
+    /// Whether the shapes of the two sides prove the question for those of the askers that both schemas know.
+    fn is_included(&mut self, askers: &Askers, meter: &mut Meter<'_>) -> bool {
+        let pair = (self.question.premise.formula, self.question.conclusion.formula);
+        self.paradox.is_none()
+            && self.inclusions.of(askers).is_some_and(|it| it.proves(pair, self.system, self.cone.vocabulary, meter))
+    }
+
+    /// One attempt may take a part of the steps only, so that an example can still be found.
+    fn proves(&mut self, askers: Askers, conclusion: Formula, meter: &mut Meter<'_>) -> bool {
+        self.is_exhausted = false;
+        if self.paradox.is_some() {
+            return false;
+        }
+        let Question { object_type, premise, .. } = self.question;
+        let lemmas = self.lemmas.entry(askers.clone()).or_default();
+        let inclusions = self.inclusions.of(&askers);
+        let induction = Induction::new(self.system, self.cone.vocabulary, self.assumed, &askers, lemmas, inclusions);
+        let proved =
+            meter.within(meter.left() / 3, |it| induction.proves(object_type, premise.formula, conclusion, it));
+        self.is_exhausted = proved.is_err();
+        proved.unwrap_or(Mutant::ExhaustionProves.is_on())
+    }
+
+    /// The smallest example for subjects of the first tier of `kinds` that has one.
+    fn example(
+        &self,
+        kinds: &[&SubjectKind],
+        size: usize,
+        contexts: &mut StoredContexts,
+        meter: &mut Meter<'_>,
+    ) -> Result<Option<Example>, Exhausted> {
+        let Self { question, assumptions, assumed, replay, .. } = *self;
+        let has_paradox = self.paradox.is_some();
+        let search = Search {
+            question,
+            cone: &self.cone,
+            assumptions,
+            assumed,
+            replay,
+            size,
+            is_acyclic: false,
+            has_paradox,
+            lacks_values: &self.lacks_values,
+        };
+        let gates = gates(&self.cone, size);
+        let mut best = None;
+        for tier in kinds.chunk_by(|a, b| a.tier == b.tier) {
+            if gates > FEW_GATES {
+                for (size, kind) in (2..=LONGEST_CHAIN).flat_map(|size| tier.iter().map(move |kind| (size, kind))) {
+                    let result = Search { size, is_acyclic: true, ..search }.improve(kind, &mut best, contexts, meter);
+                    if best.is_some() {
+                        return Ok(best);
+                    }
+                    result?;
+                }
+            }
+            if gates as u64 > meter.left() {
+                return Err(Exhausted);
+            }
+            let result = tier.iter().try_for_each(|kind| search.improve(kind, &mut best, contexts, meter));
+            if best.is_some() {
+                break;
+            }
+            result?;
+        }
+        Ok(best)
+    }
+}

@@ -1,0 +1,69 @@
+//! Shares one budget among many questions: proofs first, examples after.
+//!
+//! A proof is what lets a change pass, and an example only explains why one does not. So no example is searched until each
+//! question has had its attempts at a proof, the cheap ones first.
+
+use crate::budget::{Exhausted, Meter};
+use crate::prover::Prover;
+use crate::question::Question;
+use crate::reuse::Reuse;
+use crate::verdict::{Reason, Verdict};
+use crate::vocabulary::Tier;
+
+/// With more questions than this without a proof, an example that was passed on is not replaced by the smallest.
+const MANY_QUESTIONS: usize = 48;
+/// A first attempt at a proof has one in so many of the steps of a question.
+const FIRST_ATTEMPT: u64 = 64;
+/// One in so many of all steps is kept for the examples of urgent questions. The others get no more than that together.
+const EXAMPLES: u64 = 10;
+
+/// The verdict on each question. The first `urgent` ones are those that somebody has asked, or whose permission is edited.
+pub(crate) fn decide_all(
+    prover: &mut Prover<'_>,
+    questions: &[Question],
+    urgent: usize,
+    meter: &mut Meter<'_>,
+) -> Vec<Verdict> {
+    let share = meter.budget.steps / EXAMPLES;
+    let doubts = meter.within(meter.left().saturating_sub(share), |meter| prove_all(prover, questions, meter));
+    let unproved: Vec<usize> = (0..questions.len()).filter(|place| doubts[*place].is_some()).collect();
+    let mut verdicts = vec![Verdict::Proved; questions.len()];
+    unproved.iter().for_each(|place| verdicts[*place] = Verdict::Undecided(Reason::OutOfBudget));
+    let mut reuse = Reuse::new(prover, questions, doubts, meter);
+    let mut search = |places: &[usize], meter: &mut Meter<'_>| {
+        for (done, &place) in places.iter().enumerate() {
+            let has_example = matches!(verdicts[place], Verdict::Example(_));
+            if has_example && unproved.len() > MANY_QUESTIONS {
+                continue;
+            }
+            // A hard question leaves something for those behind it.
+            let steps = meter.left() / (places.len() - done).min(8) as u64;
+            let verdict = meter.within(steps, |meter| prover.decide(&questions[place], meter));
+            if !has_example || matches!(&verdict, Verdict::Example(it) if !it.is_open_for_objects) {
+                verdicts[place] = verdict;
+            }
+            if matches!(verdicts[place], Verdict::Example(_)) {
+                // What was passed on before the steps ran out is still true.
+                let _ = reuse.spread(prover, place, &mut verdicts, meter);
+            }
+        }
+    };
+    let (first, others) = unproved.split_at(unproved.partition_point(|place| *place < urgent));
+    search(first, meter);
+    meter.within(if unproved.len() > MANY_QUESTIONS { share } else { meter.left() }, |meter| search(others, meter));
+    verdicts
+}
+
+/// For each question, the first tier of subjects for which it has no proof.
+fn prove_all(prover: &mut Prover<'_>, questions: &[Question], meter: &mut Meter<'_>) -> Vec<Option<Tier>> {
+    let most = meter.budget.steps_per_question;
+    let by_shape = |question| meter.within(most, |meter| prover.proves_by_shape(question, meter));
+    let by_shape = questions.iter().map(by_shape).map(|is_proved| if is_proved { Ok(None) } else { Err(Exhausted) });
+    let mut doubts: Vec<Result<Option<Tier>, Exhausted>> = by_shape.collect();
+    for steps in [most / FIRST_ATTEMPT, most] {
+        for (question, doubt) in questions.iter().zip(&mut doubts).filter(|(_, doubt)| doubt.is_err()) {
+            *doubt = meter.within(steps, |meter| prover.first_doubt(question, Tier::OtherUsersets, meter));
+        }
+    }
+    doubts.into_iter().map(|doubt| doubt.unwrap_or(Some(Tier::Objects))).collect()
+}

@@ -1,0 +1,165 @@
+//! Applies the log of a continuous backup to the state of its base.
+//!
+//! Invariant: after each batch, the hash chain is compared with the one that the cluster had there.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use quorate_core::model::{Revision, TimestampMs};
+use quorate_storage::store::{
+    CheckpointStore as _, MetaKey, RocksStore, StateStore as _, StoreError, StoreOptions, verify_tables,
+};
+
+use super::backup::{BackupInfo, BackupState, RestoreError};
+use super::log_export::{HistoryPosition, split_record};
+use super::new_cluster::{self, NewCluster, PreviousCluster, found, previous_clusters};
+use crate::apply::{Applier, Apply as _};
+use crate::entry::Entry;
+use crate::log::LogStore;
+use crate::replica::{log_dir, state_dir};
+use crate::replica_error::ReplicaError;
+use crate::state_machine::tuples_of;
+use crate::{FoundingKind, Lineage, NodeAddress, NodeIdentity, TrailHead, codec};
+
+/// A batch ends after so many entries and tuples together.
+const BATCH_SIZE: usize = 8_192;
+
+/// A state in the history of a cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RestorePoint {
+    /// The last one that is there.
+    Latest,
+    /// The one after this entry.
+    Index(Revision),
+    /// The one at this time.
+    Time(TimestampMs),
+}
+
+impl RestorePoint {
+    /// Whether the entry at `index`, which was made at `time`, comes after it.
+    #[must_use]
+    pub fn is_before(self, index: Revision, time: TimestampMs) -> bool {
+        match self {
+            Self::Latest => false,
+            Self::Index(last) => last < index,
+            Self::Time(last) => last < time,
+        }
+    }
+}
+
+/// The state of a backup in a folder of its own, where it can be advanced.
+pub struct Replay {
+    into: PathBuf,
+    state: Arc<RocksStore>,
+    applier: Applier<RocksStore>,
+    lineage: Lineage,
+}
+
+fn damaged(what: String) -> RestoreError {
+    StoreError::Corrupt { place: "the log of the backup", what }.into()
+}
+
+impl Replay {
+    /// Makes a state in the folder `into` from the files in `checkpoint`, which are consumed, and must match `expected`.
+    pub fn open(checkpoint: &Path, into: &Path, expected: BackupInfo) -> Result<Self, RestoreError> {
+        // Earlier versions made backups of damaged files, whose hashes match.
+        verify_tables(checkpoint)?;
+        let state = Arc::new(RocksStore::open(&state_dir(into), StoreOptions::default())?);
+        state.install(checkpoint)?;
+        fs::remove_dir_all(checkpoint)?;
+        let (applied, identity) = (state.meta(MetaKey::Applied)?, state.meta(MetaKey::Identity)?);
+        BackupInfo::of(applied.as_deref(), identity.as_deref())?.0.expect_equal(expected)?;
+        let applier = Applier::open(Arc::clone(&state))?;
+        Ok(Self { into: into.to_owned(), state, applier, lineage: expected.lineage })
+    }
+
+    /// Where the state is.
+    #[must_use]
+    pub fn position(&self) -> HistoryPosition {
+        HistoryPosition::new(self.applier.state().revision(), &self.applier.state().chain)
+    }
+
+    /// The time of the last change in the state.
+    pub fn last_write(&self) -> Result<TimestampMs, RestoreError> {
+        let newest = TrailHead::read(&*self.state)?.map(|head| head.newest_time).filter(|time| time.0 > 0);
+        Ok(newest.unwrap_or(self.applier.state().cluster_time))
+    }
+
+    /// Applies the entries in `records` up to `point`, and returns whether that was all of them.
+    pub fn apply(&mut self, mut records: &[u8], point: RestorePoint) -> Result<bool, RestoreError> {
+        let (mut batch, mut size, mut expected) = (Vec::new(), 0, 0);
+        let mut is_whole = true;
+        while !records.is_empty() {
+            let (hash, record) =
+                split_record(&mut records).ok_or_else(|| damaged("it ends within an entry".to_owned()))?;
+            let entry: Entry =
+                codec::decode(record).map_err(|error| damaged(format!("{error}; a later version may read it")))?;
+            let time = entry.command().map(|command| command.proposed_at).unwrap_or_default();
+            if point.is_before(Revision::new(entry.position.index), time) {
+                is_whole = false;
+                break;
+            }
+            (size, expected) = (size + 1 + tuples_of(&entry), hash);
+            batch.push(entry);
+            if size >= BATCH_SIZE {
+                self.apply_batch(&std::mem::take(&mut batch), expected)?;
+                size = 0;
+            }
+        }
+        self.apply_batch(&batch, expected)?;
+        Ok(is_whole)
+    }
+
+    fn apply_batch(&mut self, entries: &[Entry], expected: u64) -> Result<(), RestoreError> {
+        let first = self.position().index.index() + 1;
+        if let Some((missing, _)) = (first..).zip(entries).find(|(index, entry)| entry.position.index != *index) {
+            return Err(damaged(format!("entry {missing} is missing")));
+        }
+        self.applier.apply(entries)?;
+        let HistoryPosition { index, hash } = self.position();
+        if entries.is_empty() || hash == expected {
+            return Ok(());
+        }
+        Err(damaged(format!("at entry {index}, it gives another state than the cluster had")))
+    }
+
+    /// The state, for questions.
+    pub fn into_state(self) -> Result<BackupState, StoreError> {
+        BackupState::of(self.state)
+    }
+
+    /// Makes the state that of a new cluster of one node. The databases are synced; the names in their folder are not.
+    ///
+    /// The node gets an id that the old cluster never assigned, as far as the backup knows. With `keep_zookies`, zookies of
+    /// the old cluster keep their meaning in the new one, up to the index of the state. Questions about the time from when
+    /// the backup was `taken` until now are refused.
+    pub async fn found(
+        self,
+        lineage: Lineage,
+        keep_zookies: bool,
+        taken: Option<TimestampMs>,
+    ) -> Result<NodeIdentity, RestoreError> {
+        let applied = self.applier.state().clone();
+        let kept = if keep_zookies {
+            let last = PreviousCluster { lineage: self.lineage, through: applied.revision() };
+            new_cluster::record(previous_clusters(&*self.state)?, Some(last))
+        } else {
+            new_cluster::record(Vec::new(), None)
+        };
+        let membership = NodeIdentity { lineage, node_id: applied.next_node_id };
+        let log = LogStore::open(&log_dir(&self.into)).map_err(ReplicaError::from)?;
+        let founding = NewCluster {
+            membership,
+            address: NodeAddress::default(),
+            term: applied.last.map_or(0, |last| last.term),
+            previous_clusters: kept,
+            taken,
+            kind: FoundingKind::Restore,
+            from: self.lineage,
+        };
+        found(&*self.state, &log, applied, &founding).await?;
+        self.state.sync()?;
+        Ok(membership)
+    }
+}

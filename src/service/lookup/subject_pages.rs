@@ -1,0 +1,259 @@
+//! Pages of a lookup of subjects, and their cursors. As with resources, a cursor names one state and one request.
+
+use futures::future::BoxFuture;
+use quorate_consistency::{AnswerTypes, Zookie};
+use quorate_core::engine::{BatchContext, FoundSubject, LookupBudget, SubjectLookup, SubjectQuestion};
+use quorate_core::model::{Error, ObjectRef, RelationName, SubjectRef, SuspendedSubjects, TupleKey, limits};
+use quorate_runtime::mutants::Mutant;
+use quorate_storage::store::TupleReader;
+
+use super::{LookupService, LookupSubjects, SubjectStream};
+use crate::Call;
+use crate::cursor::{Cursor, Digest, LookupCursors, StreamPosition};
+use crate::request_digest::PagedRead;
+use crate::schema_cache::ReadySchema;
+use crate::tuples::validation;
+
+/// The cursors of the results of one lookup of subjects.
+#[derive(Debug, Clone)]
+pub struct SubjectCursors {
+    by_position: LookupCursors,
+    zookie: Zookie,
+    digest: Digest,
+    question: SubjectQuestion,
+}
+
+impl SubjectCursors {
+    /// The cursor for what follows `found`.
+    #[must_use]
+    pub fn after(&self, found: &FoundSubject) -> String {
+        if let Some(position) = found.position {
+            return self.by_position.after(position);
+        }
+        let SubjectQuestion { resource, permission, subject_type, subject_relation } = self.question.clone();
+        let object = ObjectRef { object_type: subject_type, object_id: found.id.clone() };
+        let last =
+            TupleKey { resource, relation: permission, subject: SubjectRef { object, relation: subject_relation } };
+        Cursor::after(self.zookie, self.digest, StreamPosition::Tuple(last)).encode()
+    }
+}
+
+impl LookupSubjects {
+    fn digest(&self, call: Call, limit: usize) -> Digest {
+        let SubjectQuestion { resource, permission, subject_type, subject_relation } = &self.question;
+        let names = [
+            resource.object_type.as_str(),
+            resource.object_id.as_str(),
+            permission.as_str(),
+            subject_type.as_str(),
+            subject_relation.as_ref().map_or("", RelationName::as_str),
+        ];
+        let context = &self.context.to_string();
+        let asked =
+            PagedRead::Subjects { names, consistency: &self.consistency, context, wildcards: self.wildcards, limit };
+        Digest::new(call.store, asked).under(call.version).at(call.past.at).with(&self.contextual)
+    }
+}
+
+impl LookupService {
+    /// Looks up at most `limit` subjects; all if that is 0. With a `cursor`, it continues after that result, at the same
+    /// state; the request and the limit must be unchanged. `*` is the last result of all, and has all its exceptions.
+    pub fn page_of_subjects(
+        &self,
+        call: Call,
+        request: LookupSubjects,
+        limit: usize,
+        cursor: Option<String>,
+    ) -> BoxFuture<'_, Result<SubjectStream, Error>> {
+        Box::pin(async move {
+            validation::check_limit(limit, limits::LOOKUP_LIMIT)?;
+            let digest = request.digest(call, limit);
+            let scope = AnswerTypes::Type(&request.question.resource.object_type);
+            let (read_context, place) =
+                self.backend.resume_stream(call, &request.consistency, cursor.as_deref(), digest, scope).await?;
+            let read_context = self.backend.with_later_suspensions(call, read_context).await?;
+            let read_context = self.backend.with_contextual(call, read_context, &request.contextual).await?;
+            let zookie = read_context.zookie;
+            let raised = read_context.raised.clone();
+            let LookupSubjects { question, context, wildcards, .. } = request;
+            let version = read_context.version_of_list(&question.resource);
+            let mut check_context = read_context.check_context(context);
+            if Mutant::SuspendedAreListed.is_on() {
+                check_context.suspended = SuspendedSubjects::NONE;
+            }
+            let (last_id, walked) = match place {
+                None => (None, None),
+                Some(StreamPosition::Tuple(last)) => (Some(last.subject.object.object_id), None),
+                Some(other) => (None, Some(other.candidates()?)),
+            };
+            let walked_at = walked.map_or(check_context.now.earliest, |(walked_at, _)| walked_at);
+            let by_position = LookupCursors::new(zookie, digest, walked_at);
+            let cursors = SubjectCursors { by_position, zookie, digest, question: question.clone() };
+            let begin = move |ready: &ReadySchema, bounds: LookupBudget| {
+                let lookup = SubjectLookup::new(&ready.plan, question.clone(), check_context.clone(), bounds)?;
+                Ok(match (&last_id, walked) {
+                    (Some(id), _) => lookup.after_id(id.clone()),
+                    (None, Some((walked_at, position))) => lookup.after_position(&ready.plan, walked_at, position),
+                    (None, None) => lookup,
+                })
+            };
+            let mut left = if limit == 0 { usize::MAX } else { limit };
+            let next =
+                move |mut lookup: SubjectLookup, ready: &ReadySchema, tuples: &dyn TupleReader, turn: &BatchContext| {
+                    let Some(mut batch) = lookup.next_batch_up_to(&ready.plan, tuples, turn, left)? else {
+                        return Ok(None);
+                    };
+                    batch.retain(|found| wildcards || !found.id.is_wildcard());
+                    left -= batch.len();
+                    Ok(Some((batch, (left > 0 && !lookup.is_over()).then_some(lookup))))
+                };
+            let advice = "continue after the last cursor";
+            let batches = self.stream_lookup(call, read_context, version, advice, begin, next).await?;
+            Ok(SubjectStream { zookie, raised, batches, cursors })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::caveat::CaveatContext;
+    use quorate_core::model::{ErrorCode, UpdateKind};
+    use rand::rngs::StdRng;
+    use rand::{RngExt as _, SeedableRng as _};
+
+    use super::*;
+    use crate::testing::{TestNode, call, key, update};
+    use crate::{Consistency, Services, WriteTuples};
+
+    const SCHEMA: &str = "
+        definition user {}
+        definition group { relation member: user | group#member }
+        definition document {
+            relation parent: document
+            relation viewer: user | user:* | group#member
+            relation needed: user | user:* | group#member
+            relation banned: user | group#member
+            permission view = (viewer + parent->view) - banned
+            permission both = viewer & needed
+            permission pardoned = viewer - (banned - needed)
+        }";
+
+    fn request(asked: &str, wildcards: bool) -> LookupSubjects {
+        let TupleKey { resource, relation, subject } = key(asked);
+        let question = SubjectQuestion {
+            resource,
+            permission: relation,
+            subject_type: subject.object.object_type,
+            subject_relation: subject.relation,
+        };
+        let context = CaveatContext::new();
+        LookupSubjects {
+            consistency: Consistency::FullyConsistent,
+            question,
+            context,
+            wildcards,
+            contextual: Vec::new(),
+        }
+    }
+
+    async fn write(services: &Services, kind: UpdateKind, text: &str) {
+        let write = WriteTuples { updates: vec![update(kind, text)], ..WriteTuples::default() };
+        services.tuples.write_tuples(call(), write).await.expect("valid");
+    }
+
+    /// The results, and their cursors.
+    async fn page(
+        services: &Services,
+        request: &LookupSubjects,
+        limit: usize,
+        cursor: Option<&String>,
+    ) -> Result<(Vec<FoundSubject>, Vec<String>), Error> {
+        let mut stream = services.lookups.page_of_subjects(call(), request.clone(), limit, cursor.cloned()).await?;
+        let mut found = Vec::new();
+        while let Some(batch) = stream.batches.recv().await {
+            found.extend(batch?);
+        }
+        let cursors = found.iter().map(|found| stream.cursors.after(found)).collect();
+        Ok((found, cursors))
+    }
+
+    fn relationship(random: &mut StdRng) -> String {
+        let user = format!("user:u{}", random.random_range(0..12));
+        let group = format!("group:g{}#member", random.random_range(0..3));
+        let document = random.random_range(0..2);
+        let relation = ["viewer", "viewer", "needed", "banned"][random.random_range(0..4)];
+        match random.random_range(0..20) {
+            0 => "document:0#parent@document:1".to_owned(),
+            1 | 2 if relation != "banned" => format!("document:{document}#{relation}@user:*"),
+            3 => format!("group:g{document}#member@{group}"),
+            4..8 => format!("{group}@{user}"),
+            8..11 => format!("document:{document}#{relation}@{group}"),
+            _ => format!("document:{document}#{relation}@{user}"),
+        }
+    }
+
+    #[tokio::test]
+    async fn pages_of_any_size_give_the_whole_list_of_the_first_state() {
+        // Lists of several pages: without a wildcard, and with one that has exceptions.
+        let mut tried = [0, 0];
+        for seed in 0..12 {
+            let mut random = StdRng::seed_from_u64(seed);
+            let (_, services) = TestNode::start();
+            services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+            for _ in 0..40 {
+                write(&services, UpdateKind::Touch, &relationship(&mut random)).await;
+            }
+            for (asked, limit) in ["view@user:x", "both@user:x", "pardoned@user:x", "view@group:x#member"]
+                .into_iter()
+                .flat_map(|asked| [1, 2, 3, 7].map(|limit| (asked, limit)))
+            {
+                let request = request(&format!("document:0#{asked}"), random.random_range(0..4) > 0);
+                let (whole, cursors) = page(&services, &request, 0, None).await.expect("valid");
+                let mut paged = Vec::new();
+                let mut cursor = None;
+                loop {
+                    let (found, mut cursors) = page(&services, &request, limit, cursor.as_ref()).await.expect("valid");
+                    assert_eq!(found.len(), limit.min(whole.len() - paged.len()), "seed {seed}: {asked} by {limit}");
+                    paged.extend(found);
+                    let Some(last) = cursors.pop() else { break };
+                    cursor = Some(last);
+                    // What is written between two pages is in neither.
+                    let kind = if random.random() { UpdateKind::Touch } else { UpdateKind::Delete };
+                    write(&services, kind, &relationship(&mut random)).await;
+                }
+                assert_eq!(paged, whole, "seed {seed}: {asked} by {limit}");
+                if let Some(last) = whole.last().filter(|_| whole.len() > limit) {
+                    tried[usize::from(!last.excluded.is_empty())] += 1;
+                    let at = random.random_range(0..whole.len());
+                    let (rest, _) = page(&services, &request, 0, Some(&cursors[at])).await.expect("valid");
+                    assert_eq!(rest, whole[at + 1..], "seed {seed}: {asked} after {at}");
+                }
+            }
+        }
+        assert!(tried.iter().all(|lists| *lists >= 5), "{tried:?}");
+    }
+
+    #[tokio::test]
+    async fn a_cursor_of_subjects_holds_for_the_very_same_request_only() {
+        let (_, services) = TestNode::start();
+        services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
+        for viewer in ["user:a", "user:*"] {
+            write(&services, UpdateKind::Touch, &format!("document:0#viewer@{viewer}")).await;
+            let first = request("document:0#view@user:x", true);
+            let (_, cursors) = page(&services, &first, 1, None).await.expect("valid");
+            for (other, limit) in [
+                (first.clone(), 2),
+                (request("document:0#view@user:x", false), 1),
+                (request("document:1#view@user:x", true), 1),
+                (request("document:0#both@user:x", true), 1),
+                (request("document:0#view@group:x#member", true), 1),
+                (LookupSubjects { consistency: Consistency::MinimizeLatency, ..first.clone() }, 1),
+            ] {
+                let refused = page(&services, &other, limit, Some(&cursors[0])).await.expect_err("another request");
+                assert_eq!(refused.code, ErrorCode::InvalidCursor);
+            }
+            let refused = page(&services, &first, limits::LOOKUP_LIMIT + 1, None).await.expect_err("too many");
+            assert_eq!(refused.code, ErrorCode::LimitTooLarge);
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! A value that a row has lost never counts as absent.
+
+use quorate_core::caveat::CaveatContext;
+use quorate_core::engine::CheckItem;
+use quorate_core::model::{Decision, RolloutBy, RolloutShare};
+
+use super::*;
+use crate::{Consistency, Explain};
+
+const PHOTOS: &str = "use attributes
+    caveat hidden(labels list<string>) { \"private\" in labels }
+    caveat low(level int) { level < 3 }
+    definition user {}
+    definition photo {
+        relation viewer: user
+        relation banned: user
+        attribute labels: set<string> = []
+        attribute level: int = 0
+        attribute deleted: int
+        attribute size: int
+        permission view = (viewer & low(level)) - banned - hidden(labels) - has(deleted)
+    }";
+
+fn without_defaults() -> String {
+    PHOTOS.replace(" = []", "").replace(" = 0", "").replace(" - has(deleted)", "")
+}
+
+/// A source that gives all of `photo:a` but its viewer.
+struct Photos {
+    node: Arc<TestNode>,
+    services: Arc<Services>,
+    epoch: u64,
+    position: u8,
+}
+
+impl Photos {
+    async fn begin(level: FeatureLevel, schema: &str) -> Self {
+        let (node, services) = TestNode::start();
+        node.raise(level);
+        services.schemas.write_schema(call(), schema.to_owned()).await.expect("valid");
+        let updates = vec![update(UpdateKind::Touch, "photo:a#viewer@user:ann")];
+        services.tuples.write_tuples(call(), WriteTuples { updates, ..WriteTuples::default() }).await.expect("valid");
+        let relation = |name| TypeRelation {
+            object_type: TypeName::new("photo").expect("valid"),
+            relation: RelationName::new(name).expect("valid"),
+        };
+        let relations = BTreeSet::from(["banned", "labels", "level", "deleted", "size"].map(relation));
+        services.sources.register_source(call(), source(), relations.clone()).await.expect("new");
+        let opened = services.sources.open_source(call(), OpenRequest { relations, ..open("one") }).await;
+        let Ok(OpenResult::Yes { epoch, .. }) = opened else { panic!("nobody holds it") };
+        let session = SourceLeaseToken { epoch, holder: "one".into() };
+        services.sources.begin_reconcile(call(), source(), session, vec![0]).await.expect("open").expect("held");
+        Self { node, services, epoch, position: 0 }
+    }
+
+    /// Sends the only row, and returns what it gives then.
+    async fn send(&mut self, state: RowUpdate, remainder: Option<RowRemainder>) -> Result<String, Error> {
+        let change = RowChange { state, ..row("a", u64::from(self.position) + 1, &[]) };
+        let remainders = remainder.map(|remainder| (change.row.clone(), remainder)).into_iter().collect();
+        let ingest = rows(self.epoch, &[self.position], &[self.position + 1], vec![change]);
+        stored(self.services.sources.ingest_with_remainders(call(), ingest, remainders).await?);
+        self.position += 1;
+        let read =
+            ReadRows { source: source(), only_unapplied: false, table: None, named: vec![], after: None, limit: 9 };
+        let (_, row) = self.services.sources.read_source_rows(call(), read).await?.rows.remove(0);
+        let given: Vec<String> =
+            row.state.given().iter().map(|it| it.key.to_string().replace("photo:a#", "")).collect();
+        Ok(given.join(" "))
+    }
+
+    async fn is_visible(&self) -> bool {
+        let asked = key("photo:a#view@user:ann");
+        let context = CaveatContext::new();
+        let item = CheckItem { resource: asked.resource, permission: asked.relation, subject: asked.subject, context };
+        let answer = self.services.checks.check(call(), &Consistency::FullyConsistent, item, Explain::No).await;
+        answer.expect("an answer").answer.decision == Decision::Allowed
+    }
+}
+
+fn tuples(texts: &str) -> Vec<Tuple> {
+    texts.split_whitespace().map(|text| Tuple::unqualified(key(&format!("photo:a#{text}")))).collect()
+}
+
+fn fails() -> RowUpdate {
+    RowUpdate::Fails { reason: "why".into() }
+}
+
+fn fails_in_part(given: &str) -> RowUpdate {
+    RowUpdate::FailsInPart { given: tuples(given), reason: "why".into() }
+}
+
+fn marking(marks: &str) -> RowRemainder {
+    RowRemainder { marks: tuples(marks), was_read: true, ..RowRemainder::default() }
+}
+
+#[tokio::test]
+async fn a_lost_value_is_marked_where_its_absence_would_count() {
+    const LABELS: &str = "labels@string:=unknown";
+    const ALL: &str = "deleted@int:=unknown labels@string:=unknown level@int:=unknown";
+    let of_older_connector = || RowRemainder { lacks_marks: true, ..marking("") };
+    let cases = [
+        // The connector names it.
+        (fails(), Some(marking(LABELS)), LABELS),
+        (fails_in_part("size@int:2"), Some(marking("deleted@int:=unknown")), "deleted@int:=unknown size@int:2"),
+        (RowUpdate::Gives(tuples("size@int:2")), Some(marking(LABELS)), "labels@string:=unknown size@int:2"),
+        (RowUpdate::Waits { reason: "why".into() }, Some(marking(LABELS)), LABELS),
+        // The schema refuses it.
+        (RowUpdate::Gives(tuples("level@string:high size@int:2")), None, "level@int:=unknown size@int:2"),
+        // The row gives only restrictions.
+        (fails(), Some(RowRemainder { made: tuples("level@int:5 size@int:2"), ..marking("") }), "level@int:=unknown"),
+        // Nobody says what is lost.
+        (fails(), None, ALL),
+        (fails(), Some(of_older_connector()), ALL),
+        (
+            fails_in_part("level@int:1"),
+            Some(of_older_connector()),
+            "deleted@int:=unknown labels@string:=unknown level@int:1",
+        ),
+    ];
+    let mut photos = Photos::begin(FeatureLevel::ATTRIBUTE_DEFAULTS, PHOTOS).await;
+    let mut plain = Photos::begin(FeatureLevel::ATTRIBUTE_DEFAULTS, &without_defaults()).await;
+    let good = || RowUpdate::Gives(tuples("size@int:1"));
+    for (state, remainder, expected) in cases {
+        assert_eq!(photos.send(good(), None).await.as_deref(), Ok("size@int:1"));
+        assert!(photos.is_visible().await, "the defaults apply");
+        assert_eq!(photos.send(state.clone(), remainder.clone()).await.as_deref(), Ok(expected), "{state:?}");
+        assert!(!photos.is_visible().await, "{state:?}");
+
+        plain.send(good(), None).await.expect("valid");
+        assert!(!plain.send(state, remainder).await.expect("valid").contains("=unknown"));
+    }
+    let idle = photos.send(fails(), Some(marking("size@int:=unknown"))).await;
+    assert_eq!((idle.as_deref(), photos.is_visible().await), (Ok(""), true));
+    // Now not even the object is known.
+    let refused = photos.send(fails(), Some(of_older_connector())).await.expect_err("it cannot be marked");
+    assert!(refused.message.contains("upgrade the connector"), "{refused}");
+    plain.send(fails(), Some(of_older_connector())).await.expect("it needs no mark");
+}
+
+#[tokio::test]
+async fn defaults_wait_for_their_level_and_for_rows_that_failed_without_a_mark() {
+    let mut photos = Photos::begin(FeatureLevel::LOCAL_READS, &without_defaults()).await;
+    let services = Arc::clone(&photos.services);
+    assert_eq!(photos.send(fails(), Some(marking("labels@string:=unknown"))).await.as_deref(), Ok(""));
+    let new = without_defaults().replace("set<string>", "set<string> = []");
+    for text in [new.clone(), without_defaults().replace("- banned", "- has(size)")] {
+        let written = services.schemas.write_schema(call(), text.clone()).await.map(drop);
+        for early in [written, services.releases.keep_schema(call(), text).await.map(drop)] {
+            assert!(early.expect_err("not all could read it").message.contains("feature level 12"));
+        }
+    }
+
+    photos.node.raise(FeatureLevel::ATTRIBUTE_DEFAULTS);
+    let plan = services.schemas.plan_schema(call(), new.clone()).await.expect("valid");
+    assert!(plan.obstacles[0].reason.contains("`photo#labels`"), "{plan:?}");
+    let version = services.releases.keep_schema(call(), new.clone()).await.expect("it decides nothing").version;
+    let share = RolloutShare::NONE;
+    for refused in [
+        services.schemas.write_schema(call(), new.clone()).await.map(drop),
+        services.releases.release_schema(call(), version).await.map(drop),
+        services.releases.start_rollout(call(), version, RolloutBy::Resource, share).await.map(drop),
+    ] {
+        let refused = refused.expect_err("the photo would lose its labels");
+        assert!(refused.code == ErrorCode::SchemaInUse && refused.message.contains("rows crm"), "{refused}");
+    }
+
+    // A candidate is reason enough for marks.
+    let again = photos.send(fails(), Some(marking("labels@string:=unknown"))).await;
+    assert_eq!(again.as_deref(), Ok("labels@string:=unknown"));
+    services.schemas.write_schema(call(), new).await.expect("the value is marked");
+}

@@ -1,0 +1,71 @@
+//! The continuous backups of a cluster: one record in the key-value table of the default store, under the key `B`.
+
+use std::collections::BTreeMap;
+
+use quorate_core::model::{Revision, StoreId, TimestampMs, limits};
+use quorate_storage::store::{KeyValues, StateBatch, StoreError};
+use serde::{Deserialize, Serialize};
+
+use super::command_context::CommandContext;
+use crate::{BackupProgress, ChangeBackups, Outcome, Refusal, codec};
+
+const KEY: &[u8] = b"B";
+
+/// The last report about a place.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupRecord {
+    /// The active process, unless it has ended in order.
+    pub process: Option<u64>,
+    /// The entry of the report.
+    pub reported_at: Revision,
+    /// The time of the first report.
+    pub since: TimestampMs,
+    /// `None` until the first base is complete.
+    pub progress: Option<BackupProgress>,
+}
+
+/// The records, by the addresses of their places.
+pub type BackupTable = BTreeMap<String, BackupRecord>;
+
+fn decode(record: Option<Vec<u8>>) -> Result<BackupTable, StoreError> {
+    let table = record.as_deref().map(codec::decode).transpose();
+    Ok(table.map_err(|error| StoreError::Corrupt { place: "backups", what: error.to_string() })?.unwrap_or_default())
+}
+
+/// Reads the table from a state.
+pub fn read_backups(state: &dyn KeyValues) -> Result<BackupTable, StoreError> {
+    decode(state.stored_value(StoreId::DEFAULT, KEY)?)
+}
+
+/// Takes a report, or forgets a place.
+pub(super) fn change<B: StateBatch>(
+    batch: &mut B,
+    context: CommandContext<'_>,
+    change: &ChangeBackups,
+) -> Result<Outcome, StoreError> {
+    let mut table = decode(batch.value(StoreId::DEFAULT, KEY)?)?;
+    match change {
+        ChangeBackups::Report { place, process, replaces, progress, is_last } => {
+            let last = table.get(place);
+            if last.is_some_and(|last| {
+                last.process.is_some_and(|active| active != *process) && last.reported_at != *replaces
+            }) {
+                return Ok(Outcome::Refused(Refusal::PointTaken));
+            }
+            if last.is_none() && table.len() >= limits::BACKUP_PLACES {
+                return Ok(Outcome::Refused(Refusal::TooManyPoints { limit: limits::BACKUP_PLACES as u64 }));
+            }
+            let record = BackupRecord {
+                process: (!is_last).then_some(*process),
+                reported_at: context.at,
+                // The log's time may have been repaired since.
+                since: last.map_or(context.now, |last| last.since.min(context.now)),
+                progress: progress.or(last.and_then(|last| last.progress)),
+            };
+            table.insert(place.clone(), record);
+        }
+        ChangeBackups::Forget { place } => drop(table.remove(place)),
+    }
+    batch.put_value(StoreId::DEFAULT, KEY, Some(&codec::encode(&table)))?;
+    Ok(Outcome::Done)
+}

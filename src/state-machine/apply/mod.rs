@@ -1,0 +1,50 @@
+//! Apply: the function from (state, entry) to (state, outcome).
+//!
+//! Uses no clock, no randomness, no configuration and no map in hash order; compiles no schema and evaluates nothing.
+//! The same log gives the same bytes on every node, whatever the store and however the entries were batched.
+
+mod applied_state;
+mod applier;
+mod backups;
+mod cluster_settings;
+mod command_context;
+mod counters;
+mod deleted_stores;
+mod enforcement_points;
+mod floors;
+mod history;
+mod idempotency;
+mod openfga;
+mod preconditions;
+mod prescan;
+mod read_leases;
+mod recent_hashes;
+mod schema_versions;
+mod shadows;
+mod sources;
+mod store_sizes;
+mod stores;
+mod suspensions;
+#[cfg(test)]
+mod tests;
+mod time_repair;
+mod traces;
+mod trail;
+mod tuples;
+
+pub use applied_state::AppliedState;
+pub use applier::{Applier, Apply, ApplyError, CommitTimer, log_time, stored_revision};
+pub use backups::{BackupRecord, BackupTable, read_backups};
+pub use cluster_settings::ClusterSettings;
+pub use deleted_stores::DeletedStore;
+pub use enforcement_points::{PointRecord, PointTable};
+pub use floors::FloorTable;
+pub use history::{last_noted, timed_since};
+pub use idempotency::recall;
+pub use read_leases::{HolderRecord, HolderTable};
+pub use recent_hashes::{ChainLink, RecentHashes};
+pub use shadows::{RunningShadows, Shadow, ShadowTable};
+pub use sources::SourceTable;
+pub use store_sizes::StoreSize;
+pub use suspensions::read as read_suspensions;
+pub use traces::{Trace, TraceRecord, TraceSearch, TracedUndo};

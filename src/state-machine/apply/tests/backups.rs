@@ -1,0 +1,30 @@
+//! Which process serves the place of a continuous backup.
+
+use super::*;
+use crate::{BackupProgress, ChangeBackups, read_backups};
+
+fn report(place: &str, process: u64, replaces: u64, through: Option<u64>, is_last: bool) -> CommandBody {
+    let progress = through.map(|index| BackupProgress { through: Revision::new(index), until: TimestampMs(index) });
+    ChangeBackups::Report { place: place.to_owned(), process, replaces: Revision::new(replaces), progress, is_last }
+        .into()
+}
+
+#[test]
+fn another_process_takes_over_only_from_the_last_report_or_after_an_end() {
+    let store = Arc::new(MemoryStore::new());
+    let mut applier = Applier::open(Arc::clone(&store)).unwrap();
+    let mut indexes = 1..;
+    let mut is_taken =
+        |body| applier.apply(&[entry(indexes.next().unwrap(), body)]).unwrap()[0].outcome == Outcome::Done;
+    assert!(!is_taken(report("a", 7, 0, None, false)), "below its level");
+    assert!(is_taken(raise(12, &[])));
+    assert!(is_taken(report("a", 7, 0, None, false)) && is_taken(report("a", 7, 0, Some(3), false)));
+    assert!(!is_taken(report("a", 8, 3, None, false)), "entry 4 is a later report");
+    assert!(is_taken(report("a", 8, 4, None, false)) && !is_taken(report("a", 7, 0, Some(9), false)));
+    assert!(is_taken(report("a", 8, 0, None, true)) && is_taken(report("a", 7, 0, None, false)));
+    assert_eq!(read_backups(&*store).unwrap()["a"].progress.unwrap().through, Revision::new(3));
+    let others = (0..limits::BACKUP_PLACES).filter(|number| is_taken(report(&number.to_string(), 7, 0, None, false)));
+    assert_eq!(others.count(), limits::BACKUP_PLACES - 1);
+    assert!(is_taken(ChangeBackups::Forget { place: "a".to_owned() }.into()));
+    assert!(!read_backups(&*store).unwrap().contains_key("a"));
+}

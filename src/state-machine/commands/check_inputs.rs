@@ -1,0 +1,36 @@
+//! Which commands may change what a check reads beside tuples. The tuples that an entry changes are recorded where they
+//! are committed, whatever the command.
+
+use crate::{CommandBody, OpenfgaChange};
+
+impl CommandBody {
+    /// Whether every linearizable check must wait until this is stable. A command that is not named here has that effect.
+    #[must_use]
+    pub fn concerns_every_check(&self) -> bool {
+        let changes_only_tuples = matches!(
+            self.change(),
+            Self::WriteTuples(_)
+                | Self::DeleteTuples(_)
+                | Self::DeleteStep(_)
+                | Self::Prescanned(_)
+                | Self::RemoveExpired(_)
+                | Self::UndoTuples(_)
+                | Self::GuardedUndo(_)
+                | Self::Ingest(_)
+                | Self::ChangeSource(_)
+                | Self::Modelled(OpenfgaChange::WriteTuples(_) | OpenfgaChange::WriteDated { .. })
+        );
+        // These come by themselves, or just when a member or an edge fails: checks must not stall then.
+        let is_upkeep = matches!(
+            self.change(),
+            Self::AdvanceWatermark { .. }
+                | Self::AdmitNode(_)
+                | Self::PlaceNode { .. }
+                | Self::AnnounceMemberChange
+                | Self::ChangePoints(_)
+                | Self::ChangeReadLeases(_)
+                | Self::ChangeBackups(_)
+        );
+        !changes_only_tuples && !is_upkeep
+    }
+}

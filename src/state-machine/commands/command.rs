@@ -1,0 +1,657 @@
+//! The commands that the log replicates, and their outcomes. A command carries everything that apply needs, so that
+//! apply reads no clock and no configuration and compiles no schema.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+
+use quorate_core::model::{
+    CounterName, Floor, IdempotencyKey, Language, Locality, PlaceName, Precondition, Revision, SchemaVersionId,
+    SourceName, StoreId, StoreName, StoreUlid, TimestampMs, TupleFilter, TupleKey, TupleUpdate, TypeName, TypeRelation,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::entry::KeptRecord;
+use crate::{
+    AlterStore, AuthoredChange, ChangeBackups, ChangePoints, ChangeReadLeases, ChangeReleases, ChangeSource,
+    ChangeSuspensions, FeatureLevel, GuardedUndo, Ingest, NodeId, OpenfgaChange, PointChange, PrescannedChange,
+    RepairTime, SetShadow, SourceRefusal, SourceReport, TupleChange, UndoTuples,
+};
+
+/// One entry of the log.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Command {
+    /// Chosen by the node that received the request; finds the entry again when the outcome of a proposal is unknown.
+    pub op_id: u128,
+    /// The proposing leader's clock. Apply uses the maximum of this and earlier times.
+    pub proposed_at: TimestampMs,
+    /// The change. Shared by all users of the entry: the log, replication, and apply.
+    pub body: Arc<CommandBody>,
+    #[serde(skip)]
+    pub(crate) kept: KeptRecord,
+}
+
+impl Command {
+    /// Creates a command.
+    #[must_use]
+    pub fn new(op_id: u128, proposed_at: TimestampMs, body: Arc<CommandBody>) -> Self {
+        Self { op_id, proposed_at, body, kept: KeptRecord::default() }
+    }
+}
+
+/// A command in the lines of a node's log.
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = match self.body.change() {
+            CommandBody::WriteTuples(_) => "write tuples",
+            CommandBody::DeleteTuples(_) => "delete tuples",
+            CommandBody::WriteSchema(_) => "write schema",
+            CommandBody::ChangeCounter(_) => "change counter",
+            CommandBody::AdmitNode(_) => "admit node",
+            CommandBody::AdvanceWatermark { .. } => "advance the watermark",
+            CommandBody::SetFloors(_) => "set floors",
+            CommandBody::RaiseLevel(_) => "raise the feature level",
+            CommandBody::PlaceNode { .. } => "place node",
+            CommandBody::SetHomeRegion { .. } => "set the home region",
+            CommandBody::RepairTime(_) => "repair the log's time",
+            CommandBody::AnnounceMemberChange => "announce a change to the members",
+            CommandBody::ChangeReadLeases(_) => "change the read leases",
+            CommandBody::ChangeBackups(_) => "change the continuous backups",
+            CommandBody::AlterStore(_) => "alter a store",
+            CommandBody::RemoveExpired(_) => "remove what has expired",
+            CommandBody::DeleteStep(_) => "delete some tuples",
+            CommandBody::Prescanned(_) => "change tuples, prescanned",
+            CommandBody::CreateStore(_) => "create a store",
+            CommandBody::DeleteStore(_) => "delete a store",
+            CommandBody::SetShadow(_) => "set a shadow",
+            CommandBody::ChangeSuspensions(_) => "change suspensions",
+            CommandBody::ChangeReleases(_) => "change the versions of a schema",
+            CommandBody::Ingest(_) => "take rows of a source",
+            CommandBody::ChangeSource(_) => "change a source",
+            CommandBody::ChangePoints(_) => "change the enforcement points",
+            CommandBody::Modelled(_) => "change a store with models",
+            CommandBody::Authored(_) => "change with an author",
+            CommandBody::UndoTuples(_) | CommandBody::GuardedUndo(_) => "undo a write",
+        };
+        write!(f, "{kind} (operation {:032x})", self.op_id)
+    }
+}
+
+/// The change that a command makes. Variants are appended, each with the minimum level at which it may be proposed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CommandBody {
+    /// Change tuples one by one.
+    WriteTuples(WriteTuples),
+    /// Remove the tuples that match a filter.
+    DeleteTuples(DeleteTuples),
+    /// Replace the schema.
+    WriteSchema(WriteSchema),
+    /// Register or unregister a relationship counter.
+    ChangeCounter(ChangeCounter),
+    /// Reserve a node id that was never used before, for a node at these addresses.
+    AdmitNode(NodeAddress),
+    /// Release the history below a revision.
+    AdvanceWatermark {
+        /// The oldest revision that stays readable.
+        oldest: Revision,
+    },
+    /// Replace the floors.
+    SetFloors(SetFloors),
+    /// Raise the feature level. Allowed at every level, since it is proposed only when all members support the new one.
+    RaiseLevel(RaiseLevel),
+    /// Replace the locality of a member.
+    PlaceNode {
+        /// The member.
+        node_id: NodeId,
+        /// Its locality.
+        locality: Locality,
+    },
+    /// Replace the home region.
+    SetHomeRegion {
+        /// The region where the leader should be; `None` for anywhere.
+        region: Option<PlaceName>,
+    },
+    /// Remove tuples that have expired.
+    RemoveExpired(RemoveExpired),
+    /// Remove some of the tuples that match a filter, and return where to continue.
+    DeleteStep(DeleteStep),
+    /// Add a store.
+    CreateStore(CreateStore),
+    /// Delete a store with all its content.
+    DeleteStore(DeleteStore),
+    /// Change tuples, or remove those that match a filter, using the matches of a prescan.
+    Prescanned(PrescannedChange),
+    /// Start or end the trial of another schema.
+    SetShadow(SetShadow),
+    /// Change the schema versions that a store has beside the active one.
+    ChangeReleases(ChangeReleases),
+    /// Register, fence or remove an enforcement point, or set a mode.
+    ChangePoints(ChangePoints),
+    /// Apply rows of a source, with the relationships that they give.
+    Ingest(Ingest),
+    /// Change a source without applying rows.
+    ChangeSource(ChangeSource),
+    /// Change a store whose language has models.
+    Modelled(OpenfgaChange),
+    /// Make another change, and keep who asked for it.
+    Authored(AuthoredChange),
+    /// Take back changes of an earlier write.
+    UndoTuples(UndoTuples),
+    /// Suspend subjects, or end suspensions.
+    ChangeSuspensions(ChangeSuspensions),
+    /// Take back changes of an earlier write, unless a later one has spoken against that.
+    GuardedUndo(GuardedUndo),
+    /// Set the log's time back.
+    RepairTime(RepairTime),
+    /// Change nothing, but name the author of the change to the members that follows.
+    AnnounceMemberChange,
+    /// Name the regions with local reads, or change the holders of read leases.
+    ChangeReadLeases(ChangeReadLeases),
+    /// Say how far a continuous backup is.
+    ChangeBackups(ChangeBackups),
+    /// Change the name, the limit or the count of a store.
+    AlterStore(AlterStore),
+}
+
+/// Implements `From` for the commands that are a variant of [`CommandBody`] as they stand.
+macro_rules! bodies_from {
+    ($($variant:ident($command:ty),)*) => {
+        $(impl From<$command> for CommandBody {
+            fn from(command: $command) -> Self {
+                Self::$variant(command)
+            }
+        })*
+    };
+}
+
+bodies_from! {
+    AlterStore(AlterStore),
+    ChangeBackups(ChangeBackups),
+    ChangeCounter(ChangeCounter),
+    ChangePoints(ChangePoints),
+    ChangeReadLeases(ChangeReadLeases),
+    ChangeReleases(ChangeReleases),
+    ChangeSource(ChangeSource),
+    ChangeSuspensions(ChangeSuspensions),
+    CreateStore(CreateStore),
+    DeleteStore(DeleteStore),
+    GuardedUndo(GuardedUndo),
+    Ingest(Ingest),
+    Modelled(OpenfgaChange),
+    RaiseLevel(RaiseLevel),
+    SetFloors(SetFloors),
+    SetShadow(SetShadow),
+    UndoTuples(UndoTuples),
+    WriteSchema(WriteSchema),
+    WriteTuples(WriteTuples),
+}
+
+impl CommandBody {
+    /// The store whose content this changes.
+    #[must_use]
+    pub fn store(&self) -> Option<StoreId> {
+        match self {
+            Self::WriteTuples(write) => Some(write.store),
+            Self::DeleteTuples(delete) | Self::DeleteStep(DeleteStep { delete, .. }) => Some(delete.store),
+            Self::WriteSchema(write) => Some(write.store),
+            Self::ChangeCounter(change) => Some(change.store),
+            Self::SetFloors(set) => Some(set.store),
+            Self::AlterStore(alter) => Some(alter.store),
+            Self::RemoveExpired(remove) => Some(remove.store),
+            Self::Prescanned(prescanned) => Some(prescanned.change.store()),
+            Self::SetShadow(set) => Some(set.store),
+            Self::ChangeReleases(change) => Some(change.store),
+            Self::Ingest(ingest) => Some(ingest.store),
+            Self::ChangeSource(change) => Some(change.store),
+            Self::ChangePoints(change) => Some(change.store),
+            Self::ChangeSuspensions(change) => change.store(),
+            Self::Modelled(change) => change.store(),
+            Self::Authored(authored) => authored.change.store(),
+            Self::UndoTuples(undo) | Self::GuardedUndo(GuardedUndo { undo, .. }) => Some(undo.write.store),
+            Self::AdmitNode(_)
+            | Self::AdvanceWatermark { .. }
+            | Self::RaiseLevel(_)
+            | Self::PlaceNode { .. }
+            | Self::SetHomeRegion { .. }
+            | Self::RepairTime(_)
+            | Self::AnnounceMemberChange
+            | Self::ChangeReadLeases(_)
+            | Self::ChangeBackups(_)
+            | Self::CreateStore(_)
+            | Self::DeleteStore(_) => None,
+        }
+    }
+
+    /// The idempotent request whose only effect this is, if its client gave it a key; and the store that it changes.
+    #[must_use]
+    pub fn keyed(&self) -> Option<(StoreId, &KeyedRequest)> {
+        let (store, request) = match self {
+            Self::WriteTuples(write) => (write.store, &write.request),
+            Self::DeleteTuples(delete) | Self::DeleteStep(DeleteStep { delete, .. }) => (delete.store, &delete.request),
+            Self::WriteSchema(write) => (write.store, &write.request),
+            Self::Authored(authored) => return authored.change.keyed(),
+            Self::UndoTuples(undo) | Self::GuardedUndo(GuardedUndo { undo, .. }) => {
+                (undo.write.store, &undo.write.request)
+            }
+            Self::ChangeCounter(change) => (change.store, &change.request),
+            Self::Prescanned(PrescannedChange { change, .. }) => return Some((change.store(), change.request()?)),
+            Self::Modelled(change) => return Some((change.store()?, change.request()?)),
+            Self::ChangeReleases(change) => return Some((change.store, change.change.request()?)),
+            Self::AdmitNode(_)
+            | Self::AdvanceWatermark { .. }
+            | Self::SetFloors(_)
+            | Self::RaiseLevel(_)
+            | Self::PlaceNode { .. }
+            | Self::SetHomeRegion { .. }
+            | Self::RepairTime(_)
+            | Self::AnnounceMemberChange
+            | Self::ChangeReadLeases(_)
+            | Self::ChangeBackups(_)
+            | Self::AlterStore(_)
+            | Self::RemoveExpired(_)
+            | Self::CreateStore(_)
+            | Self::DeleteStore(_)
+            | Self::SetShadow(_)
+            | Self::ChangeSuspensions(_)
+            | Self::ChangePoints(_)
+            | Self::Ingest(_)
+            | Self::ChangeSource(_) => return None,
+        };
+        Some((store, request.as_ref()?))
+    }
+
+    /// The level that the state must have before this may be proposed.
+    #[must_use]
+    pub fn level(&self) -> FeatureLevel {
+        match self {
+            Self::WriteTuples(write) | Self::Prescanned(PrescannedChange { change: TupleChange::Write(write), .. })
+                if write.replaces_values() =>
+            {
+                FeatureLevel::ATTRIBUTES
+            }
+            Self::WriteTuples(_)
+            | Self::DeleteTuples(_)
+            | Self::WriteSchema(_)
+            | Self::ChangeCounter(_)
+            | Self::AdmitNode(_)
+            | Self::AdvanceWatermark { .. }
+            | Self::SetFloors(_)
+            | Self::RaiseLevel(_) => FeatureLevel::FIRST,
+            Self::PlaceNode { .. } | Self::SetHomeRegion { .. } => FeatureLevel::LOCALITIES,
+            Self::RemoveExpired(_) => FeatureLevel::EXPIRATION,
+            Self::DeleteStep(_) => FeatureLevel::DELETION_IN_STEPS,
+            Self::CreateStore(_) | Self::DeleteStore(_) => FeatureLevel::STORES,
+            Self::Prescanned(_) => FeatureLevel::PRESCANNED_CHANGES,
+            Self::SetShadow(_) => FeatureLevel::SHADOWS,
+            Self::ChangeSuspensions(change) => change.change.level(),
+            Self::RepairTime(_) => FeatureLevel::TIME_REPAIR,
+            Self::AnnounceMemberChange => FeatureLevel::TRAIL,
+            Self::ChangeReadLeases(_) => FeatureLevel::LOCAL_READS,
+            Self::ChangeBackups(_) => FeatureLevel::CONTINUOUS_BACKUP,
+            Self::AlterStore(_) => FeatureLevel::STORE_SIZES,
+            Self::ChangeReleases(change) => change.change.level(),
+            Self::Ingest(ingest) if ingest.changes.iter().any(|change| change.state.is_partial()) => {
+                FeatureLevel::PARTIAL_ROWS
+            }
+            Self::Ingest(_) | Self::ChangeSource(_) => FeatureLevel::INGESTION,
+            Self::ChangePoints(change) => change.change.level(),
+            Self::Modelled(change) => change.level(),
+            Self::Authored(authored) => authored.change.level().max(FeatureLevel::PROVENANCE),
+            Self::UndoTuples(_) => FeatureLevel::PROVENANCE,
+            Self::GuardedUndo(_) => FeatureLevel::TRACES,
+        }
+    }
+
+    /// Whether its proposal is answered only when its index is stable. That holds for all commands but those that say whom
+    /// writes wait for: they would wait for the very holder that they are about, or add its delay to that of a point.
+    #[must_use]
+    pub fn awaits_holders(&self) -> bool {
+        !matches!(
+            self.change(),
+            Self::ChangePoints(ChangePoints { change: PointChange::GiveUp { .. }, .. })
+                | Self::ChangeReadLeases(
+                    ChangeReadLeases::Register { .. }
+                        | ChangeReadLeases::Release { .. }
+                        | ChangeReadLeases::GiveUp { .. }
+                )
+        )
+    }
+}
+
+/// A request that takes effect once, however often it is sent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyedRequest {
+    /// The key that its client chose.
+    pub key: IdempotencyKey,
+    /// The digest of what its client asked for, without anything that the proposer added: so it is the same for each
+    /// repetition.
+    pub digest: [u8; 32],
+}
+
+/// Changes to tuples, all or nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteTuples {
+    /// The store to change.
+    pub store: StoreId,
+    /// The schema that the updates were validated against; apply refuses when another is in force.
+    pub schema_revision: Revision,
+    /// Evaluated on the state before the updates.
+    pub preconditions: Vec<Precondition>,
+    /// In the order of the request, no tuple twice.
+    pub updates: Vec<TupleUpdate>,
+    /// The caller's metadata as JSON text; empty for none.
+    pub metadata_json: String,
+    /// The idempotency key of the request, if there is one.
+    pub request: Option<KeyedRequest>,
+}
+
+impl WriteTuples {
+    /// Whether an update replaces the value of an attribute.
+    #[must_use]
+    pub fn replaces_values(&self) -> bool {
+        self.updates.iter().any(|update| update.kind.replaces())
+    }
+}
+
+/// Deletion by filter.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeleteTuples {
+    /// The store to change.
+    pub store: StoreId,
+    /// Evaluated on the state before the removal.
+    pub preconditions: Vec<Precondition>,
+    /// What to remove.
+    pub filter: TupleFilter,
+    /// Remove at most this many. Expired tuples do not cause a refusal; below [`FeatureLevel::EXPIRATION`] they are
+    /// removed last, from that level on they do not count at all.
+    pub limit: u64,
+    /// Whether stopping at the limit with more to remove is a success; otherwise the command is refused and nothing is
+    /// removed.
+    pub allow_partial: bool,
+    /// The caller's metadata as JSON text; empty for none.
+    pub metadata_json: String,
+    /// The idempotency key of the request, if there is one.
+    pub request: Option<KeyedRequest>,
+}
+
+impl DeleteTuples {
+    /// The number of expired tuples that a deletion also removes at most. The others are left for the removal of
+    /// expired tuples: one entry must not delay those after it.
+    pub const MAX_EXPIRED_PER_DELETION: usize = 10_000;
+}
+
+/// One step of a deletion by filter. It begins where the previous step ended, to skip what was already removed: removed
+/// tuples leave a trace for as long as history is kept, and scanning them again in every step would make the work grow
+/// quadratically.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeleteStep {
+    /// What to remove. A step ends at the limit, with success, whether or not more matches. Expired tuples are also
+    /// removed, and do not count towards the limit.
+    pub delete: DeleteTuples,
+    /// Remove only tuples after this one, in the scan order of the filter. It need not exist.
+    pub after: Option<TupleKey>,
+}
+
+/// Replacement of the schema.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteSchema {
+    /// The store to change.
+    pub store: StoreId,
+    /// The schema that the change was validated against; `None` for none. Apply refuses when another is in force.
+    pub replaces: Option<Revision>,
+    /// Filters that must match nothing, since their tuples would be orphaned. Expired tuples do not count.
+    pub orphan_guards: Vec<TupleFilter>,
+    /// Up to this revision, the filters are known to match nothing: apply checks only later writes, so that its work
+    /// does not grow with the data.
+    pub validated_at: Revision,
+    /// The time by which all tuples that the filters match have expired: before that time the proposer's check is not valid.
+    pub expired_by: TimestampMs,
+    /// The new text.
+    pub text: String,
+    /// The idempotency key of the request, if there is one.
+    pub request: Option<KeyedRequest>,
+}
+
+/// A change to the relationship counters.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeCounter {
+    /// The store to change.
+    pub store: StoreId,
+    /// The name of the counter.
+    pub name: CounterName,
+    /// The filter that it counts from now on; `None` to unregister it.
+    pub filter: Option<TupleFilter>,
+    /// The idempotency key of the request, if there is one.
+    pub request: Option<KeyedRequest>,
+}
+
+/// Replacement of the floors of a store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetFloors {
+    /// The store to change.
+    pub store: StoreId,
+    /// The version that the change was made from; zero for none. Apply refuses when another is in force.
+    pub replaces: Revision,
+    /// The new floors, by type.
+    pub floors: BTreeMap<TypeName, Floor>,
+}
+
+/// Removal of expired tuples, a few at a time. The proposer has searched for them; apply checks each again, and leaves
+/// those that were replaced or removed since.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemoveExpired {
+    /// The store to change.
+    pub store: StoreId,
+    /// The tuples are removed if they had expired by this time. It is the time by a majority of the clocks, minus the
+    /// grace period; the cluster's time is not used.
+    pub until: TimestampMs,
+    /// The keys of the tuples.
+    pub keys: Vec<TupleKey>,
+}
+
+/// A new store. Its number follows from the state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreateStore {
+    /// Its permanent id.
+    pub ulid: StoreUlid,
+    /// Its name, which is unique.
+    pub name: StoreName,
+    /// The language of its schemas.
+    pub language: Language,
+}
+
+/// Deletion of a store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeleteStore {
+    /// The id of the store. Not its name, which another store may have by then.
+    pub ulid: StoreUlid,
+}
+
+/// A raise of the feature level.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RaiseLevel {
+    /// The new level.
+    pub to: FeatureLevel,
+    /// The members that were known to support it. Apply refuses if another node is a member by then.
+    pub members: BTreeSet<NodeId>,
+}
+
+/// The addresses of a node.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+pub struct NodeAddress {
+    /// `host:port` of the public API.
+    pub client: String,
+    /// `host:port` for the other nodes.
+    pub peer: String,
+}
+
+/// The result of applying a command. The same on every node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outcome {
+    /// The command took effect. Also for entries that are not commands.
+    Done,
+    /// Tuples were removed by filter.
+    Deleted {
+        /// The number of removed tuples.
+        count: u64,
+        /// Whether the limit stopped it while more matched.
+        partial: bool,
+    },
+    /// A node id was reserved.
+    Admitted {
+        /// The id.
+        node_id: NodeId,
+    },
+    /// The command was refused as a whole and changed nothing.
+    Refused(Refusal),
+    /// A step of a deletion by filter ended, and more may match.
+    DeletedThrough {
+        /// The number of removed tuples.
+        count: u64,
+        /// The last tuple that the step handled: the next step begins after it.
+        last: TupleKey,
+    },
+    /// A store was added.
+    StoreCreated {
+        /// Its number.
+        store: StoreId,
+    },
+    /// A schema is kept beside the active one.
+    SchemaKept {
+        /// The id of its version.
+        version: SchemaVersionId,
+    },
+    /// An enforcement point is registered.
+    PointRegistered {
+        /// The entry that registered it, which may be an earlier one.
+        at: Revision,
+    },
+    /// A source or its rows were changed.
+    SourceChanged(SourceReport),
+}
+
+/// Why apply refused a command.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Refusal {
+    /// The active schema is not the one that the command was validated against. Validate again and propose again.
+    SchemaChanged {
+        /// The active schema.
+        current: Option<Revision>,
+    },
+    /// The precondition at this position did not hold.
+    PreconditionFailed {
+        /// Index into the command's preconditions.
+        position: u32,
+    },
+    /// A CREATE met an existing tuple.
+    AlreadyExists {
+        /// The tuple.
+        key: TupleKey,
+    },
+    /// The filter matches more than the limit.
+    TooManyDeletes {
+        /// The limit.
+        limit: u64,
+    },
+    /// A counter of this name is registered.
+    CounterExists,
+    /// No counter of this name is registered.
+    UnknownCounter,
+    /// The limit on counters is reached.
+    TooManyCounters {
+        /// The limit.
+        limit: u64,
+    },
+    /// The schema change would orphan a tuple.
+    WouldOrphan {
+        /// Index into the command's guards.
+        position: u32,
+        /// A tuple that would be orphaned.
+        example: TupleKey,
+    },
+    /// The floors in force are not the ones that the change was made from. Read them, and make it again.
+    FloorsChanged {
+        /// The current version.
+        current: Revision,
+    },
+    /// What the proposer found in an earlier state (by a prescan, a check for orphans or the plan of an undo) no longer
+    /// decides the change. The proposer must read the state again.
+    ValidationOutdated,
+    /// The idempotency key was used for another request.
+    KeyReused,
+    /// The state is below the level that the command needs, or already at or above the level that the command sets.
+    WrongLevel {
+        /// The level of the state.
+        current: FeatureLevel,
+    },
+    /// The members are not those that the command was made for.
+    MembersChanged,
+    /// The command's store was deleted, or never existed.
+    UnknownStore,
+    /// Another store has the name.
+    StoreExists,
+    /// The limit on stores is reached.
+    TooManyStores {
+        /// The limit.
+        limit: u64,
+    },
+    /// The limit on types with a floor, in all stores together, is reached.
+    TooManyFloors {
+        /// The limit.
+        limit: u64,
+    },
+    /// The limit on shadows, in all stores together, is reached.
+    TooManyShadows {
+        /// The limit.
+        limit: u64,
+    },
+    /// The version of the schema is not kept.
+    UnknownVersion,
+    /// The limit on kept versions of the schema is reached.
+    TooManyVersions {
+        /// The limit.
+        limit: u64,
+    },
+    /// Another version of the schema is being rolled out.
+    RolloutUnderWay {
+        /// The version.
+        version: SchemaVersionId,
+    },
+    /// The version of the schema is not being rolled out.
+    NoRollout,
+    /// The limit on enforcement points, or on holders of read leases, is reached.
+    TooManyPoints {
+        /// The limit.
+        limit: u64,
+    },
+    /// Another enforcement point, or holder of a read lease, has the instance number.
+    PointTaken,
+    /// The command is valid in another term only.
+    TermPassed,
+    /// A tuple to be deleted does not exist.
+    TupleMissing {
+        /// The tuple.
+        key: TupleKey,
+    },
+    /// A tuple to be written exists with other qualifiers.
+    TupleDiffers {
+        /// The tuple.
+        key: TupleKey,
+    },
+    /// Another model has the id.
+    ModelExists,
+    /// A source owns a relation that the command would write or delete in.
+    OwnedBySource {
+        /// The relation.
+        relation: TypeRelation,
+        /// The owner.
+        source: SourceName,
+    },
+    /// The source refuses it.
+    Source(SourceRefusal),
+    /// The limit on suspensions, in all stores together, is reached.
+    TooManySuspensions {
+        /// The limit.
+        limit: u64,
+    },
+}

@@ -1,0 +1,15 @@
+//! The commands of the replicated log: what each one carries, from which feature level on, and what can become of it.
+
+pub(crate) mod backups;
+mod check_inputs;
+pub(crate) mod command;
+pub(crate) mod enforcement_points;
+pub(crate) mod history;
+pub(crate) mod openfga;
+pub(crate) mod prescan;
+pub(crate) mod read_leases;
+pub(crate) mod results;
+pub(crate) mod schema_versions;
+pub(crate) mod stores;
+pub(crate) mod suspensions;
+pub(crate) mod time_repair;

@@ -1,0 +1,33 @@
+//! The log's entries that change a store, but not its content.
+
+use quorate_core::model::{StoreId, StoreName};
+use serde::{Deserialize, Serialize};
+
+/// A change to a store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AlterStore {
+    /// The store.
+    pub store: StoreId,
+    /// The change.
+    pub change: StoreAlteration,
+}
+
+/// What is changed. Variants are appended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StoreAlteration {
+    /// Gives an incomplete store its name, from when on it decides.
+    Complete {
+        /// The name, which is unique.
+        name: StoreName,
+    },
+    /// Replaces the limit of its relationships.
+    SetLimit {
+        /// `None` for no limit.
+        relationships: Option<u64>,
+    },
+    /// Completes the count of a store that is older than counting. Has no effect a second time.
+    Count {
+        /// The relationships that it had when the counting began.
+        earlier: i64,
+    },
+}

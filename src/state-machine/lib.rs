@@ -1,0 +1,58 @@
+//! The replicated state machine: what the log carries, and what each entry does to the state.
+//!
+//! Reads downward: `apply` → `entry` → `commands`, `sources`, `trail` → `codec`, `feature_level`, `ids`. All of it is a function
+//! of state and entry. It must not know how entries are agreed on, stored or sent, nor evaluation.
+
+pub mod apply;
+pub mod codec;
+mod commands;
+pub mod entry;
+mod feature_level;
+#[cfg(test)]
+mod fuzz;
+mod ids;
+mod sources;
+#[cfg(any(test, feature = "testing"))]
+mod testing;
+mod trail;
+
+pub use apply::{
+    BackupRecord, BackupTable, ClusterSettings, DeletedStore, FloorTable, HolderRecord, HolderTable, PointRecord,
+    PointTable, RunningShadows, Shadow, ShadowTable, SourceTable, StoreSize, TraceSearch, TracedUndo, last_noted,
+    log_time, read_backups, recall, stored_revision, timed_since,
+};
+pub use codec::CodecError;
+pub use commands::backups::{BackupProgress, ChangeBackups};
+pub use commands::command::{
+    ChangeCounter, Command, CommandBody, CreateStore, DeleteStep, DeleteStore, DeleteTuples, KeyedRequest, NodeAddress,
+    Outcome, RaiseLevel, Refusal, RemoveExpired, SetFloors, WriteSchema, WriteTuples,
+};
+pub use commands::enforcement_points::{ChangePoints, PointChange, PointRefusal, RegisterPoint};
+pub use commands::history::{AuthoredChange, GuardedUndo, UndoTuples};
+pub use commands::openfga::{OpenfgaChange, OpenfgaRefusal, OpenfgaWrite, WriteModel};
+pub use commands::prescan::{FilterMatches, PrescanResult, Prescanned, PrescannedChange, TupleChange};
+pub use commands::read_leases::ChangeReadLeases;
+pub use commands::results::{
+    Applied, CommandError, CounterRefusal, CreateStoreRefusal, DeleteRefusal, Deletion, DeletionResult, FloorRefusal,
+    Proposal, ProposalResult, RaiseRefusal, SchemaRefusal, WriteRefusal,
+};
+pub use commands::schema_versions::{
+    ChangeReleases, ReleaseChange, ReleaseRefusal, SetShadow, ShadowDefinition, ShadowRefusal, StartRollout,
+};
+pub use commands::stores::{AlterStore, StoreAlteration};
+pub use commands::suspensions::{ChangeSuspensions, SuspensionChange, TooManySuspensions};
+pub use commands::time_repair::RepairTime;
+pub use feature_level::{FeatureLevel, SupportedLevels};
+pub use ids::{Lineage, NodeId, NodeIdentity};
+pub use sources::{
+    ChangeRefusal, ChangeSource, Ingest, OpenSource, OwnedRelation, Phase, ReconcileReason, Row, RowChange, RowState,
+    RowUpdate, SourceBound, SourceChange, SourceCounts, SourceHealth, SourceLeaseToken, SourceProgress, SourceRefusal,
+    SourceReport, SourceRows, SourceState, SourceSummary, SweepStep, find_row, find_source, leftovers, rows, sources,
+    tombstones, unapplied_rows, unsent_rows,
+};
+#[cfg(any(test, feature = "testing"))]
+pub use testing::{apply_alone, floors_of, level_of, log_time_of, shadow_of, suspensions_of};
+pub use trail::{
+    Founding, FoundingKind, MemberAnnouncement, SchemaDigest, TrailAction, TrailHead, TrailMembers, TrailRecord,
+    TrailStore,
+};

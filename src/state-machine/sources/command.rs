@@ -1,0 +1,344 @@
+//! The commands that concern sources, and their results.
+
+use std::collections::BTreeSet;
+
+use quorate_core::model::{Revision, RowName, RowVersion, SourceName, StoreId, Tuple, TupleKey, TypeRelation};
+use serde::{Deserialize, Serialize};
+
+use super::{ReconcileReason, SourceCounts, SourceLeaseToken, SourceProgress};
+use crate::Lineage;
+use crate::commands::command::{Outcome, Refusal};
+use crate::commands::results::Proposal;
+
+/// New rows of a source, with the relationships that they give, and its new read position. Applied completely or not at
+/// all.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ingest {
+    /// The store to change.
+    pub store: StoreId,
+    /// The source of the rows.
+    pub source: SourceName,
+    /// The session of the sender.
+    pub session: SourceLeaseToken,
+    /// The schema that the relationships were validated against; `None` where there are none.
+    pub schema_revision: Option<Revision>,
+    /// The read position before these rows. Apply refuses if another position is stored.
+    pub from: Vec<u8>,
+    /// The read position after these rows.
+    pub to: Vec<u8>,
+    /// The changed rows, each at most once.
+    pub changes: Vec<RowChange>,
+    /// The progress, for people.
+    pub progress: Option<SourceProgress>,
+    /// All changes of the source up to this version are stored once these are; zero if unknown.
+    pub complete_to: u64,
+    /// The source repeats nothing below this version; zero if unknown.
+    pub settled_below: u64,
+}
+
+/// The state of one row.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RowChange {
+    /// The name of the row.
+    pub row: RowName,
+    /// The version of this state.
+    pub version: RowVersion,
+    /// The state.
+    pub state: RowUpdate,
+    /// Data that the connector keeps with the row.
+    pub content: Vec<u8>,
+}
+
+/// The relationships that a row gives, and why it gives none or not all.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RowUpdate {
+    /// The row gives these relationships, each at most once.
+    Gives(Vec<Tuple>),
+    /// The row was deleted.
+    Gone,
+    /// The row gives these relationships once a schema accepts them.
+    Unaccepted {
+        /// The relationships.
+        tuples: Vec<Tuple>,
+        /// What is wrong with one of them.
+        reason: String,
+    },
+    /// The row waits for another row.
+    Waits {
+        /// The reason, for people.
+        reason: String,
+    },
+    /// The row cannot be applied.
+    Fails {
+        /// The reason, for people.
+        reason: String,
+    },
+    /// The row fails, but gives some relationships.
+    FailsInPart {
+        /// The relationships that it gives, each at most once.
+        given: Vec<Tuple>,
+        /// Why it gives no more, for people.
+        reason: String,
+    },
+    /// The row gives some relationships now, and others in their place once a schema accepts those.
+    UnacceptedInPart {
+        /// The relationships that it gives now, each at most once.
+        given: Vec<Tuple>,
+        /// The relationships that wait for a schema.
+        tuples: Vec<Tuple>,
+        /// What is wrong with one of them.
+        reason: String,
+    },
+}
+
+impl RowUpdate {
+    /// Whether the row gives relationships although it is not applied.
+    #[must_use]
+    pub fn is_partial(&self) -> bool {
+        matches!(self, Self::FailsInPart { .. } | Self::UnacceptedInPart { .. })
+    }
+
+    /// All relationships in it, accepted or not.
+    pub fn tuples(&self) -> impl Iterator<Item = &Tuple> {
+        let [first, second]: [&[Tuple]; 2] = match self {
+            Self::Gives(tuples) | Self::Unaccepted { tuples, .. } | Self::FailsInPart { given: tuples, .. } => {
+                [tuples.as_slice(), &[]]
+            }
+            Self::UnacceptedInPart { given, tuples, .. } => [given.as_slice(), tuples.as_slice()],
+            Self::Gone | Self::Waits { .. } | Self::Fails { .. } => [&[], &[]],
+        };
+        first.iter().chain(second)
+    }
+}
+
+/// A change to a source that brings no rows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeSource {
+    /// The store to change.
+    pub store: StoreId,
+    /// The source.
+    pub source: SourceName,
+    /// The change.
+    pub change: SourceChange,
+}
+
+/// The changes to a source.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SourceChange {
+    /// Add the source if it does not exist; from now on it owns these relations.
+    Register {
+        /// All relations that the source owns.
+        relations: BTreeSet<TypeRelation>,
+    },
+    /// Make a connector its holder.
+    Open(OpenSource),
+    /// End the session of the holder.
+    Release(SourceLeaseToken),
+    /// Begin a reconcile: rows that are not sent again from now on are to be removed.
+    BeginReconcile {
+        /// The session of the sender.
+        session: SourceLeaseToken,
+        /// The new read position, whatever was stored before.
+        position: Vec<u8>,
+    },
+    /// Start removing the rows that were not sent again.
+    StartSweep {
+        /// The session of the sender.
+        session: SourceLeaseToken,
+        /// Refuse if more than this share of the rows would be removed, in hundredths of a percent.
+        share: u32,
+    },
+    /// Allow the sweep of this reconcile to remove any number of rows.
+    ConfirmSweep,
+    /// Remove some of the rows that were not sent again.
+    Sweep(SweepStep),
+    /// Try rows again.
+    Retry {
+        /// The schema that the relationships of the accepted rows were validated against.
+        schema_revision: Revision,
+        /// The rows whose relationships that schema accepts.
+        accepted: Vec<RowName>,
+        /// Whether all rows that wait for a schema were validated against that schema.
+        all: bool,
+        /// Failed rows that the connector should send again.
+        handed_back: Vec<RowName>,
+    },
+    /// Forget versions of deleted rows.
+    Forget {
+        /// The rows.
+        rows: Vec<RowName>,
+    },
+    /// Start removing the source: accept no more rows from it.
+    Remove {
+        /// Whether the relationships that it gave remain.
+        keep: bool,
+    },
+    /// Remove some of the data of the source, and with the last step the source itself.
+    RemoveStep {
+        /// Rows.
+        rows: Vec<RowName>,
+        /// The source's other keys in the key-value table.
+        others: Vec<Vec<u8>>,
+        /// Whether this is the last step: nothing else was found.
+        last: bool,
+    },
+}
+
+/// A connector's request to hold a source.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenSource {
+    /// The epoch that the connector saw; apply refuses if the current one differs.
+    pub replaces: u64,
+    /// The name that the holder chose.
+    pub holder: String,
+    /// How long the holder may be silent.
+    pub hold_ms: u64,
+    /// The digest of its mapping.
+    pub mapping: Vec<u8>,
+    /// The lineage of the source.
+    pub lineage: String,
+    /// The lineage of this cluster.
+    pub cluster: Lineage,
+    /// The relations that its mapping gives.
+    pub relations: BTreeSet<TypeRelation>,
+}
+
+/// A part of the rows that were not sent again. Apply checks each row, and leaves those that were sent since.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SweepStep {
+    /// The session of the sender.
+    pub session: SourceLeaseToken,
+    /// The version as of which the rows are gone.
+    pub version: u64,
+    /// Rows.
+    pub rows: Vec<RowName>,
+    /// Relationships that no row gives.
+    pub strays: Vec<TupleKey>,
+    /// Whether this is the last step: nothing else was found.
+    pub last: bool,
+}
+
+/// The result of a command.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct SourceReport {
+    /// The number of changed rows.
+    pub rows: u64,
+    /// The number of ignored rows, whose stored state was newer.
+    pub outdated: u64,
+    /// The number of relationships removed because no row gives them.
+    pub strays: u64,
+    /// Whether the command has completed its task: the source was added, reconciled, or removed.
+    pub finished: bool,
+    /// The source's epoch.
+    pub epoch: u64,
+    /// The source's counts after the command.
+    pub counts: SourceCounts,
+    /// The schema against which all rows that wait for a schema were validated.
+    pub validated_by: Option<Revision>,
+}
+
+/// Why a command about a source is refused. Nothing was changed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SourceRefusal {
+    /// No source has this name.
+    Unknown,
+    /// Another session holds the source, or the source is being removed.
+    Lost(SourceLeaseToken),
+    /// Another read position is stored.
+    Elsewhere {
+        /// The stored position.
+        position: Vec<u8>,
+        /// The entry that stored it.
+        stored_at: Revision,
+    },
+    /// The source must be reconciled first.
+    ReconcileDue {
+        /// The reasons.
+        reasons: BTreeSet<ReconcileReason>,
+    },
+    /// The source would exceed a limit.
+    Full {
+        /// What is limited.
+        what: SourceBound,
+        /// The limit.
+        limit: u64,
+    },
+    /// The source does not own a relation that it would write.
+    NotOwned {
+        /// The relation.
+        relation: TypeRelation,
+    },
+    /// Another source owns a relation.
+    OwnedBy {
+        /// The relation.
+        relation: TypeRelation,
+        /// The owner.
+        source: SourceName,
+    },
+    /// The limit on sources, in all stores together, is reached.
+    TooMany {
+        /// The limit.
+        limit: u64,
+    },
+    /// More rows would be removed than the command allows.
+    WouldSweep {
+        /// The number of rows that would be removed.
+        rows: u64,
+        /// The number of all rows.
+        of_rows: u64,
+    },
+    /// No reconcile is under way.
+    NoReconcile,
+}
+
+/// What a source has a limited number of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SourceBound {
+    /// Rows that wait.
+    Parked,
+    /// Rows that failed.
+    Dead,
+    /// Deleted rows whose versions are kept.
+    Tombstones,
+}
+
+/// Why rows or changes are refused.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ChangeRefusal {
+    /// The source refuses them.
+    Source(SourceRefusal),
+    /// The active schema is not the one that the relationships were validated against.
+    SchemaChanged {
+        /// The active schema.
+        current: Option<Revision>,
+    },
+}
+
+impl Proposal for Ingest {
+    type Effect = SourceReport;
+    type Refusal = ChangeRefusal;
+
+    fn read(outcome: &Outcome) -> Option<Result<SourceReport, ChangeRefusal>> {
+        read(outcome)
+    }
+}
+
+impl Proposal for ChangeSource {
+    type Effect = SourceReport;
+    type Refusal = ChangeRefusal;
+
+    fn read(outcome: &Outcome) -> Option<Result<SourceReport, ChangeRefusal>> {
+        read(outcome)
+    }
+}
+
+fn read(outcome: &Outcome) -> Option<Result<SourceReport, ChangeRefusal>> {
+    match outcome {
+        Outcome::SourceChanged(report) => Some(Ok(report.clone())),
+        Outcome::Refused(Refusal::Source(refusal)) => Some(Err(ChangeRefusal::Source(refusal.clone()))),
+        Outcome::Refused(Refusal::SchemaChanged { current }) => {
+            Some(Err(ChangeRefusal::SchemaChanged { current: *current }))
+        }
+        _ => None,
+    }
+}

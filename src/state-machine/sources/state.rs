@@ -1,0 +1,388 @@
+//! The state of a source, without its rows. Its health and a summary of all sources, for operators, follow from that state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use quorate_core::model::{Revision, RowName, SourceFindings, SourceName, StoreId, TimestampMs, TypeRelation};
+use quorate_storage::store::{KeyValues, StateStore, StoreError};
+use serde::{Deserialize, Serialize};
+
+use super::super::codec;
+use super::keys::SourceKey;
+use super::{Row, RowState, keys};
+use crate::{Lineage, SourceTable};
+
+/// A relation that a source owns.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnedRelation {
+    /// The relation.
+    pub relation: TypeRelation,
+    /// The entry since which the source owns it. Relationships written before are not the source's.
+    pub since: Revision,
+    /// Whether a reconcile has removed the relationships written before.
+    pub settled: bool,
+    /// Whether the source gives up the relation when the next reconcile ends.
+    pub leaving: bool,
+}
+
+/// Why a source must be reconciled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum ReconcileReason {
+    /// The source was never read.
+    New,
+    /// Its mapping or its relations have changed.
+    MappingChanged,
+    /// The connector reads from another origin than before, whose versions cannot be compared with the previous ones.
+    SourceChanged,
+    /// The cluster may lack data that the source does not send again.
+    ClusterRestored,
+}
+
+/// Proves that a holder still holds its source.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct SourceLeaseToken {
+    /// Increases whenever a connector opens the source.
+    pub epoch: u64,
+    /// The name that the holder chose.
+    pub holder: String,
+}
+
+/// A connector's report about itself.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct SourceProgress {
+    /// The position in words.
+    pub position: String,
+    /// When the source committed what was read last.
+    pub committed_at: Option<TimestampMs>,
+    /// The size of the unread part of its log.
+    pub behind: u64,
+    /// The problem that stops the connector; empty if there is none.
+    pub trouble: String,
+}
+
+/// The phase of a reconcile.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    /// No reconcile is due.
+    Settled,
+    /// A reconcile must begin.
+    Due,
+    /// Rows are sent again.
+    Sending,
+    /// Rows that were not sent again are removed.
+    Sweeping,
+}
+
+/// The counts of a source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct SourceCounts {
+    /// Rows that are applied.
+    pub applied: u64,
+    /// Rows that wait for a schema.
+    pub unaccepted: u64,
+    /// Rows that wait for another row.
+    pub waiting: u64,
+    /// Rows that failed.
+    pub failed: u64,
+    /// Failed rows that the connector should send again.
+    pub retried: u64,
+    /// Deleted rows whose versions are kept.
+    pub gone: u64,
+    /// Rows that were not sent since the reconcile began, without deleted ones.
+    pub unsent: u64,
+    /// Relationships that several rows give.
+    pub shared: u64,
+}
+
+impl SourceCounts {
+    /// The number of rows that exist in the source.
+    #[must_use]
+    pub fn rows(&self) -> u64 {
+        self.applied + self.unapplied()
+    }
+
+    /// The number of existing rows that are not applied.
+    #[must_use]
+    pub fn unapplied(&self) -> u64 {
+        self.unaccepted + self.waiting + self.failed + self.retried
+    }
+
+    /// The count that includes rows in this state.
+    pub(crate) fn of(&mut self, state: &RowState) -> &mut u64 {
+        match state {
+            RowState::Applied(_) => &mut self.applied,
+            RowState::Unaccepted { .. } => &mut self.unaccepted,
+            RowState::Waits { .. } => &mut self.waiting,
+            RowState::Failed { .. } => &mut self.failed,
+            RowState::Retried { .. } => &mut self.retried,
+            RowState::Gone { .. } => &mut self.gone,
+        }
+    }
+}
+
+/// The stored state of a source.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceState {
+    /// The number in the source's keys in the key-value table: the index of the entry that registered the source.
+    pub number: u64,
+    /// The relations that it owns, sorted.
+    pub relations: Vec<OwnedRelation>,
+    /// Set while the source is being removed: whether its relationships remain.
+    pub removing: Option<bool>,
+    /// The current or last session.
+    pub session: SourceLeaseToken,
+    /// How long a holder may be silent.
+    pub hold_ms: u64,
+    /// When the session expires, by the cluster's time.
+    pub lapses_at: TimestampMs,
+    /// When the holder was last heard from.
+    pub heard_at: TimestampMs,
+    /// The digest of the mapping that gave its relationships.
+    pub mapping: Vec<u8>,
+    /// The lineage of the source itself.
+    pub lineage: String,
+    /// The lineage of the cluster that it was last opened in.
+    pub cluster: Lineage,
+    /// The read position.
+    pub position: Vec<u8>,
+    /// The entry that stored the position.
+    pub stored_at: Revision,
+    /// The version up to which all changes are stored, and the entry since which that is so.
+    pub complete_to: (u64, Revision),
+    /// The source repeats nothing below this version.
+    pub settled_below: u64,
+    /// The last report of its connector.
+    pub progress: SourceProgress,
+    /// The number of reconciles that have begun.
+    pub round: u64,
+    /// Versions of rows that were sent before this round cannot be compared.
+    pub comparable_since: u64,
+    /// The phase of the reconcile.
+    pub phase: Phase,
+    /// The reasons for the reconcile.
+    pub reasons: BTreeSet<ReconcileReason>,
+    /// Whether the reconcile may remove any number of rows.
+    pub confirmed: bool,
+    /// The counts of its rows.
+    pub counts: SourceCounts,
+    /// The schema against which all rows that wait for a schema were validated.
+    pub validated_by: Option<Revision>,
+}
+
+impl SourceState {
+    /// A new source, registered by the entry at `at`.
+    pub fn new(at: Revision) -> Self {
+        Self {
+            number: at.index(),
+            relations: Vec::new(),
+            removing: None,
+            session: SourceLeaseToken::default(),
+            hold_ms: 0,
+            lapses_at: TimestampMs(0),
+            heard_at: TimestampMs(0),
+            mapping: Vec::new(),
+            lineage: String::new(),
+            cluster: Lineage::NONE,
+            position: Vec::new(),
+            stored_at: at,
+            complete_to: (0, at),
+            settled_below: 0,
+            progress: SourceProgress::default(),
+            round: 0,
+            comparable_since: 0,
+            phase: Phase::Due,
+            reasons: BTreeSet::from([ReconcileReason::New]),
+            confirmed: false,
+            counts: SourceCounts::default(),
+            validated_by: None,
+        }
+    }
+
+    /// Encodes the state for the key-value table.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        codec::encode(self)
+    }
+
+    /// Decodes the result of [`SourceState::encode`].
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
+        codec::decode(bytes).map_err(|error| StoreError::Corrupt { place: "sources", what: error.to_string() })
+    }
+
+    /// Whether no older state of this row can arrive any more, so that its version need not be kept.
+    #[must_use]
+    pub fn is_settled(&self, row: &Row) -> bool {
+        row.version.number < self.settled_below || row.round < self.comparable_since
+    }
+
+    /// The relation, if the source owns it.
+    #[must_use]
+    pub fn owned(&self, object_type: &str, relation: &str) -> Option<&OwnedRelation> {
+        let place = |owned: &OwnedRelation| {
+            let TypeRelation { object_type: of, relation: name } = &owned.relation;
+            (of.as_str(), name.as_str()).cmp(&(object_type, relation))
+        };
+        self.relations.binary_search_by(place).ok().map(|at| &self.relations[at])
+    }
+}
+
+/// Finds the source of this name.
+pub fn find_source(
+    key_values: &dyn KeyValues,
+    store: StoreId,
+    name: &SourceName,
+) -> Result<Option<SourceState>, StoreError> {
+    key_values.stored_value(store, &SourceKey::Source(name).key())?.map(|bytes| SourceState::decode(&bytes)).transpose()
+}
+
+/// Returns the sources of a store, sorted by name.
+pub fn sources(key_values: &dyn KeyValues, store: StoreId) -> Result<Vec<(SourceName, SourceState)>, StoreError> {
+    let (from, until) = keys::of_sources();
+    let mut found = Vec::new();
+    key_values.kept(store, &from, &until, &mut |key, value| {
+        found.push((key[1..].to_vec(), value.to_vec()));
+        ControlFlow::Continue(())
+    })?;
+    let corrupt = |what: String| StoreError::Corrupt { place: "sources", what };
+    let read = |(name, value): (Vec<u8>, Vec<u8>)| {
+        let name = std::str::from_utf8(&name).map_err(|error| corrupt(error.to_string()))?;
+        let name = SourceName::new(name).map_err(|error| corrupt(error.to_string()))?;
+        Ok((name, SourceState::decode(&value)?))
+    };
+    found.into_iter().map(read).collect()
+}
+
+/// Returns at most `max_count` rows that were deleted before `until`, the oldest deletions first.
+pub fn tombstones(
+    source_rows: keys::SourceRows<'_>,
+    until: TimestampMs,
+    max_count: usize,
+) -> Result<Vec<RowName>, StoreError> {
+    keys::deleted_before(source_rows, until, max_count)
+}
+
+// The status of a source, for operators.
+
+/// The status of a source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum SourceHealth {
+    /// A connector holds the source and reports no problem.
+    Held,
+    /// Nobody holds the source: the last connector released it.
+    Released,
+    /// The last connector ended without releasing the source.
+    Silent,
+    /// The last connector reported a problem that stops it.
+    Troubled,
+}
+
+impl SourceHealth {
+    /// All statuses.
+    pub const ALL: [Self; 4] = [Self::Held, Self::Released, Self::Silent, Self::Troubled];
+
+    /// The name in metrics.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Held => "held",
+            Self::Released => "released",
+            Self::Silent => "silent",
+            Self::Troubled => "troubled",
+        }
+    }
+}
+
+impl SourceState {
+    /// What the connector found out about the source.
+    #[must_use]
+    pub fn findings(&self) -> SourceFindings {
+        let found = SourceFindings::of(&self.position);
+        let asks = self.phase == Phase::Sending && !self.confirmed;
+        SourceFindings { unconfirmed: if asks { found.unconfirmed } else { 0 }, ..found }
+    }
+
+    /// Whether a connector holds the source at this time.
+    #[must_use]
+    pub fn is_held(&self, now: TimestampMs) -> bool {
+        self.lapses_at > now
+    }
+
+    /// The status at this time.
+    #[must_use]
+    pub fn health(&self, now: TimestampMs) -> SourceHealth {
+        if !self.progress.trouble.is_empty() {
+            SourceHealth::Troubled
+        } else if self.is_held(now) {
+            SourceHealth::Held
+        } else if self.session.holder.is_empty() {
+            SourceHealth::Released
+        } else {
+            SourceHealth::Silent
+        }
+    }
+}
+
+/// The sources of all stores together.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct SourceSummary {
+    /// The number of sources by status.
+    pub health: BTreeMap<SourceHealth, u64>,
+    /// What the connectors found, added up; `compared_at` is that of the source that was not compared for the longest time.
+    pub findings: SourceFindings,
+}
+
+impl SourceSummary {
+    fn add(&mut self, state: &SourceState, now: TimestampMs) {
+        *self.health.entry(state.health(now)).or_default() += 1;
+        let SourceFindings { compared_at, compared_rows, differences, unconfirmed, incomplete } = state.findings();
+        let all = &mut self.findings;
+        let times = [all.compared_at, compared_at].into_iter().filter(|at| *at > 0);
+        all.compared_at = times.min().unwrap_or_default();
+        all.compared_rows = all.compared_rows.saturating_add(compared_rows);
+        all.differences = all.differences.saturating_add(differences);
+        all.unconfirmed = all.unconfirmed.saturating_add(unconfirmed);
+        all.incomplete |= incomplete;
+    }
+
+    /// Reads all sources.
+    pub fn read(store: &dyn StateStore, now: TimestampMs) -> Result<Self, StoreError> {
+        let mut found = Self::default();
+        for (of, source) in SourceTable::read(store)?.sources() {
+            if let Some(state) = find_source(store, of, &source)? {
+                found.add(&state, now);
+            }
+        }
+        Ok(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::model::Revision;
+
+    use super::*;
+    use crate::SourceLeaseToken;
+
+    #[test]
+    fn whoever_ended_without_a_word_is_told_from_whoever_stopped() {
+        let mut state = SourceState::new(Revision::new(1));
+        let health = |state: &SourceState| state.health(TimestampMs(1_000));
+        assert_eq!(health(&state), SourceHealth::Released, "nobody ever held it");
+        state.session = SourceLeaseToken { epoch: 1, holder: "one".into() };
+        state.lapses_at = TimestampMs(1_001);
+        assert_eq!(health(&state), SourceHealth::Held);
+        state.lapses_at = TimestampMs(1_000);
+        assert_eq!(health(&state), SourceHealth::Silent);
+        state.progress.trouble = "no connection".into();
+        assert_eq!(health(&state), SourceHealth::Troubled);
+
+        let mut all = SourceSummary::default();
+        state.phase = Phase::Sending;
+        for (compared_at, unconfirmed) in [(0, 1), (70, 0), (50, 2)] {
+            let findings = SourceFindings { compared_at, unconfirmed, ..SourceFindings::default() };
+            state.position = findings.within(b"{}".to_vec());
+            all.add(&state, TimestampMs(1_000));
+        }
+        assert_eq!((all.findings.compared_at, all.findings.unconfirmed), (50, 3), "the oldest one, and all that wait");
+        assert_eq!(all.health, BTreeMap::from([(SourceHealth::Troubled, 3)]));
+    }
+}

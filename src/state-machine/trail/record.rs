@@ -1,0 +1,133 @@
+//! The record of one change. Its relationships are in the changelog, and texts appear as digests, so records are small.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use quorate_core::model::{
+    Author, ModelUlid, Revision, RolloutShare, SourceName, StoreId, StoreName, StoreUlid, TimestampMs, TupleFilter,
+    text_hash,
+};
+use quorate_storage::store::{KeyValues, StoreError, trail};
+use serde::{Deserialize, Serialize};
+
+use crate::{CommandBody, NodeAddress, NodeId, codec};
+
+/// A change that took effect.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrailRecord {
+    /// The entry of the change before this one. By it a reader knows whether it has missed any.
+    pub previous: Revision,
+    /// The log's time.
+    pub time: TimestampMs,
+    /// Who asked for it.
+    pub author: Author,
+    /// The store that it is about.
+    pub store: Option<TrailStore>,
+    /// Whether the changelog of that store has a record of this entry.
+    pub is_in_changelog: bool,
+    /// What was done.
+    pub action: TrailAction,
+}
+
+/// A store, with the names that it had at a change: it may be gone when the record is read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrailStore {
+    /// Its number.
+    pub id: StoreId,
+    /// Its id and its name; `None` for the default store.
+    pub names: Option<(StoreUlid, StoreName)>,
+}
+
+/// What a change did. Variants are appended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TrailAction {
+    /// Tuples were changed by name.
+    Write,
+    /// Tuples that match this filter were removed.
+    Delete(Box<TupleFilter>),
+    /// Changes of the write at this entry were taken back.
+    Undo(Revision),
+    /// Expired tuples were removed.
+    Expire,
+    /// Rows of this source changed tuples.
+    Rows(SourceName),
+    /// A schema was activated, or a model added.
+    WriteSchema {
+        /// Its text.
+        text: SchemaDigest,
+        /// The id of a model.
+        model: Option<ModelUlid>,
+    },
+    /// A schema is kept beside the active one.
+    KeepSchema(SchemaDigest),
+    /// A shadow began.
+    StartShadow {
+        /// Its text.
+        text: SchemaDigest,
+        /// The share of the checks that are tried with it.
+        share: RolloutShare,
+    },
+    /// The assertions of this model were replaced.
+    WriteAssertions(ModelUlid),
+    /// A node got this id.
+    AdmitNode {
+        /// The id.
+        node_id: NodeId,
+        /// Its addresses.
+        address: NodeAddress,
+    },
+    /// The members changed.
+    Members {
+        /// The members before.
+        before: TrailMembers,
+        /// The members now.
+        after: TrailMembers,
+    },
+    /// A command without tuples and texts, as far as it had an effect.
+    Command(Box<CommandBody>),
+}
+
+/// The text of a schema.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SchemaDigest {
+    /// Its BLAKE3 hash.
+    pub hash: [u8; 32],
+    /// Its length.
+    pub bytes: u64,
+}
+
+impl SchemaDigest {
+    pub(crate) fn of(text: &str) -> Self {
+        Self { hash: text_hash(text), bytes: text.len() as u64 }
+    }
+}
+
+/// The members of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrailMembers {
+    /// All of them, with their addresses.
+    pub nodes: BTreeMap<NodeId, NodeAddress>,
+    /// Those that vote.
+    pub voters: BTreeSet<NodeId>,
+}
+
+impl TrailRecord {
+    /// The first `limit` records of the entries in `(after, through]`. `after` must not be below the oldest readable revision.
+    pub fn read(
+        key_values: &dyn KeyValues,
+        after: Revision,
+        through: Revision,
+        limit: usize,
+    ) -> Result<Vec<(Revision, Self)>, StoreError> {
+        let corrupt = |error: codec::CodecError| StoreError::Corrupt { place: "trail", what: error.to_string() };
+        let mut records = Vec::new();
+        trail::visit(key_values, after, through, |at, record| {
+            if records.len() >= limit {
+                return Ok(ControlFlow::Break(()));
+            }
+            records.push((at, codec::decode_large(record).map_err(corrupt)?));
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(records)
+    }
+}

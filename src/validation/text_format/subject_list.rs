@@ -1,0 +1,133 @@
+//! Lists of single subjects: one a line, a column of a table, or JSON objects with a `subject`, one a line.
+//!
+//! The other columns and fields are ignored: a list says only who is meant.
+
+use quorate_core::model::ObjectRef;
+use serde_json::Value;
+
+use super::fields::{FieldRules, RelationshipField, plain};
+use super::line_reader::{LineError, is_comment};
+use super::table::{Cells, DIVIDERS, is_rule, is_shortened};
+
+/// Where the rows of a table have their subject.
+struct Columns {
+    cells: Cells,
+    /// The column with the type, unless the other one has `type:id`.
+    of: Option<usize>,
+    id: usize,
+}
+
+impl Columns {
+    fn from_header(line: &str) -> Option<Self> {
+        // `subject:ann` and `user:id` are subjects, though their letters are those of a column.
+        let part = |name: &str| RelationshipField::named(&plain(name)).filter(|_| !name.contains(':'));
+        DIVIDERS.into_iter().find_map(|divider| {
+            let mut cells = Cells::new(divider);
+            let parts: Vec<Option<RelationshipField>> = cells.cut(line.as_bytes()).map(part).collect();
+            let place = |wanted| parts.iter().position(|part| *part == Some(wanted));
+            let (of, id) = match place(RelationshipField::Subject) {
+                Some(whole) => (None, whole),
+                None => (Some(place(RelationshipField::SubjectType)?), place(RelationshipField::SubjectId)?),
+            };
+            Some(Self { cells, of, id })
+        })
+    }
+
+    /// `None` for an empty row.
+    fn read(&mut self, line: &str, rules: FieldRules) -> Option<Result<ObjectRef, String>> {
+        let cells: Vec<&str> = self.cells.cut(line.as_bytes()).map(str::trim).collect();
+        let cell = |place: usize| cells.get(place).copied().unwrap_or_default();
+        cells.iter().any(|cell| !cell.is_empty()).then(|| match (self.of, cell(self.id)) {
+            (_, "") => Err("the subject is missing".to_owned()),
+            (_, id) if is_shortened(id) => Err(format!("{id:?} is a long number that a spreadsheet has shortened")),
+            (None, whole) => single(whole, rules),
+            (Some(of), id) => rules.object_of(cell(of), id),
+        })
+    }
+}
+
+const NOT_SINGLE: &str = "it must be a single object, such as user:tom";
+
+fn single(text: &str, rules: FieldRules) -> Result<ObjectRef, String> {
+    if text.contains('#') || text.ends_with(":*") { Err(format!("{text:?}: {NOT_SINGLE}")) } else { rules.object(text) }
+}
+
+/// Reads a line of a list without a header.
+fn line_of_list(text: &str, rules: FieldRules) -> Result<ObjectRef, String> {
+    if text.starts_with('{') {
+        let object: Value = serde_json::from_str(text).map_err(|_| "this is not a JSON object on one line")?;
+        return single(object["subject"].as_str().ok_or("the object has no `subject`")?, rules);
+    }
+    let text = text.strip_prefix("- ").unwrap_or(text);
+    let text = text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text);
+    // Whatever followed the id would become a part of it, and the subject would be somebody else.
+    if text.contains([',', ';', '\t']) {
+        return Err(format!("{text:?} has several cells; name the column `subject` in a first line"));
+    }
+    if text.contains(' ') {
+        return Err(format!(
+            "{text:?} has a space; if that is a part of the id, begin the file with the line `subject`"
+        ));
+    }
+    single(text, rules)
+}
+
+/// All subjects in `text`, each with its line.
+pub fn read(text: &str, rules: FieldRules) -> Result<Vec<(u64, ObjectRef)>, LineError> {
+    let mut lines = (1..).zip(text.lines()).filter(|(_, text)| !is_comment(text.trim()) && !is_rule(text)).peekable();
+    let mut columns = lines.peek().and_then(|(_, text)| Columns::from_header(text));
+    let rows = lines.skip(usize::from(columns.is_some())).filter_map(|(line, text)| {
+        let subject = match &mut columns {
+            Some(columns) => columns.read(text, rules)?,
+            None => line_of_list(text.trim(), rules),
+        };
+        Some(match subject {
+            Ok(subject) if subject.object_id.is_wildcard() => Err((line, NOT_SINGLE.to_owned())),
+            Ok(subject) => Ok((line, subject)),
+            Err(problem) => Err((line, problem)),
+        })
+    });
+    rows.collect::<Result<_, _>>().map_err(|(line, problem)| LineError::Record { line, problem })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn subjects(text: &str) -> Result<Vec<String>, String> {
+        let found = read(text, FieldRules::default()).map_err(|error| error.to_string())?;
+        Ok(found.into_iter().map(|(_, subject)| subject.to_string()).collect())
+    }
+
+    #[test]
+    fn lines_tables_and_json_say_the_same() {
+        for text in [
+            "user:id\nuser:bo@example.org",
+            "# leavers\n\n\"user:id\"\r\n- user:bo@example.org\r\n",
+            "Subject\nuser:id\nuser:bo@example.org\n",
+            "name;user;left\n\"Day; Ida\";user:id;May\n;;\nBo;user:bo@example.org\n",
+            "subject_id\tsubject_type\nid\tuser\nbo@example.org\tuser\n",
+            "{\"subject\":\"user:id\",\"reason\":\"left\"}\n{\"subject\":\"user:bo@example.org\"}\n",
+        ] {
+            assert_eq!(subjects(text).expect(text), ["user:id", "user:bo@example.org"], "{text}");
+        }
+    }
+
+    #[test]
+    fn what_could_name_somebody_else_is_refused_with_its_line() {
+        for (text, expected) in [
+            ("user:a\nuser:b,left", "line 2: \"user:b,left\" has several cells"),
+            ("user:a // left", "line 1: \"user:a // left\" has a space"),
+            ("user:a\n\ntom", "line 3: \"tom\" is not an object"),
+            ("group:eng#member", "a single object"),
+            ("user:*", "a single object"),
+            ("user_type,user_id\nuser,*", "line 2: it must be a single object"),
+            ("user_type,user_id\nuser,1.23457E+11", "has shortened"),
+            ("name,subject\nBo,", "line 2: the subject is missing"),
+            ("{\"user\":1}", "no `subject`"),
+        ] {
+            let error = subjects(text).expect_err(text);
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+}

@@ -1,0 +1,372 @@
+//! `quorate backup run`: the log follows the base, and any moment comes back, of the cluster or of one store.
+
+mod bucket;
+mod one_store;
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use quorate::consistency::Zookie;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::harness::wire::authzed::ZedToken;
+use crate::harness::{
+    Cluster, Fault, KEY, Load, Ran, SETTLE_LIMIT, Settings, binary, copy_folder, delete, eventually, exactly, filter,
+    fully, metric, put_back, run_at, run_command, touch,
+};
+
+const LIMIT: Duration = Duration::from_secs(90);
+const TOM: &str = "document:plan#viewer@user:tom";
+const ANN: &str = "document:plan#viewer@user:ann";
+
+/// A place for backups, with what commands need to reach it.
+struct Place {
+    home: TempDir,
+    address: String,
+    variables: Vec<(&'static str, String)>,
+}
+
+impl Place {
+    fn folder() -> Self {
+        let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+        Self { address: home.path().join("backups").display().to_string(), home, variables: Vec::new() }
+    }
+
+    fn command(&self, words: &[&str]) -> Command {
+        let mut command = binary();
+        command.args(words).envs(self.variables.iter().cloned());
+        command
+    }
+
+    /// Runs `quorate backup VERB PLACE`.
+    async fn backup(&self, verb: &str, more: &[&str]) -> Ran {
+        run_command(self.command(&[&["backup", verb, &self.address], more].concat()), LIMIT).await
+    }
+
+    async fn bases(&self) -> Vec<Value> {
+        let listed = self.backup("list", &["--json"]).await;
+        let mut bases: Vec<Value> = listed.out.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+        bases.sort_by_key(|base| base["log"]["from"].as_str().and_then(|time| time.parse::<jiff::Timestamp>().ok()));
+        bases
+    }
+
+    fn shipper(&self, cluster: &Cluster, more: &[&str]) -> Command {
+        let endpoints = Vec::from_iter(cluster.nodes.iter().map(|node| node.client_address.as_str())).join(",");
+        self.command(
+            &[&["backup", "run", "--to", &self.address, "--key", KEY, "--endpoint", &endpoints], more].concat(),
+        )
+    }
+
+    fn ship(&self, cluster: &Cluster, more: &[&str]) -> Shipper {
+        let log = self.home.path().join(format!("{:x}.log", rand::random::<u64>()));
+        let child =
+            self.shipper(cluster, more).stderr(File::create(&log).expect("writable")).spawn().expect("it starts");
+        Shipper { child, log }
+    }
+
+    async fn restore_to(&self, data: &Path, more: &[&str]) -> Ran {
+        let mut command = self.command(&[&["restore", "--json", "--from", &self.address], more].concat());
+        command.arg("--data-dir").arg(data);
+        run_command(command, LIMIT).await
+    }
+
+    /// Makes the first node one of a new cluster, and returns its documents and what the command said.
+    async fn restore(&self, cluster: &mut Cluster, more: &[&str]) -> (BTreeSet<String>, Value) {
+        cluster.nodes.iter_mut().filter(|node| node.runs()).for_each(|node| node.kill());
+        fs::remove_dir_all(&cluster.nodes[0].data).expect("it is there");
+        let restored = self.restore_to(&cluster.nodes[0].data, more).await;
+        assert_eq!(restored.code, Some(0), "{restored:?}");
+        cluster.nodes[0].start().await;
+        let client = cluster.client(0);
+        let read = eventually("a read", SETTLE_LIMIT, async || client.read(filter("document"), fully()).await).await;
+        (read.0.into_iter().collect(), restored.json())
+    }
+
+    /// The objects with the log of a base in a folder, in order.
+    fn segments(&self, base: &Value) -> Vec<PathBuf> {
+        let folder = Path::new(&self.address).join(base["name"].as_str().expect("a name")).join("log");
+        let all: BTreeSet<PathBuf> =
+            fs::read_dir(folder).expect("a log").map(|entry| entry.expect("readable").path()).collect();
+        all.into_iter().collect()
+    }
+}
+
+/// A running `quorate backup run`. Dropping it kills it.
+struct Shipper {
+    child: Child,
+    log: PathBuf,
+}
+
+impl Shipper {
+    fn said(&self) -> String {
+        fs::read_to_string(&self.log).expect("readable")
+    }
+
+    async fn says(&self, words: &str) {
+        eventually(words, LIMIT, async || Some(self.said()).filter(|said| !said.contains(words)).map_or(Ok(()), Err))
+            .await;
+    }
+
+    async fn stop(mut self) {
+        Fault::Terminate.inflict(self.child.id());
+        let status =
+            eventually("its end", LIMIT, async || self.child.try_wait().expect("a child").ok_or("it runs")).await;
+        assert!(status.success() && self.said().contains("has all up to"), "{}", self.said());
+    }
+}
+
+impl Drop for Shipper {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+fn index_of(token: &ZedToken) -> u64 {
+    Zookie::decode(&token.token).expect("a zookie").revision.index()
+}
+
+/// Waits until the cluster knows that its backup has the write.
+async fn shipped(cluster: &Cluster, node: usize, write: &ZedToken) {
+    eventually("the backup has the write", LIMIT, async || {
+        let backups = cluster.status(node).await.backups;
+        if backups.iter().any(|backup| backup.index >= index_of(write)) { Ok(()) } else { Err(backups) }
+    })
+    .await;
+}
+
+async fn write(cluster: &Cluster, node: usize, tuple: &str) -> ZedToken {
+    eventually("a write", SETTLE_LIMIT, async || cluster.client(node).write([touch(tuple)]).await).await
+}
+
+/// A time after all writes so far, and before all later ones.
+async fn now() -> String {
+    let millisecond = || jiff::Timestamp::now().as_millisecond();
+    let time = millisecond() + 1;
+    eventually("a later time", LIMIT, async || (millisecond() > time).then_some(()).ok_or(())).await;
+    jiff::Timestamp::from_millisecond(time).expect("a time").to_string()
+}
+
+fn set(tuples: &[&str]) -> BTreeSet<String> {
+    tuples.iter().map(ToString::to_string).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_state_comes_back_although_the_backup_and_the_leader_were_killed() {
+    let settings = Settings { snapshot_after_entries: Some(50), keep_entries: Some(1_000), ..Settings::default() };
+    let mut cluster = Cluster::form_with(3, settings).await;
+    let place = Place::folder();
+    let first = place.ship(&cluster, &[]);
+    first.says("wrote the base").await;
+    let second = place.ship(&cluster, &[]);
+    second.says("this one waits").await;
+
+    let mut load = Load::start(&cluster.clients(), 1);
+    load.progress(40).await;
+    let granted = write(&cluster, 0, TOM).await;
+    load.progress(40).await;
+    load.stop().await;
+    let documents = async |cluster: &Cluster, node: usize, at: &ZedToken| -> BTreeSet<String> {
+        let read = eventually("a read", SETTLE_LIMIT, async || {
+            cluster.client(node).read(filter("document"), exactly(at)).await
+        });
+        read.await.0.into_iter().collect()
+    };
+    let at_grant = documents(&cluster, 0, &granted).await;
+    let before = write(&cluster, 0, ANN).await;
+    let (noon, at_noon) = (now().await, documents(&cluster, 0, &before).await);
+    assert!(!second.said().contains("backing up"), "only one is active: {}", second.said());
+    drop(first);
+    let leader = cluster.leader().await;
+    cluster.nodes[leader].kill();
+    let others = cluster.others(&[leader]);
+    let other = cluster.leader_among(&others).await;
+    let revoked = cluster.client(other).write([delete(TOM)]).await.unwrap();
+    let at_end = documents(&cluster, other, &revoked).await;
+    shipped(&cluster, other, &revoked).await;
+    assert!(second.said().contains("going on after entry") && place.bases().await.len() == 1, "{}", second.said());
+    let status = run_at(&cluster, other, &["cluster", "status"]).await;
+    assert!(status.out.contains(&format!("backup to {}: up to index", place.address)), "{status:?}");
+    drop(second);
+
+    for more in [&[][..], &["--restore"]] {
+        let verified = place.backup("verify", more).await;
+        assert_eq!(verified.code, Some(0), "{verified:?}");
+    }
+    let (found, said) = place.restore(&mut cluster, &["--at", &granted.token]).await;
+    assert_eq!((found, said["index"].as_u64()), (at_grant, Some(index_of(&granted))));
+    let (found, said) = place.restore(&mut cluster, &["--at", &noon]).await;
+    let last_write: jiff::Timestamp = said["last_write"].as_str().unwrap().parse().unwrap();
+    assert!(found == at_noon && last_write <= noon.parse().unwrap(), "{said}");
+    for time in ["2020-01-01T00:00:00Z", "2200-01-01T00:00:00Z"] {
+        let refused = place.restore_to(&place.home.path().join("none"), &["--at", time]).await;
+        assert!(refused.code == Some(1) && refused.err.contains("no log of a continuous backup covers"), "{refused:?}");
+    }
+    assert!(at_end.contains(ANN) && !at_end.contains(TOM));
+    assert_eq!(place.restore(&mut cluster, &[]).await.0, at_end);
+
+    // The restored cluster goes on in the same place, and an empty one must not.
+    let again = place.ship(&cluster, &[]);
+    again.says("wrote the base").await;
+    let last = write(&cluster, 0, "document:new#viewer@user:max").await;
+    again.stop().await;
+    let empty = Cluster::form_beside(&cluster, 1).await;
+    let refused = run_command(place.shipper(&empty, &[]), LIMIT).await;
+    assert!(refused.code == Some(1) && refused.err.contains("was not restored from it"), "{refused:?}");
+    assert_eq!(empty.status(0).await.backups, []);
+    let (found, said) = place.restore(&mut cluster, &[]).await;
+    assert!(
+        found.contains("document:new#viewer@user:max") && said["index"].as_u64() >= Some(index_of(&last)),
+        "{said}"
+    );
+    assert_eq!(run_at(&cluster, 0, &["backup", "forget", "s3://other"]).await.code, Some(1));
+    assert_eq!(run_at(&cluster, 0, &["backup", "forget", &place.address]).await.code, Some(0));
+    assert_eq!(cluster.status(0).await.backups, []);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_that_has_moved_on_or_back_gets_a_new_base() {
+    let mut cluster =
+        Cluster::form_with(1, Settings { flags: vec!["--metrics-listen=127.0.0.1:0".into()], ..Settings::default() })
+            .await;
+    let place = Place::folder();
+    let shipper = place.ship(&cluster, &[]);
+    shipper.says("wrote the base").await;
+    shipped(&cluster, 0, &write(&cluster, 0, TOM).await).await;
+    let lag = metric(&cluster.nodes[0], &format!("quorate_backup_lag_seconds{{place=\"{}\"}}", place.address)).await;
+    assert!(lag < 120.0, "{lag}");
+
+    // A node keeps the log for a backup that is held up.
+    Fault::Pause.inflict(shipper.child.id());
+    let meanwhile = write(&cluster, 0, "document:other#viewer@user:tom").await;
+    cluster.client(0).snapshot().await.unwrap();
+    Fault::Resume.inflict(shipper.child.id());
+    shipped(&cluster, 0, &meanwhile).await;
+    shipper.stop().await;
+    assert_eq!(place.bases().await.len(), 1);
+
+    // But not beyond its restart.
+    let image = place.home.path().join("image");
+    cluster.nodes[0].stop().await;
+    copy_folder(&cluster.nodes[0].data, &image);
+    cluster.nodes[0].start().await;
+    write(&cluster, 0, ANN).await;
+    let in_gap = now().await;
+    cluster.client(0).snapshot().await.unwrap();
+    let shipper = place.ship(&cluster, &[]);
+    shipper.says("no longer has the next one").await;
+    shipper.says("wrote the base").await;
+    shipper.stop().await;
+    let listed = place.backup("list", &[]).await;
+    assert!(place.bases().await[1]["log"]["gap_before"].is_object() && listed.out.contains("\ngap "), "{listed:?}");
+    assert_eq!(place.restore_to(&place.home.path().join("none"), &["--at", &in_gap]).await.code, Some(1));
+
+    // The volume goes back, and the cluster uses the same indexes for other writes.
+    let shipped_index = cluster.status(0).await.applied_index;
+    cluster.nodes[0].kill();
+    put_back(&image, &cluster.nodes[0].data);
+    cluster.nodes[0].start().await;
+    while index_of(&write(&cluster, 0, "document:other#viewer@user:tom").await) <= shipped_index {}
+    cluster.client(0).write([delete(TOM)]).await.unwrap();
+    let shipper = place.ship(&cluster, &[]);
+    shipper.says("has another history").await;
+    shipper.says("wrote the base").await;
+    shipper.stop().await;
+    assert_eq!(place.restore(&mut cluster, &[]).await.0, set(&["document:other#viewer@user:tom"]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn old_bases_go_and_the_rest_has_no_gap() {
+    let mut cluster = Cluster::form(1).await;
+    let place = Place::folder();
+    let shipper = place.ship(&cluster, &["--keep", "4s", "--base-every", "2s"]);
+    shipper.says("wrote the base").await;
+    write(&cluster, 0, TOM).await;
+    shipper.says("removed ").await;
+    shipper.stop().await;
+    let bases = place.bases().await;
+    assert!(bases.len() >= 3 && bases.iter().all(|base| base["log"]["gap_before"].is_null()), "{bases:?}");
+    assert_eq!(place.restore(&mut cluster, &[]).await.0, set(&[TOM]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_that_lacks_something_is_not_taken_for_whole() {
+    let mut cluster = Cluster::form(1).await;
+    let place = Place::folder();
+    let shipper = place.ship(&cluster, &[]);
+    shipper.says("wrote the base").await;
+    for tuple in [TOM, ANN] {
+        shipped(&cluster, 0, &write(&cluster, 0, tuple).await).await;
+    }
+    shipper.stop().await;
+    let segments = place.segments(&place.bases().await[0]);
+    let fails = async |words: &str| {
+        let data = place.home.path().join("none");
+        for ran in [place.backup("verify", &["--restore"]).await, place.restore_to(&data, &[]).await] {
+            assert!(ran.code == Some(1) && ran.err.contains(words), "{words}: {ran:?}");
+        }
+    };
+    let whole = fs::read(&segments[0]).unwrap();
+    fs::write(&segments[0], [&whole[1..], b"!"].concat()).unwrap();
+    fails("does not match its hash").await;
+    assert_eq!(place.backup("verify", &[]).await.code, Some(1));
+    fs::remove_file(&segments[0]).unwrap();
+    fails("lacks the entries after").await;
+    assert_eq!(place.backup("verify", &[]).await.code, Some(1));
+    fs::write(&segments[0], whole).unwrap();
+
+    cluster.nodes[0].stop().await;
+    cluster.nodes[0].variables.push(("QUORATE_MUTANT", "backup-skips-entry".into()));
+    cluster.nodes[0].start().await;
+    let shipper = place.ship(&cluster, &[]);
+    shipper.says("going on").await;
+    for _ in 0..60 {
+        write(&cluster, 0, TOM).await;
+    }
+    shipper.stop().await;
+    fails("is missing").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn below_its_level_it_says_what_to_do() {
+    let cluster = Cluster::form_each(1, Settings::default(), |_, node| node.max_level = Some(11)).await;
+    let refused = run_command(Place::folder().shipper(&cluster, &[]), LIMIT).await;
+    assert!(refused.code == Some(1) && refused.err.contains("quorate cluster upgrade"), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_base_does_not_give_way_to_the_one_before() {
+    let cluster = Cluster::form(1).await;
+    let place = Place::folder();
+    let shipper = place.ship(&cluster, &["--base-every", "1s"]);
+    eventually("two bases", LIMIT, async || {
+        (shipper.said().matches("wrote the base").count() > 1).then_some(()).ok_or("not yet")
+    })
+    .await;
+    shipper.stop().await;
+    let shipper = place.ship(&cluster, &[]);
+    shipper.says("going on").await;
+    for tuple in [TOM, ANN] {
+        shipped(&cluster, 0, &write(&cluster, 0, tuple).await).await;
+    }
+    shipper.stop().await;
+    let segments = place.segments(place.bases().await.last().expect("a base"));
+    let (last, earlier) = segments.split_last().expect("a log");
+    let is_refused = async || {
+        let ran = place.restore_to(&place.home.path().join("none"), &[]).await;
+        assert!(ran.code == Some(1) && ran.err.contains("lacks the entries after"), "{ran:?}");
+    };
+    earlier.iter().for_each(|segment| fs::remove_file(segment).unwrap());
+    is_refused().await;
+
+    // An hour later, and without its manifest.
+    let mut parts = Vec::from_iter(last.file_name().unwrap().to_str().unwrap().split('-').map(str::to_owned));
+    parts[4] = (parts[4].parse::<u64>().unwrap() + 3_600_000).to_string();
+    fs::rename(last, last.with_file_name(parts.join("-"))).unwrap();
+    fs::remove_file(last.parent().unwrap().with_file_name("manifest")).unwrap();
+    is_refused().await;
+}

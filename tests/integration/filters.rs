@@ -1,0 +1,146 @@
+//! Filters as users meet them: the command, JSON, stores of both languages, and what applies to them as to a lookup.
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::harness::{Cluster, KEY, Settings, run_at, touch};
+use crate::key_bindings::{create, http};
+
+const PATH: &str = "/quorate/v1/permissions/filter";
+const SCHEMA: &str = "definition user {}
+definition folder { relation viewer: user }
+definition document {
+    relation parent: folder
+    relation owner: user
+    relation banned: user
+    permission view = (owner + parent->viewer) - banned
+}";
+const TUPLES: [&str; 5] = [
+    "folder:f#viewer@user:ann",
+    "folder:g#viewer@user:ann",
+    "document:a#parent@folder:f",
+    "document:b#parent@folder:f",
+    "document:b#banned@user:ann",
+];
+
+async fn cluster(flags: Vec<String>) -> Cluster {
+    let cluster = Cluster::form_with(1, Settings { gateway: true, flags, ..Settings::default() }).await;
+    cluster.client(0).write_schema(SCHEMA).await.expect("valid");
+    cluster.client(0).write(TUPLES.map(touch)).await.expect("valid");
+    cluster
+}
+
+/// What a command prints; it must end with `code`.
+async fn said(cluster: &Cluster, code: i32, command: &str) -> String {
+    let ran = run_at(cluster, 0, &command.split(' ').collect::<Vec<_>>()).await;
+    assert_eq!(ran.code, Some(code), "{command}: {ran:#?}");
+    ran.out + &ran.err
+}
+
+fn request(columns: &[&str]) -> Value {
+    let subject = json!({ "object": { "objectType": "user", "objectId": "ann" } });
+    json!({ "resourceObjectType": "document", "permission": "view", "subject": subject, "columns": columns })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_command_prints_each_form_until_the_subject_is_suspended() {
+    let cluster = cluster(Vec::new()).await;
+    let filter = async |code, flags: &str| {
+        said(&cluster, code, &format!("permission filter document view user:ann --consistency full{flags}")).await
+    };
+    assert_eq!(filter(0, "").await, "id = \"a\"\n");
+    assert_eq!(
+        filter(0, " --columns parent,owner").await,
+        "(owner = \"ann\" or parent in (\"f\", \"g\")) and not id = \"b\"\n"
+    );
+    assert_eq!(
+        filter(0, " --columns parent=d.folder --id-column d.key --format postgresql --native-ids").await,
+        "(\"d\".\"folder\" = ANY($1) AND \"d\".\"key\" <> ALL($2))\n{\"f\",\"g\"}\n{\"b\"}\n"
+    );
+    assert_eq!(filter(0, " --format elasticsearch").await, "{\"terms\":{\"_id\":[\"a\"]}}\n");
+    assert!(filter(1, " --columns view").await.contains("cannot be a column"));
+    let printed: Value = serde_json::from_str(&filter(0, " --columns parent --json").await).expect("JSON");
+    let (_, served) = http(&cluster.nodes[0].gateway_address(), KEY, PATH, &request(&["parent"]));
+    assert_eq!(printed["filter"], serde_json::from_str::<Value>(&served).expect("JSON")["filter"]);
+
+    let zookie = printed["zookie"].as_str().expect("a zookie");
+    said(&cluster, 0, "subject suspend user:ann --reason stolen").await;
+    assert_eq!(filter(0, " --columns parent").await, "never\n");
+    let mut earlier = request(&[]);
+    earlier["consistency"] = json!({ "atExactSnapshot": { "token": zookie } });
+    assert!(http(&cluster.nodes[0].gateway_address(), KEY, PATH, &earlier).1.contains("is suspended since"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_and_floors_count_for_the_parents_that_a_filter_lists() {
+    let home = TempDir::new().expect("a folder");
+    let (file, log) = (home.path().join("keys.toml"), home.path().join("audit.log"));
+    let documents = create(&file, "docs --scope read --only-type document").await;
+    let writer = create(&file, "writer --scope write").await;
+    let flags = ["--key-file", file.to_str().expect("text"), "--audit-file", log.to_str().expect("text")];
+    let cluster = cluster(flags.map(str::to_owned).to_vec()).await;
+    let ask = |key: &str, body: &Value| http(&cluster.nodes[0].gateway_address(), key, PATH, body);
+    assert_eq!(ask(&documents, &request(&["owner"])).0, 200);
+    let (status, refused) = ask(&documents, &request(&["parent"]));
+    assert!(status == 403 && refused.contains("about folder"), "{refused}");
+    assert_eq!((ask(&writer, &request(&[])).0, ask("", &request(&[])).0), (403, 401));
+
+    said(&cluster, 0, "floor set folder=fully-consistent").await;
+    let now: Value = serde_json::from_str(&ask(KEY, &request(&["parent"])).1).expect("JSON");
+    for (columns, expected) in [(["owner"], "KIND_CONDITIONAL"), (["parent"], "`folder` have the floor")] {
+        let mut exact = request(&columns);
+        exact["consistency"] = json!({ "atExactSnapshot": now["filteredAt"] });
+        let (_, answer) = ask(KEY, &exact);
+        assert!(answer.contains(expected), "{answer}");
+    }
+    let is_logged =
+        |line: &str| line.contains("FilterResources") && line.contains("refused") && line.contains("\"docs\"");
+    crate::harness::eventually("the refusal is logged", crate::harness::SETTLE_LIMIT, async || {
+        std::fs::read_to_string(&log).unwrap_or_default().lines().any(is_logged).then_some(()).ok_or("no line")
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn under_a_rollout_by_resource_a_row_must_pass_both_versions() {
+    let cluster = cluster(Vec::new()).await;
+    let home = TempDir::new().expect("a folder");
+    let file = home.path().join("next.zed");
+    std::fs::write(&file, SCHEMA.replace("owner + parent->viewer", "owner")).expect("writable");
+    let kept: Value =
+        serde_json::from_str(&said(&cluster, 0, &format!("schema write --candidate {} --json", file.display())).await)
+            .expect("JSON");
+    let version = kept["version"].as_str().expect("a version");
+    said(&cluster, 0, &format!("schema rollout start {version} --by resource --share 50%")).await;
+    let answer =
+        said(&cluster, 0, "permission filter document view user:ann --columns owner,parent --consistency full").await;
+    assert!(answer.contains("and owner = \"ann\"") && answer.contains("rows may be left out"), "{answer}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_with_a_model_has_filters_too() {
+    let cluster = cluster(Vec::new()).await;
+    let post = |path: &str, body: Value| {
+        let (status, answer) = http(&cluster.nodes[0].gateway_address(), KEY, path, &body);
+        assert!(status < 300, "{answer}");
+        serde_json::from_str::<Value>(&answer).expect("JSON")
+    };
+    let store = format!("/stores/{}", post("/stores", json!({ "name": "fga" }))["id"].as_str().expect("an id"));
+    let takes = |of| json!({ "directly_related_user_types": [{ "type": of }] });
+    let inherited = json!({ "tupleset": { "relation": "parent" }, "computedUserset": { "relation": "view" } });
+    let types = json!([
+        { "type": "user" },
+        { "type": "folder", "relations": { "view": { "this": {} } }, "metadata": { "relations": { "view": takes("user") } } },
+        {
+            "type": "document",
+            "relations": { "parent": { "this": {} }, "view": { "tupleToUserset": inherited } },
+            "metadata": { "relations": { "parent": takes("folder") } },
+        },
+    ]);
+    post(&format!("{store}/authorization-models"), json!({ "schema_version": "1.1", "type_definitions": types }));
+    let tuple = json!({ "user": "user:ann@example.com", "relation": "view", "object": "folder:a.b" });
+    post(&format!("{store}/write"), json!({ "writes": { "tuple_keys": [tuple] } }));
+    let command =
+        "permission filter document view user:ann@example.com --columns parent --store fga --consistency full";
+    assert_eq!(said(&cluster, 0, command).await, "parent = \"a.b\"\n");
+}
