@@ -159,22 +159,29 @@ fn list_by(
 ) -> Result<Vec<StoreRecord>, StoreError> {
     let mut options = ReadOptions::default();
     options.set_iterate_upper_bound([kind + 1]);
-    // One snapshot for names and records.
-    let snapshot = generation.db().snapshot();
-    let mut iterator = snapshot.raw_iterator_cf_opt(generation.handle(Family::Meta), options);
+    // One iterator for names and records, which sort before them, so that both are of one state. A snapshot of the engine would
+    // do that too, but its release makes the engine rewrite files of all families that nothing else would touch.
+    let mut iterator = generation.db().raw_iterator_cf_opt(generation.handle(Family::Meta), options);
     // No name has a NUL byte, and all ids have the same length, so this is the next possible key after `after`.
     iterator.seek(after.map_or_else(|| vec![kind], |after| key(kind, &[after, &[0]].concat())));
-    let mut found = Vec::new();
-    while found.len() < max_count
+    let mut stores = Vec::new();
+    while stores.len() < max_count
         && let Some(number) = iterator.value()
     {
-        let store = decode_number(number)?;
-        let value = snapshot.get_cf(generation.handle(Family::Meta), numbered(BY_NUMBER, store)).map_err(engine)?;
-        found.push(decode(store, &value.ok_or_else(|| corrupt(format!("store {store} has a name and no record")))?)?);
+        stores.push(decode_number(number)?);
         iterator.next();
     }
     iterator.status().map_err(engine)?;
-    Ok(found)
+    let record = |store| {
+        let place = numbered(BY_NUMBER, store);
+        iterator.seek(&place);
+        iterator.status().map_err(engine)?;
+        match iterator.item() {
+            Some((found, value)) if found == place => decode(store, value),
+            Some(_) | None => Err(corrupt(format!("store {store} has a name and no record"))),
+        }
+    };
+    stores.into_iter().map(record).collect()
 }
 
 /// Adds a store.

@@ -9,7 +9,7 @@ use super::super::options::Family;
 use super::super::{RocksStore, StoreOptions, verify_records, verify_table, verify_tables};
 use super::{flush, options};
 use crate::store::conformance::equivalence::write_sample;
-use crate::store::{CheckpointStore, StoreError};
+use crate::store::{CheckpointStore, StoreCatalog as _, StoreError};
 
 /// A store with the sample in memory: so no flush or compaction replaces its files behind the test's back.
 fn sample(dir: &Path) -> RocksStore {
@@ -26,6 +26,21 @@ fn flip(path: &Path, at: usize) {
     let mut content = fs::read(path).unwrap();
     content[at] ^= 4;
     fs::write(path, content).unwrap();
+}
+
+/// A compaction that meets a damaged file stops the node, and each scrape of the metrics lists the stores.
+#[test]
+fn a_list_of_stores_has_no_file_rewritten() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = sample(dir.path());
+    flush(&store);
+    let generation = store.generation();
+    let (db, tuples) = (generation.db(), generation.handle(Family::TuplesByResource));
+    let pending = || db.property_int_value_cf(tuples, rocksdb::properties::COMPACTION_PENDING).unwrap();
+    store.list_stores(None, 10).unwrap();
+    assert_eq!(pending(), Some(0));
+    drop(db.snapshot());
+    assert_eq!(pending(), Some(1), "the control: the release of a snapshot does");
 }
 
 #[test]
