@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use quorate_core::model::limits;
+use quorate_runtime::config::buffer_size;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
@@ -25,6 +26,11 @@ impl MemoryBudget {
         Self { pieces: Arc::new(Semaphore::new(bytes / MEMORY_UNIT_BYTES)) }
     }
 
+    /// The same, but smaller on a node with little memory. The largest message always fits.
+    pub(crate) fn at_most(bytes: usize) -> Self {
+        Self::new(buffer_size(bytes).max(2 * limits::MESSAGE_BYTES))
+    }
+
     /// Creates an empty share.
     pub(crate) fn share(&self) -> MemoryShare {
         MemoryShare { memory: self.clone(), reserved: None, left: 0 }
@@ -33,7 +39,7 @@ impl MemoryBudget {
 
 impl Default for MemoryBudget {
     fn default() -> Self {
-        Self::new(limits::GATEWAY_BODIES_BYTES)
+        Self::at_most(limits::GATEWAY_BODIES_BYTES)
     }
 }
 

@@ -92,7 +92,7 @@ impl Quotas {
             stores: StoreRates::new(limits.store),
             watches: Arc::new(Semaphore::new(limits.watches)),
             max_watches: limits.watches,
-            memory: MemoryBudget::new(limits::GRPC_BODIES_BYTES),
+            memory: MemoryBudget::at_most(limits::GRPC_BODIES_BYTES),
             admission_control: None,
         }
     }

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 
 use parking_lot::Mutex;
+use quorate_runtime::config::buffer_size;
 use quorate_runtime::log_warn;
 use quorate_storage::store::EngineHealth;
 use rocksdb::{
@@ -86,6 +87,8 @@ impl RocksDevice {
 
     fn entries(&self, from: &[u8], end: &[u8]) -> rocksdb::DBRawIterator<'_> {
         let mut options = ReadOptions::default();
+        // Whoever needs an entry from a file reads it once.
+        options.fill_cache(false);
         options.set_iterate_lower_bound(from);
         options.set_iterate_upper_bound(end);
         self.db.raw_iterator_cf_opt(&self.family(LogSpace::Entries), options)
@@ -247,7 +250,7 @@ fn options(recovery: DBRecoveryMode, preallocates: bool) -> Result<Options, rock
 
 fn families() -> Vec<ColumnFamilyDescriptor> {
     let mut entries = Options::default();
-    entries.set_write_buffer_size(32 << 20);
+    entries.set_write_buffer_size(buffer_size(32 << 20));
     entries.set_compression_type(DBCompressionType::Lz4);
     let mut table = BlockBasedOptions::default();
     table.set_block_size(32 << 10);

@@ -98,6 +98,18 @@ fn usable() -> u64 {
     limit.into_iter().chain(machine).min().unwrap_or(UNKNOWN)
 }
 
+/// The size of a buffer that has the size `full` in a process with 1 GiB of memory or more. With less, all buffers shrink
+/// in proportion, down to a sixteenth.
+#[must_use]
+pub fn buffer_size(full: usize) -> usize {
+    shrunk(full, usable())
+}
+
+fn shrunk(full: usize, usable_bytes: u64) -> usize {
+    let mib = (usable_bytes >> 20).clamp(64, 1_024);
+    usize::try_from(full as u64 * mib / 1_024).unwrap_or(full)
+}
+
 fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
@@ -134,21 +146,16 @@ const MAX_STORE_MIB: u64 = 1 << 20;
 /// Half of the disk.
 const MAX_RESERVE_PERCENT: u8 = 50;
 
-/// The default of each buffer of the database, in a process that may use so many bytes.
-fn buffer_mib(usable: u64) -> u64 {
-    ((usable >> 20) / 16).clamp(4, 64)
-}
-
 section! {
     /// Memory and disk of the embedded database.
     #[derive(Debug)]
     StoreSection, StoreOverrides, "store" {
         /// Memory for blocks read from disk, in MiB [default: 64, or a sixteenth of the memory]
         #[arg(value_name = "MIB")]
-        block_cache_mib: u64 = buffer_mib(usable()), "block-cache-mib", "QUORATE_BLOCK_CACHE_MIB";
+        block_cache_mib: u64 = buffer_size(64) as u64, "block-cache-mib", "QUORATE_BLOCK_CACHE_MIB";
         /// Memory for writes that are not yet in a table file, in MiB [default: 64, or a sixteenth of the memory]
         #[arg(value_name = "MIB")]
-        write_buffer_mib: u64 = buffer_mib(usable()), "write-buffer-mib", "QUORATE_WRITE_BUFFER_MIB";
+        write_buffer_mib: u64 = buffer_size(64) as u64, "write-buffer-mib", "QUORATE_WRITE_BUFFER_MIB";
         /// Share of the disk that is kept for writes which take access away; 0: none [default: 5]
         #[arg(value_name = "PERCENT")]
         disk_reserve_percent: u8 = 5, "disk-reserve-percent", "QUORATE_DISK_RESERVE_PERCENT";
@@ -202,7 +209,7 @@ mod tests {
 
     #[test]
     fn buffers_shrink_with_the_memory() {
-        assert_eq!([16, 256, 512, 1_024, 65_536].map(|mib: u64| buffer_mib(mib << 20)), [4, 16, 32, 64, 64]);
+        assert_eq!([16, 256, 512, 1_024, 65_536].map(|mib: u64| shrunk(64, mib << 20)), [4, 16, 32, 64, 64]);
     }
 
     #[test]

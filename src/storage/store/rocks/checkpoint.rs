@@ -7,14 +7,13 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use rocksdb::Cache;
 use rocksdb::checkpoint::Checkpoint;
 
 use super::super::{CheckpointInfo, FileEntry, StoreError};
 use super::database::{Database, engine, read_meta};
 use super::durable_files;
 use super::file_verification::{describe, scratch_beside, verify_table};
-use super::instance::{open_read_only, read_retained};
+use super::instance::{open_meta, read_retained};
 use super::keys::MetaRecord;
 use super::options::StoreOptions;
 
@@ -54,7 +53,7 @@ fn build(
 ) -> Result<CheckpointInfo, StoreError> {
     Checkpoint::new(db).and_then(|checkpoint| checkpoint.create_checkpoint(building)).map_err(engine)?;
     let (retained, applied) = {
-        let checkpoint = open_read_only(building, store, &Cache::new_lru_cache(1 << 20))?;
+        let checkpoint = open_meta(building, store)?;
         (read_retained(&checkpoint)?, read_meta(&checkpoint, MetaRecord::Applied)?)
     };
     remove_diagnostics(building)?;
@@ -110,7 +109,7 @@ impl<'a> EarlierTables<'a> {
 /// Reads a single record of the checkpoint in `from`, without changing the folder.
 pub(super) fn peek(store: &StoreOptions, from: &Path, record: MetaRecord) -> Result<Option<Vec<u8>>, StoreError> {
     let found = {
-        let checkpoint = open_read_only(from, store, &Cache::new_lru_cache(1 << 20))?;
+        let checkpoint = open_meta(from, store)?;
         read_meta(&checkpoint, record)
     };
     remove_diagnostics(from)?;
