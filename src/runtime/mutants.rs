@@ -124,6 +124,8 @@ pub enum Mutant {
     MoveWithoutSuspensions,
     /// A move to another cluster goes on during the rollout of a schema. The command line looks for it itself.
     MoveIgnoresRollout,
+    /// A store that is restored lacks the suspensions and floors of today. The command line looks for it itself.
+    RestoredStoreForgetsToday,
     /// An edge continues from its index without proving that the cluster has the same history. Edges look for it themselves.
     EdgeProvesNoHistory,
     /// An edge whose store or key is gone takes that for an outage. Edges look for it themselves.
@@ -240,6 +242,7 @@ impl Mutant {
             "filter-ignores-suspensions" => Self::FilterIgnoresSuspensions,
             "move-without-suspensions" => Self::MoveWithoutSuspensions,
             "move-ignores-rollout" => Self::MoveIgnoresRollout,
+            "restored-store-forgets-today" => Self::RestoredStoreForgetsToday,
             "edge-proves-no-history" => Self::EdgeProvesNoHistory,
             "rejection-is-outage" => Self::RejectionIsOutage,
             "await-skips-nodes" => Self::AwaitSkipsNodes,

@@ -31,6 +31,7 @@ MUTANTS = {
     "undos-are-later-changes": ["an undo leaves too much"],
     "name-is-a-person": ["the status of SCIM", "suspensions"],
     "move-without-suspensions": ["suspensions"],
+    "restored-store-forgets-today": ["suspensions", "floors"],
 }
 
 

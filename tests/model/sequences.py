@@ -151,6 +151,7 @@ class Generator:
             (1, lambda: [["back_up"]]),
             (1, lambda: [["restore"]]),
             (3, lambda: [["move"]]),
+            (2, lambda: [["restore_store", 2 * number]]),
         ]
         return self.random.choices([make for _, make in kinds], [weight for weight, _ in kinds])[0]()
 

@@ -1,5 +1,6 @@
 """The processes of the model test, all on loopback: PostgreSQL, nodes, an edge and two connectors."""
 
+import copy
 import glob
 import http.client
 import json
@@ -102,6 +103,13 @@ class Cluster:
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(("QUORATE_", "PG"))}
         self.environment = {**inherited, "QUORATE_KEY": KEY, "QUORATE_ENDPOINT": f"127.0.0.1:{port}", **environment}
         self.processes: list[subprocess.Popen[bytes]] = []
+        self.headers = {"Authorization": f"Bearer {KEY}"}
+
+    def in_store(self, name: str) -> "Cluster":
+        """The same, with calls that go to that store."""
+        other = copy.copy(self)
+        other.headers = self.headers | {"quorate-store": name}
+        return other
 
     def write(self, name: str, text: str) -> str:
         (self.folder / name).write_text(text)
@@ -147,7 +155,7 @@ class Cluster:
         return [json.loads(line) for line in result.stdout.splitlines()]
 
     def try_call(self, path: str, body: Json, headers: dict[str, str] | None = None) -> tuple[int, list[Json]]:
-        return request(self.gateway_port, "POST", path, body, {"Authorization": f"Bearer {KEY}", **(headers or {})})
+        return request(self.gateway_port, "POST", path, body, self.headers | (headers or {}))
 
     def call(self, path: str, body: Json, headers: dict[str, str] | None = None) -> list[Json]:
         """Makes a call that must succeed, and returns its messages."""

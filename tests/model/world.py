@@ -5,7 +5,7 @@ import json
 import shutil
 import time
 import zlib
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -42,6 +42,16 @@ def printed_undo(answer: Json) -> list[str]:
     return (answer.get("undo") or "").split()[3:]
 
 
+def copy_unless_unknown(target: Cluster, command: list[str], original: Model) -> bool:
+    """Runs a command that copies a store. No write can make a flag unknown, so it must refuse a store with such a flag."""
+    if all(row.blocked != "perhaps" for row in original.rows.values()):
+        target.run(*command)
+        return True
+    if "#blocked" not in (result := target.try_run(*command)).stderr or result.returncode == 0:
+        raise Violation("a copy with an unknown flag", f"{result}")
+    return False
+
+
 @dataclass
 class Moment:
     """A time between two steps. `allowed` is `None` once a restore has lost that time."""
@@ -59,6 +69,7 @@ class World:
         self.groups: dict[str, str] = {}
         self.undo_arguments: list[list[str]] = []  # for each of the model's writes
         self.past: list[Moment] = []
+        self.states: list[tuple[str, Model]] = []  # of this cluster, each with its zookie
         self.backup: tuple[Model, int] | None = None  # and how many moments it has
         self.alarm_key = ""
         self.readers = ReaderKeys(cluster)
@@ -113,6 +124,7 @@ class World:
         if not self.cluster.call("/quorate/v1/points/waitenforced", {"zookie": zookie})[0]["enforced"]:
             raise Violation("not enforced", zookie)
         self.past.append(Moment(rfc3339(time.time()), self.model.allowed()))
+        self.states.append((zookie, copy.deepcopy(replace(self.model, writes=[]))))
         lists = Lists(self.cluster, self.model, self.focus)
         lists.compare_at_node()
         lists.compare_filter()
@@ -305,6 +317,7 @@ class World:
         self.model.rows = rows
         self.model.writes = []  # their zookies are of the lost cluster
         self.undo_arguments = []
+        self.states = []
         for moment in self.past[moments:]:
             moment.allowed = None
         # The backup knows the time of its last entry, not how long that state lasted.
@@ -312,6 +325,21 @@ class World:
             moment.may_be_lost |= moment.allowed == saved.allowed()
         for moment in self.past:
             self.compare_past(moment)
+
+    def restore_store(self, age: int) -> None:
+        """The store of `age` steps ago comes back as another one, with the suspensions and floors of then and of today."""
+        if not self.states:
+            return
+        zookie, then = copy.deepcopy(self.states[-1 - age % len(self.states)])
+        for (person, origin), until in self.model.suspension_ends().items():
+            then.suspend((person, origin, False), until, may_resume=False)
+        then.floors |= self.model.floors
+        self.cluster.run("backup", "create", "--to=latest")
+        restore = ["store", "restore", "default", "--from=latest", f"--at={zookie}", "--as=then"]
+        if copy_unless_unknown(self.cluster, restore, then):
+            compare_state(self.cluster.in_store("then"), then)
+            self.cluster.run("store", "delete", "then")
+        shutil.rmtree(self.cluster.folder / "latest")
 
     def move(self) -> None:
         source = self.cluster
@@ -322,13 +350,8 @@ class World:
         try:
             target.start_node()
             target.form()
-            move = ["migrate", "from-spicedb", "--state=move.json"]
-            if any(row.blocked == "perhaps" for row in self.model.rows.values()):
-                # No write can make a flag unknown, so the move must not pretend to be complete.
-                if "#blocked" not in (result := target.try_run(*move)).stderr or result.returncode == 0:
-                    raise Violation("a move with an unknown flag", f"{result}")
+            if not copy_unless_unknown(target, ["migrate", "from-spicedb", "--state=move.json"], self.model):
                 return
-            target.run(*move)
             compare_state(target, self.model)
             Lists(target, self.model, self.focus).compare_at_node()
             target.run("migrate", "verify")

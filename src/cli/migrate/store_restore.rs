@@ -13,7 +13,7 @@ use crate::destination::{Destination, types_of};
 use crate::initial_copy::{IN_FLIGHT, write};
 use crate::openfga;
 use crate::restrictions::{RestrictionArgs, RestrictionCopy};
-use crate::single_attributes::SingleAttributes;
+use crate::single_attributes::{SEVERAL_VALUES, SingleAttributes};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a call is repeated while the cluster does not answer.
@@ -53,12 +53,21 @@ pub async fn copy_content(
     let writes = pages.map_ok(|page| write(&destination, &attributes, head.token.clone(), page));
     let mut written = std::pin::pin!(writes.try_buffered(IN_FLIGHT));
     let (bar, mut count) = (progress(None), 0);
-    while let Some((page, _)) = written.try_next().await? {
+    while let Some((page, _)) = written.try_next().await.map_err(advise)? {
         count += page.relationships.len() as u64;
         bar.set_message(format!("{count} relationships copied"));
     }
     bar.finish_and_clear();
     Ok(count)
+}
+
+/// Unlike the source of a move, a backup cannot be mended.
+fn advise(failure: Failure) -> Failure {
+    if failure.reason() != Some(SEVERAL_VALUES) {
+        return failure;
+    }
+    failure
+        .hint("name another time; or `quorate restore` the backup elsewhere, mend it, and `quorate migrate` the store")
 }
 
 /// Gives `copy` the suspensions and floors of another store that it lacks.

@@ -183,6 +183,7 @@ async fn fill(
     }
     // Or the store that has taken its place.
     if let Some(today) = today.or(find(&running, &original.store.name).await?).filter(|it| it.language == copy.language)
+        && quorate_core::mutant::chosen() != Some("restored-store-forgets-today")
     {
         copy_restrictions(&cluster.clone().in_store(reference(&today)?), &target, copy).await?;
     }
