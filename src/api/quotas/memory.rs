@@ -26,7 +26,7 @@ impl MemoryBudget {
         Self { pieces: Arc::new(Semaphore::new(bytes / MEMORY_UNIT_BYTES)) }
     }
 
-    /// The same, but smaller on a node with little memory. The largest message always fits.
+    /// The same, but smaller on a node with little memory. The largest message of gRPC always fits.
     pub(crate) fn at_most(bytes: usize) -> Self {
         Self::new(buffer_size(bytes).max(2 * limits::MESSAGE_BYTES))
     }

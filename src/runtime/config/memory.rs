@@ -13,7 +13,7 @@ use super::{ConfigError, ValueError, invalid};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "MemoryText", into = "String")]
 pub enum MemorySize {
-    /// Per cent of the usable memory.
+    /// Per cent of the usable memory, less what a node needs for its work.
     Percent(u8),
     /// MiB.
     Mib(u64),
@@ -32,13 +32,22 @@ const MAX_MIB: u64 = 1 << 20;
 /// The process needs the rest for everything else.
 const MAX_PERCENT: u8 = 80;
 
+/// What a small node needs under load, without any copies of data.
+const WORKING_BYTES: u64 = 192 << 20;
+/// From this much memory on, nothing is made smaller.
+const AMPLE_MIB: u64 = 1_024;
+
+fn share(percent: u8, usable_bytes: u64) -> u64 {
+    usable_bytes.saturating_sub(WORKING_BYTES) * u64::from(percent) / 100
+}
+
 impl MemorySize {
     /// The number of bytes on this machine.
     #[must_use]
     pub fn bytes(self) -> usize {
         let bytes = match self {
             Self::Percent(0) => 0,
-            Self::Percent(percent) => usable() / 100 * u64::from(percent),
+            Self::Percent(percent) => share(percent, usable()),
             Self::Mib(mib) => mib << 20,
         };
         usize::try_from(bytes).unwrap_or(usize::MAX)
@@ -98,6 +107,12 @@ fn usable() -> u64 {
     limit.into_iter().chain(machine).min().unwrap_or(UNKNOWN)
 }
 
+/// Whether the process has less than 1 GiB of memory.
+#[must_use]
+pub fn is_memory_scarce() -> bool {
+    usable() >> 20 < AMPLE_MIB
+}
+
 /// The size of a buffer that has the size `full` in a process with 1 GiB of memory or more. With less, all buffers shrink
 /// in proportion, down to a sixteenth.
 #[must_use]
@@ -106,8 +121,8 @@ pub fn buffer_size(full: usize) -> usize {
 }
 
 fn shrunk(full: usize, usable_bytes: u64) -> usize {
-    let mib = (usable_bytes >> 20).clamp(64, 1_024);
-    usize::try_from(full as u64 * mib / 1_024).unwrap_or(full)
+    let mib = (usable_bytes >> 20).clamp(AMPLE_MIB / 16, AMPLE_MIB);
+    usize::try_from(full as u64 * mib / AMPLE_MIB).unwrap_or(full)
 }
 
 fn read(path: &Path) -> String {
@@ -210,6 +225,7 @@ mod tests {
     #[test]
     fn buffers_shrink_with_the_memory() {
         assert_eq!([16, 256, 512, 1_024, 65_536].map(|mib: u64| shrunk(64, mib << 20)), [4, 16, 32, 64, 64]);
+        assert_eq!([128, 256, 512, 65_536].map(|mib: u64| share(25, mib << 20) >> 20), [0, 16, 80, 16_336]);
     }
 
     #[test]

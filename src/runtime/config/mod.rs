@@ -32,7 +32,9 @@ pub use gateway::{
 };
 pub use history::{HistoryOverrides, HistorySection};
 pub use limits::{LimitsOverrides, LimitsSection};
-pub use memory::{CacheOverrides, CacheSection, MemorySize, StoreOverrides, StoreSection, buffer_size};
+pub use memory::{
+    CacheOverrides, CacheSection, MemorySize, StoreOverrides, StoreSection, buffer_size, is_memory_scarce,
+};
 pub use node::{NodeConfig, NodeOverrides, NodeSection, NodeSectionOverrides, without_empty_variables};
 pub use openfga::{OpenfgaOverrides, OpenfgaSection};
 pub use peer::{PeerOverrides, PeerSection};
