@@ -11,6 +11,7 @@
 //!   checksum shows, ends the replay as well.
 //! - Column families are flushed together, so what is in table files is a whole number of batches even without any log.
 
+use quorate_runtime::config::buffer_size;
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode, Options, SliceTransform,
 };
@@ -25,9 +26,15 @@ const DELETION_WINDOW: usize = 2048;
 /// A table file of tuples is compacted if this part of all its entries are deletions.
 const DELETED_PART: f64 = 0.5;
 
-/// The size of the first level below the newest files. The newest are compacted four at a time. At this size, that
+/// The size of the first level below the newest files. At this size, a compaction of the newest
 /// rewrites about as much as they add: a full write buffer gives a file of some megabytes.
 const LEVEL_BASE_BYTES: u64 = 32 << 20;
+
+/// The newest files of tuples are compacted this many at a time, and those of the first level below them have this size, which
+/// doubles from level to level. A compaction rewrites whole files, and one of the engine's usual 64 MiB has ten million tuples:
+/// a load would spend more time on rewriting them than on its writes.
+const NEWEST_TUPLE_FILES: i32 = 8;
+const TUPLE_FILE_BYTES: u64 = 8 << 20;
 
 /// The engine's settings for operators.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +53,12 @@ pub struct StoreOptions {
 
 impl Default for StoreOptions {
     fn default() -> Self {
-        Self { block_cache_bytes: 256 << 20, write_buffer_bytes: 64 << 20, background_jobs: 2, manual_wal_flush: false }
+        Self {
+            block_cache_bytes: buffer_size(256 << 20),
+            write_buffer_bytes: buffer_size(64 << 20),
+            background_jobs: 2,
+            manual_wal_flush: false,
+        }
     }
 }
 
@@ -119,6 +131,9 @@ impl Family {
                     keys::group,
                     Some(keys::has_group),
                 ));
+                options.set_level_zero_file_num_compaction_trigger(NEWEST_TUPLE_FILES);
+                options.set_target_file_size_base(TUPLE_FILE_BYTES);
+                options.set_target_file_size_multiplier(2);
                 options.set_memtable_prefix_bloom_ratio(0.05);
                 options.add_compact_on_deletion_collector_factory(DELETION_WINDOW, DELETIONS, DELETED_PART);
             }
