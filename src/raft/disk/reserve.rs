@@ -33,6 +33,9 @@ const MIN_RESERVE_BYTES: u64 = FLUSH_BYTES + MAX_GROWTH_BYTES;
 /// The free space is measured after each entry, but not more often than this; and without entries, at the longer interval.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_INTERVAL: Duration = Duration::from_secs(1);
+/// With this much room above the reserve, the shortest interval is longer: a measurement costs about as much as a write.
+const AMPLE_BYTES: u64 = 4 << 30;
+const AMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// Time limit for a member to take the news.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The room of a voter that has been silent for this long is of no use. Members ask each other three times as often.
@@ -140,9 +143,11 @@ pub(super) async fn watch_space(
             let disk = space_of(&dir)?;
             let reserve = reserve_bytes(disk.total_bytes, percent);
             ballast.lock().adjust(disk, reserve);
-            Ok(space_of(&dir)?.free_bytes < reserve)
+            Ok(space_of(&dir)?.free_bytes.checked_sub(reserve))
         });
-        if let Ok(is_below) = measuring.await
+        let above_reserve = measuring.await;
+        let pause = if matches!(above_reserve, Ok(Some(AMPLE_BYTES..))) { AMPLE_INTERVAL } else { MIN_INTERVAL };
+        if let Ok(is_below) = above_reserve.map(|bytes| bytes.is_none())
             && peers.disks().own.swap(is_below, Ordering::Relaxed) != is_below
         {
             METRICS.disk_below_reserve.set(i64::from(is_below));
@@ -153,7 +158,7 @@ pub(super) async fn watch_space(
             }
             tasks::spawn(tell_members(Arc::clone(&peers)));
         }
-        tokio::time::sleep(MIN_INTERVAL).await;
+        tokio::time::sleep(pause).await;
         if matches!(tokio::time::timeout(MAX_INTERVAL, applied.changed()).await, Ok(Err(_))) {
             return;
         }

@@ -77,17 +77,20 @@ impl AppendSizeLimits {
 
 /// A node that answers within this time is near.
 const NEAR: Duration = Duration::from_millis(5);
-/// For how long one such answer counts. Load and disks delay many answers, but not every heartbeat of this time.
+/// For how long one such answer counts. Disks delay many answers, but not every heartbeat of this time.
 const STAYS_NEAR: Duration = Duration::from_secs(2);
+/// Full load does delay them all, and overlapping appends would add to it. So a near node stays near while its appends are this
+/// large. If it has really become distant, that shows when the load falls.
+const BUSY_APPEND_BYTES: usize = 4 << 10;
 
 /// The nodes that are near, each with the time of the last answer that showed it.
 #[derive(Debug, Default)]
 pub(super) struct NearNodes(Mutex<HashMap<NodeId, Instant>>);
 
 impl NearNodes {
-    /// Records that an append or a heartbeat was answered at `now`, after `took`.
-    pub(super) fn answered(&self, node_id: NodeId, took: Duration, now: Instant) {
-        if took < NEAR {
+    /// Records that an append of this size, or a heartbeat, was answered at `now`, after `took`.
+    pub(super) fn answered(&self, node_id: NodeId, bytes: usize, took: Duration, now: Instant) {
+        if took < NEAR || (bytes >= BUSY_APPEND_BYTES && self.contains(node_id, now)) {
             self.0.lock().insert(node_id, now);
         }
     }
@@ -133,11 +136,24 @@ mod tests {
     fn a_node_is_near_while_some_of_its_answers_are_quick() {
         let near = NearNodes::default();
         let now = Instant::now();
-        near.answered(NODE, NEAR, now);
+        near.answered(NODE, 0, NEAR, now);
         assert!(!near.contains(NODE, now));
-        near.answered(NODE, NEAR / 2, now);
-        near.answered(NODE, WAY, now + STAYS_NEAR / 2);
+        near.answered(NODE, 0, NEAR / 2, now);
+        near.answered(NODE, 0, WAY, now + STAYS_NEAR / 2);
         assert!(near.contains(NODE, now + STAYS_NEAR / 2), "one late answer is no distance");
         assert!(!near.contains(NODE, now + STAYS_NEAR) && !near.contains(NODE.next(), now));
+    }
+
+    #[test]
+    fn load_makes_no_near_node_distant_and_no_distant_one_near() {
+        let near = NearNodes::default();
+        let mut now = Instant::now();
+        near.answered(NODE, 0, NEAR / 2, now);
+        for _ in 0..10 {
+            now += STAYS_NEAR / 2;
+            near.answered(NODE, BUSY_APPEND_BYTES, WAY, now);
+            near.answered(NODE.next(), BUSY_APPEND_BYTES, WAY, now);
+            assert!(near.contains(NODE, now) && !near.contains(NODE.next(), now));
+        }
     }
 }

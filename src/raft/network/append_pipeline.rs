@@ -266,7 +266,7 @@ impl Pipeline<'_> {
         let now = monotonic();
         let took = now.saturating_duration_since(append.sent);
         if response.is_ok() {
-            near.answered(*node_id, took, now);
+            near.answered(*node_id, append.bytes, took, now);
         }
         // The appends of one window wait in the same queue: each of them would change it again, for the same reason.
         if append.window != limits.window(*node_id) {
