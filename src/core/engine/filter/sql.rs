@@ -150,7 +150,10 @@ impl Writer<'_> {
                     ValueType::Timestamp => microseconds_in_sqlite(name),
                     _ => name.to_owned(),
                 };
-                format!("{name} {not}IN (SELECT CAST(value AS {type_name}) FROM json_each({list}))")
+                let test = format!("{name} {not}IN (SELECT CAST(value AS {type_name}) FROM json_each({list}))");
+                // Cut at its NUL, a value would not exclude its own row.
+                let may_be_cut = values.iter().any(|value| value.contains('\0'));
+                if may_be_cut { format!("({test} AND instr(CAST({name} AS BLOB), x'00') = 0)") } else { test }
             }
         }
     }

@@ -222,6 +222,21 @@ fn sqlite_takes_no_other_spelling_of_a_number_for_an_id() {
 }
 
 #[test]
+fn sqlite_passes_no_banned_id_with_a_nul() {
+    let database = Connection::open_in_memory().unwrap();
+    let table =
+        "CREATE TABLE document (id, owner); INSERT INTO document VALUES ('a' || char(0) || 'b', 'ann'), ('c', 'ann')";
+    database.execute_batch(table).unwrap();
+    let question = FilterQuestion { escaped_ids: true, ..question("view ann owner") };
+    let view = stored([qualified("document:a=00b#banned@user:ann")]);
+    let options = SqlOptions { dialect: SqlDialect::Sqlite, placeholder: None, native_ids: false };
+    let mut sql = Sql::new(ask_in(&*view, &question, "{}").unwrap().condition, &names(&question), options);
+    // As SQLite 3.40 reads it.
+    sql.parameters.iter_mut().for_each(|list| *list = list.replace("\\u0000b", ""));
+    assert_eq!(Vec::from_iter(selected(&database, "document", &sql)), ["c"], "{sql:?}");
+}
+
+#[test]
 fn a_value_that_could_not_be_read_overrules_its_column() {
     let view = stored(TUPLES.into_iter().chain(["document:m#level@int:=unknown"]).map(qualified));
     let question = question("read ann parent level");
