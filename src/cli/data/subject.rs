@@ -36,7 +36,8 @@ Every question about a suspended subject is denied, whatever relationships say; 
 reason or the end, repeat the command. The key needs the scope `suspend`.
 
 A file has one subject a line, or is a table with the column `subject`, or with `subject_type` and `subject_id`. If a \
-line cannot be read, nobody is suspended. More than 1,000 subjects are sent in parts.";
+line cannot be read, nobody is suspended. More than 1,000 subjects are sent in parts; if the store refuses an id, \
+the parts before it stay suspended.";
 const RESUME_EXAMPLES: &str = "\
 Examples:
   quorate subject resume user:tom

@@ -15,6 +15,9 @@ struct Columns {
     /// The column with the type, unless the other one has `type:id`.
     of: Option<usize>,
     id: usize,
+    width: usize,
+    /// Whether other columns could mean the subject as well.
+    is_ambiguous: bool,
 }
 
 impl Columns {
@@ -29,15 +32,26 @@ impl Columns {
                 Some(whole) => (None, whole),
                 None => (Some(place(RelationshipField::SubjectType)?), place(RelationshipField::SubjectId)?),
             };
-            Some(Self { cells, of, id })
+            let is_repeated = |place: usize| parts[place + 1..].contains(&parts[place]);
+            let is_ambiguous = is_repeated(id) || of.is_some_and(is_repeated);
+            Some(Self { cells, of, id, width: parts.len(), is_ambiguous })
         })
     }
 
-    /// `None` for an empty row.
+    /// `None` for an empty row, and for a comment.
     fn read(&mut self, line: &str, rules: FieldRules) -> Option<Result<ObjectRef, String>> {
         let cells: Vec<&str> = self.cells.cut(line.as_bytes()).map(str::trim).collect();
         let cell = |place: usize| cells.get(place).copied().unwrap_or_default();
-        cells.iter().any(|cell| !cell.is_empty()).then(|| match (self.of, cell(self.id)) {
+        // A first column with notes may look like a comment, as the ticket `#123` does.
+        if is_comment(line.trim()) && (self.id == 0 || self.of == Some(0) || cell(self.id).is_empty()) {
+            return None;
+        }
+        let last = cells.iter().rposition(|cell| !cell.is_empty())?;
+        Some(match (self.of, cell(self.id)) {
+            _ if self.is_ambiguous => Err("several columns could mean the subject; rename all but one".to_owned()),
+            _ if last >= self.width => {
+                Err("it has more cells than the header; quote those with a separator".to_owned())
+            }
             (_, "") => Err("the subject is missing".to_owned()),
             (_, id) if is_shortened(id) => Err(format!("{id:?} is a long number that a spreadsheet has shortened")),
             (None, whole) => single(whole, rules),
@@ -74,11 +88,13 @@ fn line_of_list(text: &str, rules: FieldRules) -> Result<ObjectRef, String> {
 
 /// All subjects in `text`, each with its line.
 pub fn read(text: &str, rules: FieldRules) -> Result<Vec<(u64, ObjectRef)>, LineError> {
-    let mut lines = (1..).zip(text.lines()).filter(|(_, text)| !is_comment(text.trim()) && !is_rule(text)).peekable();
+    let lines = (1..).zip(text.lines()).filter(|(_, text)| !is_rule(text));
+    let mut lines = lines.skip_while(|(_, text)| is_comment(text.trim())).peekable();
     let mut columns = lines.peek().and_then(|(_, text)| Columns::from_header(text));
     let rows = lines.skip(usize::from(columns.is_some())).filter_map(|(line, text)| {
         let subject = match &mut columns {
             Some(columns) => columns.read(text, rules)?,
+            None if is_comment(text.trim()) => return None,
             None => line_of_list(text.trim(), rules),
         };
         Some(match subject {
@@ -106,6 +122,8 @@ mod tests {
             "# leavers\n\n\"user:id\"\r\n- user:bo@example.org\r\n",
             "Subject\nuser:id\nuser:bo@example.org\n",
             "name;user;left\n\"Day; Ida\";user:id;May\n;;\nBo;user:bo@example.org\n",
+            "ticket,subject\n#123,user:id\n# in May\n\n124,user:bo@example.org,\n",
+            "subject,ticket\nuser:id,1\n#user:stays,2\nuser:bo@example.org,3\n",
             "subject_id\tsubject_type\nid\tuser\nbo@example.org\tuser\n",
             "{\"subject\":\"user:id\",\"reason\":\"left\"}\n{\"subject\":\"user:bo@example.org\"}\n",
         ] {
@@ -123,6 +141,8 @@ mod tests {
             ("user:*", "a single object"),
             ("user_type,user_id\nuser,*", "line 2: it must be a single object"),
             ("user_type,user_id\nuser,1.23457E+11", "has shortened"),
+            ("user,subject\nuser:boss,user:leaver", "several columns"),
+            ("subject\nuser:a,user:b", "line 2: it has more cells"),
             ("name,subject\nBo,", "line 2: the subject is missing"),
             ("{\"user\":1}", "no `subject`"),
         ] {
