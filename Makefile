@@ -40,7 +40,7 @@ ELECTION_MS ?= 500
 # Arguments of `make overload`: make overload OVERLOAD="--only storm --scale 0.1"
 OVERLOAD ?=
 
-# Arguments of `make size`: make size SIZE="--sizes 1000000 10000000"
+# Arguments of `make size` and `make size-in-memory`: make size SIZE="--size 100000000 --mib 2048"
 SIZE ?=
 
 # Arguments of `make edges`: make edges EDGES="--points 1 10 --only writes"
@@ -380,9 +380,21 @@ growth: packages-bench
 	$(RELEASE)
 	PYTHONDONTWRITEBYTECODE=1 python3 benches/growth.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md
 
-## size: `make growth`, and then what a hundred million relationships cost one node, beside a million
-size: growth
+## size: a node with 20 million relationships in 512 MiB, beside one that has all in memory; as root; writes its tables
+size: packages-bench
+	$(RELEASE)
+	PYTHONDONTWRITEBYTECODE=1 python3 benches/beyond_memory.py "$(CARGO_TARGET_DIR)/release/quorate" \
+		--write docs/reference/performance.md $(SIZE)
+
+## size-in-memory: what a hundred million relationships in memory cost one node, beside a million
+size-in-memory: packages-bench
+	$(RELEASE)
 	PYTHONDONTWRITEBYTECODE=1 python3 benches/size.py "$(CARGO_TARGET_DIR)/release/quorate" $(SIZE)
+
+## bench-backup: what the continuous backup costs the writes, and how long a restore takes; writes its table
+bench-backup: packages-bench
+	$(RELEASE)
+	PYTHONDONTWRITEBYTECODE=1 python3 benches/backup.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md
 
 ## bench-etcd: compare writes and linearizable reads with etcd's; writes its table
 bench-etcd: packages-bench
