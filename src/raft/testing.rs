@@ -34,13 +34,17 @@ pub fn quick_replica(dir: &Path, membership: NodeIdentity) -> ReplicaOptions {
     }
 }
 
-/// A member of a cluster of one in `dir`, and its service for other nodes.
+/// A member of a cluster of one in `dir`, and its service for other nodes. If a test plays another leader, the member
+/// follows it however slow the machine is: it never stands for a second election.
 pub async fn lone_member(dir: &Path) -> (PeerServer, Arc<Replica>) {
     let membership = NodeIdentity { lineage: Lineage(7), node_id: NodeId::FIRST };
-    let options = quick_replica(dir, membership);
+    let election_timeout = (Duration::from_secs(1800), Duration::from_secs(3600));
+    let options = ReplicaOptions { election_timeout, ..quick_replica(dir, membership) };
     Replica::format(dir, membership, &options.store).await.unwrap();
     let replica = Replica::open(options, Arc::new(Connections::default())).await.unwrap();
     replica.bootstrap(NodeAddress::default()).await.unwrap();
+    // openraft lets the only voter stand at its next tick, whatever the timeout.
+    replica.raft.runtime_config().elect(false);
     let server = PeerServer::default();
     server.serve_for(Arc::clone(&replica));
     (server, replica)
