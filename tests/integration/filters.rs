@@ -1,5 +1,8 @@
 //! Filters as users meet them: the command, JSON, stores of both languages, and what applies to them as to a lookup.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use prost::Message as _;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -69,6 +72,28 @@ async fn the_command_prints_each_form_until_the_subject_is_suspended() {
     let mut earlier = request(&[]);
     earlier["consistency"] = json!({ "atExactSnapshot": { "token": zookie } });
     assert!(http(&cluster.nodes[0].gateway_address(), KEY, PATH, &earlier).1.contains("is suspended since"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_ban_that_would_be_lost_on_its_way_to_the_table_is_refused() {
+    let cluster = cluster(Vec::new()).await;
+    let ask = |columns: &[&str]| {
+        let ban = touch("document:a#banned@user:ann").relationship.expect("it has one");
+        let agent = ureq::Agent::config_builder().http_status_as_error(false).build().new_agent();
+        let post = agent.post(format!("http://{}{PATH}", cluster.nodes[0].gateway_address()));
+        let post = post.header("authorization", format!("Bearer {KEY}")).header("content-type", "application/json");
+        let post = post.header("quorate-relationship-bin", STANDARD.encode(ban.encode_to_vec()));
+        post.send(request(columns).to_string()).expect("it answers").body_mut().read_to_string().expect("text")
+    };
+    assert!(ask(&[]).contains("KIND_ALWAYS_DENIED") && ask(&["parent"]).contains("KIND_CONDITIONAL"));
+    assert!(ask(&["banned"]).contains("has a contextual relationship of it"));
+
+    cluster.client(0).write([touch("document:a=09b#banned@user:ann")]).await.expect("valid");
+    let filter =
+        "permission filter document view user:ann --consistency full --escaped-ids --format postgresql --columns owner";
+    assert!(said(&cluster, 1, filter).await.contains("use --json"));
+    assert!(said(&cluster, 0, &format!("{filter} --json")).await.contains(r"a\tb"));
+    assert!(said(&cluster, 2, &format!("{filter},owner=other")).await.contains("twice"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -38,6 +38,7 @@ impl LookupService {
         write: impl FnOnce(RowFilter) -> T + Send + 'static,
     ) -> BoxFuture<'a, Result<FilterAnswer<T>, Error>> {
         Box::pin(async move {
+            question.refuse_contextual_columns(state.contextual)?;
             let read_context = self.read_context_of_filter(call, state, &question, binding).await?;
             let (zookie, raised) = (read_context.zookie, read_context.raised.clone());
             let evaluate =

@@ -1,5 +1,6 @@
 //! `quorate permission filter`: what a subject may see, as a condition for the application's own database.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use prost_types::value::Kind as ValueKind;
@@ -8,6 +9,7 @@ use quorate_cli_common::consistency::ConsistencyArgs;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note};
 use quorate_core::model::{RelationName, SubjectRef, TypeName};
+use quorate_core::text_encoding::is_unprintable;
 use quorate_validation::text_format::relationship_syntax::{
     parse_relation, parse_subject, parse_type, subject_to_wire,
 };
@@ -90,6 +92,10 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FilterArgs) -> Result
         Format::Sqlite => FilterFormat::Sqlite,
         Format::Elasticsearch => FilterFormat::Elasticsearch,
     };
+    let mut named = BTreeSet::new();
+    if let Some((column, _)) = args.columns.iter().find(|(column, _)| !named.insert(column)) {
+        return Err(Failure::usage(format!("--columns names `{column}` twice")));
+    }
     let renamed = args.columns.iter().filter_map(|(column, name)| Some((column.to_string(), name.clone()?)));
     let request = FilterResourcesRequest {
         consistency: Some(args.consistency.to_wire()?),
@@ -111,7 +117,12 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FilterArgs) -> Result
     if connection.json {
         output.json(&to_json(&answer))?;
     } else {
-        to_lines(&answer).into_iter().try_for_each(|line| output.line(line))?;
+        let lines = to_lines(&answer);
+        // A line shows such a character as JSON escapes it, which is another text in an array of PostgreSQL.
+        if format == FilterFormat::Postgresql && lines.iter().any(|line| line.contains(is_unprintable)) {
+            return Err(Failure::new("a parameter has a character that cannot be printed as it is; use --json"));
+        }
+        lines.into_iter().try_for_each(|line| output.line(line))?;
     }
     output.flush()?;
     match &answer.missing_required_context[..] {

@@ -35,5 +35,6 @@ pub use context::CheckContext;
 pub(super) use name_resolution::{kind, member, resource_member, subject_kind};
 pub use outcome::CheckOutcome;
 pub(super) use qualifiers::earlier;
+pub(in crate::engine) use request::refuse_attribute_of;
 pub use request::{CheckItem, check, check_bulk, check_call, explain, refuse_attribute};
 pub(super) use residual::Residual;

@@ -11,7 +11,7 @@ use super::qualifiers::QualifierEvaluator;
 use crate::caveat::CaveatContext;
 use crate::engine::plan::{CallPlan, Plan};
 use crate::engine::{Budget, CheckError, Explanation, ExplanationLimits, Verdict, suspension};
-use crate::model::{ObjectRef, RelationName, SubjectRef, SuspendedSubjects, TimeBounds, TimestampMs};
+use crate::model::{ObjectRef, RelationName, SubjectRef, SuspendedSubjects, TimeBounds, TimestampMs, TypeName};
 use crate::schema::Call;
 use crate::store::TupleReader;
 
@@ -30,10 +30,19 @@ pub struct CheckItem {
 
 /// Refuses a client's question that names an attribute in place of a permission: its denial would read as "not set".
 pub fn refuse_attribute(plan: &Plan, item: &CheckItem) -> Result<(), CheckError> {
-    let definition = &item.resource.object_type;
-    match plan.schema().attribute(definition.as_str(), item.permission.as_str()) {
-        Some(of) if of.value.name() != item.subject.object.object_type.as_str() => {
-            Err(CheckError::AttributeAsPermission { definition: definition.clone(), name: item.permission.clone() })
+    refuse_attribute_of(plan, &item.resource.object_type, &item.permission, &item.subject)
+}
+
+/// The same for a question about all objects of a type.
+pub(in crate::engine) fn refuse_attribute_of(
+    plan: &Plan,
+    definition: &TypeName,
+    name: &RelationName,
+    subject: &SubjectRef,
+) -> Result<(), CheckError> {
+    match plan.schema().attribute(definition.as_str(), name.as_str()) {
+        Some(of) if of.value.name() != subject.object.object_type.as_str() => {
+            Err(CheckError::AttributeAsPermission { definition: definition.clone(), name: name.clone() })
         }
         Some(_) | None => Ok(()),
     }

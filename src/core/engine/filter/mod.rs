@@ -21,10 +21,10 @@ pub use error::FilterError;
 pub use sql::{Placeholder, Sql, SqlDialect, SqlOptions};
 
 use self::evaluation::OpenEvaluation;
-use super::check::member;
+use super::check::{member, refuse_attribute_of};
 use super::lookup::ExceptionSearch;
 use super::{CancelToken, CheckContext, CheckError, LookupError, Plan, ResourceQuestion, suspension};
-use crate::model::{RelationName, escape_id, limits, unescape_id};
+use crate::model::{RelationName, Tuple, escape_id, limits, unescape_id};
 use crate::store::TupleReader;
 
 /// Which rows of a table may a subject see?
@@ -36,6 +36,22 @@ pub struct FilterQuestion {
     pub columns: BTreeSet<RelationName>,
     /// Whether the ids of relationships are the escaped forms of those in the table.
     pub escaped_ids: bool,
+}
+
+impl FilterQuestion {
+    /// Refuses contextual relationships of a column. The table does not have them, so a row would escape such a ban.
+    pub fn refuse_contextual_columns(&self, contextual: &[Tuple]) -> Result<(), FilterError> {
+        let definition = &self.resources.resource_type;
+        let mut keys = contextual.iter().map(|tuple| &tuple.key);
+        match keys.find(|key| key.resource.object_type == *definition && self.columns.contains(&key.relation)) {
+            Some(key) => Err(FilterError::UnfitColumn {
+                definition: definition.clone(),
+                name: key.relation.clone(),
+                reason: "the request has a contextual relationship of it",
+            }),
+            None => Ok(()),
+        }
+    }
 }
 
 /// The answer.
@@ -58,6 +74,7 @@ pub fn filter(
 ) -> Result<RowFilter, FilterError> {
     let ResourceQuestion { resource_type, permission, subject } = &question.resources;
     let wanted = member(plan, resource_type, permission)?;
+    refuse_attribute_of(plan, resource_type, permission, subject)?;
     let columns = columns::resolve(plan, question)?;
     let search = ExceptionSearch::new(plan, view, subject, check_context, cancel_token)?;
     if suspension::since(&check_context.suspended, subject)?.is_some() && !has_bug("filter-ignores-suspensions") {

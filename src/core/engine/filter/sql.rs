@@ -139,18 +139,25 @@ impl Writer<'_> {
                 format!("{name} {not}IN (SELECT {value} FROM {table} AS list)")
             }
             SqlDialect::Sqlite => {
-                // A column of numbers would take `07` for 7. Only then is it converted, since that keeps its index from use.
+                // A column of numbers would take `07` for 7, and in one without a type, as in FTS5, 7 would escape a ban of `7`.
+                // Only then is it converted, since that keeps its index from use.
                 let is_misread = plain.iter().any(|text| {
                     text.trim().parse::<f64>().is_ok() && !text.parse::<i64>().is_ok_and(|it| it.to_string() == *text)
                 });
-                let list = self.parameter(serde_json::Value::from(plain).to_string());
-                let name = match of {
-                    ValueType::String if is_bytes && is_misread => format!("CAST({name} AS TEXT) COLLATE BINARY"),
-                    ValueType::String if is_bytes => format!("{name} COLLATE BINARY"),
-                    ValueType::Timestamp => microseconds_in_sqlite(name),
-                    _ => name.to_owned(),
+                let bans_number = !is_in && plain.iter().any(|text| text.parse::<f64>().is_ok());
+                let list = serde_json::Value::from(plain).to_string();
+                let mut among = |name: &str| {
+                    let list = self.parameter(list.clone());
+                    format!("{name} {not}IN (SELECT CAST(value AS {type_name}) FROM json_each({list}))")
                 };
-                let test = format!("{name} {not}IN (SELECT CAST(value AS {type_name}) FROM json_each({list}))");
+                let as_text = format!("CAST({name} AS TEXT) COLLATE BINARY");
+                let test = match of {
+                    ValueType::String if is_bytes && (is_misread || bans_number) => among(&as_text),
+                    ValueType::String if is_bytes => among(&format!("{name} COLLATE BINARY")),
+                    ValueType::String if bans_number => format!("({} AND {})", among(name), among(&as_text)),
+                    ValueType::Timestamp => among(&microseconds_in_sqlite(name)),
+                    _ => among(name),
+                };
                 // Cut at its NUL, a value would not exclude its own row.
                 let may_be_cut = values.iter().any(|value| value.contains('\0'));
                 if may_be_cut { format!("({test} AND instr(CAST({name} AS BLOB), x'00') = 0)") } else { test }

@@ -222,6 +222,28 @@ fn sqlite_takes_no_other_spelling_of_a_number_for_an_id() {
 }
 
 #[test]
+fn sqlite_passes_no_banned_number_in_a_column_without_a_type() {
+    let database = Connection::open_in_memory().unwrap();
+    let table =
+        "CREATE TABLE document (id, number, owner); INSERT INTO document VALUES ('a', 7, 'ann'), ('b', 8, 'ann')";
+    database.execute_batch(table).unwrap();
+    let question = question("view ann owner");
+    let names = ColumnNames::new("number", &question.columns, &BTreeMap::new()).unwrap();
+    let view = stored([qualified("document:7#banned@user:ann")]);
+    for native_ids in [false, true] {
+        let options = SqlOptions { dialect: SqlDialect::Sqlite, placeholder: None, native_ids };
+        let sql = Sql::new(ask_in(&*view, &question, "{}").unwrap().condition, &names, options);
+        assert_eq!(Vec::from_iter(selected(&database, "document", &sql)), ["b"], "{sql:?}");
+    }
+}
+
+#[test]
+fn an_attribute_is_no_permission() {
+    let error = ask(&question("level ann"), "{}").unwrap_err().to_string();
+    assert!(error.contains("`level` is an attribute"), "{error}");
+}
+
+#[test]
 fn sqlite_passes_no_banned_id_with_a_nul() {
     let database = Connection::open_in_memory().unwrap();
     let table =
