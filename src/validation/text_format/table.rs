@@ -236,10 +236,7 @@ impl<R: BufRead> Rows<R> {
                 // All of the row must be read again.
                 self.line = first - 1;
             })?;
-            let not_closed = || {
-                let problem = "the quote that begins here is never closed".to_owned();
-                Err(LineError::Record { line: first, problem })
-            };
+            let not_closed = || Err(LineError::Record { line: first, problem: NOT_CLOSED.to_owned() });
             match read {
                 0 if is_open => return not_closed(),
                 0 => return Ok(None),
@@ -264,6 +261,26 @@ impl<R: BufRead> Rows<R> {
     fn text(&self, line: u64) -> Result<&str, LineError> {
         std::str::from_utf8(&self.text).map_err(|_| LineError::Text { line, problem: "is not UTF-8 text" })
     }
+}
+
+const NOT_CLOSED: &str = "the quote that begins here is never closed";
+
+/// The row that begins with the line `first`, and takes further `lines` while a quoted cell is open.
+pub(super) fn whole_row<'a>(
+    first: &str,
+    mut lines: impl Iterator<Item = &'a str>,
+    divider: u8,
+) -> Result<String, String> {
+    let after =
+        |place: CellState, line: &str| line.bytes().fold(place, |place, byte| place.after(byte, byte == divider));
+    let mut row = first.to_owned();
+    let mut place = after(CellState::CellStart, first);
+    while place == CellState::Quoted {
+        let line = lines.next().ok_or(NOT_CLOSED)?;
+        row.extend(["\n", line]);
+        place = after(place, line);
+    }
+    Ok(row)
 }
 
 /// The position in a row, by the rules of `csv_core`: only a quote at the beginning of a cell opens one, and two of them
