@@ -38,7 +38,7 @@ pub use proofs::{ClaimVerdict, ComparedMember, Counterexample, InvariantVerdict,
 use quorate_core::model::Tuple;
 pub use schema_source::{SchemaFileError, with_imports};
 pub use sections::{Sections, sections};
-pub use store_data::{StoreData, store_data};
+pub use store_data::{StoreData, StoreFile, store_data};
 use validation_file::ValidationFile;
 pub use validation_file::{checks_of, relationships_of};
 

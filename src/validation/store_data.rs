@@ -30,26 +30,48 @@ pub struct StoreData {
     pub tuples: Vec<Tuple>,
 }
 
-/// Reads `files`, given as paths and texts. Each file of OpenFGA is a store of its own. All others together are the default
-/// store: their schemas are joined, and of relationships that differ only in caveat or expiration, the last one counts.
+/// A file with data of a store.
+#[derive(Debug, Clone)]
+pub struct StoreFile {
+    /// The store, if one is named.
+    pub store: Option<StoreName>,
+    /// Where the file is.
+    pub path: PathBuf,
+    /// Its content.
+    pub text: String,
+}
+
+/// Reads `files`. Each file of OpenFGA is a store of its own. All others that name the same store, or none, together are
+/// one: their schemas are joined, and of relationships that differ only in caveat or expiration, the last one counts.
 ///
 /// The error and the `warnings` always name their file.
 pub fn store_data(
     environment: &Environment<'_>,
-    files: &[(PathBuf, String)],
+    files: &[StoreFile],
     warnings: &mut Vec<ValidationProblem>,
 ) -> Result<Vec<StoreData>, ValidationProblem> {
     let mut stores = Vec::new();
-    let mut default = DefaultStore::default();
-    for (path, text) in files {
+    let mut joined: BTreeMap<Option<&StoreName>, StoreParts<'_>> = BTreeMap::new();
+    for StoreFile { store, path, text } in files {
+        let name = store.as_ref().filter(|name| name.as_str() != StoreName::DEFAULT);
         let read = match openfga::kind(path, text) {
-            Some(kind) => openfga::store_data(environment, kind, path, text).map(|store| stores.push(store)),
-            None => default.add(environment, path, text),
+            Some(_) if name != store.as_ref() => {
+                Err(ValidationProblem::whole("the default store takes no OpenFGA model"))
+            }
+            Some(kind) => openfga::store_data(environment, kind, path, text).map(|data| {
+                stores.push(StoreData { openfga_store: name.map(StoreName::to_string).or(data.openfga_store), ..data });
+            }),
+            None => joined.entry(name).or_default().add(environment, path, text),
         };
         read.map_err(|problem| problem.in_file(path))?;
     }
-    stores.extend(default.finish(environment, warnings)?);
-    Ok(stores)
+    // Named stores come first: a model's store takes its name only if that is free.
+    let mut named = Vec::new();
+    for (name, parts) in joined {
+        let data = StoreData { spicedb_store: name.cloned(), ..parts.finish(environment, warnings)? };
+        if name.is_some() { named.push(data) } else { stores.push(data) }
+    }
+    Ok([named, stores].concat())
 }
 
 /// Checks `tuple` as a node does that is sent it: a file may have the names of either language, and a store takes only its own.
@@ -65,14 +87,14 @@ pub(crate) fn each_once(tuples: impl Iterator<Item = Tuple>) -> Vec<Tuple> {
     by_key.into_iter().map(|(key, qualifiers)| Tuple { key, qualifiers }).collect()
 }
 
-/// The parts of the default store, each with the file that gave it.
+/// The parts of a store in SpiceDB's language, each with the file that gave it.
 #[derive(Default)]
-struct DefaultStore<'a> {
+struct StoreParts<'a> {
     schemas: Vec<(&'a Path, SchemaSource)>,
     tuples: Vec<(&'a Path, Vec<(usize, Tuple)>)>,
 }
 
-impl<'a> DefaultStore<'a> {
+impl<'a> StoreParts<'a> {
     fn add(&mut self, environment: &Environment<'_>, path: &'a Path, text: &str) -> Result<(), ValidationProblem> {
         let is_table =
             path.extension().is_some_and(|ending| ["csv", "tsv"].iter().any(|it| ending.eq_ignore_ascii_case(it)));
@@ -95,14 +117,12 @@ impl<'a> DefaultStore<'a> {
         Ok(())
     }
 
-    /// `None` if no file was for this store.
     fn finish(
         mut self,
         environment: &Environment<'_>,
         warnings: &mut Vec<ValidationProblem>,
-    ) -> Result<Option<StoreData>, ValidationProblem> {
-        let Some((first, _)) = self.tuples.first() else { return Ok(None) };
-        if self.schemas.is_empty() {
+    ) -> Result<StoreData, ValidationProblem> {
+        if let ([], [(first, _), ..]) = (&self.schemas[..], &self.tuples[..]) {
             const MESSAGE: &str = "there is no schema; give `schema` or `schemaFile`, or load a schema's file too";
             return Err(ValidationProblem::whole(MESSAGE).in_file(first));
         }
@@ -119,7 +139,7 @@ impl<'a> DefaultStore<'a> {
             warnings.extend(expiration_warning(tuples, environment.now).map(|warning| warning.in_file(path)));
         }
         let tuples = each_once(self.tuples.into_iter().flat_map(|(_, tuples)| tuples).map(|(_, tuple)| tuple));
-        Ok(Some(StoreData { openfga_store: None, spicedb_store: None, schema: text, tuples }))
+        Ok(StoreData { openfga_store: None, spicedb_store: None, schema: text, tuples })
     }
 
     /// Joins and compiles the schemas.

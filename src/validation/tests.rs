@@ -1,7 +1,5 @@
 //! Whole files with the files that they name: warnings, sections, and the data of stores.
 
-use std::path::PathBuf;
-
 use quorate_core::model::Language;
 
 use crate::*;
@@ -123,8 +121,8 @@ fn a_file_is_split_as_it_is_written() {
 
 /// Loads the first `count` files.
 fn load(count: usize, files: &[(&str, &str)]) -> Result<Vec<StoreData>, String> {
-    let loaded: Vec<(PathBuf, String)> =
-        files[..count].iter().map(|(name, text)| (name.into(), (*text).to_owned())).collect();
+    let file = |(name, text): &(&str, &str)| StoreFile { store: None, path: name.into(), text: (*text).to_owned() };
+    let loaded: Vec<StoreFile> = files[..count].iter().map(file).collect();
     let data = store_data(&Environment::from_files(&SentFiles::from_files(files)), &loaded, &mut Vec::new());
     data.map_err(|problem| problem.at(problem.file.as_deref().expect("it names its file")))
 }

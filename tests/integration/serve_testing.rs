@@ -175,3 +175,35 @@ async fn each_key_begins_with_its_own_copy_of_the_loaded_files() {
     let ran = run(&["serve-testing", "--client-listen", "127.0.0.1:0", "--load-configs", &files], SOON).await;
     assert!(ran.code == Some(2) && ran.out.is_empty() && ran.err.contains(&format!("{wrong}:2: ")), "{ran:#?}");
 }
+
+#[tokio::test]
+async fn files_fill_the_stores_that_they_are_given_for() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let file = |name: &str, text: &str| {
+        let path = folder.path().join(name);
+        std::fs::write(&path, text).expect("it is writable");
+        path.display().to_string()
+    };
+    let schema = file("stage=test.zed", SCHEMA);
+    let readers = file("readers.txt", "note:a#reader@user:ann");
+    let model = "model\n  schema 1.1\ntype user\ntype note\n  relations\n    define read: [user]\n";
+    let shop = file(
+        "a.fga.yaml",
+        &format!("model: {model:?}\ntuples: [{{user: 'user:ann', relation: read, object: 'note:a'}}]"),
+    );
+    let files = format!("{schema},default={schema},acme={schema},globex={schema},acme={readers},shop={shop}");
+    let server = Server::start(&["--load-configs", &files]);
+    for (store, code) in [("acme", 0), ("shop", 0), ("globex", 3), ("default", 3)] {
+        let check = ["permission", "check", "note:a", "read", "user:ann", "--store", store];
+        let ran = run(&[&check[..], &["--endpoint", server.address.as_str(), "--key", store]].concat(), SOON).await;
+        assert_eq!(ran.code, Some(code), "{store}: {ran:#?}");
+    }
+    for (files, expected) in [
+        (format!("{schema},acme={readers}"), "there is no schema"),
+        (format!("Acme={schema}"), "a store's name is"),
+        (format!("default={shop}"), "takes no OpenFGA model"),
+    ] {
+        let ran = run(&["serve-testing", "--client-listen", "127.0.0.1:0", "--load-configs", &files], SOON).await;
+        assert!(ran.code == Some(2) && ran.err.contains(expected), "{ran:#?}");
+    }
+}

@@ -10,8 +10,9 @@ use quorate::telemetry::{LineFormat, start_logging};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::note;
 use quorate_cli_common::text_file::{self, Disk};
+use quorate_core::model::StoreName;
 use quorate_io::wall_clock;
-use quorate_validation::{Environment, FILE_BYTES, StoreData, ValidationProblem, store_data};
+use quorate_validation::{Environment, FILE_BYTES, StoreData, StoreFile, ValidationProblem, store_data};
 use tokio_util::sync::CancellationToken;
 
 use crate::dev::StopSignals;
@@ -22,6 +23,7 @@ Examples:
   quorate serve-testing --client-listen 127.0.0.1:0     a free port, which the line `ready client=ADDR` names
   quorate serve-testing --client-listen 0.0.0.0:50051   for tests that run in other containers
   quorate serve-testing --load-configs data.yaml        each key begins with this schema and data
+  quorate serve-testing --load-configs acme=data.yaml   the same in the store `acme`
 
 Clients connect without TLS and send any bearer key. Each key has its own store, which is empty at first. If each test \
 uses a new random key, tests can run at the same time and need no cleanup. Nothing is stored on disk, so use this only \
@@ -55,7 +57,8 @@ pub struct ServeTestingArgs {
     /// [default: none]
     #[arg(long, value_name = "ORIGIN", value_delimiter = ',', value_parser = parse_origin)]
     gateway_allowed_origins: Vec<String>,
-    /// Files with the schema and the relationships that each key begins with, separated by commas [default: none]
+    /// Files with the schema and the relationships that each key begins with, separated by commas; STORE=FILE for a named
+    /// store [default: none]
     #[arg(long, value_name = "FILE", value_delimiter = ',')]
     load_configs: Vec<PathBuf>,
     /// Maximum number of stores; beyond it, the least recently used one is dropped [default: 1000; fewer if more than 400
@@ -92,6 +95,17 @@ pub(super) async fn run(args: ServeTestingArgs) -> Result<Exit, Failure> {
     }
 }
 
+/// Splits `STORE=FILE`. A file whose name has a `=` stays that file.
+fn store_and_path(argument: &Path) -> Result<(Option<StoreName>, &Path), Failure> {
+    match argument.to_str().and_then(|text| text.split_once('=')) {
+        Some((store, path)) if !store.contains('/') && !argument.exists() => {
+            let store = StoreName::new(store).map_err(|error| Failure::usage(format!("--load-configs: {error}")))?;
+            Ok((Some(store), Path::new(path)))
+        }
+        Some(_) | None => Ok((None, argument)),
+    }
+}
+
 /// Reads the files of `--load-configs`.
 fn load(paths: &[PathBuf]) -> Result<Vec<StoreData>, Failure> {
     const TOO_LONG: &str = "split it, and give all parts to --load-configs";
@@ -99,12 +113,13 @@ fn load(paths: &[PathBuf]) -> Result<Vec<StoreData>, Failure> {
     let line = |problem: &ValidationProblem| problem.at(problem.file.as_deref().unwrap_or(Path::new("")));
     let refuse = |problem: ValidationProblem| Failure::usage(format!("--load-configs: {}", line(&problem)));
     let mut files = Vec::new();
-    for path in paths {
+    for argument in paths {
+        let (store, path) = store_and_path(argument)?;
         let text = text_file::read(path, FILE_BYTES).map_err(|error| {
             let error = error.advise_if_too_long(TOO_LONG);
-            refuse(ValidationProblem::unreadable(error, path, ValidationProblem::whole).with_file(path.clone()))
+            refuse(ValidationProblem::unreadable(error, path, ValidationProblem::whole).with_file(path.to_owned()))
         })?;
-        files.push((path.clone(), text));
+        files.push(StoreFile { store, path: path.to_owned(), text });
     }
     let environment = Environment { files: &Disk, now: wall_clock(), cancel_token: None };
     let mut warnings = Vec::new();
