@@ -12,6 +12,7 @@
 //! locks nor conditional writes. A manifest is written after all of its files, and removed before them: a prefix without one
 //! is no backup.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::Arc;
@@ -162,6 +163,14 @@ impl Archive {
         let path = manifest_path(name);
         let Some(bytes) = self.get(&path).await? else { return Ok(None) };
         Base::decode(name, &bytes).map(Some).map_err(|what| self.damaged(&path, &what))
+    }
+
+    /// The address of a file of `base` that is missing or has another size, if there is one. Reads only the list of objects.
+    pub async fn lost_file(&self, base: &Base) -> Result<Option<String>, ArchiveError> {
+        let listed = self.objects(&base.name).await?;
+        let sizes: BTreeMap<&str, u64> = listed.iter().map(|object| (object.location.as_ref(), object.size)).collect();
+        let mut files = base.files.iter().map(|file| (base.object(&file.name), file.stored.bytes));
+        Ok(files.find(|(path, bytes)| sizes.get(path.as_str()) != Some(bytes)).map(|(path, _)| self.place(&path)))
     }
 
     /// Removes a backup, also a damaged or unfinished one, and returns the number of its files.

@@ -1,6 +1,5 @@
 //! Writes one backup to an archive, a file at a time, without keeping more than a few parts of it in memory.
 
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::sync::Arc;
 
@@ -143,16 +142,8 @@ impl BaseWriter {
     pub async fn finish(self) -> Result<Base, ArchiveError> {
         let Self { archive, base, upload, .. } = self;
         assert!(upload.is_none(), "the last file has not ended");
-        let listed = archive.objects(&base.name).await?;
-        let sizes: BTreeMap<&str, u64> = listed.iter().map(|object| (object.location.as_ref(), object.size)).collect();
-        for file in &base.files {
-            let path = base.object(&file.name);
-            if sizes.get(path.as_str()) != Some(&file.stored.bytes) {
-                let place = archive.place(&path);
-                return Err(ArchiveError::new(format!(
-                    "{place} is not listed as it was written; no backup was created"
-                )));
-            }
+        if let Some(place) = archive.lost_file(&base).await? {
+            return Err(ArchiveError::new(format!("{place} is not listed as it was written; no backup was created")));
         }
         let written = archive.put(&manifest_path(&base.name), base.encode().into()).await;
         written

@@ -86,6 +86,13 @@ impl Place {
         (read.0.into_iter().collect(), restored.json())
     }
 
+    /// The largest file of a base in a folder.
+    fn file(&self, base: &Value) -> PathBuf {
+        let folder = Path::new(&self.address).join(base["name"].as_str().expect("a name")).join("files");
+        let files = fs::read_dir(folder).expect("files").map(|entry| entry.expect("readable"));
+        files.max_by_key(|entry| entry.metadata().expect("readable").len()).expect("a file").path()
+    }
+
     /// The objects with the log of a base in a folder, in order.
     fn segments(&self, base: &Value) -> Vec<PathBuf> {
         let folder = Path::new(&self.address).join(base["name"].as_str().expect("a name")).join("log");
@@ -109,6 +116,11 @@ impl Shipper {
     async fn says(&self, words: &str) {
         eventually(words, LIMIT, async || Some(self.said()).filter(|said| !said.contains(words)).map_or(Ok(()), Err))
             .await;
+    }
+
+    async fn writes_bases(&self, count: usize) {
+        let written = || self.said().matches("wrote the base").count();
+        eventually("more bases", LIMIT, async || (written() >= count).then_some(()).ok_or_else(|| self.said())).await;
     }
 
     async fn stop(mut self) {
@@ -217,6 +229,8 @@ async fn every_state_comes_back_although_the_backup_and_the_leader_were_killed()
     let empty = Cluster::form_beside(&cluster, 1).await;
     let refused = run_command(place.shipper(&empty, &[]), LIMIT).await;
     assert!(refused.code == Some(1) && refused.err.contains("was not restored from it"), "{refused:?}");
+    let refused = run_at(&empty, 0, &["backup", "create", "--to", &place.address]).await;
+    assert!(refused.code == Some(1) && refused.err.contains("was not restored from it"), "{refused:?}");
     assert_eq!(empty.status(0).await.backups, []);
     let (found, said) = place.restore(&mut cluster, &[]).await;
     assert!(
@@ -294,6 +308,51 @@ async fn old_bases_go_and_the_rest_has_no_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_base_is_removed_in_favour_of_a_damaged_one() {
+    let cluster = Cluster::form(1).await;
+    let place = Place::folder();
+    let shipper = place.ship(&cluster, &["--base-every", "1s"]);
+    shipper.writes_bases(4).await;
+    shipper.stop().await;
+    let bases = place.bases().await;
+    // The last stays whole, so that the backup goes on behind it.
+    for base in &bases[1..bases.len() - 1] {
+        let mut bytes = fs::read(place.file(base)).unwrap();
+        bytes[0] ^= 1;
+        fs::write(place.file(base), bytes).unwrap();
+    }
+    let shipper = place.ship(&cluster, &["--keep", "1s"]);
+    shipper.says("an older base stays").await;
+    shipped(&cluster, 0, &write(&cluster, 0, TOM).await).await;
+    shipper.stop().await;
+    assert_eq!(place.bases().await[0]["name"], bases[0]["name"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_base_that_has_lost_a_file_is_followed_by_a_new_one() {
+    let mut cluster = Cluster::form(1).await;
+    let place = Place::folder();
+    let shipper = place.ship(&cluster, &[]);
+    shipper.says("wrote the base").await;
+    shipper.stop().await;
+    let lost = place.file(&place.bases().await[0]);
+    fs::remove_file(&lost).unwrap();
+    write(&cluster, 0, TOM).await;
+    let shipper = place.ship(&cluster, &[]);
+    shipper.says("is lost or cut").await;
+    shipper.says("wrote the base").await;
+    shipper.stop().await;
+
+    fs::write(lost.parent().unwrap().with_file_name("manifest"), "damaged").unwrap();
+    let listed = place.backup("list", &[]).await;
+    assert!(
+        listed.code == Some(1) && listed.out.contains("restorable") && listed.err.contains("damaged"),
+        "{listed:?}"
+    );
+    assert_eq!(place.restore(&mut cluster, &[]).await.0, set(&[TOM]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_that_lacks_something_is_not_taken_for_whole() {
     let mut cluster = Cluster::form(1).await;
     let place = Place::folder();
@@ -343,10 +402,7 @@ async fn a_damaged_base_does_not_give_way_to_the_one_before() {
     let cluster = Cluster::form(1).await;
     let place = Place::folder();
     let shipper = place.ship(&cluster, &["--base-every", "1s"]);
-    eventually("two bases", LIMIT, async || {
-        (shipper.said().matches("wrote the base").count() > 1).then_some(()).ok_or("not yet")
-    })
-    .await;
+    shipper.writes_bases(2).await;
     shipper.stop().await;
     let shipper = place.ship(&cluster, &[]);
     shipper.says("going on").await;

@@ -327,13 +327,14 @@ class World:
             self.compare_past(moment)
 
     def restore_store(self, age: int) -> None:
-        """The store of `age` steps ago comes back as another one, with the suspensions and floors of then and of today."""
+        """The store of `age` steps ago comes back as another one, with the suspensions of then and of today. Floors have no
+        history, so a later backup has only today's."""
         if not self.states:
             return
         zookie, then = copy.deepcopy(self.states[-1 - age % len(self.states)])
         for (person, origin), until in self.model.suspension_ends().items():
             then.suspend((person, origin, False), until, may_resume=False)
-        then.floors |= self.model.floors
+        then.floors = set(self.model.floors)
         self.cluster.run("backup", "create", "--to=latest")
         restore = ["store", "restore", "default", "--from=latest", f"--at={zookie}", "--as=then"]
         if copy_unless_unknown(self.cluster, restore, then):

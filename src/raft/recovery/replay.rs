@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_core::model::{Revision, TimestampMs};
+use quorate_core::model::{Revision, StoreUlid, TimestampMs};
 use quorate_storage::store::{
     CheckpointStore as _, MetaKey, RocksStore, StateStore as _, StoreError, StoreOptions, verify_tables,
 };
@@ -20,7 +20,7 @@ use crate::log::LogStore;
 use crate::replica::{log_dir, state_dir};
 use crate::replica_error::ReplicaError;
 use crate::state_machine::tuples_of;
-use crate::{FoundingKind, Lineage, NodeAddress, NodeIdentity, TrailHead, codec};
+use crate::{CommandBody, FoundingKind, Lineage, NodeAddress, NodeIdentity, TrailHead, codec};
 
 /// A batch ends after so many entries and tuples together.
 const BATCH_SIZE: usize = 8_192;
@@ -54,6 +54,8 @@ pub struct Replay {
     state: Arc<RocksStore>,
     applier: Applier<RocksStore>,
     lineage: Lineage,
+    /// The store whose deletion is the last entry to apply.
+    last_deletion: Option<StoreUlid>,
 }
 
 fn damaged(what: String) -> RestoreError {
@@ -71,7 +73,12 @@ impl Replay {
         let (applied, identity) = (state.meta(MetaKey::Applied)?, state.meta(MetaKey::Identity)?);
         BackupInfo::of(applied.as_deref(), identity.as_deref())?.0.expect_equal(expected)?;
         let applier = Applier::open(Arc::clone(&state))?;
-        Ok(Self { into: into.to_owned(), state, applier, lineage: expected.lineage })
+        Ok(Self { into: into.to_owned(), state, applier, lineage: expected.lineage, last_deletion: None })
+    }
+
+    /// Ends the log with the deletion of this store, if it has that. Later entries would let the store's history go.
+    pub fn end_with_deletion_of(&mut self, store: StoreUlid) {
+        self.last_deletion = Some(store);
     }
 
     /// Where the state is.
@@ -90,7 +97,7 @@ impl Replay {
     pub fn apply(&mut self, mut records: &[u8], point: RestorePoint) -> Result<bool, RestoreError> {
         let (mut batch, mut size, mut expected) = (Vec::new(), 0, 0);
         let mut is_whole = true;
-        while !records.is_empty() {
+        while is_whole && !records.is_empty() {
             let (hash, record) =
                 split_record(&mut records).ok_or_else(|| damaged("it ends within an entry".to_owned()))?;
             let entry: Entry =
@@ -101,6 +108,8 @@ impl Replay {
                 break;
             }
             (size, expected) = (size + 1 + tuples_of(&entry), hash);
+            let body = entry.command().map(|command| command.body.change());
+            is_whole = !matches!(body, Some(CommandBody::DeleteStore(it)) if Some(it.ulid) == self.last_deletion);
             batch.push(entry);
             if size >= BATCH_SIZE {
                 self.apply_batch(&std::mem::take(&mut batch), expected)?;

@@ -4,10 +4,10 @@ use std::fs;
 
 use serde_json::Value;
 
-use super::{ANN, Place, TOM, now, shipped, write};
+use super::{ANN, LIMIT, Place, TOM, now, shipped, write};
 use crate::harness::wire::cluster::CreateStoreRequest;
 use crate::harness::wire::cluster::store_service_client::StoreServiceClient;
-use crate::harness::{Cluster, KEY, Ran, SCHEMA, run_at};
+use crate::harness::{Cluster, KEY, Ran, SCHEMA, Settings, eventually, exactly, filter, run_at};
 
 const MODEL: &str =
     "model\n  schema 1.1\ntype user\ntype document\n  relations\n    define viewer: [user]\n    define view: viewer\n";
@@ -108,6 +108,30 @@ async fn from_a_continuous_backup() {
     let refused = ran(&cluster, &format!("store restore acme --from {} --at {early}", place.address)).await;
     assert!(refused.code == Some(1) && refused.err.contains("no store acme at that time"), "{refused:?}");
     restore(&cluster, &place, &noon, "acme").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_its_last_suspensions_although_history_has_passed_its_deletion() {
+    let flags = ["--history-retain-ms=3000", "--history-retain-entries=1"].map(str::to_owned).to_vec();
+    let cluster = Cluster::form_with(1, Settings { flags, ..Settings::default() }).await;
+    let place = Place::folder();
+    let shipper = place.ship(&cluster, &[]);
+    shipper.says("wrote the base").await;
+    let noon = a_day(&cluster, &place, "spicedb").await;
+    done(&cluster, "store delete acme").await;
+    let later = write(&cluster, 0, TOM).await;
+    eventually("the end of that history", LIMIT, async || {
+        write(&cluster, 0, ANN).await;
+        cluster.client(0).read(filter("document"), exactly(&later)).await.err().ok_or("it is kept")
+    })
+    .await;
+    shipper.stop().await;
+    restore(&cluster, &place, &noon, "in-the-last-log").await;
+
+    let shipper = place.ship(&cluster, &["--base-every", "1s"]);
+    shipper.writes_bases(2).await;
+    shipper.stop().await;
+    restore(&cluster, &place, &noon, "in-an-earlier-log").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

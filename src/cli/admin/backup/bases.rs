@@ -80,8 +80,11 @@ impl Keeper<'_> {
             }
             (*cursor, due) = (Some(new), began + self.schedule.base_every);
             // Also if the next base is due already.
-            if Instant::now() >= due {
-                self.remove_spare().await;
+            if let Some(own) = cursor.as_mut().filter(|_| Instant::now() >= due) {
+                tokio::select! {
+                    () = self.remove_spare() => {}
+                    why = self.follow(own) => note(format_args!("warning: {why}")),
+                }
             }
         }
     }
@@ -108,6 +111,10 @@ impl Keeper<'_> {
         let log = self.route.archive.log(base).await.map_err(failure)?;
         if log.beyond_hole.is_some() {
             note(format_args!("warning: a part of the log of {} is lost; a new base begins", base.name));
+            return Ok((None, Instant::now()));
+        }
+        if let Some(file) = self.route.archive.lost_file(base).await.map_err(failure)? {
+            note(format_args!("warning: {file} is lost or cut; a new base begins"));
             return Ok((None, Instant::now()));
         }
         let end = log.segments.last().map_or(base.state.position(), |last| last.end);
@@ -151,13 +158,15 @@ impl Keeper<'_> {
         Ok(cursor)
     }
 
-    /// Removes what is no longer needed, and then looks after `base`. Returns when that is gone.
+    /// Removes what is no longer needed, and then looks after `base`. Returns when that, or a file of it, is gone.
     async fn maintain(&self, base: &str) -> String {
         self.remove_spare().await;
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
-            if matches!(self.route.archive.base(base).await, Ok(None)) {
-                return format!("the base {base} was removed");
+            let Ok(found) = self.route.archive.base(base).await else { continue };
+            let Some(found) = found else { return format!("the base {base} was removed") };
+            if let Ok(Some(file)) = self.route.archive.lost_file(&found).await {
+                return format!("{file} is lost or cut");
             }
         }
     }
@@ -166,8 +175,16 @@ impl Keeper<'_> {
     async fn remove_spare(&self) {
         let removing = async {
             let (catalog, now_ms) = (self.catalog().await?, overview(self.route.cluster).await?.now_ms);
-            let bases = catalog.whole().filter_map(|backup| Some((backup.name.as_str(), &backup.base.as_ref()?.state)));
-            for name in self.schedule.spare(bases.collect(), &catalog.unfinished, now_ms) {
+            let mut bases = Vec::from_iter(catalog.whole().filter_map(|backup| backup.base.as_ref()));
+            bases.retain(|base| base.state.sequence > 0);
+            bases.sort_by_key(|base| base.state.sequence);
+            let spare = loop {
+                let states = bases.iter().map(|base| (base.name.as_str(), &base.state));
+                let spare = self.schedule.spare(states.collect(), &catalog.unfinished, now_ms);
+                let Some(damaged) = self.damaged_successor(&bases, &spare).await else { break spare };
+                bases.remove(damaged);
+            };
+            for name in spare {
                 self.route.archive.remove(name).await.map_err(failure)?;
                 note(format_args!("removed {name}"));
             }
@@ -176,6 +193,24 @@ impl Keeper<'_> {
         if let Err(failure) = removing.await {
             note(format_args!("warning: old backups stay for now: {}", failure.message()));
         }
+    }
+
+    /// Reads each of `bases` that is to take the place of a `spare` one. Returns the first that does not match its hashes.
+    async fn damaged_successor(&self, bases: &[&Base], spare: &[&str]) -> Option<usize> {
+        let mut replaced = BTreeSet::new();
+        for (at, base) in bases.iter().enumerate() {
+            if spare.contains(&base.name.as_str()) {
+                replaced.insert(base.state.lineage);
+            } else if replaced.remove(&base.state.lineage) {
+                for file in &base.files {
+                    if let Err(error) = self.route.archive.check(base, file).await {
+                        note(format_args!("warning: an older base stays: {}", error.message));
+                        return Some(at);
+                    }
+                }
+            }
+        }
+        None
     }
 }
 

@@ -38,7 +38,7 @@ pub(super) async fn list(args: &ListArgs) -> Result<Exit, Failure> {
         ));
     }
     let mut spans = Vec::new();
-    for backup in catalog.into_backups()? {
+    for backup in catalog.whole().cloned() {
         let span = Span::read(&place, backup).await?;
         span.refuse_hole().unwrap_or_else(|hole| note(format_args!("warning: {}", hole.message())));
         spans.push(span);
@@ -94,7 +94,10 @@ pub(super) async fn list(args: &ListArgs) -> Result<Exit, Failure> {
         print_times(&mut output, &spans)?;
     }
     output.flush()?;
-    Ok(Exit::Done)
+    let mut damaged = catalog.damaged();
+    let first = damaged.next();
+    damaged.for_each(|failure| note(format_args!("warning: {}", failure.message())));
+    first.map_or(Ok(Exit::Done), Err)
 }
 
 /// The time before a base that no earlier one can bring back, if there is such a time.

@@ -28,12 +28,15 @@ impl Schedule {
     ) -> Vec<&'a str> {
         bases.retain(|(_, state)| state.sequence > 0);
         bases.sort_by_key(|(_, state)| state.sequence);
-        let least =
-            usize::try_from(self.keep.as_millis().div_ceil(self.base_every.as_millis().max(1))).unwrap_or(usize::MAX);
+        // A base that came before its time, as after a gap, counts for less than a period. None comes exactly on time.
+        let period = |pair: &[(&str, &BaseState)]| {
+            let between = Duration::from_millis(pair[1].1.created_ms.abs_diff(pair[0].1.created_ms));
+            self.base_every.min(between + between / 8)
+        };
         let horizon = i128::from(now_ms) - i128::try_from(self.keep.as_millis()).unwrap_or(i128::MAX);
         let is_spare = |at: usize| {
             let (own, later) = (bases[at].1, &bases[at + 1..]);
-            later.len() > least
+            later.windows(2).map(period).sum::<Duration>() >= self.keep
                 && later
                     .iter()
                     .any(|(_, later)| later.lineage == own.lineage && i128::from(later.created_ms) <= horizon)
@@ -88,6 +91,8 @@ mod tests {
         assert_eq!(spare(&daily, 5), [1, 2, 0]);
         assert_eq!(spare(&daily, 4), [1, 0]);
         assert_eq!(spare(&daily, 1_000), [1, 2, 0], "a clock that has jumped removes no more");
+        let hurried = [(1, 0), (1, 1), (1, 2), (1, 2), (1, 2), (1, 2), (1, 3)];
+        assert_eq!(spare(&hurried, 1_000), [0], "nor if some bases came before their time");
         assert_eq!(spare(&daily[..2], 1_000), [0; 0]);
         let restored = [(1, 0), (1, 1), (2, 2), (2, 3), (2, 4), (2, 5), (2, 6)];
         assert_eq!(spare(&restored, 6), [2, 3], "the last of a lineage stays");

@@ -203,7 +203,7 @@ impl Process<'_> {
 }
 
 /// Refuses a place with the backups of another cluster: a restore takes the newest, and would find those of an empty one.
-async fn admit(archive: &Archive, keys: &PublicKeys, cluster: &ListBackupsResponse) -> Result<(), Failure> {
+pub(super) async fn admit(archive: &Archive, keys: &PublicKeys, cluster: &ListBackupsResponse) -> Result<(), Failure> {
     let catalog = Place::Archive(archive.clone()).catalog().await?;
     let is_own = |lineage: &&str| *lineage == cluster.lineage || cluster.ancestors.iter().any(|it| it == lineage);
     if let Some(other) = catalog.lineages().find(|lineage| !is_own(lineage)) {

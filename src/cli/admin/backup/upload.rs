@@ -12,10 +12,12 @@ use quorate_cli_common::failure::Failure;
 use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::{note, progress};
 
+use super::bases::overview;
 use super::file_stream::{ATTEMPTS, BackupProgress, FileStream, TIMEOUT, note_old_version, stopped};
+use super::run::admit;
 use crate::backup_folder::manifest::Manifest;
 use crate::backup_folder::object::{IncomingFile, check_blocks, failed};
-use crate::backup_folder::{Backup, TemporaryFolder, failure};
+use crate::backup_folder::{Backup, Place, TemporaryFolder, failure};
 
 /// How long the removal of an incomplete backup may take.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -58,10 +60,16 @@ async fn send_files(
     let cluster = connection.open(TIMEOUT)?;
     let temporary = TemporaryFolder::create()?;
     let archive = Archive::open_or_create(address).await.map_err(failure)?;
-    archive.admit(keys).await.map_err(failure)?;
+    let catalog = Place::Archive(archive.clone()).catalog().await?;
+    let last_base = catalog.whole().filter(|backup| backup.sequence() > 0).max_by_key(|base| base.sequence());
     let mut attempt = 1;
     loop {
         let (manifest, confirmed, mut stream) = FileStream::open(&cluster, &BTreeSet::new(), allow_stale).await?;
+        // The place of a continuous backup has one cluster. A node without a majority can say only which one it is.
+        if last_base.is_some_and(|base| base.manifest.backed_up.lineage != manifest.backed_up.lineage) {
+            admit(&archive, keys, &overview(&cluster).await?).await?;
+        }
+        archive.admit(keys).await.map_err(failure)?;
         let begun = archive.begin(manifest.base_state(confirmed == Some(false)), keys).map_err(failure)?;
         match copy(&manifest, &mut stream, writer.insert(begun), temporary.path(), fetched).await {
             // The node stops, or has just found a damaged file: it refuses now, and the next one is asked.

@@ -111,6 +111,11 @@ impl Catalog {
         self.entries.iter().filter_map(|entry| Some(position(&entry.name)?.0))
     }
 
+    /// Why the manifests of the others cannot be read.
+    pub fn damaged(&self) -> impl Iterator<Item = Failure> {
+        self.entries.iter().filter_map(|entry| entry.backup().err())
+    }
+
     /// All backups. Fails if the manifest of one cannot be read.
     pub fn into_backups(self) -> Result<Vec<Backup>, Failure> {
         self.entries.into_iter().map(|entry| entry.backup).collect()

@@ -1,5 +1,6 @@
 //! Opens a backup for questions about the past, in a temporary folder. Nothing changes where the backups are kept.
 
+use std::cmp::Reverse;
 use std::fmt;
 use std::path::Path;
 
@@ -75,6 +76,36 @@ impl OpenBackup {
             return Err(Failure::new(format!("{place} holds no backup from after that state"))
                 .hint("`quorate backup list` shows the times that it has; for a later one, ask the cluster, without --backup, or make a backup now"));
         };
+        Self::serve(place, &span, key_file, moment, copied).await
+    }
+
+    /// Opens the last state of a store that may be deleted. Once history has passed the deletion, the latest state no longer
+    /// has it, but an earlier backup may.
+    pub async fn open_last_of(address: &Path, key_file: Option<&Path>, store: &StoreRef) -> Result<Self, Failure> {
+        let failure = match Self::open(address, key_file, Moment::LATEST, Some(store)).await {
+            Ok(latest) => return Ok(latest),
+            Err(failure) => failure,
+        };
+        let place = Place::open(address, Access::Shared).await?;
+        let mut backups = Vec::from_iter(place.catalog().await?.whole().filter(|backup| !backup.is_stale).cloned());
+        backups.sort_by_key(|backup| Reverse(taken(&backup.manifest)));
+        for backup in backups {
+            let place = Place::open(address, Access::Shared).await?;
+            let span = Span::read(&place, backup).await?;
+            if let Ok(earlier) = Self::serve(place, &span, key_file, Moment::LATEST, Some(store)).await {
+                return Ok(earlier);
+            }
+        }
+        Err(failure)
+    }
+
+    async fn serve(
+        place: Place,
+        span: &Span,
+        key_file: Option<&Path>,
+        moment: Moment,
+        copied: Option<&StoreRef>,
+    ) -> Result<Self, Failure> {
         let Backup { name, manifest, .. } = &span.backup;
         let unreadable = |error: &dyn fmt::Display| {
             Failure::new(format!("the backup {name} cannot be read: {error}")).hint("`quorate backup verify` checks it")
@@ -90,6 +121,9 @@ impl OpenBackup {
             bar.finish_and_clear();
             let mut state =
                 Replay::open(&base, files.path(), manifest.backed_up).map_err(|error| unreadable(&error))?;
+            if let (RestorePoint::Latest, Some(StoreRef::Ulid(store))) = (moment.point, copied) {
+                state.end_with_deletion_of(*store);
+            }
             span.replay(&place, &keys, &mut state, moment.point).await?;
             state.into_state()
         } else {

@@ -59,7 +59,11 @@ struct Original {
 
 impl Original {
     async fn open(cluster: &ConnectionArgs, args: &RestoreArgs, called: StoreRef, at: Moment) -> Result<Self, Failure> {
-        let backup = OpenBackup::open(&args.from, args.decrypt_with.as_deref(), at, Some(&called)).await?;
+        let (from, key_file) = (&args.from, args.decrypt_with.as_deref());
+        let backup = match at {
+            Moment::LATEST => OpenBackup::open_last_of(from, key_file, &called).await?,
+            at => OpenBackup::open(from, key_file, at, Some(&called)).await?,
+        };
         let served = cluster.redirected(backup.server.address.to_string(), backup.server.key.clone());
         let store = find(&served.open(DEFAULT_TIMEOUT)?, &called.to_string()).await?;
         let store = store.ok_or_else(|| Failure::new(format!("the backup has no store {called}")))?;
@@ -163,7 +167,7 @@ async fn fill(
     let running = cluster.open(DEFAULT_TIMEOUT)?;
     let today = find(&running, &original.store.id).await?;
     if today.is_none() {
-        // It is deleted. The last state of the backup knows who was suspended then, unless history has moved on.
+        // It is deleted. A backup that has the deletion knows who was suspended then.
         let unknown = match Original::open(cluster, args, reference(&original.store)?, Moment::LATEST).await {
             Ok(last) => {
                 copy_restrictions(&last.connection, &target, copy).await?;
@@ -175,7 +179,7 @@ async fn fill(
             let what = format!("the last suspensions in that store are unknown: {why}");
             if !args.without_later_suspensions {
                 return Err(Failure::new(format!("nothing was restored: {what}")).hint(
-                    "make a backup into that place now, and repeat the command; or add --without-later-suspensions",
+                    "if history still has the deletion, make a backup into that place, and repeat the command; or add --without-later-suspensions",
                 ));
             }
             note(format_args!("warning: {what}"));
