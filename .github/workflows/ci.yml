@@ -24,6 +24,7 @@ jobs:
       - uses: actions/checkout@v4
         with: { persist-credentials: false }
       - run: rustup component add clippy rustfmt && git config --global --add safe.directory "$PWD"
+      - uses: azure/setup-helm@v4
       - run: .ci/run
 
   doc:
