@@ -53,10 +53,14 @@ pub fn store_data(
     let mut stores = Vec::new();
     let mut joined: BTreeMap<Option<&StoreName>, StoreParts<'_>> = BTreeMap::new();
     for StoreFile { store, path, text } in files {
+        let namesakes = files.iter().filter(|other| store.is_some() && other.store == *store).count();
         let name = store.as_ref().filter(|name| name.as_str() != StoreName::DEFAULT);
         let read = match openfga::kind(path, text) {
             Some(_) if name != store.as_ref() => {
                 Err(ValidationProblem::whole("the default store takes no OpenFGA model"))
+            }
+            Some(_) if namesakes > 1 => {
+                Err(ValidationProblem::whole("a store for an OpenFGA model takes only one file"))
             }
             Some(kind) => openfga::store_data(environment, kind, path, text).map(|data| {
                 stores.push(StoreData { openfga_store: name.map(StoreName::to_string).or(data.openfga_store), ..data });

@@ -201,6 +201,7 @@ async fn files_fill_the_stores_that_they_are_given_for() {
     for (files, expected) in [
         (format!("{schema},acme={readers}"), "there is no schema"),
         (format!("Acme={schema}"), "a store's name is"),
+        (format!("acme={schema},acme={shop}"), "takes only one file"),
         (format!("default={shop}"), "takes no OpenFGA model"),
     ] {
         let ran = run(&["serve-testing", "--client-listen", "127.0.0.1:0", "--load-configs", &files], SOON).await;

@@ -49,7 +49,9 @@ impl Columns {
     ) -> Option<Result<ObjectRef, String>> {
         let may_be_comment = is_comment(line.trim());
         if may_be_comment && (self.id == 0 || self.of == Some(0)) {
-            return None;
+            // The lines after an open quote could be the rest of a note, or rows.
+            let open = |_| Err("a comment must close its quotes; remove the row instead".to_owned());
+            return whole_row(line, std::iter::empty(), self.divider).err().map(open);
         }
         let row = match whole_row(line, later, self.divider) {
             Ok(row) => row,
@@ -148,7 +150,7 @@ mod tests {
             "name;user;left\n\"Day; Ida\";user:id;May\n;;\nBo;user:bo@example.org\n",
             "ticket,subject\n#123,user:id\n# in May\n\n124,user:bo@example.org,\n",
             "subject,ticket\nuser:id,1\n#user:stays,2\nuser:bo@example.org,3\n",
-            "subject,\"a\nnote\"\nuser:id,\"not\r\nuser:boss, who stays\"\n# a,\"b\nuser:bo@example.org,5\" disk\n",
+            "subject,\"a\nnote\"\nuser:id,\"not\r\nuser:boss, who stays\"\n# a,\"b\"\nuser:bo@example.org,5\" disk\n",
             "subject_type,subject_id,subject_relation\nuser,id,\nuser,bo@example.org,...\n",
             "subject_id\tsubject_type\nid\tuser\nbo@example.org\tuser\n",
             "{\"subject\":\"user:id\",\"reason\":\"left\"}\n{\"subject\":\"user:bo@example.org\"}\n",
@@ -171,6 +173,7 @@ mod tests {
             ("subject\nuser:a,user:b", "line 2: it has more cells"),
             ("subject,note\nuser:a,\"left\nuser:b,", "line 2: the quote that begins here is never closed"),
             ("subject_type,subject_id,subject_relation\ngroup,eng,member", "line 2: it must be a single object"),
+            ("subject,note\n#user:stays,\"ask\nuser:boss,first\"", "line 2: a comment must close its quotes"),
             ("name,subject\nBo,", "line 2: the subject is missing"),
             ("{\"user\":1}", "no `subject`"),
         ] {
