@@ -167,7 +167,7 @@ impl Archive {
 
     /// The address of a file of `base` that is missing or has another size, if there is one. Reads only the list of objects.
     pub async fn lost_file(&self, base: &Base) -> Result<Option<String>, ArchiveError> {
-        let listed = self.objects(&base.name).await?;
+        let listed = self.objects(&format!("{}/files", base.name)).await?;
         let sizes: BTreeMap<&str, u64> = listed.iter().map(|object| (object.location.as_ref(), object.size)).collect();
         let mut files = base.files.iter().map(|file| (base.object(&file.name), file.stored.bytes));
         Ok(files.find(|(path, bytes)| sizes.get(path.as_str()) != Some(bytes)).map(|(path, _)| self.place(&path)))

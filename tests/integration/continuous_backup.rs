@@ -337,6 +337,7 @@ async fn a_base_that_has_lost_a_file_is_followed_by_a_new_one() {
     shipper.stop().await;
     let lost = place.file(&place.bases().await[0]);
     fs::remove_file(&lost).unwrap();
+    assert!(place.backup("list", &[]).await.err.contains("cannot be restored"));
     write(&cluster, 0, TOM).await;
     let shipper = place.ship(&cluster, &[]);
     shipper.says("is lost or cut").await;

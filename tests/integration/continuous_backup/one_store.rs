@@ -118,6 +118,8 @@ async fn with_its_last_suspensions_although_history_has_passed_its_deletion() {
     let shipper = place.ship(&cluster, &[]);
     shipper.says("wrote the base").await;
     let noon = a_day(&cluster, &place, "spicedb").await;
+    // This one begins after the base, and ends before its log.
+    done(&cluster, &format!("backup create --to {}", place.address)).await;
     done(&cluster, "store delete acme").await;
     let later = write(&cluster, 0, TOM).await;
     eventually("the end of that history", LIMIT, async || {
@@ -132,6 +134,28 @@ async fn with_its_last_suspensions_although_history_has_passed_its_deletion() {
     shipper.writes_bases(2).await;
     shipper.stop().await;
     restore(&cluster, &place, &noon, "in-an-earlier-log").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn its_deletion_in_an_earlier_cluster_does_not_stand_for_the_last_one() {
+    let mut cluster = Cluster::form(1).await;
+    let place = Place::folder();
+    let shipper = place.ship(&cluster, &[]);
+    shipper.says("wrote the base").await;
+    let noon = a_day(&cluster, &place, "spicedb").await;
+    write(&cluster, 0, TOM).await;
+    let evening = now().await;
+    done(&cluster, "store delete acme").await;
+    shipper.stop().await;
+    place.restore(&mut cluster, &["--at", &evening]).await;
+    done(&cluster, "subject suspend user:ann --reason theft --store acme").await;
+    done(&cluster, "store delete acme").await;
+    let again = format!("store restore acme --from {} --at {noon}", place.address);
+    let refused = ran(&cluster, &again).await;
+    assert!(refused.code == Some(1) && refused.err.contains("only a backup of another cluster"), "{refused:?}");
+    done(&cluster, &format!("backup create --to {}", place.address)).await;
+    done(&cluster, &again).await;
+    assert_eq!(viewers(&cluster, "acme").await, [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

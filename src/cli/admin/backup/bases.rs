@@ -54,10 +54,15 @@ impl Keeper<'_> {
             // Without a log that goes on, a base is due at once.
             if let Some(own) = cursor {
                 let base = own.base.clone();
+                // The next base waits for the removal, which would otherwise never end where it takes longer than a period.
+                let next_base = async {
+                    self.remove_spare().await;
+                    tokio::time::sleep_until(due).await;
+                };
                 let ended = tokio::select! {
                     why = self.follow(own) => Some(why),
-                    why = self.maintain(&base) => Some(why),
-                    () = tokio::time::sleep_until(due) => None,
+                    why = self.watch_base(&base) => Some(why),
+                    () = next_base => None,
                 };
                 if let Some(why) = ended {
                     note(format_args!("warning: {why}; a new base begins"));
@@ -79,13 +84,6 @@ impl Keeper<'_> {
                 let _ = tokio::time::timeout(DRAIN_LIMIT, old.drain(self.route)).await;
             }
             (*cursor, due) = (Some(new), began + self.schedule.base_every);
-            // Also if the next base is due already.
-            if let Some(own) = cursor.as_mut().filter(|_| Instant::now() >= due) {
-                tokio::select! {
-                    () = self.remove_spare() => {}
-                    why = self.follow(own) => note(format_args!("warning: {why}")),
-                }
-            }
         }
     }
 
@@ -158,9 +156,8 @@ impl Keeper<'_> {
         Ok(cursor)
     }
 
-    /// Removes what is no longer needed, and then looks after `base`. Returns when that, or a file of it, is gone.
-    async fn maintain(&self, base: &str) -> String {
-        self.remove_spare().await;
+    /// Returns when `base`, or a file of it, is gone.
+    async fn watch_base(&self, base: &str) -> String {
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
             let Ok(found) = self.route.archive.base(base).await else { continue };

@@ -6,7 +6,7 @@ use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note, table};
 use serde_json::json;
 
-use crate::backup_folder::{Access, Backup, Place, Span, time_text};
+use crate::backup_folder::{Access, Backup, Place, Span, failure, time_text};
 
 const LIST_EXAMPLES: &str = "\
 Examples:
@@ -41,6 +41,11 @@ pub(super) async fn list(args: &ListArgs) -> Result<Exit, Failure> {
     for backup in catalog.whole().cloned() {
         let span = Span::read(&place, backup).await?;
         span.refuse_hole().unwrap_or_else(|hole| note(format_args!("warning: {}", hole.message())));
+        if let (Place::Archive(archive), Some(base)) = (&place, &span.backup.base)
+            && let Some(file) = archive.lost_file(base).await.map_err(failure)?
+        {
+            note(format_args!("warning: {} cannot be restored: {file} is lost or cut", base.name));
+        }
         spans.push(span);
     }
     let mut output = Output::new();

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use futures::future::LocalBoxFuture;
 use quorate::node::BackupServer;
-use quorate::raft::{BackupState, Replay, RestorePoint};
+use quorate::raft::{BackupState, Lineage, Replay, RestorePoint};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::{note, progress};
 use quorate_cli_common::past::{BackupChoice, ServedBackup};
@@ -21,6 +21,8 @@ use super::{Access, Backup, Catalog, Moment, Place, Span, TemporaryFolder, priva
 pub struct OpenBackup {
     /// Where it answers.
     pub server: BackupServer,
+    /// The cluster that it is of.
+    pub lineage: Lineage,
     files: TemporaryFolder,
     /// Keeps others from removing the backup.
     _place: Place,
@@ -87,11 +89,13 @@ impl OpenBackup {
             Err(failure) => failure,
         };
         let place = Place::open(address, Access::Shared).await?;
-        let mut backups = Vec::from_iter(place.catalog().await?.whole().filter(|backup| !backup.is_stale).cloned());
-        backups.sort_by_key(|backup| Reverse(taken(&backup.manifest)));
-        for backup in backups {
+        let mut spans = Vec::new();
+        for backup in place.catalog().await?.whole().filter(|backup| !backup.is_stale) {
+            spans.push(Span::read(&place, backup.clone()).await?);
+        }
+        spans.sort_by_key(|span| Reverse(span.until_ms()));
+        for span in spans {
             let place = Place::open(address, Access::Shared).await?;
-            let span = Span::read(&place, backup).await?;
             if let Ok(earlier) = Self::serve(place, &span, key_file, Moment::LATEST, Some(store)).await {
                 return Ok(earlier);
             }
@@ -149,7 +153,7 @@ impl OpenBackup {
                 note(format_args!("its last write is of {last}: if its node was behind, it lacks later ones"));
             }
         }
-        Ok(Self { server, files, _place: place })
+        Ok(Self { server, lineage: manifest.backed_up.lineage, files, _place: place })
     }
 }
 

@@ -11,7 +11,8 @@ use quorate_cli_common::output::{counted, note, print_answer};
 use quorate_cli_migrate::{copy_content, copy_restrictions};
 use quorate_core::model::{StoreName, StoreRef};
 use quorate_wire::quorate::v1::{
-    CompleteStoreRequest, CreateStoreRequest, DeleteStoreRequest, GetStoreRequest, ListSourcesRequest, Store,
+    CompleteStoreRequest, CreateStoreRequest, DeleteStoreRequest, GetStoreRequest, ListBackupsRequest,
+    ListSourcesRequest, Store,
 };
 use serde_json::json;
 
@@ -171,7 +172,14 @@ async fn fill(
         let unknown = match Original::open(cluster, args, reference(&original.store)?, Moment::LATEST).await {
             Ok(last) => {
                 copy_restrictions(&last.connection, &target, copy).await?;
-                (!last.backup.server.has_deletion).then(|| "the backup ends before the store's deletion".to_owned())
+                let own = running.read(async |node| node.backups().list_backups(ListBackupsRequest {}).await).await?;
+                if !last.backup.server.has_deletion {
+                    Some("the backup ends before the store's deletion".to_owned())
+                } else {
+                    // A restore may have brought the store back into this cluster, with new suspensions and another deletion.
+                    (format!("{:016x}", last.backup.lineage) != own.lineage)
+                        .then(|| "only a backup of another cluster has its deletion".to_owned())
+                }
             }
             Err(failure) => Some(failure.message().to_owned()),
         };
