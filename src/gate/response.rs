@@ -11,7 +11,7 @@ use crate::verdict::{Grant, OriginalRequest, Verdict};
 /// Filters of the log know this code by this name.
 const LOG_TARGET: &str = "quorate_gate::gate";
 
-/// The headers, in the order of the values from [`granted`].
+/// The headers, in the order of the values from `granted`.
 pub const GRANTED: [HeaderName; 5] = [
     HeaderName::from_static("x-quorate-decision"),
     HeaderName::from_static("x-quorate-subject"),

@@ -330,7 +330,7 @@ fn from_report(said: MemberReport) -> wire::MemberReport {
     }
 }
 
-/// Encodes the report of this node, which others decode with [`from_report`].
+/// Encodes the report of this node, which others decode with `from_report`.
 pub fn write_report(status: ClusterStatus) -> Vec<u8> {
     from_status(status).encode_to_vec()
 }

@@ -1,5 +1,5 @@
 //! CORS for the gateway: the origins whose pages may call it from a browser
-//! (https://fetch.spec.whatwg.org/#http-cors-protocol).
+//! (<https://fetch.spec.whatwg.org/#http-cors-protocol>).
 //!
 //! A browser asks before the call, and without the key. So this layer runs before the key check, but grants no access:
 //! the call itself still needs a key.

@@ -115,7 +115,7 @@ fn to_least(bound: Duration) -> Least {
     })
 }
 
-/// Formats a floor as [`parse_assignment`] reads it.
+/// Formats a floor as `parse_assignment` reads it.
 pub fn to_text(least: &Least) -> String {
     match least {
         Least::FullyConsistent(_) => FULLY_CONSISTENT.to_owned(),
