@@ -24,7 +24,7 @@ use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
 use crate::harness::{
-    Cluster, KEY, Postgres, Ran, SETTLE_LIMIT, Settings, binary, eventually, filter, fully, run_at, run_command, say,
+    Cluster, KEY, Postgres, Ran, SETTLE_LIMIT, Settings, binary, eventually, filter, fully, run_at, run_command, seed,
 };
 
 const SCHEMA: &str = "
@@ -281,8 +281,7 @@ impl Bench {
 async fn relationships_follow_a_database_through_crashes() {
     let seconds = std::env::var("QUORATE_CONNECT_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
     let Some(mut bench) = Bench::new(if seconds.is_some() { 3 } else { 1 }).await else { return };
-    let seed = rand::random::<u64>();
-    say(&format!("connect: seed {seed}"));
+    let seed = seed("connect");
     let mut random = StdRng::seed_from_u64(seed);
 
     let checked = bench.run(&["check"]).await;

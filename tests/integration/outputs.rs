@@ -18,7 +18,7 @@ use tokio::process::{Child, Command};
 use crate::harness::wire::authzed::{LookupResourcesRequest, RelationshipUpdate};
 use crate::harness::{
     Cluster, KEY, Postgres, Ran, SETTLE_LIMIT, Settings, binary, copy_folder, delete, eventually, exchange, filter,
-    fully, put_back, run_at, run_command, say, touch,
+    fully, put_back, run_at, run_command, say, seed, touch,
 };
 
 const SCHEMA: &str = "
@@ -240,8 +240,7 @@ async fn answer(stream: &mut BufReader<TcpStream>, hook: &Mutex<Hook>, mood: &Mo
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn webhooks_and_files_are_told_once_whoever_is_killed() {
     let mut bench = Bench::new().await;
-    let seed = rand::random::<u64>();
-    say(&format!("outputs: seed {seed}"));
+    let seed = seed("outputs");
     let mut random = StdRng::seed_from_u64(seed);
     let (address, metrics) = bench.cluster.spare_addresses();
     bench.write("search.toml", "name = \"search\"");
@@ -502,8 +501,7 @@ async fn tables_say_who_may_do_what_through_crashes() {
     let (address, _) = bench.cluster.spare_addresses();
     let Some(postgres) = Postgres::start(address).await else { return };
     let mut tables = Tables { bench, postgres };
-    let seed = rand::random::<u64>();
-    say(&format!("tables: seed {seed}"));
+    let seed = seed("tables");
     let mut random = StdRng::seed_from_u64(seed);
     tables.bench.write("pages.toml", PAGES);
     let checked = tables.run("check", "pages.toml", &[]).await;

@@ -13,7 +13,7 @@ use tokio::process::{Child, Command};
 
 use super::stop;
 use crate::harness::{
-    Cluster, KEY, Postgres, Ran, SETTLE_LIMIT, binary, eventually, filter, fully, run_at, run_command, say,
+    Cluster, KEY, Postgres, Ran, SETTLE_LIMIT, binary, eventually, filter, fully, run_at, run_command, seed,
 };
 
 const SCHEMA: &str = "
@@ -94,7 +94,9 @@ const CHANGES: [&str; 19] = [
     "ALTER TABLE staff RENAME who TO was; ALTER TABLE staff RENAME spare TO who; UPDATE staff SET who = 'spare' WHERE id % 5 = 0; \
      ALTER TABLE staff RENAME who TO spare; ALTER TABLE staff RENAME was TO who",
     "ALTER PUBLICATION quorate_office SET (publish = 'insert, update'); D staff; D shifts",
-    "ALTER PUBLICATION quorate_doors DROP TABLE staff; D staff; ALTER PUBLICATION quorate_doors SET TABLE staff",
+    // If the table was just replaced, the connector may not have published the new one yet.
+    "ALTER PUBLICATION quorate_doors SET TABLE staff; ALTER PUBLICATION quorate_doors DROP TABLE staff; D staff; \
+     ALTER PUBLICATION quorate_doors SET TABLE staff",
     "ALTER TABLE staff REPLICA IDENTITY FULL; D staff; ALTER TABLE staff REPLICA IDENTITY DEFAULT",
     "ALTER TABLE staff REPLICA IDENTITY USING INDEX staff_who; D staff; ALTER TABLE staff REPLICA IDENTITY DEFAULT",
     "ALTER SCHEMA public RENAME TO main; D main.staff; ALTER SCHEMA main RENAME TO public",
@@ -208,9 +210,7 @@ fn script(change: &str, random: &mut StdRng) -> String {
 async fn tables_may_change_beside_their_rows() {
     let Some(office) = Office::new().await else { return };
     let seconds = std::env::var("QUORATE_CONNECT_SECONDS").ok().and_then(|seconds| seconds.parse::<u64>().ok());
-    let seed =
-        std::env::var("QUORATE_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or_else(rand::random::<u64>);
-    say(&format!("ddl: seed {seed}"));
+    let seed = seed("ddl");
     let mut random = StdRng::seed_from_u64(seed);
     let mut connectors: Vec<Child> = SOURCES.iter().map(|(source, ..)| office.connector(source, "")).collect();
     office.settle("at first").await;

@@ -20,7 +20,7 @@ use tokio::process::{Child, Command};
 use super::revocation_watch::Passes;
 use super::{Alterations, EXPECTED, MAPPING, SCHEMA, TABLES, transaction};
 use crate::harness::{
-    Cluster, Debezium, KEY, MariaDb, Postgres, SETTLE_LIMIT, binary, eventually, filter, fully, run_at, say,
+    Cluster, Debezium, KEY, MariaDb, Postgres, SETTLE_LIMIT, binary, eventually, filter, fully, run_at, say, seed,
 };
 
 /// Kafka Connect starts slowly, above all while others compile.
@@ -213,8 +213,7 @@ impl Bench {
 async fn relationships_follow_databases_behind_debezium() {
     let Some(mut bench) = Bench::new().await else { return };
     let seconds = std::env::var("QUORATE_DEBEZIUM_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
-    let seed = rand::random::<u64>();
-    say(&format!("debezium: seed {seed}"));
+    let seed = seed("debezium");
     let mut random = StdRng::seed_from_u64(seed);
     // The topics are made with the first rows.
     let names = ["crm.public.folders", "shop.shop.shelves"];

@@ -15,7 +15,7 @@ use tokio::process::{Child, Command};
 
 use super::revocation_watch::Passes;
 use super::{SCHEMA, stop};
-use crate::harness::{Cluster, KEY, Ran, SETTLE_LIMIT, binary, eventually, filter, fully, run_at, run_command, say};
+use crate::harness::{Cluster, KEY, Ran, SETTLE_LIMIT, binary, eventually, filter, fully, run_at, run_command, seed};
 
 const RECORDED: &str = include_str!("../../../src/connect/kafka/recorded.jsonl");
 
@@ -263,8 +263,7 @@ async fn a_grant_that_debezium_repeats_after_a_snapshot_stays_revoked() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn relationships_follow_topics_through_crashes() {
     let mut bench = Bench::new(&["folders", "passes"]).await;
-    let seed = rand::random::<u64>();
-    say(&format!("topics: seed {seed}"));
+    let seed = seed("topics");
     let mut random = StdRng::seed_from_u64(seed);
     let mut rows = Rows::default();
     for _ in 0..300 {

@@ -15,6 +15,7 @@ mod ports;
 mod postgres;
 mod provider;
 mod proxy;
+mod seed;
 mod turn;
 mod wait;
 
@@ -35,6 +36,7 @@ pub(crate) use ports::PortBlock;
 pub(crate) use postgres::Postgres;
 pub(crate) use provider::Provider;
 pub(crate) use proxy::Proxy;
+pub(crate) use seed::seed;
 pub(crate) use turn::turn;
 pub(crate) use wait::{eventually, say, within};
 
