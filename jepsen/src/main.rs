@@ -84,7 +84,7 @@ struct Run {
     /// The kind of that source.
     #[arg(long, default_value = "file")]
     source: SourceKind,
-    /// How long clients and faults are at work.
+    /// How long clients and faults are at work, at least.
     #[arg(long, default_value_t = 170)]
     seconds: u64,
     /// From which the schedule follows; at random, unless given.

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -73,7 +74,7 @@ pub struct Options {
     pub connectors: usize,
     /// The kind of that source.
     pub source: SourceKind,
-    /// How long clients and faults are at work.
+    /// How long clients and faults are at work, at least.
     pub seconds: u64,
     /// Seed of all random choices.
     pub seed: u64,
@@ -175,6 +176,7 @@ async fn perform(options: &Options, ground: &Capabilities) -> Result<Record, Run
         suspects: Arc::default(),
         versions: Arc::default(),
         watches: Arc::default(),
+        watched: Arc::default(),
         entries: Arc::default(),
         capture: plan.history.map(|history| Arc::new(LogCapture::new(history))),
         clients_of_faults: Arc::default(),
@@ -199,10 +201,15 @@ async fn perform(options: &Options, ground: &Capabilities) -> Result<Record, Run
     let faults = Arc::new(Mutex::new(Vec::new()));
     let mut nemeses = JoinSet::new();
     let tracks = nemesis::schedule(options.seed, options.seconds, options.voters, ground, &options.faults);
+    let progress = nemesis::Progress {
+        planned: Duration::from_secs(options.seconds),
+        needed: options.thresholds.by_kind.clone(),
+        faults: Arc::clone(&faults),
+        overtime: CancellationToken::new(),
+        stop: stage.stop.clone(),
+    };
     for (track, steps) in (1..).zip(nemesis::spaced(tracks, options.apart)) {
-        let needed = options.thresholds.by_kind.clone();
-        let planned = Duration::from_secs(options.seconds);
-        nemeses.spawn(nemesis::run(stage.clone(), track, steps, planned, needed, Arc::clone(&faults)));
+        nemeses.spawn(nemesis::run(stage.clone(), track, steps, progress.clone()));
     }
     let mut tasks = workload::start(&stage, options.factor, options.writers);
     if let Some(source) = source {
@@ -219,9 +226,11 @@ async fn perform(options: &Options, ground: &Capabilities) -> Result<Record, Run
     let look = Arc::clone(&lookout);
     tasks.spawn(async move { look.stand(&on_the).await });
     let seconds = load(&stage, options, &lookout, &faults).await;
+    let planned_end = Instant::now();
     if seconds == options.seconds {
-        overtime(&stage, options, &lookout, &faults).await;
+        overtime(&stage, options, &lookout, &progress).await;
     }
+    let overtime_seconds = planned_end.elapsed().as_secs();
 
     stage.stop.cancel();
     // Faults end first, since each undoes itself.
@@ -263,6 +272,7 @@ async fn perform(options: &Options, ground: &Capabilities) -> Result<Record, Run
         late_packets,
         local_reads: lookout.local_reads(options.regions.local_reads.clone()),
         seconds,
+        overtime_seconds,
         versions,
         not_tested,
         incomplete,
@@ -320,6 +330,7 @@ fn settings(options: &Options) -> Settings {
         voters: options.voters,
         learners: options.learners,
         seconds: options.seconds,
+        overtime_seconds: 0,
         ceiling_ms: CEILING_MS,
         begun_ms: 0,
         clock_error_ms: 0,
@@ -355,9 +366,9 @@ async fn load(stage: &RunContext, options: &Options, lookout: &Monitor, faults: 
 }
 
 /// Lets the load go on until the run has the faults and the operations that it needs: a slow machine takes longer for both.
-async fn overtime(stage: &RunContext, options: &Options, lookout: &Monitor, faults: &Mutex<Vec<FaultRecord>>) {
+async fn overtime(stage: &RunContext, options: &Options, lookout: &Monitor, progress: &nemesis::Progress) {
     let thresholds = &options.thresholds;
-    let so_far = || faults.lock().expect("nothing panics while it holds the faults").clone();
+    let so_far = || progress.faults.lock().expect("nothing panics while it holds the faults").clone();
     let lacks_faults =
         || thresholds.by_kind.keys().any(|kind| nemesis::is_missing(*kind, &thresholds.by_kind, &so_far()));
     let end = Instant::now() + OVERTIME.max(Duration::from_secs(options.seconds));
@@ -368,16 +379,18 @@ async fn overtime(stage: &RunContext, options: &Options, lookout: &Monitor, faul
         let began = Instant::now();
         let local_reads = lookout.local_reads(options.regions.local_reads.clone());
         let (stage, settings) = (stage.clone(), Settings { local_reads, ..settings(options) });
-        let lacks_operations = tokio::task::spawn_blocking(move || {
+        let (faults, watched) = (so_far(), stage.watched.load(Ordering::Relaxed));
+        let falls_short = tokio::task::spawn_blocking(move || {
             // A history that cannot be read fails the run at its end.
             let Ok(operations) = stage.recorder.operations() else { return false };
-            let record = Record::new(settings, operations, Vec::new()).divided(Vec::new());
-            record.settings.thresholds.lacks_operations(&record)
+            let record = Record { faults, ..Record::new(settings, operations, Vec::new()) }.divided(Vec::new());
+            record.settings.thresholds.needs_overtime(&record, watched)
         });
-        if !lacks_operations.await.unwrap_or(false) {
+        if !falls_short.await.unwrap_or(false) {
             return;
         }
-        eprintln!("too few operations so far: the load goes on");
+        eprintln!("too little has happened so far: load and faults go on");
+        progress.overtime.cancel();
         // Counting takes the processors from the load, so it gets a small part of the time.
         tokio::time::sleep_until(end.min(Instant::now() + LOOK_EVERY + 5 * began.elapsed()).into()).await;
     }

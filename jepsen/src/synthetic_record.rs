@@ -552,6 +552,7 @@ fn settings(seed: u64) -> Settings {
         expired_grace_ms: GRACE_MS,
         regions: vec![],
         late_packets: 0,
+        overtime_seconds: 0,
         local_reads: LocalReads::default(),
         versions: vec![],
         is_mixed: false,

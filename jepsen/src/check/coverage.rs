@@ -164,24 +164,14 @@ fn chain_of(operation: &Operation) -> Option<u64> {
 }
 
 impl Thresholds {
-    /// Whether a run that goes on has too few of something that more load would bring. Only operations are counted so far:
-    /// each write is told to three watchers at least, and faults, packets, expirations and rows follow the clock.
+    /// Whether a run that goes on has too few operations, faults, or entries that its watchers got: `watched`. Packets,
+    /// expirations and rows follow the clock, and are known only at the end.
     #[must_use]
-    pub fn lacks_operations(&self, so_far: &Record) -> bool {
-        let of_load = Self {
-            writes: self.writes.max(self.watch_entries / 3),
-            watch_entries: 0,
-            removals: 0,
-            of_source: 0,
-            late_packets: 0,
-            by_kind: BTreeMap::new(),
-            faults: 0,
-            partitions: 0,
-            leader_in_minority: 0,
-            lost_leases: 0,
-            ..self.clone()
-        };
-        !of_load.shortfalls(&counts(so_far), &[]).is_empty()
+    pub fn needs_overtime(&self, so_far: &Record, watched: u64) -> bool {
+        let known = Self { removals: 0, of_source: 0, late_packets: 0, ..self.clone() };
+        let mut counts = counts(so_far);
+        counts.insert(WATCH_ENTRIES.to_owned(), watched);
+        !known.shortfalls(&counts, &[]).is_empty()
     }
 
     /// What was seen too rarely.

@@ -24,8 +24,11 @@ pub struct Settings {
     pub voters: usize,
     /// How many learners there are beside them. They have the numbers above.
     pub learners: usize,
-    /// How long clients and faults were at work, in seconds.
+    /// How long clients and faults were at work, in seconds, without the overtime.
     pub seconds: u64,
+    /// How much longer they went on, until enough had happened.
+    #[serde(default)]
+    pub overtime_seconds: u64,
     /// The greatest age of reads that ask for no consistency, in milliseconds.
     pub ceiling_ms: u64,
     /// When it began, in milliseconds since 1970.

@@ -180,9 +180,10 @@ mod tests {
         assert_eq!(run_result.valid, Validity::Unknown);
         assert_eq!(run_result.shortfalls.len(), 1, "{:?}", run_result.shortfalls);
         assert_eq!(Validity::Unknown.exit_code(), 2);
-        assert!(record.settings.thresholds.lacks_operations(&record), "the load of such a run goes on");
-        let of_the_end =
-            crate::check::Thresholds { writes: 1, watch_entries: 3, removals: 9, faults: 9, ..Default::default() };
-        assert!(!of_the_end.lacks_operations(&record));
+        assert!(record.settings.thresholds.needs_overtime(&record, 0), "the load of such a run goes on");
+        let met = crate::check::Thresholds { writes: 1, watch_entries: 3, removals: 9, ..Default::default() };
+        assert!(!met.needs_overtime(&record, 3));
+        assert!(met.needs_overtime(&record, 2));
+        assert!(crate::check::Thresholds { faults: 9, ..met }.needs_overtime(&record, 3));
     }
 }

@@ -19,6 +19,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 pub use schedule::{Step, least, least_faults, possible, schedule, spaced};
 use serde_json::json;
+use tokio_util::sync::CancellationToken;
 
 use crate::history::{FaultKind, FaultRecord};
 use crate::workload::RunContext;
@@ -28,32 +29,53 @@ const LEADER: Duration = Duration::from_secs(5);
 /// The least pause before the next fault, if one took longer than its slot.
 const BREATH: Duration = Duration::from_secs(1);
 
-/// Runs one track of the schedule until it ends or the load stops, and undoes all that it did. After its last step, it
-/// repeats the kinds that have had an effect less often than `needed` says; once the `planned` time is over, it leaves out
-/// all others.
-pub async fn run(
-    stage: RunContext,
-    track: u64,
-    steps: Vec<Step>,
-    planned: Duration,
-    needed: BTreeMap<FaultKind, u64>,
-    faults: Arc<Mutex<Vec<FaultRecord>>>,
-) {
+/// What the tracks of a run share.
+#[derive(Clone, Default)]
+pub struct Progress {
+    /// How long the schedule lasts.
+    pub planned: Duration,
+    /// How often each kind must have had an effect.
+    pub needed: BTreeMap<FaultKind, u64>,
+    /// The faults that have ended.
+    pub faults: Arc<Mutex<Vec<FaultRecord>>>,
+    /// Is cancelled when the load goes on beyond the schedule for more of anything, which must not come from a calm cluster.
+    pub overtime: CancellationToken,
+    /// Is cancelled when the load stops.
+    pub stop: CancellationToken,
+}
+
+/// Runs one track of the schedule until the load stops, and undoes all that it did.
+pub async fn run(stage: RunContext, track: u64, steps: Vec<Step>, progress: Progress) {
     let mut random = StdRng::seed_from_u64(stage.seed.wrapping_add(track));
-    let began = tokio::time::Instant::now();
+    follow(&steps, &progress, |step| inject(&stage, step, random.random_range(0..u64::MAX))).await;
+}
+
+/// After the last step, it repeats the kinds that have had an effect too seldom; once the planned time is over, it leaves out
+/// all others. In overtime, it begins again.
+async fn follow<F: Future<Output = FaultRecord>>(
+    steps: &[Step],
+    progress: &Progress,
+    mut inject: impl FnMut(Step) -> F,
+) {
+    let Progress { planned, needed, faults, overtime, stop } = progress;
     let lock = || faults.lock().expect("nothing panics while it holds the faults");
-    let repeated = std::iter::from_fn(|| repetition(&steps, &needed, &lock()));
-    for step in steps.iter().copied().chain(repeated) {
-        if began.elapsed() > planned && !is_missing(step.kind, &needed, &lock()) {
-            continue;
+    while !steps.is_empty() {
+        let began = tokio::time::Instant::now();
+        let repeated = std::iter::from_fn(|| repetition(steps, needed, &lock()));
+        for step in steps.iter().copied().chain(repeated) {
+            if began.elapsed() > *planned && !is_missing(step.kind, needed, &lock()) {
+                continue;
+            }
+            let at = (began + step.at).max(tokio::time::Instant::now() + BREATH);
+            if stop.run_until_cancelled(tokio::time::sleep_until(at)).await.is_none() {
+                return;
+            }
+            let record = inject(step).await;
+            lock().push(record);
         }
-        let at = (began + step.at).max(tokio::time::Instant::now() + BREATH);
-        tokio::select! {
-            () = tokio::time::sleep_until(at) => {}
-            () = stage.stop.cancelled() => return,
+        if stop.run_until_cancelled(overtime.cancelled()).await.is_none() {
+            return;
         }
-        let record = inject(&stage, step, random.random_range(0..u64::MAX)).await;
-        lock().push(record);
     }
 }
 
@@ -132,5 +154,22 @@ mod tests {
         }
         assert_eq!(repetition(&steps, &needed, &faults), None);
         assert!(is_missing(Split, &needed, &faults) && !is_missing(Kill, &needed, &faults));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn faults_go_on_in_overtime_and_only_then() {
+        let steps = schedule(11, 60, 5, &Capabilities::firm(), &[FaultKind::Kill]).concat();
+        let progress = Progress { planned: Duration::from_secs(60), ..Progress::default() };
+        let count = || progress.faults.lock().unwrap().len();
+        let load = async {
+            tokio::time::sleep(3 * progress.planned).await;
+            assert_eq!(count(), steps.len());
+            progress.overtime.cancel();
+            tokio::time::sleep(3 * progress.planned).await;
+            assert!(count() >= 4 * steps.len(), "{} of {} in each pass", count(), steps.len());
+            progress.stop.cancel();
+        };
+        let inject = |step: Step| std::future::ready(record(step.kind, true));
+        tokio::join!(follow(&steps, &progress, inject), follow(&[], &progress, inject), load);
     }
 }

@@ -36,7 +36,7 @@ pub(super) fn page(record: &Record, run_result: &RunResult, plots: &[Plot], muta
         ("seed".to_owned(), settings.seed.to_string()),
         ("topology".to_owned(), format!("{} voters, {} learners", settings.voters, settings.learners)),
         ("regions, one way from the first".to_owned(), regions(settings)),
-        ("seconds under load".to_owned(), settings.seconds.to_string()),
+        ("seconds under load".to_owned(), (settings.seconds + settings.overtime_seconds).to_string()),
         ("built-in bug".to_owned(), settings.mutant.clone().unwrap_or_else(|| "none".to_owned())),
     ];
     facts.extend(settings.versions.iter().cloned());

@@ -59,6 +59,8 @@ pub struct RunContext {
     pub suspects: Arc<Mutex<VecDeque<Relationship>>>,
     /// The sessions of watchers.
     pub watches: Arc<Mutex<Vec<WatchSession>>>,
+    /// How many entries the watchers of the default store have received, together.
+    pub watched: Arc<AtomicU64>,
     /// All entries that watchers received, each once.
     pub entries: Arc<Mutex<SharedEntries>>,
     /// The log so far, if the cluster does not keep it until the end.

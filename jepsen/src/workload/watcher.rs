@@ -1,5 +1,6 @@
 //! Watchers: read the changes as they come, resume elsewhere when a stream breaks, and record what they received.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
@@ -77,6 +78,7 @@ fn note(stage: &RunContext, session: &mut WatchSession, told: WatchMessage) {
         WatchMessage::Through(index) => session.through = index,
         WatchMessage::Entry(entry) => {
             session.through = entry.index;
+            stage.watched.fetch_add(u64::from(session.store.is_default() && !session.whole), Ordering::Relaxed);
             session.entries.push(stage.entries.lock().expect("nothing panics while it holds the entries").share(entry));
         }
         WatchMessage::Nonsense(message) => session.fail(Failure { reason: Failure::NONSENSE.to_owned(), message }),
