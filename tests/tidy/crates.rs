@@ -65,7 +65,7 @@ fn dependencies_only_descend() {
 
 #[test]
 fn every_crate_is_called_as_its_folder_and_is_built_like_the_others() {
-    let root = manifest("Cargo.toml");
+    let (root, measuring) = (manifest("Cargo.toml"), manifest("build/measure.toml"));
     let members = root["workspace"]["default-members"].as_array().expect("a list");
     let members: BTreeSet<&str> = members.iter().filter_map(Value::as_str).collect();
     let mut complaints = Vec::new();
@@ -79,6 +79,9 @@ fn every_crate_is_called_as_its_folder_and_is_built_like_the_others() {
         }
         if root["profile"]["dev"]["package"].get(&name).is_none() {
             complaints.push(format!("{name} is not in [profile.dev.package]: every test build would optimise it"));
+        }
+        if measuring["profile"]["release"]["package"].get(&name).is_none() {
+            complaints.push(format!("{name} is not in build/measure.toml: each change would compile it whole"));
         }
     }
     report(complaints);
