@@ -126,6 +126,10 @@ pub enum Mutant {
     MoveIgnoresRollout,
     /// A store that is restored lacks the suspensions and floors of today. The command line looks for it itself.
     RestoredStoreForgetsToday,
+    /// A deleted store that is restored lacks the suspensions that it had last. The command line looks for it itself.
+    RestoredStoreForgetsLast,
+    /// A deleted store is restored although no backup has its deletion. The command line looks for it itself.
+    RestoreNeedsNoDeletion,
     /// An edge continues from its index without proving that the cluster has the same history. Edges look for it themselves.
     EdgeProvesNoHistory,
     /// An edge whose store or key is gone takes that for an outage. Edges look for it themselves.
@@ -243,6 +247,8 @@ impl Mutant {
             "move-without-suspensions" => Self::MoveWithoutSuspensions,
             "move-ignores-rollout" => Self::MoveIgnoresRollout,
             "restored-store-forgets-today" => Self::RestoredStoreForgetsToday,
+            "restored-store-forgets-last" => Self::RestoredStoreForgetsLast,
+            "restore-needs-no-deletion" => Self::RestoreNeedsNoDeletion,
             "edge-proves-no-history" => Self::EdgeProvesNoHistory,
             "rejection-is-outage" => Self::RejectionIsOutage,
             "await-skips-nodes" => Self::AwaitSkipsNodes,

@@ -32,6 +32,8 @@ MUTANTS = {
     "name-is-a-person": ["the status of SCIM", "suspensions"],
     "move-without-suspensions": ["suspensions"],
     "restored-store-forgets-today": ["suspensions", "floors"],
+    "restored-store-forgets-last": ["suspensions"],
+    "restore-needs-no-deletion": ["suspensions"],
 }
 
 

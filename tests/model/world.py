@@ -24,7 +24,7 @@ from questions import (
     relationship_message,
     stored_relationships,
 )
-from schema import OPEN_SCHEMA, PERMISSIONS, ROWS_MAPPING, TABLES, TEAMS, schema_text, scim_mapping
+from schema import OPEN_SCHEMA, PEOPLE, PERMISSIONS, ROWS_MAPPING, TABLES, TEAMS, schema_text, scim_mapping
 from sequences import Step
 from servers import KEY, SCIM_TOKEN, Cluster, Json, Postgres, Violation, eventually, request
 from undo_rules import Undo
@@ -338,9 +338,23 @@ class World:
         self.cluster.run("backup", "create", "--to=latest")
         restore = ["store", "restore", "default", "--from=latest", f"--at={zookie}", "--as=then"]
         if copy_unless_unknown(self.cluster, restore, then):
-            compare_state(self.cluster.in_store("then"), then)
-            self.cluster.run("store", "delete", "then")
+            zookie = compare_state(self.cluster.in_store("then"), then)
+            self.delete_and_restore_copy(zookie, then, PEOPLE[age // 2 % len(PEOPLE)])
         shutil.rmtree(self.cluster.folder / "latest")
+
+    def delete_and_restore_copy(self, zookie: str, copied: Model, person: str) -> None:
+        """Somebody is suspended in the copy after a backup, and the copy is deleted. It comes back only with that suspension."""
+        self.cluster.run("backup", "create", "--to=latest")
+        body = {"subjects": [reference(f"user:{person}")], "reason": "incident", "origin": "last"}
+        self.cluster.in_store("then").call("/quorate/v1/subjects/suspend", body)
+        copied.suspend((person, "last", False), FOREVER, may_resume=False)
+        self.cluster.run("store", "delete", "then")
+        restore = ["store", "restore", "then", "--from=latest", f"--at={zookie}"]
+        if self.cluster.try_run(*restore).returncode != 0:
+            self.cluster.run("backup", "create", "--to=latest")
+            self.cluster.run(*restore)
+        compare_state(self.cluster.in_store("then"), copied)
+        self.cluster.run("store", "delete", "then")
 
     def move(self) -> None:
         source = self.cluster

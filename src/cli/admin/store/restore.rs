@@ -10,6 +10,7 @@ use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::{counted, note, print_answer};
 use quorate_cli_migrate::{copy_content, copy_restrictions};
 use quorate_core::model::{StoreName, StoreRef};
+use quorate_core::mutant;
 use quorate_wire::quorate::v1::{
     CompleteStoreRequest, CreateStoreRequest, DeleteStoreRequest, GetStoreRequest, ListBackupsRequest,
     ListSourcesRequest, Store,
@@ -171,9 +172,11 @@ async fn fill(
         // It is deleted. A backup that has the deletion knows who was suspended then.
         let unknown = match Original::open(cluster, args, reference(&original.store)?, Moment::LATEST).await {
             Ok(last) => {
-                copy_restrictions(&last.connection, &target, copy).await?;
+                if mutant::chosen() != Some("restored-store-forgets-last") {
+                    copy_restrictions(&last.connection, &target, copy).await?;
+                }
                 let own = running.read(async |node| node.backups().list_backups(ListBackupsRequest {}).await).await?;
-                if !last.backup.server.has_deletion {
+                if !last.backup.server.has_deletion && mutant::chosen() != Some("restore-needs-no-deletion") {
                     Some("the backup ends before the store's deletion".to_owned())
                 } else {
                     // A restore may have brought the store back into this cluster, with new suspensions and another deletion.
@@ -195,7 +198,7 @@ async fn fill(
     }
     // Or the store that has taken its place.
     if let Some(today) = today.or(find(&running, &original.store.name).await?).filter(|it| it.language == copy.language)
-        && quorate_core::mutant::chosen() != Some("restored-store-forgets-today")
+        && mutant::chosen() != Some("restored-store-forgets-today")
     {
         copy_restrictions(&cluster.clone().in_store(reference(&today)?), &target, copy).await?;
     }
