@@ -73,6 +73,8 @@ RELEASE = $(WITHOUT_LINTS) cargo build --locked --release --bin quorate
 
 # Runs tests: all of them, also after one has failed, and each within a time limit.
 CARGO_TEST = cargo test --locked --no-fail-fast --config 'target."cfg(all())".runner="$(CURDIR)/tests/time_limit.py"'
+# Runs a script of tests within that limit.
+LIMITED = tests/time_limit.py --as $@
 # Most of an integration test is waiting; `tests/integration/harness/turn.rs` decides how many have nodes at a time.
 INTEGRATION = QUORATE_RCLONE=$$(tests/peers/rclone "$(CARGO_TARGET_DIR)/tools/rclone") \
 	$(CARGO_TEST) --test integration -- --test-threads 4
@@ -190,33 +192,33 @@ test-sim: packages-test
 ## test-model: two random sequences, compared with a model of who should have what
 test-model: packages-test
 	$(BINARIES)
-	tests/model/run "$(CARGO_TARGET_DIR)/debug/quorate"
+	$(LIMITED) tests/model/run "$(CARGO_TARGET_DIR)/debug/quorate"
 
 ## test-clients: the examples and the official clients, against a live cluster
 test-clients: packages-test
 	$(BINARIES)
-	tests/clients/run "$(CARGO_TARGET_DIR)/debug/quorate"
+	$(LIMITED) tests/clients/run "$(CARGO_TARGET_DIR)/debug/quorate"
 
 ## test-console: the web console in a headless Chromium, against a live cluster
 test-console: packages-test
 	$(BINARIES)
-	tests/console/run "$(CARGO_TARGET_DIR)/debug/quorate"
+	$(LIMITED) tests/console/run "$(CARGO_TARGET_DIR)/debug/quorate"
 
 ## test-migrate: a migration from a real SpiceDB under load, killed repeatedly; options: SEED, and SPICEDB for a spicedb binary
 test-migrate: packages-test
 	$(BINARIES)
-	SEED="$(SEED)" SPICEDB="$(SPICEDB)" tests/migrate/run "$(CARGO_TARGET_DIR)/debug/quorate"
+	SEED="$(SEED)" SPICEDB="$(SPICEDB)" $(LIMITED) tests/migrate/run "$(CARGO_TARGET_DIR)/debug/quorate"
 
 ## test-deploy: certificates, configurations, manifests and runbooks, checked against the program and each other
 test-deploy: packages-test
 	$(BINARIES)
-	tests/deploy/run "$(CARGO_TARGET_DIR)/debug/quorate"
+	$(LIMITED) tests/deploy/run "$(CARGO_TARGET_DIR)/debug/quorate"
 
 ## test-regions: nodes that are 60 to 250 ms apart: idle, away, behind, joining, another leader, cut off; only as root.
 ## REGIONS="--help" says what else there is
 test-regions: packages-test
 	$(BINARIES)
-	tests/regions/run "$(CARGO_TARGET_DIR)/debug/quorate" $(REGIONS)
+	$(LIMITED) tests/regions/run "$(CARGO_TARGET_DIR)/debug/quorate" $(REGIONS)
 
 ## test-deny: licences, sources and known vulnerabilities of the dependencies, by cargo-deny and deny.toml
 test-deny: packages-test
@@ -224,34 +226,34 @@ test-deny: packages-test
 
 ## test-dist: the packages of `make dist`, installed, run, upgraded and removed in a bare Debian; as root
 test-dist: packages-test-dist dist
-	tests/deploy/packages dist
+	$(LIMITED) tests/deploy/packages dist
 
 ## test-peers: the official suites of SpiceDB's clients, `zed`, examples for Go and Java, and gateways in front of an application.
 ## Not in CI: it needs Go 1.26.5, Maven and a JDK 17
 test-peers: packages-test
 	$(BINARIES)
-	tests/peers/run "$(CARGO_TARGET_DIR)/debug/quorate"
+	$(LIMITED) tests/peers/run "$(CARGO_TARGET_DIR)/debug/quorate"
 
 ## test-released: nothing of the program RELEASED is missing, and a cluster of both works. Not in CI: it needs that program
 test-released: packages-test
 	$(BINARIES)
-	tests/released/run "$(RELEASED)" "$(CARGO_TARGET_DIR)/debug/quorate"
+	$(LIMITED) tests/released/run "$(RELEASED)" "$(CARGO_TARGET_DIR)/debug/quorate"
 
 ## test-kubernetes: the Helm chart on three real kubelets, from the program RELEASED to a restore; as root. Not in CI
 test-kubernetes: packages-test
 	$(BINARIES)
-	tests/kubernetes/run "$(CARGO_TARGET_DIR)/debug/quorate" "$(RELEASED)" "$(CARGO_TARGET_DIR)/tools/kubernetes"
+	$(LIMITED) tests/kubernetes/run "$(CARGO_TARGET_DIR)/debug/quorate" "$(RELEASED)" "$(CARGO_TARGET_DIR)/tools/kubernetes"
 
 ## test-import: import a million relationships with `quorate relationship import`, and verify them; in the release binary
 test-import: packages-test
 	$(RELEASE)
 	QUORATE_IMPORT_SIZE=$(IMPORT_SIZE) TEST_PROGRAM="$(CARGO_TARGET_DIR)/release/quorate" \
-		cargo test --locked --test integration -- --nocapture import::
+		$(CARGO_TEST) --test integration -- --nocapture import::
 
 ## cost: measure the cost of each consistency mode on leader and follower, in the release binary
 cost: packages-test
 	$(RELEASE)
-	TEST_PROGRAM="$(CARGO_TARGET_DIR)/release/quorate" cargo test --locked --test integration -- --ignored --nocapture cost::
+	TEST_PROGRAM="$(CARGO_TARGET_DIR)/release/quorate" $(CARGO_TEST) --test integration -- --ignored --nocapture cost::
 
 ## differential: compare answers with those of a real SpiceDB, for random schemas, data and questions
 differential: packages-test
@@ -275,11 +277,11 @@ sim-mutants: packages-test
 
 ## proofs: hold the prover against a search of small worlds, on SEEDS random schemas beginning with FIRST
 proofs: packages-test
-	QUORATE_PROOFS_SEEDS=$(SEEDS) QUORATE_PROOFS_FIRST=$(FIRST) cargo test --locked -p quorate-prover -p quorate-features --lib no_world -- --nocapture
+	QUORATE_PROOFS_SEEDS=$(SEEDS) QUORATE_PROOFS_FIRST=$(FIRST) $(CARGO_TEST) -p quorate-prover -p quorate-features --lib no_world -- --nocapture
 
 ## proofs-mutants: the same with each rule of the prover broken in turn; the random schemas alone must catch nearly all
 proofs-mutants: packages-test
-	cargo test --locked -p quorate-prover -p quorate-features --lib tests::mutants -- --include-ignored --nocapture
+	$(CARGO_TEST) -p quorate-prover -p quorate-features --lib tests::mutants -- --include-ignored --nocapture
 
 ## model: MINUTES of random sequences of all that gives and takes access, compared with a model; MODEL="--help" says more
 model: packages-test
@@ -416,6 +418,9 @@ fmt:
 ## clean: remove the build folder
 clean:
 	cargo clean
+
+# What takes long on purpose.
+proofs proofs-mutants test-peers test-kubernetes: export TEST_TIME_LIMIT ?= 14400
 
 packages:
 	@.ci/packages build

@@ -82,6 +82,7 @@ mod store_sizes;
 mod stores;
 mod suspensions;
 mod terminal_output;
+mod test_runners;
 mod tls;
 mod tokens;
 mod traces;

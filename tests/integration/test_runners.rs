@@ -1,0 +1,40 @@
+//! The scripts that run the tests, `tests/time_limit.py` and `.ci/parts`: a test that hangs or fails must not go unnoticed.
+
+use std::path::Path;
+use std::process::Command;
+
+/// Runs a script of this repository in `folder`, with a time limit of a second. Returns its success and its output.
+fn run(script: &str, args: &[&str], folder: &Path) -> (bool, String) {
+    let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(script));
+    // The output ends only when all that the script started has ended too.
+    let output =
+        command.args(args).current_dir(folder).env("TEST_TIME_LIMIT", "1").env_remove("MAKEFLAGS").output().unwrap();
+    (output.status.success(), String::from_utf8(output.stdout).unwrap())
+}
+
+#[test]
+fn a_test_that_hangs_is_named_and_ended() {
+    let slow = "echo 'test a::b has been running for over 60 seconds'; sleep 9999 & sleep 9999";
+    let (passed, said) = run("tests/time_limit.py", &["bash", "-c", slow], Path::new("/"));
+    assert!(!passed && said.contains("test a::b timed out after 1 s"), "{said}");
+}
+
+#[test]
+fn a_script_that_hangs_is_named_and_fails_whatever_it_exits_with() {
+    let hanging = "trap 'exit 0' TERM; sleep 9999 & wait";
+    let (passed, said) = run("tests/time_limit.py", &["--as", "clients", "bash", "-c", hanging], Path::new("/"));
+    assert!(!passed && said.contains("test clients timed out after 1 s"), "{said}");
+}
+
+#[test]
+fn all_parts_run_and_those_that_fail_are_named() {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("Makefile"), "good:\n\t@echo done\nbad:\n\t@false\n").unwrap();
+    for parts in [&["bad", "good"][..], &["bad", "beside", "good"], &["good", "beside", "bad", "then"]] {
+        let (passed, said) = run(".ci/parts", parts, folder.path());
+        let failed: Vec<_> = said.lines().filter(|line| line.ends_with("FAILED")).collect();
+        assert!(!passed && said.contains("done\n"), "{parts:?}: {said}");
+        assert!(failed.len() == 1 && failed[0].starts_with("bad "), "{parts:?}: {said}");
+    }
+    assert!(run(".ci/parts", &["good"], folder.path()).0);
+}
