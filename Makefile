@@ -85,6 +85,9 @@ unit = $(CARGO_TEST) --package $(patsubst quorate-cli,quorate,quorate-$(subst /,
 # tests ask for more of some crates. Without a test among the targets, Tokio and all that stands on it would be compiled twice.
 BINARIES = cargo build --locked --workspace --bins --test tidy
 
+# The crates whose unit tests compute for long and wait for nothing, so they can run on the processor time that others leave.
+CLOCKLESS = quorate-core quorate-jepsen quorate-storage
+
 # The modules of tests/integration that `make test` runs; `make test-slow` runs all others.
 API_TESTS = api_errors:: api_keys:: authzen:: conformance:: delete_by_filter:: first_steps:: openfga:: openfga_command:: \
 	read_after_write:: serve_testing:: validate:: zookies::
@@ -126,13 +129,13 @@ dist: packages-dist build
 
 ## test: formatting, lints, all unit tests, and the API, the command line and official clients against live clusters
 test: packages-test
-	@.ci/parts test-format test-python test-build test-units test-api test-conformance test-clients
+	@.ci/parts test-format test-python test-build test-clockless beside test-units test-api test-conformance test-clients
 
 ## test-slow: what mostly waits, and seldom finds something after a small change: clusters under faults, edges and connectors, the
 ## simulation, the model, a browser, dependencies, a migration from SpiceDB, the files of deploy/, distant nodes, and a short chaos run
 test-slow: packages-test
-	@.ci/parts test-sim beside test-clusters test-model test-console then test-deny beside test-migrate test-deploy then \
-		test-regions chaos
+	@.ci/parts test-sim beside test-clusters test-console then test-deny beside test-migrate test-deploy then \
+		test-model beside test-regions then chaos
 
 ## unit: the unit tests of one crate: make unit CRATE=raft TEST=lease, or CRATE=cli/data
 unit: packages-test
@@ -163,11 +166,15 @@ test-build: packages-test
 	$(BINARIES)
 	$(SLOW)
 
-## test-units: the unit tests of all crates, and the rules of the code
+## test-clockless: the unit tests of evaluation, storage and the checkers of chaos
+test-clockless: packages-test
+	$(CARGO_TEST) $(addprefix --package ,$(CLOCKLESS) quorate-features) --lib --bins
+
+## test-units: the unit tests of all other crates, and the rules of the code
 test-units: packages-test
 	tests/peers/gateways "$(CARGO_TARGET_DIR)/tools/gateways" nginx
 	QUORATE_GATEWAYS="$(CARGO_TARGET_DIR)/tools/gateways" QUORATE_GATEWAYS_REQUIRED="$(if $(CI),nginx)" \
-		$(CARGO_TEST) --lib --bins --test tidy --test features
+		$(CARGO_TEST) --workspace $(addprefix --exclude ,$(CLOCKLESS)) --lib --bins --test tidy --test features
 
 ## test-api: the integration tests of the API and the command line
 test-api: packages-test
