@@ -372,21 +372,16 @@ async fn overtime(stage: &RunContext, options: &Options, lookout: &Monitor, prog
     let lacks_faults =
         || thresholds.by_kind.keys().any(|kind| nemesis::is_missing(*kind, &thresholds.by_kind, &so_far()));
     let end = Instant::now() + OVERTIME.max(Duration::from_secs(options.seconds));
+    // A missing kind comes sooner if the other tracks rest. They may, unless the operations of that time are needed.
+    if lacks_faults() && falls_short(stage, options, lookout, thresholds.without_faults(), Vec::new()).await {
+        progress.overtime.cancel();
+    }
     while lacks_faults() && Instant::now() < end {
         tokio::time::sleep(LOOK_AT_FAULTS).await;
     }
     while *thresholds != Thresholds::default() && Instant::now() < end {
         let began = Instant::now();
-        let local_reads = lookout.local_reads(options.regions.local_reads.clone());
-        let (stage, settings) = (stage.clone(), Settings { local_reads, ..settings(options) });
-        let (faults, watched) = (so_far(), stage.watched.load(Ordering::Relaxed));
-        let falls_short = tokio::task::spawn_blocking(move || {
-            // A history that cannot be read fails the run at its end.
-            let Ok(operations) = stage.recorder.operations() else { return false };
-            let record = Record { faults, ..Record::new(settings, operations, Vec::new()) }.divided(Vec::new());
-            record.settings.thresholds.needs_overtime(&record, watched)
-        });
-        if !falls_short.await.unwrap_or(false) {
+        if !falls_short(stage, options, lookout, thresholds.clone(), so_far()).await {
             return;
         }
         eprintln!("too little has happened so far: load and faults go on");
@@ -394,6 +389,25 @@ async fn overtime(stage: &RunContext, options: &Options, lookout: &Monitor, prog
         // Counting takes the processors from the load, so it gets a small part of the time.
         tokio::time::sleep_until(end.min(Instant::now() + LOOK_EVERY + 5 * began.elapsed()).into()).await;
     }
+}
+
+/// Whether the run so far has less than these thresholds demand.
+async fn falls_short(
+    stage: &RunContext,
+    options: &Options,
+    lookout: &Monitor,
+    thresholds: Thresholds,
+    faults: Vec<FaultRecord>,
+) -> bool {
+    let local_reads = lookout.local_reads(options.regions.local_reads.clone());
+    let (stage, settings) = (stage.clone(), Settings { local_reads, ..settings(options) });
+    let counted = tokio::task::spawn_blocking(move || {
+        // A history that cannot be read fails the run at its end.
+        let Ok(operations) = stage.recorder.operations() else { return false };
+        let record = Record { faults, ..Record::new(settings, operations, Vec::new()) }.divided(Vec::new());
+        thresholds.needs_overtime(&record, stage.watched.load(Ordering::Relaxed))
+    });
+    counted.await.unwrap_or(false)
 }
 
 /// Whether a property of `looks_for` is broken in what happened so far, up to some index. This only decides when a run

@@ -174,6 +174,19 @@ impl Thresholds {
         !known.shortfalls(&counts, &[]).is_empty()
     }
 
+    /// The same, without what only faults bring.
+    #[must_use]
+    pub fn without_faults(&self) -> Self {
+        Self {
+            by_kind: BTreeMap::new(),
+            faults: 0,
+            partitions: 0,
+            leader_in_minority: 0,
+            lost_leases: 0,
+            ..self.clone()
+        }
+    }
+
     /// What was seen too rarely.
     pub(super) fn shortfalls(&self, counts: &BTreeMap<String, u64>, verdicts: &[Verdict]) -> Vec<Shortfall> {
         let mut wanted: Vec<(String, u64)> = [

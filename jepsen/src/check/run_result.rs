@@ -184,6 +184,7 @@ mod tests {
         let met = crate::check::Thresholds { writes: 1, watch_entries: 3, removals: 9, ..Default::default() };
         assert!(!met.needs_overtime(&record, 3));
         assert!(met.needs_overtime(&record, 2));
-        assert!(crate::check::Thresholds { faults: 9, ..met }.needs_overtime(&record, 3));
+        let of_faults = crate::check::Thresholds { faults: 9, ..met };
+        assert!(of_faults.needs_overtime(&record, 3) && !of_faults.without_faults().needs_overtime(&record, 3));
     }
 }
