@@ -426,6 +426,8 @@ fmt:
 clean:
 	cargo clean
 
+# A mistyped name must not look like success.
+unit integration: export TEST_FILTER = $(TEST)
 # What takes long on purpose.
 proofs proofs-mutants test-peers test-kubernetes: export TEST_TIME_LIMIT ?= 14400
 

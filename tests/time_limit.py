@@ -3,6 +3,8 @@
 
 time_limit.py BINARY ARGUMENT…              a binary of Rust tests; cargo starts it so, as the `runner`
 time_limit.py --as NAME SCRIPT ARGUMENT…    a script that counts as one test
+
+With `TEST_FILTER`, the names that somebody asked for, a binary that has no such test fails.
 """
 
 from __future__ import annotations
@@ -15,8 +17,8 @@ import signal
 import subprocess
 import sys
 import time
+from collections.abc import Iterator
 
-LIMIT_S = float(os.environ.get("TEST_TIME_LIMIT", "900"))
 CLEANING_UP_S = 60
 # Rust's test runner has no limit, and on stable Rust no output for programs. It does name a test that has become slow, if it has
 # more than one thread.
@@ -25,37 +27,37 @@ ENDED = re.compile(rb"test (\S+) \.\.\. ")
 
 
 def main() -> int:
+    limit = os.environ.get("TEST_TIME_LIMIT") or "900"
+    if not limit.isdecimal():
+        sys.exit(f"TEST_TIME_LIMIT is {limit!r}; give a number of seconds")
+    # The tests get an interruption too, and must be waited for while they clean up.
+    signal.signal(signal.SIGINT, lambda *_: None)
     match sys.argv[1:]:
         case ["--as", name, *script]:
-            status = run_script(name, script)
+            status = run_script(name, script, int(limit))
         case binary:
-            status = run_rust_tests(binary)
+            status = run_rust_tests(binary, int(limit))
     return status if status >= 0 else 128 - status
 
 
-def run_script(name: str, command: list[str]) -> int:
+def run_script(name: str, command: list[str], limit: int) -> int:
     script = subprocess.Popen(command)
-    # The script gets an interruption too, and must be waited for while it cleans up.
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, lambda *_: script.terminate())
     with contextlib.suppress(subprocess.TimeoutExpired):
-        return script.wait(LIMIT_S)
-    print(f"test {name} timed out after {LIMIT_S:.0f} s", flush=True)
-    kill_tree(script.pid, signal.SIGTERM)
-    with contextlib.suppress(subprocess.TimeoutExpired):
-        script.wait(CLEANING_UP_S)
-    if script.poll() is None:
-        kill_tree(script.pid)
+        return script.wait(limit)
+    print(f"test {name} timed out after {limit} s", flush=True)
+    end_tree(script.pid)
     return script.wait() or 1
 
 
-def run_rust_tests(command: list[str]) -> int:
+def run_rust_tests(command: list[str], limit: int) -> int:
     threads = str(max(2, len(os.sched_getaffinity(0))))
     tests = subprocess.Popen(command, stdout=subprocess.PIPE, env={"RUST_TEST_THREADS": threads, **os.environ})
     assert tests.stdout is not None
     output = tests.stdout.fileno()
-    deadlines: dict[bytes, float] = {}
+    starts: dict[bytes, float] = {}
     unfinished = b""
+    is_empty = False
     while True:
         if select.select([output], [], [], 1)[0]:
             chunk = os.read(output, 1 << 16)
@@ -64,35 +66,52 @@ def run_rust_tests(command: list[str]) -> int:
             sys.stdout.buffer.write(chunk)
             sys.stdout.buffer.flush()
             *lines, unfinished = (unfinished + chunk).split(b"\n")
+            is_empty |= b"running 0 tests" in lines
             for line in lines:
                 if slow := SLOW.search(line):
-                    deadlines[slow[1]] = time.monotonic() + LIMIT_S - int(slow[2])
+                    starts[slow[1]] = time.monotonic() - int(slow[2])
                 elif ended := ENDED.search(line):
-                    deadlines.pop(ended[1], None)
+                    starts.pop(ended[1], None)
         elif tests.poll() is not None:
             break  # A process that it left behind keeps the pipe open.
-        if late := [name for name, deadline in deadlines.items() if deadline <= time.monotonic()]:
-            for name in late:
-                print(f"test {name.decode()} timed out after {LIMIT_S:.0f} s", flush=True)
+        if late := {name: took for name, start in starts.items() if (took := time.monotonic() - start) >= limit}:
+            for name, took in late.items():
+                print(f"test {name.decode()} timed out after {took:.0f} s", flush=True)
             print("The other tests of this binary are not run. One that waited for its turn may be named too.", flush=True)
-            kill_tree(tests.pid)
-            break
+            end_tree(tests.pid)
+            return tests.wait() or 1
+    if is_empty and (wanted := os.environ.get("TEST_FILTER")):
+        print(f"no test here has {wanted!r} in its name", flush=True)
+        return tests.wait() or 1
     return tests.wait()
 
 
-def kill_tree(pid: int, own_signal: int = signal.SIGKILL) -> None:
-    """Kills all that a process started, such as the nodes of a test, and sends it a signal."""
-    try:
+def end_tree(pid: int) -> None:
+    """Asks a process and all that it started to end, and kills those that do not."""
+    processes = list(freeze_tree(pid))
+    send(processes, signal.SIGTERM)
+    send(processes, signal.SIGCONT)
+    deadline = time.monotonic() + CLEANING_UP_S
+    for process in processes:
+        select.select([process], [], [], max(0, deadline - time.monotonic()))
+    send(processes, signal.SIGKILL)
+
+
+def freeze_tree(pid: int) -> Iterator[int]:
+    """Descriptors of a process and all that it started. Each is stopped, so that it starts no more."""
+    with contextlib.suppress(OSError):  # It has ended meanwhile.
+        yield os.pidfd_open(pid)
         os.kill(pid, signal.SIGSTOP)
         for thread in os.listdir(f"/proc/{pid}/task"):
-            with open(f"/proc/{pid}/task/{thread}/children") as children:
+            with contextlib.suppress(OSError), open(f"/proc/{pid}/task/{thread}/children") as children:
                 for child in children.read().split():
-                    kill_tree(int(child))
-    except OSError:
-        pass  # It has ended meanwhile.
-    with contextlib.suppress(ProcessLookupError):
-        os.kill(pid, own_signal)
-        os.kill(pid, signal.SIGCONT)
+                    yield from freeze_tree(int(child))
+
+
+def send(processes: list[int], number: int) -> None:
+    for process in processes:
+        with contextlib.suppress(ProcessLookupError):
+            signal.pidfd_send_signal(process, number)
 
 
 if __name__ == "__main__":

@@ -6,9 +6,9 @@ use std::process::Command;
 /// Runs a script of this repository in `folder`, with a time limit of a second. Returns its success and its output.
 fn run(script: &str, args: &[&str], folder: &Path) -> (bool, String) {
     let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(script));
+    command.env("TEST_TIME_LIMIT", "1").env("TEST_FILTER", "no-such-name").env_remove("MAKEFLAGS");
     // The output ends only when all that the script started has ended too.
-    let output =
-        command.args(args).current_dir(folder).env("TEST_TIME_LIMIT", "1").env_remove("MAKEFLAGS").output().unwrap();
+    let output = command.args(args).current_dir(folder).output().unwrap();
     (output.status.success(), String::from_utf8(output.stdout).unwrap())
 }
 
@@ -16,7 +16,14 @@ fn run(script: &str, args: &[&str], folder: &Path) -> (bool, String) {
 fn a_test_that_hangs_is_named_and_ended() {
     let slow = "echo 'test a::b has been running for over 60 seconds'; sleep 9999 & sleep 9999";
     let (passed, said) = run("tests/time_limit.py", &["bash", "-c", slow], Path::new("/"));
-    assert!(!passed && said.contains("test a::b timed out after 1 s"), "{said}");
+    assert!(!passed && said.contains("test a::b timed out after "), "{said}");
+}
+
+#[test]
+fn a_name_that_no_test_has_fails() {
+    let this = std::env::current_exe().unwrap();
+    let (passed, said) = run("tests/time_limit.py", &[this.to_str().unwrap(), "no-such-name"], Path::new("/"));
+    assert!(!passed && said.contains("no test here has 'no-such-name' in its name"), "{said}");
 }
 
 #[test]
