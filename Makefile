@@ -428,8 +428,9 @@ clean:
 
 # A mistyped name must not look like success.
 unit integration: export TEST_FILTER = $(TEST)
-# What takes long on purpose.
+# Other time limits than that of tests/time_limit.py.
 proofs proofs-mutants test-peers test-kubernetes: export TEST_TIME_LIMIT ?= 14400
+test-console: export TEST_TIME_LIMIT ?= 600
 
 packages:
 	@.ci/packages build
