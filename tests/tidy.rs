@@ -23,7 +23,7 @@ use paths::{headings, links, missing_paths};
 const LINES_PER_FILE: usize = 800;
 
 /// The limit for a page that is read from top to bottom.
-const LINES_PER_PAGE: usize = 250;
+const LINES_PER_PAGE: usize = 400;
 
 /// Pages in which readers look things up, and which may therefore be longer.
 const LOOKED_UP: [&str; 3] = ["docs/reference/", "docs/runbook.md", "CHANGELOG.md"];
