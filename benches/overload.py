@@ -440,22 +440,21 @@ def writes(found):
 
 def load_table(rows):
     lines = [
-        "| requested | per second | answered per second | not answered | errors | p50 | p99 | p99 of refusals "
+        "| requested | per second | answered per second | not answered | not sent | errors | p50 | p99 | p99 of refusals "
         "| writes meanwhile, p50, p99 | elections | memory |",
-        "|---|---|---|---|---|---|---|---|---|---|---|",
+        "|---|---|---|---|---|---|---|---|---|---|---|---|",
     ]
     for row in rows:
         if "capacity" in row:
-            lines.append(f"| **{row['title']}** | 64 clients | {row['capacity']:.0f} | | | | | | | | |")
+            lines.append(f"| **{row['title']}** | 64 clients | {row['capacity']:.0f} | | | | | | | | | |")
             continue
         level = row["level"]
         answer, failure = (level[name] for name in ("answer_us", "failure_us"))
         asked = level["operations"] + sum(level["errors"].values()) + level["never_begun"]
-        late = f", never begun {level['never_begun']}" if level["never_begun"] else ""
         times = f"{ms(answer['p50'] / 1e3)} | {ms(answer['p99'] / 1e3)}" if answer["p99"] else "– | –"  # None was timed.
         lines.append(
             f"| {row['factor']:g} × | {row['rate']} | {level['operations_per_second']:.0f} "
-            f"| {percent(asked - level['operations'], asked)} | {codes(level['errors'])}{late} "
+            f"| {percent(asked - level['operations'], asked)} | {level['never_begun']} | {codes(level['errors'])} "
             f"| {times} "
             f"| {ms(failure['p99'] / 1e3) if level['errors'] else '–'} | {writes(row)} "
             f"| {row['new_terms']} | {mib(row['memory_most'])} |"
@@ -504,7 +503,7 @@ def text(results):
     parts = [
         f"Measured on {setting['machine']}, {setting['processors']} processors, {TUPLES} relationships, {setting['seconds']} s "
         "for each row. All nodes, the generator and the other clients share the machine. p50 and p99 are those of answered "
-        "operations, from when they were sent. Operations that were *never begun* could not be sent by the generator."
+        "operations, from when they were sent. *Not sent* counts the operations that the generator could not send."
     ]
     if results["load"]:
         parts.append(load_table(results["load"]))

@@ -44,7 +44,7 @@ LISTINGS = (10, 1000, 10_000)
 
 # Title, words for `quorate bench`. Where an operation is long, few clients: 64 would not end enough of them.
 CHECKS = [
-    ("no question (health)", "--workload empty"),
+    ("empty call (health)", "--workload empty"),
     ("direct viewer", "--workload flat"),
     ("direct viewer, Zipf", "--workload flat --zipf"),
     ("direct viewer, fully consistent", "--workload flat --consistency full"),
@@ -60,8 +60,8 @@ CHECKS = [
     ("one of 30 groups of 20", "--workload fan-out --shape groups"),
     ("one of 999 parents", "--workload fan-out --shape parents"),
     ("intersection and exclusion", "--workload set-algebra"),
-    ("10,000 questions over and over", "--workload cache-hot"),
-    ("no question twice", "--workload cache-cold"),
+    ("10,000 queries, repeated", "--workload cache-hot"),
+    ("no query twice", "--workload cache-cold"),
     ("50 in a bulk check", "--workload bulk-check --items 50 --clients 8"),
     ("1,000 in a bulk check", "--workload bulk-check --items 1000 --clients 2"),
     ("lookup of 10 resources", "--workload lookup-resources --hits 10"),
@@ -72,14 +72,14 @@ CHECKS = [
 ]
 # Over openfga.v1, of both.
 OPENFGA = [
-    ("over openfga.v1: no question (health)", "--workload empty"),
+    ("over openfga.v1: empty call (health)", "--workload empty"),
     ("over openfga.v1: direct viewer", "--workload flat"),
     ("over openfga.v1: direct viewer, fully consistent", "--workload flat --consistency full"),
     ("over openfga.v1: through 3 groups", "--workload nested-groups --depth 3"),
     ("over openfga.v1: through 3 folders", "--workload arrow-chain --depth 3"),
     ("over openfga.v1: one of 30 groups of 20", "--workload fan-out --shape groups"),
     ("over openfga.v1: intersection and exclusion", "--workload set-algebra"),
-    ("over openfga.v1: no question twice", "--workload cache-cold"),
+    ("over openfga.v1: no query twice", "--workload cache-cold"),
 ]
 OWN = [
     ("write of 100 relationships", "--workload write --items 100 --clients 16"),

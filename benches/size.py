@@ -26,7 +26,7 @@ from failover import KEY, end_on_signals, fetch, wait_for
 
 # Title, words for `quorate bench`.
 ROWS = [
-    ("no question (health)", "--workload empty"),
+    ("empty call (health)", "--workload empty"),
     ("direct viewer", "--workload flat"),
     ("denied, direct or through 4 groups", "--workload negative"),
     ("through 3 groups", "--workload nested-groups --depth 3"),
