@@ -163,7 +163,7 @@ def text(results):
         )
     if found := results.get("checks"):
         each = [quantile(found[name], 0.5) for name in ("check", "empty")]
-        parts.append(f"A check over gRPC took {each[0]:.1f} µs of an edge's processor time, an empty call {each[1]:.1f} µs: {ratio(found):.2f} times as much.")
+        parts.append(f"A check over gRPC took {each[0]:.1f} µs of an edge's CPU time, an empty call {each[1]:.1f} µs: {ratio(found):.2f} times as much.")
     return "\n\n".join(parts)
 
 

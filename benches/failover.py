@@ -477,7 +477,7 @@ def text(results, arguments, etcd):
     found = f"{textwrap.fill(setting, WIDTH)}\n\n{table(results)}"
     if arguments.idle:
         used = ", ".join(f"{each['idle']:.0f} ms ({name})" for name, each in results.items())
-        found += f"\n\nThree idle nodes use this much processor time a second: {used}."
+        found += f"\n\nThree idle nodes use this much CPU time a second: {used}."
     return found
 
 
