@@ -131,6 +131,8 @@ public class FirstCheck {
         BearerToken key = new BearerToken(settings.getOrDefault("QUORATE_KEY", "quorate-dev"));
         NameResolverRegistry.getDefaultRegistry().register(new NodeList());
         ManagedChannel channel = ManagedChannelBuilder.forTarget("nodes:///" + endpoints)
+                // Keepalive pings detect a frozen node, which keeps its connections open but never answers.
+                .keepAliveTime(10, TimeUnit.SECONDS).keepAliveTimeout(5, TimeUnit.SECONDS).keepAliveWithoutCalls(true)
                 .defaultServiceConfig(FAILOVER).enableRetry().usePlaintext().build();
         try {
             SchemaServiceGrpc.newBlockingStub(channel)

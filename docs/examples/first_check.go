@@ -21,6 +21,7 @@ import (
 	"github.com/authzed/grpcutil"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/resolver/manual"
@@ -63,7 +64,10 @@ func connect(endpoints []string, key string) (*authzed.Client, error) {
 	}
 	nodes := manual.NewBuilderWithScheme("quorate")
 	nodes.InitialState(state)
-	return authzed.NewClient("quorate:///nodes", grpc.WithResolvers(nodes), grpc.WithDefaultServiceConfig(failover),
+	// Keepalive pings detect a frozen node, which keeps its connections open but never answers.
+	pings := keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second, PermitWithoutStream: true}
+	return authzed.NewClient("quorate:///nodes", grpc.WithResolvers(nodes),
+		grpc.WithDefaultServiceConfig(failover), grpc.WithKeepaliveParams(pings),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpcutil.WithInsecureBearerToken(key))
 }
 

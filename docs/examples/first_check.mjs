@@ -33,6 +33,10 @@ const failover = `{
 
 const client = v1.NewClient(key, `ipv4:${endpoints}`, v1.ClientSecurity.INSECURE_PLAINTEXT_CREDENTIALS, undefined, {
   'grpc.service_config': failover,
+  // Keepalive pings detect a frozen node, which keeps its connections open but never answers.
+  'grpc.keepalive_time_ms': 10_000,
+  'grpc.keepalive_timeout_ms': 5_000,
+  'grpc.keepalive_permit_without_calls': 1,
 }).promises;
 const soon = () => ({ deadline: Date.now() + 10_000 });
 const resource = v1.ObjectReference.create({ objectType: 'report', objectId: 'q1' });

@@ -48,7 +48,10 @@ FAILOVER = """{
     "retryableStatusCodes": ["UNAVAILABLE", "DEADLINE_EXCEEDED"]}}]
 }"""
 
-client = SyncClient(f"ipv4:{ENDPOINTS}", insecure_bearer_token_credentials(KEY), [("grpc.service_config", FAILOVER)])
+# Keepalive pings detect a frozen node, which keeps its connections open but never answers.
+OPTIONS = [("grpc.service_config", FAILOVER), ("grpc.keepalive_time_ms", 10_000), ("grpc.http2.ping_timeout_ms", 5_000),
+           ("grpc.keepalive_permit_without_calls", 1), ("grpc.http2.max_pings_without_data", 0)]
+client = SyncClient(f"ipv4:{ENDPOINTS}", insecure_bearer_token_credentials(KEY), OPTIONS)
 report = ObjectReference(object_type="report", object_id="q1")
 ada = SubjectReference(object=ObjectReference(object_type="person", object_id="ada"))
 

@@ -8,7 +8,9 @@ any must succeed. A `diff` block edits schema.zed. Other blocks of the tutorial 
 
 import os
 import re
+import select
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -19,8 +21,8 @@ ROOT = Path(__file__).resolve().parents[3]
 NOTES = ROOT / "docs/examples/notes"
 PROGRAM = Path(sys.argv[1]).resolve()
 BASE_PORT = int(os.environ["QUORATE_BASE_PORT"])
-# Building, installing and choosing a port, which have been done already.
-SKIPPED = ("make ", "export PATH=", "export PORT=", "python3 -m venv ")
+# Cloning, building, installing and choosing a port, which have been done already.
+SKIPPED = ("git clone ", "make ", "export PATH=", "export PORT=", "python3 -m venv ")
 END = "end of the command, status "
 
 
@@ -85,6 +87,48 @@ def the_page_about_lists_quotes_the_examples() -> None:
         assert not language or words(block) in words((ROOT / "docs/examples" / files[language]).read_text() + adapters), block
 
 
+def the_page_about_watches_has_a_copy_that_resumes() -> None:
+    example = ROOT / "docs/examples/watch_copy.py"
+    for language, block in blocks("docs/develop/watch.md"):
+        assert not language or words(block) in words(example.read_text()), block
+    nodes = [f"127.0.0.1:{BASE_PORT + number}" for number in range(3)]
+    environment = {"QUORATE_KEY": "quorate-dev", "QUORATE_ENDPOINT": ",".join(nodes)}
+
+    def quorate(*arguments: str) -> str:
+        return subprocess.run([PROGRAM, *arguments], env=environment, capture_output=True, text=True, check=True).stdout
+
+    def stored() -> int:
+        return len(quorate("relationship", "read", "--all", "--consistency", "full").splitlines())
+
+    # The copy reaches the cluster through a relay, so that its connection can be cut.
+    with socket.create_server(("127.0.0.1", 0)) as relay:
+        relay.settimeout(60)
+        through_relay = {**environment, "QUORATE_ENDPOINT": f"127.0.0.1:{relay.getsockname()[1]}"}
+        with subprocess.Popen([sys.executable, "-B", example], env=through_relay, stdout=subprocess.PIPE, text=True) as copy:
+            try:
+                for port, operation in (BASE_PORT, "touch"), (BASE_PORT + 1, "delete"), (BASE_PORT + 2, None):
+                    relay_until(f"{stored()} relationships at ", copy, relay, port)
+                    if operation:
+                        quorate("relationship", operation, "document:watched#viewer@user:ada")
+            finally:
+                copy.kill()
+
+
+def relay_until(expected: str, program: "subprocess.Popen[str]", relay: socket.socket, port: int) -> None:
+    """Connects the next client of `relay` to `port`, and cuts the connection when the program has printed `expected`."""
+    assert program.stdout
+    printed = b""
+    with relay.accept()[0] as client, socket.create_connection(("127.0.0.1", port)) as node:
+        while not re.search(f"^{expected}", printed.decode(), re.MULTILINE):
+            ready = select.select([client, node, program.stdout], [], [], 60)[0]
+            data = os.read(ready[0].fileno(), 65536) if ready else b""
+            assert data, f"expected `{expected}`, but the program printed {printed!r}"
+            if ready[0] is program.stdout:
+                printed += data
+            else:
+                (node if ready[0] is client else client).sendall(data)
+
+
 def the_recipes_are_proved() -> None:
     files = [*sorted((ROOT / "docs/examples/recipes").iterdir()), NOTES / "schema.yaml"]
     ran = subprocess.run([PROGRAM, "validate", *files], capture_output=True, text=True, check=False, env={})
@@ -114,6 +158,7 @@ def main() -> int:
                 assert cluster.stdout and "cluster ready\n" in cluster.stdout, "the cluster did not start"
                 for page in ("README.md", "docs/start/quickstart.md", "docs/start/tutorial.md"):
                     results.append(passes(page, follow, page, home))
+                results.append(passes("docs/develop/watch.md", the_page_about_watches_has_a_copy_that_resumes))
             finally:
                 cluster.terminate()
     print(f"manual: {results.count(True)} passed, {results.count(False)} failed")
