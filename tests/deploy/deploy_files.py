@@ -17,6 +17,7 @@ DEPLOY = Path("deploy")
 COMPOSE = [DEPLOY / "compose/three-nodes.yaml", DEPLOY / "compose/two-regions.yaml"]
 KUBERNETES = DEPLOY / "kubernetes"
 GUIDES = [Path("docs/operate/deploying.md"), Path("docs/runbook.md"), Path("docs/operate/kubernetes.md")]
+GUIDES.append(Path("docs/operate/compromised-account.md"))
 CHART = DEPLOY / "helm"
 ROLES = ("client", "gateway", "peer", "metrics")
 
