@@ -225,10 +225,15 @@ impl Caveat {
     }
 
     /// Whether a greater value of `parameter`, or a list with more elements, can only turn the result from false to true
-    /// (`Some(true)`), or only from true to false. Known if the expression is a single `<`, `<=`, `>`, `>=` or `in`.
+    /// (`Some(true)`), or only from true to false. Known if the expression is a single `<`, `<=`, `>`, `>=` or `in`, or the
+    /// negation of one.
     #[must_use]
     pub fn rises_with(&self, parameter: &str) -> Option<bool> {
-        let Node::Operator { operator, operands } = &self.node else { return None };
+        let (mut node, mut is_negated) = (&self.node, false);
+        while let Node::Operator { operator: Operator::Not, operands } = node {
+            (node, is_negated) = (operands.first()?, !is_negated);
+        }
+        let Node::Operator { operator, operands } = node else { return None };
         let place = self.parameters.keys().position(|name| name == parameter)?;
         let is_it = |node: &Node| match node {
             Node::Parameter(other) => Some(*other == place),
@@ -237,13 +242,14 @@ impl Caveat {
         };
         let is_left = is_it(operands.first()?)?;
         let is_right = is_it(operands.get(1)?)?;
-        match operator {
-            _ if is_left == is_right => None,
-            Operator::Greater | Operator::GreaterEqual => Some(is_left),
-            Operator::Less | Operator::LessEqual => Some(is_right),
-            Operator::In if is_right => Some(true),
-            _ => None,
-        }
+        let rises = match operator {
+            _ if is_left == is_right => return None,
+            Operator::Greater | Operator::GreaterEqual => is_left,
+            Operator::Less | Operator::LessEqual => is_right,
+            Operator::In if is_right => true,
+            _ => return None,
+        };
+        Some(rises != is_negated)
     }
 
     /// With `has_stored_values`, no error quotes a value: whoever asks may not be allowed to read where it is stored.

@@ -2,6 +2,7 @@
 
 mod attribute;
 mod attribute_property;
+mod dependency_property;
 mod filter;
 mod filter_property;
 mod language;

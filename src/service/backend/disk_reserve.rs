@@ -4,14 +4,11 @@
 //! A new relationship can also take access away, as a ban or an attribute does, so this takes the schema. In doubt a write
 //! goes on: a refused revocation is worse than a few more bytes.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_consistency::Requirement;
-use quorate_core::model::{
-    Effect, Error, ErrorCode, Language, RelationName, Revision, Tuple, TupleUpdate, TypeName, UpdateKind,
-};
-use quorate_core::schema::{AllowedSubject, ArrowKind, Definition, Member, Rewrite, Schema};
+use quorate_core::model::{Effect, Error, ErrorCode, Language, Revision, Tuple, TupleUpdate, UpdateKind};
+use quorate_core::schema::{DependencyGraph, Schema};
 use quorate_raft::{
     Applied, CommandBody, DiskShortage, GuardedUndo, OpenfgaChange, PrescannedChange, StoreSize, TupleChange,
 };
@@ -23,9 +20,6 @@ use crate::schema_cache::ReadySchema;
 
 /// Clients can name any model of OpenFGA in a check. So many of the newest are taken to be in use.
 const MODELS_IN_USE: usize = 8;
-
-/// A relation or permission of a type.
-type TypeMember<'a> = (&'a TypeName, &'a RelationName);
 
 impl Backend {
     /// Refuses `body` if it only grants access. If it repeats a write that took effect, returns the outcome from then.
@@ -144,92 +138,10 @@ fn versions_in_use(read_context: &ReadContext, language: Language) -> Result<Vec
     versions.into_iter().map(|version| read_context.ready(version)).collect()
 }
 
-/// Whether one of `tuples` is an attribute, or can take access away under `schema`.
+/// Whether one of `tuples` can take access away under `schema`.
 fn may_revoke(schema: &Schema, tuples: &[Tuple]) -> bool {
-    let restricting = restricting_members(schema);
-    let revokes = |Tuple { key, .. }: &Tuple| {
-        restricting.contains(&(&key.resource.object_type, &key.relation))
-            || schema.attribute(key.resource.object_type.as_str(), key.relation.as_str()).is_some()
-    };
-    !Mutant::FullDiskRefusesBans.is_on() && tuples.iter().any(revokes)
-}
-
-/// The members in which a new relationship can take access away: all that the right side of an exclusion is computed from,
-/// and the left sides of `.all(…)`.
-fn restricting_members(schema: &Schema) -> BTreeSet<TypeMember<'_>> {
-    let mut arrows = BTreeSet::new();
-    let mut open: Vec<TypeMember<'_>> = Vec::new();
-    for definition in schema.definitions.values() {
-        let mut parts: Vec<&Rewrite> = Vec::new();
-        for (name, member) in &definition.members {
-            let Member::Permission(permission) = member else { continue };
-            parts.push(&permission.rewrite);
-            while let Some(part) = parts.pop() {
-                match part {
-                    Rewrite::Union(operands) | Rewrite::Intersection(operands) => parts.extend(operands),
-                    Rewrite::Exclusion(base, removed) => {
-                        parts.push(base.as_ref());
-                        open.extend(inputs(definition, name, removed, &mut arrows));
-                    }
-                    Rewrite::Arrow { tupleset, kind: ArrowKind::All, .. } => {
-                        arrows.insert((&definition.name, tupleset));
-                    }
-                    Rewrite::Arrow { .. }
-                    | Rewrite::Nil
-                    | Rewrite::Itself
-                    | Rewrite::Written
-                    | Rewrite::Computed(_)
-                    | Rewrite::Call(_) => {}
-                }
-            }
-        }
-    }
-    let mut excluded: BTreeSet<TypeMember<'_>> = BTreeSet::new();
-    while let Some((type_name, name)) = open.pop() {
-        let Some(definition) = schema.definitions.get(type_name) else { continue };
-        let Some(member) = definition.members.get(name).filter(|_| excluded.insert((type_name, name))) else {
-            continue;
-        };
-        for allowed in member.written().into_iter().flat_map(|relation| &relation.allowed) {
-            if let AllowedSubject::Userset(subject_type, relation) = &allowed.subject {
-                open.push((subject_type, relation));
-            }
-        }
-        if let Member::Permission(permission) = member {
-            open.extend(inputs(definition, name, &permission.rewrite, &mut arrows));
-        }
-    }
-    excluded.extend(arrows);
-    excluded
-}
-
-/// The members whose subjects `rewrite`, a part of the permission `name`, takes. Adds the left sides of its `arrows`.
-fn inputs<'a>(
-    definition: &'a Definition,
-    name: &'a RelationName,
-    rewrite: &'a Rewrite,
-    arrows: &mut BTreeSet<TypeMember<'a>>,
-) -> Vec<TypeMember<'a>> {
-    let mut found = Vec::new();
-    for leaf in rewrite.leaves() {
-        match leaf {
-            Rewrite::Written => found.push((&definition.name, name)),
-            Rewrite::Computed(member) => found.push((&definition.name, member)),
-            Rewrite::Arrow { tupleset, target, .. } => {
-                arrows.insert((&definition.name, tupleset));
-                let relation = definition.members.get(tupleset).and_then(Member::written);
-                let allowed = relation.into_iter().flat_map(|relation| &relation.allowed);
-                found.extend(allowed.map(|allowed| (allowed.subject.subject_type(), target)));
-            }
-            Rewrite::Nil
-            | Rewrite::Itself
-            | Rewrite::Call(_)
-            | Rewrite::Union(_)
-            | Rewrite::Intersection(_)
-            | Rewrite::Exclusion(..) => {}
-        }
-    }
-    found
+    let graph = DependencyGraph::of(schema);
+    !Mutant::FullDiskRefusesBans.is_on() && tuples.iter().any(|tuple| graph.may_restrict(&tuple.key))
 }
 
 #[cfg(test)]

@@ -11,12 +11,12 @@ use quorate_core::caveat::{CaveatContext, ValueType};
 use quorate_core::model::{
     CaveatUse, Error, ErrorCode, ObjectId, ObjectRef, Qualifiers, Revision, Tuple, TupleKey, limits,
 };
-use quorate_core::schema::{AttributeDefault, AttributeType, Member, Schema};
+use quorate_core::schema::{AttributeDefault, AttributeType, Dependent, Member, Schema, TypeMember};
 use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::{StoreError, TupleReader};
 use serde_json::Value as Json;
 
-use super::influence::{Influence, InfluenceGraph, Node, TypeMember};
+use super::influence::{Influence, InfluenceGraph};
 use super::states::stored_values;
 use crate::backend::{ReadContext, SchemaChoice};
 
@@ -109,7 +109,7 @@ impl Shift {
         Ok(Self { becomes_known: knows > knew, becomes_unknown: knows < knew, ..Self::of_order(order) })
     }
 
-    fn gives_at(self, node: &Node) -> bool {
+    fn gives_at(self, node: &Dependent) -> bool {
         self.becomes_known || if node.is_negative { self.falls } else { self.rises }
     }
 }
@@ -291,7 +291,7 @@ impl<'a> Effects<'a> {
     }
 
     /// Whether a node of `influence` is a permission that counts as access.
-    fn is_access(&self, version: &Version, influence: &Influence, node: &Node) -> Result<bool, StoreError> {
+    fn is_access(&self, version: &Version, influence: &Influence, node: &Dependent) -> Result<bool, StoreError> {
         Ok(version.graph.is_permission(&node.member)
             && !(influence.restricts && self.is_step(version, &node.member)?))
     }

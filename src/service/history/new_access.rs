@@ -19,11 +19,10 @@ use quorate_core::engine::{Budget, CheckContext, Plan, check};
 use quorate_core::model::{
     Decision, Error, ObjectId, ObjectRef, RelationName, SubjectRef, TimestampMs, Tuple, TupleFilter, TupleKey, TypeName,
 };
-use quorate_core::schema::{Call, Member, Rewrite, Schema};
+use quorate_core::schema::{AttributeHolder, Call, Member, Rewrite, Schema, TypeMember};
 use quorate_storage::store::{StoreError, TupleReader};
 
 use super::effects::{Audience, Effects, Gain, Target, Version};
-use super::influence::{TypeMember, attributes_of_subjects};
 use super::reversal::Reversal;
 use super::states::{Assumptions, States, stored_values, subject_of};
 use super::undo_request::UndoResult;
@@ -325,7 +324,12 @@ impl<'a> Comparison<'a> {
                     Rewrite::Itself => subjects.extend([object.clone()]),
                     Rewrite::Call(call) => {
                         subjects.extend(schema.definitions.keys().map(anybody));
-                        calls.extend(attributes_of_subjects(schema, call));
+                        for read in call.attributes().filter(|read| read.holder == AttributeHolder::Subject) {
+                            let has_it = |of: &&TypeName| schema.attribute(of.as_str(), read.name.as_str()).is_some();
+                            calls.extend(
+                                schema.definitions.keys().filter(has_it).map(|of| (of.clone(), read.name.clone())),
+                            );
+                        }
                     }
                     Rewrite::Nil | Rewrite::Union(_) | Rewrite::Intersection(_) | Rewrite::Exclusion(..) => {}
                 }

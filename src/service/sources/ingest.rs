@@ -242,9 +242,9 @@ impl SourceService {
         {
             return Ok((sent.changes.clone(), Some(revision)));
         }
-        let sent = Arc::clone(sent);
+        let (sent, level) = (Arc::clone(sent), self.backend.views()?.level());
         let validate = move || {
-            let schemas = ActiveSchemas::from_read_context(&read_context)?;
+            let schemas = ActiveSchemas::from_read_context(&read_context, level)?;
             let attributes = MarkedAttributes::of_all_versions(&read_context)?;
             let changes = sent.changes.iter().map(|change| sent.validate(change, &schemas, &attributes));
             Ok((changes.collect::<Result<Vec<_>, Error>>()?, schemas.revision))

@@ -1,7 +1,7 @@
 //! The marks of values that a source has, and that could not be read.
 //!
 //! Invariant: where a schema reads an absent value as a default or by `has`, a value that a row has lost is never just absent.
-//! Other attributes get no marks: they are unknown without one. So a schema that begins to read absence is refused while a
+//! Other attributes get no marks here: they are unknown without one. So a schema that begins to read absence is refused while a
 //! row that is not applied may have lost such a value.
 
 use std::collections::BTreeSet;

@@ -1,6 +1,6 @@
 //! Sources of relationships, for connectors and their operators.
 //!
-//! Read in this order: `lease` (who may send rows), `ingest` (incoming rows), `row_validation`, `restrictions` and `marks`
+//! Read in this order: `lease` (who may send rows), `ingest` (incoming rows), `row_validation` and `marks`
 //! (what they give by the schema), `reconcile` (rows that were not sent again), `retry` (rows that wait or failed),
 //! `wait` (checks that must see a commit), `rows` and this file (what is stored).
 
@@ -9,7 +9,6 @@ mod lease;
 mod marks;
 mod reconcile;
 mod removal;
-mod restrictions;
 mod retry;
 mod row_log;
 mod row_validation;

@@ -82,10 +82,11 @@ impl SourceService {
         validated_under: Option<Revision>,
     ) -> Result<Option<SourceCounts>, Error> {
         let read_context = self.backend.read_context(call, Requirement::MinimizeLatency).await?;
+        let level = self.backend.views()?.level();
         let current = self
             .backend
             .pool
-            .run(call.deadline, move || Ok(ActiveSchemas::from_read_context(&read_context)?.revision))
+            .run(call.deadline, move || Ok(ActiveSchemas::from_read_context(&read_context, level)?.revision))
             .await?;
         if current == validated_under {
             return Ok(None);
@@ -115,7 +116,7 @@ impl SourceService {
         let views = Arc::clone(self.backend.views()?);
         let number = state.number;
         let look = move || {
-            let schemas = ActiveSchemas::from_read_context(&read_context)?;
+            let schemas = ActiveSchemas::from_read_context(&read_context, views.level())?;
             let mut tried = RetryBatch { revision: schemas.revision, all: true, ..RetryBatch::default() };
             let key_values = views.key_values();
             let max_allowed = usize::try_from(limits::PARKED_ROWS + limits::DEAD_ROWS).unwrap_or(usize::MAX);

@@ -10,11 +10,11 @@ use foldhash::{HashMap, HashSet};
 use quorate_core::model::{
     CaveatUse, Error, ObjectRef, Qualifiers, Revision, RowName, TimestampMs, Tuple, TupleKey, limits,
 };
-use quorate_core::schema::{AttributeType, Member};
+use quorate_core::schema::{AccessEffect, AttributeType, DependencyGraph, Member};
+use quorate_raft::FeatureLevel;
 use quorate_runtime::mutants::Mutant;
 
 use super::RowUpdate;
-use super::restrictions::Restrictions;
 use crate::backend::ReadContext;
 use crate::schema_cache::ReadySchema;
 
@@ -58,16 +58,19 @@ pub(super) struct ActiveSchemas {
     schemas: Vec<Arc<ReadySchema>>,
     /// The revision by which apply knows them; `None` if there is no schema.
     pub(super) revision: Option<Revision>,
-    restrictions: OnceCell<Restrictions>,
+    /// Whether all nodes understand the mark of an unknown value.
+    has_marks: bool,
+    graphs: OnceCell<Vec<DependencyGraph>>,
 }
 
 impl ActiveSchemas {
     /// The schemas of a state. Reads storage and may compile.
-    pub(super) fn from_read_context(read_context: &ReadContext) -> Result<Self, Error> {
+    pub(super) fn from_read_context(read_context: &ReadContext, level: FeatureLevel) -> Result<Self, Error> {
         let active = read_context.active_schema()?;
         let revision = read_context.validation_revision(active.revision);
         let next = read_context.rollout().map(|(_, version)| read_context.ready(version)).transpose()?;
-        Ok(Self { schemas: std::iter::once(active).chain(next).collect(), revision, restrictions: OnceCell::new() })
+        let schemas = std::iter::once(active).chain(next).collect();
+        Ok(Self { schemas, revision, has_marks: level >= FeatureLevel::ATTRIBUTE_DEFAULTS, graphs: OnceCell::new() })
     }
 
     /// Why they do not accept these relationships, if they do not.
@@ -127,7 +130,7 @@ impl ActiveSchemas {
             let key = &tuple.key;
             if let Some(attribute) = self.attribute(key) {
                 attribute.make_unknown(&key.resource, &key.relation, &mut given);
-            } else if self.restrictions().restricts(key) && !self.restrictions().grants(key) {
+            } else if self.effect(key) == (AccessEffect { grants: false, restricts: true }) {
                 given.extend(self.widest(tuple));
             }
         }
@@ -146,7 +149,20 @@ impl ActiveSchemas {
         let others: HashSet<_> = others.map(|key| (key.resource.clone(), key.relation.clone())).collect();
         // By itself, `false` says no more than its absence.
         let is_idle = |key: &TupleKey| is_false(key) && !others.contains(&(key.resource.clone(), key.relation.clone()));
-        given.retain(|Tuple { key, .. }| self.restrictions().restricts(key) && !is_idle(key));
+        // Without its value, such an attribute is unknown, which never grants.
+        let is_single_value =
+            |key: &TupleKey| self.attribute(key).is_some_and(|of| !of.is_set && of != AttributeType::BOOL);
+        given.retain(|Tuple { key, .. }| self.effect(key).restricts && !is_idle(key) && !is_single_value(key));
+        // If an attribute may also grant, neither keeping nor dropping its value is safe.
+        let may_grant: Vec<TupleKey> =
+            given.iter().map(|it| it.key.clone()).filter(|key| self.effect(key).grants).collect();
+        for key in may_grant {
+            match self.attribute(&key) {
+                Some(of) if !of.is_set => of.make_unknown(&key.resource, &key.relation, given),
+                Some(of) if self.has_marks => given.push(of.mark(&key.resource, &key.relation)),
+                Some(_) | None => {}
+            }
+        }
     }
 
     /// The restriction as it is, or else in the form that the schemas accept and that holds most often.
@@ -173,14 +189,14 @@ impl ActiveSchemas {
         self.schemas.first()?.schema().attribute(key.resource.object_type.as_str(), key.relation.as_str())
     }
 
-    fn restrictions(&self) -> &Restrictions {
-        self.restrictions.get_or_init(|| {
-            let mut restrictions = Restrictions::default();
-            for ready in &self.schemas {
-                restrictions.add(ready.schema());
-            }
-            restrictions
-        })
+    /// The effect of a relationship under any of the schemas.
+    fn effect(&self, key: &TupleKey) -> AccessEffect {
+        let graphs =
+            self.graphs.get_or_init(|| self.schemas.iter().map(|it| DependencyGraph::of(it.schema())).collect());
+        AccessEffect {
+            grants: graphs.iter().any(|graph| graph.effect(key).grants),
+            restricts: graphs.iter().any(|graph| graph.effect(key).restricts),
+        }
     }
 }
 

@@ -25,6 +25,8 @@ const DECLARATIONS: &str = "
     caveat alike(left bool, right bool) { left == right }
     caveat holds(numbers list<int>, number int) { number in numbers }
     caveat holds_one(numbers list<int>) { 1 in numbers }
+    caveat lacks(numbers list<int>, number int) { !(number in numbers) }
+    caveat is_short(numbers list<int>) { size(numbers) < 2 }
     caveat is_low(number int) { number in [0, 1] }
     caveat unless(flag bool, number int) { flag || number > 0 }
     caveat inverts(number int) { 1 / number == 1 }
@@ -49,6 +51,7 @@ const DECLARATIONS: &str = "
             is_one(rank) + is_one(subject.rank) + holds(labels, subject.rank) + holds(subject.labels, rank) +
             holds(subject.labels, level) + holds([0, 2], level) + holds_one(tags) + holds_one(labels) +
             holds_one(subject.labels) + is_low(level) + is_low(subject.rank) +
+            lacks(tags, subject.rank) + lacks(subject.labels, rank) + is_short(tags) + is_short(subject.labels) +
             has(level) + has(rank) + has(labels) + has(flag) + has(subject.rank) + has(subject.tags) + has(subject.open)
     }";
 
@@ -182,6 +185,8 @@ pub(in crate::engine) fn reference_call(
         ("at_least", [Given::Numbers(have), Given::Numbers(need)]) => have[0] >= need[0],
         ("same" | "alike", [Given::Numbers(left), Given::Numbers(right)]) => left == right,
         ("holds", [Given::Numbers(list), Given::Numbers(number)]) => list.contains(&number[0]),
+        ("lacks", [Given::Numbers(list), Given::Numbers(number)]) => !list.contains(&number[0]),
+        ("is_short", [Given::Numbers(list)]) => list.len() < 2,
         ("holds_one", [Given::Numbers(list)]) => list.contains(&1),
         ("is_low", [Given::Numbers(number)]) => number[0] < 2,
         _ => panic!("{call} is not declared"),

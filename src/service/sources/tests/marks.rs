@@ -169,3 +169,29 @@ async fn defaults_wait_for_their_level_and_for_rows_that_failed_without_a_mark()
     assert_eq!(again.as_deref(), Ok("labels@string:=unknown"));
     services.schemas.write_schema(call(), new).await.expect("the value is marked");
 }
+
+#[tokio::test]
+async fn a_failed_row_keeps_a_ban_in_a_set_however_the_rule_is_spelled() {
+    const KEPT: &str = "labels@string:private";
+    const MARKED: &str = "labels@string:=unknown labels@string:private";
+    let (newest, older) = (FeatureLevel::ATTRIBUTE_DEFAULTS, FeatureLevel::PARTIAL_ROWS);
+    for (level, condition, rule, expected) in [
+        (newest, "\"private\" in labels", "viewer - rule(labels)", KEPT),
+        (newest, "!(\"private\" in labels)", "viewer & rule(labels)", KEPT),
+        (newest, "!(\"private\" in labels)", "viewer - rule(labels)", ""),
+        (newest, "labels.all(label, label != \"private\")", "viewer & rule(labels)", MARKED),
+        (older, "labels.all(label, label != \"private\")", "viewer & rule(labels)", KEPT),
+        // The label grants here, and the lost relationship may be a ban.
+        (newest, "labels.exists(label, label == \"private\")", "(viewer & rule(labels)) - banned", MARKED),
+    ] {
+        let schema = without_defaults().replace(
+            "hidden(labels list<string>) { \"private\" in labels }",
+            &format!("rule(labels list<string>) {{ {condition} }}"),
+        );
+        let schema = schema.replace("(viewer & low(level)) - banned - hidden(labels)", rule);
+        let mut photos = Photos::begin(level, &schema).await;
+        let remainder = RowRemainder { made: tuples(KEPT), ..marking("") };
+        assert_eq!(photos.send(fails(), Some(remainder)).await.expect("stored"), expected, "{rule} with {condition}");
+        assert!(!photos.is_visible().await, "{rule} with {condition}");
+    }
+}
