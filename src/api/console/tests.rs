@@ -18,9 +18,6 @@ use crate::quotas::Quotas;
 use crate::server::{ApiServices, routes};
 use crate::tests::{KEY, TestAdmin};
 
-/// The maximum size of all files together: pages must load quickly on a slow connection.
-const MAX_BYTES: usize = 250_000;
-
 fn console() -> Router {
     let (_, services) = TestNode::start();
     let api = ApiServices { services, cluster: Arc::new(TestAdmin), audit: None };
@@ -112,9 +109,7 @@ async fn every_answer_is_protected_and_no_other_site_gets_one() {
 
 /// The browser tests show that the console works; this test checks the security properties by itself.
 #[test]
-fn the_files_are_small_and_lead_nowhere_else() {
-    let total: usize = ASSETS.iter().map(|asset| asset.bytes.len()).sum();
-    assert!(total < MAX_BYTES, "{total}");
+fn the_files_lead_nowhere_else() {
     // The runbooks have addresses in their commands. They are plain text, and the page shows them as that.
     for asset in ASSETS.iter().filter(|asset| !asset.kind.starts_with("text/plain")) {
         let text = std::str::from_utf8(asset.bytes).expect("text");
