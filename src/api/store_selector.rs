@@ -109,10 +109,15 @@ impl StoreSelector {
         Self { named: if self.is_admitted { Ok(Some(store)) } else { self.named }, read_store: None, ..self }
     }
 
+    /// Whether the request reaches the default store without a lookup.
+    pub(crate) fn is_default(&self) -> bool {
+        matches!(self, Self { named: Ok(None), bound: None, read_store: None, .. })
+    }
+
     /// Returns `call` with its store. Most calls are about the default one, which needs no lookup.
     pub(crate) async fn reach(self, services: &Services, call: Call) -> Result<Call, Status> {
         let call = Call { version: self.version.clone().map_err(to_status)?, ..call };
-        if let Self { named: Ok(None), bound: None, read_store: None, .. } = self {
+        if self.is_default() {
             return Ok(call);
         }
         let found = Box::pin(self.find(services, call)).await.map_err(to_status)?;
@@ -121,7 +126,7 @@ impl StoreSelector {
 
     /// Finds the store of the request.
     pub(crate) async fn find(self, services: &Services, call: Call) -> Result<StoreRecord, Error> {
-        if let Self { named: Ok(None), bound: None, read_store: None, .. } = self {
+        if self.is_default() {
             return Ok(StoreRecord::of_default());
         }
         let found = look_up(services, call.deadline, self.named?, self.bound.as_deref()).await?;

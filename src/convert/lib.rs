@@ -2,26 +2,25 @@
 //! proofs, errors and zookies. Nodes and edges both use it, so that they answer the same.
 
 mod checks;
-mod consistency_metadata;
 mod descriptors;
 mod enforcement_point;
 mod errors;
+mod freshness;
 mod json;
 mod lookups;
 mod proofs;
 mod reflection;
 mod relationships;
+mod staleness;
 mod suspensions;
 mod zookie;
 mod zookie_list;
 
 pub use checks::{from_decision, from_missing, to_check_item, to_check_items, to_decision, to_request_context};
-pub use consistency_metadata::{
-    ExtraFreshness, asks_for_full_consistency, check_consistency_metadata, with_metadata_consistency,
-};
 pub use descriptors::{descriptors, message_json};
 pub use enforcement_point::{RelationshipDigest, from_questions, to_predecessor, to_questions};
 pub use errors::{stated_effect, to_rpc_status, to_status};
+pub use freshness::{Consistency, RequiredFreshness, from_consistency, to_consistency};
 pub use json::{from_context, from_json_text, to_context, to_json_text};
 pub use lookups::{
     from_found_resource, from_found_subject, is_of_known_objects, to_resource_question, to_subject_question,
@@ -33,6 +32,7 @@ pub use relationships::{
     from_object, from_subject, from_timestamp, from_tuple, to_permission, to_resource, to_stored_tuple, to_subject,
     to_timestamp, to_tuple,
 };
+pub use staleness::StalenessBound;
 pub use suspensions::{from_suspension_update, to_suspension_update};
 pub use zookie::{ZedToken, Zookie, ZookieError, is_of_spicedb};
 pub use zookie_list::ZookieList;

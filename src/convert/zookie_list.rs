@@ -18,14 +18,13 @@ pub struct ZookieList {
     newest: Vec<Zookie>,
     /// One of the tokens of SpiceDB, which all mean full consistency.
     of_spicedb: Option<String>,
-    is_several: bool,
 }
 
 impl ZookieList {
     /// Reads a token, or several with commas between them.
     pub fn decode(text: &str) -> Result<Self, Error> {
         let is_several = text.contains(SEPARATOR);
-        let mut list = Self { newest: Vec::new(), of_spicedb: None, is_several };
+        let mut list = Self { newest: Vec::new(), of_spicedb: None };
         for (place, token) in text.split(SEPARATOR).enumerate() {
             if place == limits::ZOOKIES_PER_REQUEST {
                 let message = format!("there are more than {place} zookies; send each once, or ask about less");
@@ -66,8 +65,7 @@ impl ZookieList {
     #[must_use]
     pub(crate) fn join(mut self, other: Self) -> Self {
         other.newest.into_iter().for_each(|zookie| self.add(zookie));
-        let is_several = self.is_several || other.is_several;
-        Self { newest: self.newest, of_spicedb: self.of_spicedb.or(other.of_spicedb), is_several }
+        Self { newest: self.newest, of_spicedb: self.of_spicedb.or(other.of_spicedb) }
     }
 
     /// The newest zookie of each log.
@@ -89,11 +87,6 @@ impl ZookieList {
             ([sole], None) => Some(*sole),
             (_, _) => None,
         }
-    }
-
-    /// Whether the client has written a list.
-    pub(crate) fn is_several(&self) -> bool {
-        self.is_several
     }
 }
 

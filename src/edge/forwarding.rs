@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use quorate_convert::{ExtraFreshness, to_status};
+use quorate_convert::{RequiredFreshness, to_status};
 use quorate_core::enforcement::SafetyRule;
 use quorate_core::model::{Error, ErrorCode};
 use quorate_wire::authzed::v1::Consistency;
@@ -40,7 +40,7 @@ impl From<ForwardError> for Status {
 
 /// The consistency required of a node that answers in place of this edge. Writes do not wait for an edge if they change
 /// only what it does not hold, so the node must use the latest state. Requests for one exact state keep that.
-/// A zookie that this replaces must go along as [`ExtraFreshness`].
+/// [`Shared::forward`] sends the zookies that this replaces as a header.
 pub(crate) fn forwarded_consistency(asked: Option<Consistency>) -> Option<Consistency> {
     match Freshness::from_consistency(asked.as_ref()) {
         Freshness::Fast | Freshness::AtLeast(_) if SafetyRule::AskAfresh.holds() => {
@@ -61,7 +61,7 @@ impl Shared {
     pub(crate) async fn forward<T: Clone, A>(
         &self,
         why: NoAnswer,
-        extra: ExtraFreshness,
+        required: RequiredFreshness,
         message: T,
         call: impl Fn(Channel, Request<T>) -> BoxFuture<'static, Result<Response<A>, Status>>,
     ) -> Result<A, ForwardError> {
@@ -77,7 +77,7 @@ impl Shared {
         self.metrics.forwarded.inc();
         let call = move |channel: Channel, mut request: Request<T>| {
             note_forwarding(&mut request);
-            extra.add_to(request.metadata_mut());
+            required.add_to(request.metadata_mut());
             call(channel, request)
         };
         let answer = self.cluster.read(message, FORWARD_TIMEOUT, call).await.map_err(ForwardError::There)?;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::HeaderMap;
+use quorate_convert::{Consistency, RequiredFreshness, ZookieList};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{CheckItem, ResourceQuestion, SubjectQuestion};
 use quorate_core::model::{
@@ -168,6 +169,28 @@ pub enum Freshness {
     Full(Option<String>),
 }
 
+impl Freshness {
+    /// The consistency mode.
+    #[must_use]
+    pub fn consistency(&self) -> Consistency {
+        match self {
+            Self::Fast => Consistency::MinimizeLatency,
+            Self::AtLeast(token) => Consistency::AtLeastAsFresh(token.clone()),
+            Self::Full(_) => Consistency::FullyConsistent,
+        }
+    }
+
+    /// All that a node must meet if it answers in the place of an edge: full consistency, and the zookies too.
+    pub fn forwarded(&self) -> Result<RequiredFreshness, Error> {
+        let zookies = match self {
+            Self::AtLeast(token) | Self::Full(Some(token)) if !token.is_empty() => Some(ZookieList::decode(token)?),
+            Self::Fast | Self::AtLeast(_) | Self::Full(_) => None,
+        };
+        let is_full = zookies.is_some();
+        Ok(RequiredFreshness { consistency: self.consistency(), zookies, is_full, ..RequiredFreshness::default() })
+    }
+}
+
 /// The answer to a question.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
@@ -310,6 +333,7 @@ impl Cause {
             | ErrorCode::UnknownNode
             | ErrorCode::StoreExists
             | ErrorCode::RelationOwned
+            | ErrorCode::NotEnforced
             | ErrorCode::UnknownSource => Self::Malformed,
             ErrorCode::UnknownStore => Self::NoStore,
             ErrorCode::Unauthenticated => Self::Unauthenticated,

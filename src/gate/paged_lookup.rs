@@ -110,7 +110,8 @@ impl PagedLookup<SubjectQuestion> {
                 };
                 let exact = call(at(Requirement::AtExactSnapshot(start.state.clone()))).await;
                 match exact {
-                    Err(status) if is_below_floor(&status) => {
+                    // The request may also have a zookie that is newer than the page before.
+                    Err(status) if is_below_floor(&status) || status.code() == tonic::Code::InvalidArgument => {
                         call(at(Requirement::AtLeastAsFresh(start.state.clone()))).await?
                     }
                     answers => answers?,

@@ -1,58 +1,42 @@
-//! The freshness that a client asks for, and the requirement on a view that follows from it and from its zookie.
+//! The requirement on a view that follows from a consistency mode and from this cluster's history.
 
 use quorate_consistency::{Requirement, Zookie, ZookieOrigin};
-use quorate_convert::ZookieList;
+use quorate_convert::{Consistency, ZookieList};
 use quorate_core::model::{Error, ErrorCode, Revision};
 
-/// The freshness that a client asks for. The default is for requests that ask for none.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub enum Consistency {
-    /// The state that this node has.
-    #[default]
-    MinimizeLatency,
-    /// Everything acknowledged before the request began.
-    FullyConsistent,
-    /// Everything up to this token, or up to each of several with commas between them.
-    AtLeastAsFresh(String),
-    /// The state at this token.
-    AtExactSnapshot(String),
-}
-
-impl Consistency {
-    /// The requirement on a view in a cluster whose relation to a zookie is `zookie_origin`.
-    ///
-    /// A token of another cluster, or of a SpiceDB, says nothing about this one. If it is a lower bound, full
-    /// consistency satisfies whatever the client may have meant; an exact state is impossible. A token of the cluster
-    /// that this one was restored from, for a state that was lost then, is known to ask for more than there is.
-    pub(crate) fn requirement(
-        &self,
-        zookie_origin: impl Fn(Zookie) -> Result<ZookieOrigin, Error>,
-    ) -> Result<Requirement, Error> {
-        match self {
-            Self::MinimizeLatency => Ok(Requirement::MinimizeLatency),
-            Self::FullyConsistent => Ok(Requirement::FullyConsistent),
-            Self::AtLeastAsFresh(tokens) => {
-                let LowerBound { revision, has_foreign } = LowerBound::from_tokens(tokens, zookie_origin)?;
-                Ok(revision.filter(|_| !has_foreign).map_or(Requirement::FullyConsistent, Requirement::AtLeastAsFresh))
-            }
-            Self::AtExactSnapshot(token) => {
-                ZookieList::refuse_several(token)?;
-                let zookie = Zookie::decode(token)?;
-                match zookie_origin(zookie)? {
-                    ZookieOrigin::Shared => Ok(Requirement::AtExactSnapshot(zookie.revision)),
-                    ZookieOrigin::Lost { through } => Err(lost(zookie, through)),
-                    ZookieOrigin::Foreign => {
-                        const MESSAGE: &str = "this zookie is from another cluster, so it does not name a state of \
-                                               this one; use at_least_as_fresh, or a zookie of this cluster";
-                        Err(Error::new(ErrorCode::ForeignZookie, MESSAGE))
-                    }
+/// The requirement on a view in a cluster whose relation to a zookie is `zookie_origin`.
+///
+/// A token of another cluster, or of a SpiceDB, says nothing about this one. If it is a lower bound, full
+/// consistency satisfies whatever the client may have meant; an exact state is impossible. A token of the cluster
+/// that this one was restored from, for a state that was lost then, is known to ask for more than there is.
+pub(crate) fn requirement(
+    consistency: &Consistency,
+    zookie_origin: impl Fn(Zookie) -> Result<ZookieOrigin, Error>,
+) -> Result<Requirement, Error> {
+    match consistency {
+        Consistency::MinimizeLatency => Ok(Requirement::MinimizeLatency),
+        Consistency::FullyConsistent => Ok(Requirement::FullyConsistent),
+        Consistency::AtLeastAsFresh(tokens) => {
+            let LowerBound { revision, has_foreign } = LowerBound::of(&ZookieList::decode(tokens)?, zookie_origin)?;
+            Ok(revision.filter(|_| !has_foreign).map_or(Requirement::FullyConsistent, Requirement::AtLeastAsFresh))
+        }
+        Consistency::AtExactSnapshot(token) => {
+            ZookieList::refuse_several(token)?;
+            let zookie = Zookie::decode(token)?;
+            match zookie_origin(zookie)? {
+                ZookieOrigin::Shared => Ok(Requirement::AtExactSnapshot(zookie.revision)),
+                ZookieOrigin::Lost { through } => Err(lost(zookie, through)),
+                ZookieOrigin::Foreign => {
+                    const MESSAGE: &str = "this zookie is from another cluster, so it does not name a state of \
+                                           this one; use at_least_as_fresh, or a zookie of this cluster";
+                    Err(Error::new(ErrorCode::ForeignZookie, MESSAGE))
                 }
             }
         }
     }
 }
 
-/// What the zookies of `at_least_as_fresh` demand of this cluster.
+/// What the zookies of a request demand of this cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LowerBound {
     /// The highest revision that they name in its history.
@@ -62,11 +46,10 @@ pub(crate) struct LowerBound {
 }
 
 impl LowerBound {
-    pub(crate) fn from_tokens(
-        tokens: &str,
+    pub(crate) fn of(
+        list: &ZookieList,
         zookie_origin: impl Fn(Zookie) -> Result<ZookieOrigin, Error>,
     ) -> Result<Self, Error> {
-        let list = ZookieList::decode(tokens)?;
         let mut bound = Self { revision: None, has_foreign: list.has_token_of_spicedb() };
         for &zookie in list.newest() {
             match zookie_origin(zookie)? {
@@ -130,7 +113,7 @@ mod tests {
             (Consistency::AtExactSnapshot(String::new()), Err(ErrorCode::InvalidZookie)),
         ];
         for (consistency, expected) in cases {
-            let found = consistency.requirement(zookie_origin).map_err(|error| error.code);
+            let found = requirement(&consistency, zookie_origin).map_err(|error| error.code);
             assert_eq!(found, expected, "{consistency:?}");
         }
     }

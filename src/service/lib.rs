@@ -52,13 +52,12 @@ mod watch;
 
 pub use backend::{QuestionState, ServiceLimits, WriteReceipt, with_author};
 pub use backup::{BackupFile, BackupManifest, BackupRequest, BackupStream, ContinuousBackup};
-pub use call::{Call, Past, StalenessBound};
+pub use call::{Call, Past};
 pub use check::{BulkCheckAnswer, CheckAnswer, CheckService, Explain};
 pub use cluster::{
     ClusterAdmin, ClusterFormed, ClusterStatus, JoinAs, JoinProgress, JoinStage, LocalReadStatus, MemberStatus,
     NodePosition, NodeState, SnapshotTaken, Work,
 };
-pub use consistency::Consistency;
 pub use counters::{Count, CounterService};
 pub use enforcement::{
     EnforcementService, Follow, FollowedSchema, NewPoint, PointEvent, PointLimits, PointList, PointMessage,
@@ -77,6 +76,7 @@ pub use lookup::{
 };
 pub use playground::PlaygroundService;
 pub use quorate_consistency::RaisedFloor;
+pub use quorate_convert::{Consistency, StalenessBound};
 pub use quorate_core::engine::{
     CaveatProof, CaveatResult, CheckItem, Condition, ExcludedSubject, ExpandedBody, ExpandedTree, Explanation,
     FoundResource, FoundSubject, Proof, ResourceQuestion, Step, SubjectQuestion, TupleProof, Verdict,
@@ -84,7 +84,7 @@ pub use quorate_core::engine::{
 pub use quorate_core::model::{RolloutShare, SchemaVersionId};
 pub use quorate_raft::{
     BackupOverview, BackupProgress, BackupRecord, BackupTable, CallError, ChangeBackups, ClockAnswer, ClockSurvey,
-    Enforcement, FeatureLevel, Fence, HistoryPosition, Lineage, LogExport, LogPiece, LogRead, MemberChange,
+    Enforcement, FeatureLevel, Fence, FullBackup, HistoryPosition, Lineage, LogExport, LogPiece, LogRead, MemberChange,
     MemberChangeResult, MemberReport, NodeId, SnapshotProgress, StoreSize, TimeRepairPlan,
 };
 pub use quorate_storage::store::Footprint;
@@ -103,11 +103,13 @@ pub use sources::{
     SourceHealth, SourceLeaseToken, SourceProgress, SourceRegistration, SourceService, SourceState, SourceSummary,
     SweepAnswer, SweepConfirmation, SweepRequest, SweepResult, WaitForSource,
 };
-pub use stores::{CreatedStore, StoreList, StoreService};
+pub use stores::{
+    CompletedStore, CreatedStore, MissingSuspensions, OriginalStore, StoreList, StoreReader, StoreRecords, StoreService,
+};
 pub use suspensions::{ListedSuspension, ResumeAnswer, SuspendAnswer, SuspensionPosition, SuspensionService};
 pub use trail::TrailReader;
 pub use tuples::{
-    DeleteAnswer, DeleteTuples, ExportPage, ExportStream, ExportTuples, ReadTuples, TupleService, TupleStream,
-    TupleWithCursor, WriteTuples,
+    DeleteAnswer, DeleteTuples, ExportPage, ExportStream, ExportTuples, ImportAnswer, ReadTuples, TupleService,
+    TupleStream, TupleWithCursor, WriteTuples,
 };
 pub use watch::{Watch, WatchEvent, WatchKinds, WatchService, WatchStart, WatchStream};

@@ -1,5 +1,8 @@
 //! Stores as use cases: listing, finding, creating and deleting them.
 
+mod records;
+mod restore;
+
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -7,8 +10,11 @@ use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, Language, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid, limits};
 use quorate_raft::{
-    AlterStore, CreateStore, CreateStoreRefusal, DeleteStore, FeatureLevel, Refusal, StoreAlteration, StoreSize,
+    AlterStore, CreateStore, CreateStoreRefusal, DeleteStore, FeatureLevel, OpenfgaChange, Refusal, StoreAlteration,
+    StoreSize,
 };
+pub use records::{StoreReader, StoreRecords};
+pub use restore::{CompletedStore, MissingSuspensions, OriginalStore};
 
 use crate::Call;
 use crate::backend::{Backend, proposal_result};
@@ -56,6 +62,11 @@ impl StoreService {
             Some(found) => Ok(found),
             None => self.find_newest_store(called, deadline).await,
         }
+    }
+
+    /// Waits until this node's list of stores is as fresh as `call` requires, and no older than the ceiling.
+    pub async fn await_fresh_stores(&self, call: Call) -> Result<(), Error> {
+        self.backend.read_context(call, Requirement::MinimizeLatency).await.map(drop)
     }
 
     /// Finds a store by its name or id in the latest state.
@@ -107,16 +118,18 @@ impl StoreService {
         name: StoreName,
         language: Language,
     ) -> BoxFuture<'_, Result<CreatedStore, Error>> {
-        self.create(call, Some(name), language)
+        self.create(call, Some(name), language, String::new())
     }
 
-    /// Creates an empty store that decides nothing until [`Self::complete_store`].
+    /// Creates an empty store that decides nothing until [`Self::complete_store`]. `label` is its display name in OpenFGA's
+    /// protocol; empty for its name.
     pub fn create_incomplete_store(
         &self,
         call: Call,
         language: Language,
+        label: String,
     ) -> BoxFuture<'_, Result<CreatedStore, Error>> {
-        self.create(call, None, language)
+        self.create(call, None, language, label)
     }
 
     fn create(
@@ -124,6 +137,7 @@ impl StoreService {
         call: Call,
         name: Option<StoreName>,
         language: Language,
+        label: String,
     ) -> BoxFuture<'_, Result<CreatedStore, Error>> {
         Box::pin(async move {
             self.require_language(call, language).await?;
@@ -134,11 +148,14 @@ impl StoreService {
             let ulid = StoreUlid::new(self.backend.views()?.now(), rand::random());
             let name = name.unwrap_or_else(|| StoreRecord::name_while_incomplete(ulid));
             let create = CreateStore { ulid, name: name.clone(), language };
-            let created = proposal_result::<CreateStore>(self.backend.propose(call, create.into()).await?)?;
+            let command = match label.as_str() {
+                "" => create.into(),
+                label => OpenfgaChange::CreateStore { create, label: label.to_owned() }.into(),
+            };
+            let created = proposal_result::<CreateStore>(self.backend.propose(call, command).await?)?;
             match created.outcome {
                 Ok(id) => {
                     let zookie = self.backend.receipt(id, created.revision, created.repeated)?.zookie;
-                    let label = String::new();
                     let store = StoreRecord { id, ulid, name, label, language, created_at: created.revision };
                     Ok(CreatedStore { store, zookie })
                 }
@@ -160,28 +177,6 @@ impl StoreService {
     pub fn size(&self, store: StoreId) -> Result<StoreSize, Error> {
         let Ok(views) = self.backend.views() else { return Ok(StoreSize::default()) };
         Ok(StoreSize::read(views.key_values(), store)?)
-    }
-
-    /// Gives an incomplete store its name. Succeeds also if it has that name already.
-    pub fn complete_store<'a>(
-        &'a self,
-        call: Call,
-        called: &'a StoreRef,
-        name: StoreName,
-    ) -> BoxFuture<'a, Result<Zookie, Error>> {
-        Box::pin(async move {
-            let (store, zookie, refusal) =
-                self.alter(call, called, StoreAlteration::Complete { name: name.clone() }).await?;
-            match refusal {
-                None => Ok(zookie),
-                Some(Refusal::StoreExists) => {
-                    let message = format!("the store stays incomplete: the name {name} is already in use");
-                    Err(Error::new(ErrorCode::StoreExists, message).with("name", name))
-                }
-                Some(_) if store.name == name && !store.is_incomplete() => Ok(zookie),
-                Some(_) => Err(Error::new(ErrorCode::WrongState, format!("{called} is complete, and keeps its name"))),
-            }
-        })
     }
 
     /// Replaces the limit of a store's relationships.

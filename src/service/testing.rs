@@ -324,7 +324,8 @@ pub fn call() -> Call {
         deadline,
         stream_deadline: None,
         staleness,
-        extra: Default::default(),
+        is_full: false,
+        at_least: Default::default(),
         version: None,
         past: Past::default(),
     }

@@ -44,6 +44,7 @@ mod first_steps;
 mod floors;
 mod flow_control;
 mod forwarding;
+mod freshness;
 mod gateway;
 mod group_commit;
 mod history_retention;

@@ -83,7 +83,8 @@ pub fn call(store: StoreId, staleness: StalenessBound) -> Call {
         deadline,
         stream_deadline: None,
         staleness,
-        extra: Default::default(),
+        is_full: false,
+        at_least: Default::default(),
         version: None,
         past: Default::default(),
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use prost_types::value::Kind as ValueKind;
 use prost_types::{ListValue, Value};
-use quorate_convert::{to_permission, to_resource_question, with_metadata_consistency};
+use quorate_convert::{to_permission, to_resource_question};
 use quorate_core::caveat::{CaveatContext, ValueType};
 use quorate_core::engine::{
     Column, ColumnNames, ColumnTest, Comparison, FilterQuestion, Order, Placeholder, RowCondition, RowFilter, Sql,
@@ -25,7 +25,7 @@ use quorate_wire::quorate::v1::{
 use tonic::{Request, Response, Status};
 
 use crate::audit::summary;
-use crate::authzed::{call, to_consistency, to_zed_token};
+use crate::authzed::{read_call, to_consistency, to_zed_token};
 use crate::headers::{contextual_tuples, respond};
 use crate::key_binding::{binding, redact_error};
 use crate::to_status;
@@ -47,8 +47,7 @@ impl FilterService for Filters {
         &self,
         request: Request<FilterResourcesRequest>,
     ) -> Result<Response<FilterResourcesResponse>, Status> {
-        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
-        let call = call(&self.services, &request).await?;
+        let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
         let request = request.into_inner();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_audit::{AnswerSummary, RequestSummary};
-use quorate_convert::{from_timestamp, from_tuple, to_check_item, with_metadata_consistency};
+use quorate_convert::{from_timestamp, from_tuple, to_check_item};
 use quorate_core::model::{Author, Error, ErrorCode, Revision, SuspensionScope, WriteRecord};
 use quorate_runtime::request_attributes::{note_answer, note_what};
 use quorate_service::{
@@ -14,7 +14,7 @@ use quorate_wire::quorate::v1::history_service_server::HistoryService;
 use tonic::{Request, Response, Status};
 
 use crate::audit::summary;
-use crate::authzed::{call, cluster_call, to_consistency, to_filter};
+use crate::authzed::{call, cluster_call, read_call, to_consistency, to_filter};
 use crate::call_info::CallInfo;
 use crate::headers::{awaits, parse_operation, respond};
 use crate::key_binding::{binding, redact_error, require_checks};
@@ -37,8 +37,7 @@ impl HistoryService for History {
         &self,
         request: Request<wire::ReadRelationshipLogRequest>,
     ) -> Result<Response<wire::ReadRelationshipLogResponse>, Status> {
-        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
-        let call = call(&self.services, &request).await?;
+        let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
         let wire::ReadRelationshipLogRequest { consistency, filter, cursor } = request.into_inner();
         let read = ReadLog {
@@ -62,8 +61,7 @@ impl HistoryService for History {
         &self,
         request: Request<wire::ListDeletedRelationshipsRequest>,
     ) -> Result<Response<wire::ListDeletedRelationshipsResponse>, Status> {
-        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
-        let call = call(&self.services, &request).await?;
+        let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
         let is_bound = CallInfo::from_extensions(request.extensions()).map_err(to_status)?.bound.is_some();
         let wire::ListDeletedRelationshipsRequest { consistency, filter, all_versions, denying, suspensions } =
@@ -126,7 +124,7 @@ impl HistoryService for History {
             marks_remaining: true,
             operation_since: operation_since.map(|since| since.encode()).unwrap_or_default(),
         };
-        Ok(awaits.answer(&self.services, call, zookie, Response::new(answer)).await)
+        awaits.answer(&self.services, call, zookie, Response::new(answer)).await
     }
 
     async fn read_trail(

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_audit::{AdminRequest, AnswerSummary};
-use quorate_convert::{ProofForm, ProofRecipient, to_check_items, with_metadata_consistency};
+use quorate_convert::{ProofForm, ProofRecipient, to_check_items};
 use quorate_core::model::{Error, ErrorCode};
 use quorate_runtime::request_attributes::{note_answer, note_what};
 use quorate_service::{
@@ -15,7 +15,7 @@ use quorate_wire::quorate::v1::other_schema::Schema;
 use quorate_wire::quorate::v1::schema_shadow_service_server::SchemaShadowService;
 use tonic::{Request, Response, Status};
 
-use crate::authzed::{call, from_answered, to_consistency};
+use crate::authzed::{call, from_answered, read_call, to_consistency};
 use crate::key_binding::{binding, require_checks};
 use crate::to_status;
 
@@ -96,8 +96,7 @@ impl SchemaShadowService for Shadows {
         &self,
         request: Request<wire::CheckUnderSchemaRequest>,
     ) -> Result<Response<wire::CheckUnderSchemaResponse>, Status> {
-        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
-        let call = call(&self.services, &request).await?;
+        let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
         let recipient = ProofRecipient { binding: &binding, form: ProofForm::from_metadata(request.metadata()) };
         let wire::CheckUnderSchemaRequest { schema, consistency, items } = request.into_inner();

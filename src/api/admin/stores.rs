@@ -3,16 +3,21 @@
 use std::sync::Arc;
 
 use quorate_audit::AdminRequest;
-use quorate_core::model::{Error, ErrorCode, Language, StoreName, StoreRecord, StoreRef};
+use quorate_core::model::{Error, ErrorCode, Language, Revision, StoreName, StoreRecord, StoreRef, StoreUlid};
 use quorate_runtime::request_attributes::note_what;
-use quorate_service::{CreatedStore, Services, StoreList};
+use quorate_service::{
+    CompletedStore, CreatedStore, MissingSuspensions, OriginalStore, Services, StalenessBound, StoreList,
+};
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::store_service_server::StoreService;
 use tonic::{Request, Response, Status};
 
-use crate::authzed::cluster_call;
+use crate::authzed::{call_with_freshness, cluster_call, fresh_call};
 use crate::store_selector::StoreSelector;
 use crate::to_status;
+
+/// The longest display name of a restored store.
+const DISPLAY_NAME_BYTES: usize = 256;
 
 /// Serves the calls for stores.
 pub(crate) struct Stores {
@@ -26,7 +31,13 @@ impl Stores {
 
     fn with_size(&self, store: StoreRecord) -> Result<wire::Store, Error> {
         let size = self.services.stores.size(store.id)?;
-        Ok(wire::Store { relationships: size.relationships(), relationship_limit: size.limit, ..from_store(store) })
+        let origin_id = self.services.stores.origin(store.id)?.map(|origin| origin.to_string()).unwrap_or_default();
+        Ok(wire::Store {
+            relationships: size.relationships(),
+            relationship_limit: size.limit,
+            origin_id,
+            ..from_store(store)
+        })
     }
 }
 
@@ -37,7 +48,12 @@ impl StoreService for Stores {
         request: Request<wire::GetStoreRequest>,
     ) -> Result<Response<wire::GetStoreResponse>, Status> {
         let asked = StoreSelector::from_request(request.metadata(), request.extensions());
-        let call = cluster_call(&self.services, &request);
+        let call = call_with_freshness(&self.services, &request).map_err(to_status)?;
+        // The default store always exists, so a node can answer before it has joined a cluster.
+        let is_bounded = call.is_full || call.at_least > Revision::ZERO || call.staleness != StalenessBound::None;
+        if is_bounded || !asked.is_default() {
+            self.services.stores.await_fresh_stores(call).await.map_err(to_status)?;
+        }
         let store = asked.find(&self.services, call).await.map_err(to_status)?;
         Ok(Response::new(wire::GetStoreResponse { store: Some(self.with_size(store).map_err(to_status)?) }))
     }
@@ -46,7 +62,7 @@ impl StoreService for Stores {
         &self,
         request: Request<wire::ListStoresRequest>,
     ) -> Result<Response<wire::ListStoresResponse>, Status> {
-        let call = cluster_call(&self.services, &request);
+        let call = fresh_call(&self.services, &request).await.map_err(to_status)?;
         let wire::ListStoresRequest { after, limit } = request.into_inner();
         let after = if after.is_empty() { None } else { Some(to_name(&after).map_err(to_status)?) };
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
@@ -62,7 +78,7 @@ impl StoreService for Stores {
         request: Request<wire::CreateStoreRequest>,
     ) -> Result<Response<wire::CreateStoreResponse>, Status> {
         let call = cluster_call(&self.services, &request);
-        let wire::CreateStoreRequest { name, language, incomplete } = request.into_inner();
+        let wire::CreateStoreRequest { name, language, incomplete, display_name } = request.into_inner();
         if incomplete && !name.is_empty() {
             return Err(to_status(Error::new(
                 ErrorCode::InvalidArgument,
@@ -71,10 +87,18 @@ impl StoreService for Stores {
         }
         let valid = (!incomplete).then(|| to_name(&name)).transpose().map_err(to_status)?;
         let language = to_language(&language).map_err(to_status)?;
+        let max_bytes = if incomplete && language == Language::Openfga { DISPLAY_NAME_BYTES } else { 0 };
+        if display_name.len() > max_bytes {
+            let message = format!(
+                "`display_name` is only for an incomplete store with the language openfga, and has at most \
+                 {DISPLAY_NAME_BYTES} bytes"
+            );
+            return Err(to_status(Error::new(ErrorCode::InvalidArgument, message)));
+        }
         note_what(|| AdminRequest::CreateStore { name, language: language.name().to_owned() });
         let created = match valid {
             Some(name) => self.services.stores.create_store(call, name, language).await,
-            None => self.services.stores.create_incomplete_store(call, language).await,
+            None => self.services.stores.create_incomplete_store(call, language, display_name).await,
         };
         let CreatedStore { store, zookie } = created.map_err(to_status)?;
         Ok(Response::new(wire::CreateStoreResponse { store: Some(from_store(store)), zookie: zookie.encode() }))
@@ -91,17 +115,36 @@ impl StoreService for Stores {
         Ok(Response::new(wire::DeleteStoreResponse { store: Some(from_store(store)), zookie: zookie.encode() }))
     }
 
+    async fn fill_store(
+        &self,
+        request: Request<wire::FillStoreRequest>,
+    ) -> Result<Response<wire::FillStoreResponse>, Status> {
+        let call = cluster_call(&self.services, &request);
+        let wire::FillStoreRequest { store, records } = request.into_inner();
+        let called: StoreRef = store.parse().map_err(|error| to_status(Error::from(error)))?;
+        note_what(|| AdminRequest::FillStore { store: called.to_string(), record_bytes: records.len() });
+        self.services.stores.fill_store(call, &called, records).await.map_err(to_status)?;
+        Ok(Response::new(wire::FillStoreResponse {}))
+    }
+
     async fn complete_store(
         &self,
         request: Request<wire::CompleteStoreRequest>,
     ) -> Result<Response<wire::CompleteStoreResponse>, Status> {
         let call = cluster_call(&self.services, &request);
-        let wire::CompleteStoreRequest { store, name } = request.into_inner();
+        let wire::CompleteStoreRequest { store, name, original } = request.into_inner();
         let called: StoreRef = store.parse().map_err(|error| to_status(Error::from(error)))?;
         let name = to_name(&name).map_err(to_status)?;
         note_what(|| AdminRequest::CompleteStore { store: called.to_string(), new_name: name.to_string() });
-        let zookie = self.services.stores.complete_store(call, &called, name).await.map_err(to_status)?;
-        Ok(Response::new(wire::CompleteStoreResponse { zookie: zookie.encode() }))
+        let original = original.as_ref().map(to_original).transpose().map_err(to_status)?;
+        let CompletedStore { zookie, refuses_earlier_states, missing } =
+            self.services.stores.complete_store(call, &called, name, original).await.map_err(to_status)?;
+        let deleted_copies = missing.into_iter().map(from_missing).collect();
+        Ok(Response::new(wire::CompleteStoreResponse {
+            zookie: zookie.encode(),
+            refuses_earlier_states,
+            deleted_copies,
+        }))
     }
 
     async fn set_store_limit(
@@ -123,6 +166,25 @@ fn to_name(text: &str) -> Result<StoreName, Error> {
     Ok(StoreName::new(text)?)
 }
 
+fn to_original(store: &wire::Store) -> Result<OriginalStore, Error> {
+    let to_id = |text: &str| {
+        StoreUlid::parse(text)
+            .ok_or_else(|| Error::new(ErrorCode::InvalidArgument, "an id in `original` is not a ULID"))
+    };
+    let ulid = to_id(&store.id)?;
+    let origin = if store.origin_id.is_empty() { ulid } else { to_id(&store.origin_id)? };
+    Ok(OriginalStore { ulid, name: to_name(&store.name)?, origin })
+}
+
+fn from_missing(MissingSuspensions { copy, subjects }: MissingSuspensions) -> wire::DeletedStoreCopy {
+    wire::DeletedStoreCopy {
+        id: copy.ulid.to_string(),
+        name: copy.name.to_string(),
+        suspensions: copy.suspensions,
+        subjects: subjects.iter().map(ToString::to_string).collect(),
+    }
+}
+
 /// The language of a new store.
 fn to_language(text: &str) -> Result<Language, Error> {
     if text.is_empty() {
@@ -136,7 +198,7 @@ fn to_language(text: &str) -> Result<Language, Error> {
     Err(Error::new(ErrorCode::InvalidArgument, message))
 }
 
-fn from_store(StoreRecord { id: _, ulid, name, label: _, language, created_at }: StoreRecord) -> wire::Store {
+fn from_store(StoreRecord { id: _, ulid, name, label, language, created_at }: StoreRecord) -> wire::Store {
     wire::Store {
         id: ulid.to_string(),
         name: name.to_string(),
@@ -144,6 +206,8 @@ fn from_store(StoreRecord { id: _, ulid, name, label: _, language, created_at }:
         created_at: created_at.index(),
         relationships: None,
         relationship_limit: None,
+        display_name: label,
+        origin_id: String::new(),
     }
 }
 

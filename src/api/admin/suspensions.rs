@@ -14,7 +14,7 @@ use quorate_wire::quorate::v1::suspension_service_server::SuspensionService;
 use tonic::{Request, Response, Status};
 
 use crate::audit::summary::changed;
-use crate::authzed::{call, cluster_call};
+use crate::authzed::{call, fresh_call};
 use crate::call_info::CallInfo;
 use crate::headers::awaits;
 use crate::key_binding::binding;
@@ -39,7 +39,10 @@ impl Suspensions {
             false => call(&self.services, request).await,
             true if is_bound(request) => Err(to_status(Error::new(ErrorCode::ScopeMissing, BOUND))),
             // OpenFGA's rules accept the names of both languages.
-            true => Ok(Call { language: Language::Openfga, ..cluster_call(&self.services, request) }),
+            true => {
+                let call = fresh_call(&self.services, request).await.map_err(to_status)?;
+                Ok(Call { language: Language::Openfga, ..call })
+            }
         }
     }
 }
@@ -66,18 +69,25 @@ impl SuspensionService for Suspensions {
         binding(&request)?.require_all(subjects.iter().map(|subject| &subject.object_type)).map_err(to_status)?;
         let terms = SuspensionTerms { origin, key, reason: asked.reason.clone(), until };
         let suspensions = &self.services.suspensions;
+        let types = subjects.iter().map(|subject| subject.object_type.clone()).collect();
         // To shorten a suspension is to resume the subject earlier.
-        let answer = if called.binding.require_call(RESUME).is_ok() {
-            suspensions.suspend(call, asked.all_stores, subjects, terms).await
+        let (shortened, answer) = if called.binding.require_call(RESUME).is_ok() {
+            let shortened =
+                suspensions.shortened_by(call, asked.all_stores, &subjects, &terms).await.map_err(to_status)?;
+            (shortened, suspensions.suspend(call, asked.all_stores, subjects, terms).await)
         } else {
-            suspensions.extend(call, asked.all_stores, subjects, terms).await
+            (Vec::new(), suspensions.extend(call, asked.all_stores, subjects, terms).await)
         };
         let answer = answer.map_err(to_status)?;
-        let longer_suspended = answer.longer.iter().map(from_object).collect();
-        let unknown_subjects = answer.unknown.iter().map(from_object).collect();
-        let response =
-            Response::new(wire::SuspendResponse { zookie: answer.zookie.encode(), unknown_subjects, longer_suspended });
-        Ok(awaits.answer(&self.services, call, answer.zookie, response).await)
+        let unknown_types = suspensions.unknown_types(call, asked.all_stores, answer.zookie.revision, types).await;
+        let response = Response::new(wire::SuspendResponse {
+            zookie: answer.zookie.encode(),
+            unknown_subjects: answer.unknown.iter().map(from_object).collect(),
+            longer_suspended: answer.longer.iter().map(from_object).collect(),
+            shortened: shortened.iter().map(|listed| from_listed(listed, is_bound(&request))).collect(),
+            unknown_types: unknown_types.iter().map(ToString::to_string).collect(),
+        });
+        awaits.answer(&self.services, call, answer.zookie, response).await
     }
 
     async fn resume(&self, request: Request<wire::ResumeRequest>) -> Result<Response<wire::ResumeResponse>, Status> {
@@ -96,7 +106,7 @@ impl SuspensionService for Suspensions {
             ended: u32::try_from(answer.ended).unwrap_or(u32::MAX),
             remaining: answer.remaining.iter().map(|listed| from_listed(listed, is_bound(&request))).collect(),
         });
-        Ok(awaits.answer(&self.services, call, answer.zookie, response).await)
+        awaits.answer(&self.services, call, answer.zookie, response).await
     }
 
     async fn list_suspensions(

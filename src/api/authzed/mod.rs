@@ -12,25 +12,63 @@ pub(super) use convert::{from_answered, from_content_change, from_update, to_con
 pub(super) use experimental::Experimental;
 use http::Extensions;
 pub(super) use permissions::Permissions;
-use quorate_convert::ExtraFreshness;
-use quorate_core::model::{Language, StoreId};
+use quorate_convert::{RequiredFreshness, StalenessBound};
+use quorate_core::model::{Error, Language, Revision, StoreId};
 use quorate_service::{Call, Past, Services};
+use quorate_wire::authzed::v1 as wire;
 pub(super) use schema::Schema;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 pub(super) use watch::Watch;
 
+use super::call_info::CallInfo;
 use super::deadline::{MAX_STREAM_DURATION, deadlines, stream_deadline};
-use super::headers::staleness;
+use super::headers::is_read;
 use super::store_selector::StoreSelector;
+use super::to_status;
 
 /// Reads the data of a request besides its message. The protocol has no field for a store, so the metadata names it.
 pub(super) fn call<'s, T>(
     services: &'s Services,
     request: &Request<T>,
 ) -> impl Future<Output = Result<Call, Status>> + Send + use<'s, T> {
-    StoreSelector::from_request(request.metadata(), request.extensions())
-        .reach(services, cluster_call(services, request))
+    let (store, call) =
+        (StoreSelector::from_request(request.metadata(), request.extensions()), fresh_call(services, request));
+    async move { store.reach(services, call.await.map_err(to_status)?).await }
+}
+
+/// Like [`call`], for a read whose message has a consistency mode in `field`. Returns the request with the mode that its
+/// message and headers ask for together. The use case waits for the state.
+pub(super) async fn read_call<T>(
+    services: &Services,
+    mut request: Request<T>,
+    field: fn(&mut T) -> &mut Option<wire::Consistency>,
+) -> Result<(Call, Request<T>), Status> {
+    let required = RequiredFreshness::of_request(&mut request, field).map_err(to_status)?;
+    let call = services.with_freshness(cluster_call(services, &request), &required).map_err(to_status)?;
+    let store = StoreSelector::from_request(request.metadata(), request.extensions());
+    Ok((store.reach(services, call).await?, request))
+}
+
+/// [`cluster_call`] with the freshness that the headers require, if the call is a read.
+pub(super) fn call_with_freshness<T>(services: &Services, request: &Request<T>) -> Result<Call, Error> {
+    let call = cluster_call(services, request);
+    if !request.extensions().get::<CallInfo>().and_then(|called| called.method).is_some_and(is_read) {
+        return Ok(call);
+    }
+    services.with_freshness(call, &RequiredFreshness::of_metadata(request.metadata())?)
+}
+
+/// The same, once this node has applied the zookies in the headers: not every read takes a read context.
+pub(super) fn fresh_call<'s, T>(
+    services: &'s Services,
+    request: &Request<T>,
+) -> impl Future<Output = Result<Call, Error>> + Send + use<'s, T> {
+    let call = call_with_freshness(services, request);
+    async move {
+        let call = call?;
+        services.await_zookies(call).await.map(|()| call)
+    }
 }
 
 /// Like [`call`], for a call that is not about a store. Anything that it reads or writes in a store is in the default
@@ -43,8 +81,9 @@ pub(super) fn cluster_call<T>(services: &Services, request: &Request<T>) -> Call
         language: Language::Spicedb,
         deadline,
         stream_deadline,
-        staleness: staleness(metadata),
-        extra: ExtraFreshness::from_metadata(metadata),
+        staleness: StalenessBound::None,
+        is_full: false,
+        at_least: Revision::ZERO,
         version: None,
         past: request.extensions().get().copied().unwrap_or_default(),
     }
@@ -59,10 +98,18 @@ async fn long_call(services: &Services, metadata: &MetadataMap, extensions: &Ext
     let deadline = end.min(Instant::now() + services.request_timeout());
     let store = StoreId::DEFAULT;
     let language = Language::Spicedb;
-    let staleness = staleness(metadata);
-    let extra = ExtraFreshness::from_metadata(metadata);
-    let call =
-        Call { store, language, deadline, stream_deadline, staleness, extra, version: None, past: Past::default() };
+    let (staleness, is_full, at_least) = (StalenessBound::None, false, Revision::ZERO);
+    let call = Call {
+        store,
+        language,
+        deadline,
+        stream_deadline,
+        staleness,
+        is_full,
+        at_least,
+        version: None,
+        past: Past::default(),
+    };
     let call = StoreSelector::from_request(metadata, extensions).reach(services, call).await?;
     Ok(Call { deadline: end, ..call })
 }
@@ -72,7 +119,6 @@ mod tests {
     use quorate_service::testing::TestNode;
 
     use super::*;
-    use crate::call_info::CallInfo;
 
     /// A cluster without a majority cannot find a store, and an import must fail as soon as other calls do.
     #[tokio::test]

@@ -1,17 +1,16 @@
 //! `authzed.api.v1.PermissionsService`.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt as _};
 use http::{Extensions, HeaderMap, HeaderName};
 use quorate_audit::{AnswerSummary, RequestSummary};
-use quorate_convert::{
-    ProofForm, ProofRecipient, to_check_item, to_check_items, with_known_objects, with_metadata_consistency,
-};
+use quorate_convert::{ProofForm, ProofRecipient, to_check_item, to_check_items, with_known_objects};
 use quorate_core::model::{Error, KeyBinding};
 use quorate_runtime::request_attributes::{note_answer, note_what};
-use quorate_service::{Explain, QuestionState, Services};
+use quorate_service::{Call, Explain, QuestionState, Services};
 use quorate_wire::authzed::v1::permissions_service_server::PermissionsService;
 use quorate_wire::authzed::v1::{
     CheckBulkPermissionsRequest, CheckBulkPermissionsResponse, CheckPermissionRequest, CheckPermissionResponse,
@@ -26,10 +25,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{call, convert, long_call};
+use super::{call, convert, long_call, read_call};
 use crate::audit::summary;
 use crate::call_info::CallInfo;
-use crate::headers::{answer, awaits, contextual_tuples, idempotency_key, respond};
+use crate::headers::{add_zookie, answer, awaits, contextual_tuples, idempotency_key, respond, with_undo};
 use crate::key_binding::{binding, redact_error, redact_tree, require_checks};
 use crate::to_status;
 
@@ -55,7 +54,8 @@ impl Permissions {
         metadata: &MetadataMap,
         extensions: &Extensions,
         messages: impl Stream<Item = Result<ImportBulkRelationshipsRequest, Status>> + Send,
-    ) -> Result<ImportBulkRelationshipsResponse, Status> {
+    ) -> Result<Response<ImportBulkRelationshipsResponse>, Status> {
+        let awaits = awaits(metadata)?;
         let call = long_call(&self.services, metadata, extensions).await?;
         let mut seen = summary::TruncatedList::default();
         let binding = CallInfo::from_extensions(extensions).map_err(to_status)?.binding.clone();
@@ -71,8 +71,13 @@ impl Permissions {
             let batch = batch?;
             binding.require_all(batch.iter().map(|tuple| &tuple.key.resource.object_type)).map(|()| batch)
         });
-        let num_loaded = self.services.tuples.import_tuples(call, batches).await.map_err(to_status)?;
-        Ok(ImportBulkRelationshipsResponse { num_loaded })
+        let imported = self.services.tuples.import_tuples(call, batches).await;
+        let imported = imported.map_err(|error| to_status(with_undo(error, metadata.as_ref())))?;
+        let mut response = Response::new(ImportBulkRelationshipsResponse { num_loaded: imported.count });
+        add_zookie(response.metadata_mut(), imported.zookie);
+        // An import without a deadline may last for days; its wait may not.
+        let deadline = call.stream_deadline.unwrap_or_else(|| Instant::now() + self.services.request_timeout());
+        awaits.answer(&self.services, Call { deadline, ..call }, imported.zookie, response).await
     }
 }
 
@@ -84,8 +89,7 @@ impl PermissionsService for Permissions {
         &self,
         request: Request<ReadRelationshipsRequest>,
     ) -> Result<Response<Self::ReadRelationshipsStream>, Status> {
-        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
-        let call = call(&self.services, &request).await?;
+        let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
         let read = convert::to_read(call.language, request.into_inner()).map_err(to_status)?;
         note_what(|| summary::read(&read.filter));
@@ -110,7 +114,7 @@ impl PermissionsService for Permissions {
         binding.require_preconditions(&write.preconditions).map_err(to_status)?;
         let written = self.services.tuples.write_tuples(call, write).await.map_err(to_status)?;
         let response = answer(convert::from_write(written.zookie), written.replayed);
-        Ok(awaits.answer(&self.services, call, written.zookie, response).await)
+        awaits.answer(&self.services, call, written.zookie, response).await
     }
 
     async fn delete_relationships(
@@ -130,15 +134,14 @@ impl PermissionsService for Permissions {
         let zookie = deleted.zookie;
         let replayed = deleted.replayed;
         let response = answer(convert::from_delete(deleted), replayed);
-        Ok(awaits.answer(&self.services, call, zookie, response).await)
+        awaits.answer(&self.services, call, zookie, response).await
     }
 
     async fn check_permission(
         &self,
         request: Request<CheckPermissionRequest>,
     ) -> Result<Response<CheckPermissionResponse>, Status> {
-        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
-        let call = call(&self.services, &request).await?;
+        let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
         let recipient = ProofRecipient { binding: &binding, form: ProofForm::from_metadata(request.metadata()) };
         let headers: &HeaderMap = request.metadata().as_ref();
@@ -164,8 +167,7 @@ impl PermissionsService for Permissions {
         &self,
         request: Request<ExpandPermissionTreeRequest>,
     ) -> Result<Response<ExpandPermissionTreeResponse>, Status> {
-        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
-        let call = call(&self.services, &request).await?;
+        let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
         let (consistency, resource, permission) =
@@ -186,8 +188,7 @@ impl PermissionsService for Permissions {
         &self,
         request: Request<LookupResourcesRequest>,
     ) -> Result<Response<Self::LookupResourcesStream>, Status> {
-        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
-        let call = call(&self.services, &request).await?;
+        let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
         let lookup =
@@ -208,8 +209,7 @@ impl PermissionsService for Permissions {
         &self,
         request: Request<LookupSubjectsRequest>,
     ) -> Result<Response<Self::LookupSubjectsStream>, Status> {
-        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
-        let call = call(&self.services, &request).await?;
+        let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
         let (lookup, limit, cursor) =
@@ -233,7 +233,7 @@ impl PermissionsService for Permissions {
         request: Request<Streaming<ImportBulkRelationshipsRequest>>,
     ) -> Result<Response<ImportBulkRelationshipsResponse>, Status> {
         let (metadata, extensions, messages) = request.into_parts();
-        Ok(Response::new(self.import(&metadata, &extensions, messages).await?))
+        self.import(&metadata, &extensions, messages).await
     }
 
     type ExportBulkRelationshipsStream = BoxStream<'static, Result<ExportBulkRelationshipsResponse, Status>>;
@@ -242,8 +242,7 @@ impl PermissionsService for Permissions {
         &self,
         request: Request<ExportBulkRelationshipsRequest>,
     ) -> Result<Response<Self::ExportBulkRelationshipsStream>, Status> {
-        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
-        let call = call(&self.services, &request).await?;
+        let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
         let export = convert::to_export(call.language, request.into_inner()).map_err(to_status)?;
         note_what(|| summary::export(export.filter.as_ref()));
@@ -260,8 +259,7 @@ impl PermissionsService for Permissions {
         &self,
         request: Request<CheckBulkPermissionsRequest>,
     ) -> Result<Response<CheckBulkPermissionsResponse>, Status> {
-        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
-        let call = call(&self.services, &request).await?;
+        let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let binding = binding(&request)?;
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
         let recipient = ProofRecipient { binding: &binding, form: ProofForm::from_metadata(request.metadata()) };

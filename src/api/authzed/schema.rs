@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use quorate_convert::with_metadata_consistency;
 use quorate_runtime::request_attributes::note_what;
 use quorate_service::{ComputableQuestion, Services, WriteSchema};
 use quorate_wire::authzed::v1::schema_service_server::SchemaService;
@@ -13,10 +12,10 @@ use quorate_wire::authzed::v1::{
 };
 use tonic::{Request, Response, Status};
 
-use super::call;
 use super::convert::{
     from_computable, from_dependent, from_diff, from_reflection, to_consistency, to_reflection_filters, to_zed_token,
 };
+use super::{call, read_call};
 use crate::audit::summary;
 use crate::headers::{answer, awaits, idempotency_key};
 use crate::openfga::with_model;
@@ -48,8 +47,7 @@ impl SchemaService for Schema {
         &self,
         request: Request<ReflectSchemaRequest>,
     ) -> Result<Response<ReflectSchemaResponse>, Status> {
-        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
-        let call = call(&self.services, &request).await?;
+        let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let request = request.into_inner();
         let consistency = to_consistency(request.consistency).map_err(to_status)?;
         let filters = to_reflection_filters(request.optional_filters);
@@ -61,8 +59,7 @@ impl SchemaService for Schema {
         &self,
         request: Request<ComputablePermissionsRequest>,
     ) -> Result<Response<ComputablePermissionsResponse>, Status> {
-        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
-        let call = call(&self.services, &request).await?;
+        let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let request = request.into_inner();
         let consistency = to_consistency(request.consistency).map_err(to_status)?;
         let question = ComputableQuestion {
@@ -79,8 +76,7 @@ impl SchemaService for Schema {
         &self,
         request: Request<DependentRelationsRequest>,
     ) -> Result<Response<DependentRelationsResponse>, Status> {
-        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
-        let call = call(&self.services, &request).await?;
+        let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let DependentRelationsRequest { consistency, definition_name, permission_name } = request.into_inner();
         let consistency = to_consistency(consistency).map_err(to_status)?;
         let answer = self
@@ -93,8 +89,7 @@ impl SchemaService for Schema {
     }
 
     async fn diff_schema(&self, request: Request<DiffSchemaRequest>) -> Result<Response<DiffSchemaResponse>, Status> {
-        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
-        let call = call(&self.services, &request).await?;
+        let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let DiffSchemaRequest { consistency, comparison_schema } = request.into_inner();
         let consistency = to_consistency(consistency).map_err(to_status)?;
         let answer =
@@ -115,6 +110,6 @@ impl SchemaService for Schema {
         let message = WriteSchemaResponse { written_at: Some(to_zed_token(written.zookie)) };
         let response = answer(message, written.replayed);
         let response = if let Some(model) = model { with_model(response, model) } else { response };
-        Ok(awaits.answer(&self.services, call, written.zookie, response).await)
+        awaits.answer(&self.services, call, written.zookie, response).await
     }
 }

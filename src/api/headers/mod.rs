@@ -7,15 +7,15 @@ mod history;
 mod idempotency;
 mod names;
 mod raised_floor;
-mod staleness;
 
 pub(crate) use contextual_tuples::contextual_tuples;
-pub(crate) use enforcement::awaits;
-pub(crate) use history::{author, is_about_past, needed_scope, parse_operation, past, refuse_past, with_past};
+pub(crate) use enforcement::{add_zookie, awaits};
+pub(crate) use history::{
+    author, ensure_operation, is_about_past, needed_scope, parse_operation, past, refuse_past, with_past, with_undo,
+};
 pub(crate) use idempotency::{answer, has_idempotency_key, idempotency_key};
-pub(crate) use names::{NAMES, Treatment, refuse_malformed_freshness, refuse_unsupported_names};
+pub(crate) use names::{NAMES, Treatment, is_read, refuse_malformed_freshness, refuse_unsupported_names};
 pub(crate) use raised_floor::respond;
-pub(crate) use staleness::staleness;
 
 /// The key of `authorization: Bearer KEY`; the scheme's case does not matter.
 pub(crate) fn bearer(headers: &http::HeaderMap) -> Option<&str> {

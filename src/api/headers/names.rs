@@ -4,11 +4,10 @@
 //! store or less enforced than the client has asked for, and the client would not know. So misspelled names are refused, too.
 
 use http::HeaderMap;
-use quorate_convert::check_consistency_metadata;
+use quorate_convert::RequiredFreshness;
 use quorate_core::model::{Error, ErrorCode};
 use tonic::metadata::MetadataMap;
 
-use super::staleness;
 use crate::methods::{CallKind, Method, Property};
 
 const PREFIX: &str = "quorate-";
@@ -55,9 +54,13 @@ fn obeyed_if(obeys: bool) -> Treatment {
     if obeys { Treatment::Obeyed } else { Treatment::Harmless }
 }
 
-/// A read that takes no consistency sees everything, and a write is applied to the latest state.
+/// Whether a call obeys the headers about freshness. A write is applied to the latest state anyway.
+pub(crate) fn is_read(call: &Method) -> bool {
+    (call.is_of_one_store() || call.name == "ListStores") && !call.changes()
+}
+
 fn of_reads(call: &Method) -> Treatment {
-    obeyed_if(call.is_of_one_store() && !call.changes())
+    obeyed_if(is_read(call))
 }
 
 fn of_the_past(call: &Method) -> Treatment {
@@ -93,13 +96,13 @@ fn with_snapshot(call: &Method) -> Treatment {
     if call.has(Property::NoSnapshot) { Treatment::Refused(ADVICE) } else { obeyed_if(call.kind == CallKind::Watch) }
 }
 
-/// Refuses a read whose demands on freshness are malformed. Many reads see the latest state anyway, and never look at them.
+/// Refuses a read whose headers about freshness are malformed, before its message is read.
 pub(crate) fn refuse_malformed_freshness(headers: &mut HeaderMap, call: &Method) -> Result<(), Error> {
-    if of_reads(call) != Treatment::Obeyed {
+    if !is_read(call) {
         return Ok(());
     }
     let metadata = MetadataMap::from_headers(std::mem::take(headers));
-    let checked = check_consistency_metadata(&metadata).and_then(|()| staleness(&metadata).requirement().map(drop));
+    let checked = RequiredFreshness::of_metadata(&metadata).map(drop);
     *headers = metadata.into_headers();
     checked
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use quorate_consistency::Zookie;
-use quorate_convert::asks_for_full_consistency;
+use quorate_convert::RequiredFreshness;
 use quorate_core::model::{ErrorCode, Language, ModelUlid, StoreRef, StoreUlid};
 use quorate_service::openfga::{self, ModelAnswer};
 use quorate_service::{Call, Consistency, Services};
@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status};
 
 use super::error_codes::{from_error, refuse};
 use super::validation::Validate;
-use crate::authzed::cluster_call;
+use crate::authzed::call_with_freshness;
 use crate::store_selector::StoreSelector;
 
 /// In a request: the earliest state for the answer. In an answer: the state it was made from, or the first state with
@@ -99,7 +99,7 @@ pub(super) async fn reach<M: Validate + StoreScoped>(
     let ulid = store_ulid(request.get_ref())?;
     // The message names the store, whatever `quorate-store` says: clients send that with all their calls.
     let asked = StoreSelector::from_request(request.metadata(), request.extensions()).about(StoreRef::Ulid(ulid));
-    let call = cluster_call(services, &request);
+    let call = call_with_freshness(services, &request).map_err(from_error)?;
     let found = asked.find(services, call).await.map_err(|error| match error.code {
         ErrorCode::UnknownStore => no_store(),
         _ => from_error(error),
@@ -141,16 +141,12 @@ pub(super) fn named_model(id: &str) -> Result<ModelUlid, Status> {
 
 /// The consistency of an answer. By default, clients see all earlier writes, on any node.
 pub(super) fn consistency(metadata: &MetadataMap, preference: i32) -> Consistency {
-    // The middleware has refused malformed values.
-    if asks_for_full_consistency(metadata).unwrap_or(true) {
-        return openfga::CONSISTENCY;
-    }
-    let zookie = metadata.get_all(ZOOKIE).iter().find(|value| !value.is_empty());
-    match (ConsistencyPreference::try_from(preference), zookie) {
-        (Ok(ConsistencyPreference::HigherConsistency), _) => openfga::CONSISTENCY,
-        (_, Some(token)) => Consistency::AtLeastAsFresh(String::from_utf8_lossy(token.as_bytes()).into_owned()),
-        (Ok(ConsistencyPreference::MinimizeLatency), None) => Consistency::MinimizeLatency,
-        (Ok(ConsistencyPreference::Unspecified) | Err(_), None) => openfga::CONSISTENCY,
+    // The middleware has refused malformed headers.
+    let of_headers = RequiredFreshness::of_metadata(metadata).map_or(openfga::CONSISTENCY, |it| it.consistency);
+    match (ConsistencyPreference::try_from(preference), of_headers) {
+        (Ok(ConsistencyPreference::HigherConsistency), _)
+        | (Ok(ConsistencyPreference::Unspecified) | Err(_), Consistency::MinimizeLatency) => openfga::CONSISTENCY,
+        (_, of_headers) => of_headers,
     }
 }
 
@@ -174,6 +170,8 @@ pub(crate) fn with_model<M>(mut response: Response<M>, model: ModelUlid) -> Resp
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::model::{Revision, StoreId};
+
     use super::*;
 
     #[test]
@@ -186,8 +184,9 @@ mod tests {
         ] {
             assert_eq!(consistency(&metadata, preference.into()), expected);
         }
-        metadata.insert(ZOOKIE, "token".parse().expect("plain text"));
-        let fresh = Consistency::AtLeastAsFresh("token".to_owned());
+        let token = Zookie { lineage: 1, shard: 0, revision: Revision::new(5), store: StoreId::DEFAULT }.encode();
+        metadata.insert(ZOOKIE, token.parse().expect("plain text"));
+        let fresh = Consistency::AtLeastAsFresh(token);
         assert_eq!(consistency(&metadata, 0), fresh);
         assert_eq!(consistency(&metadata, ConsistencyPreference::MinimizeLatency.into()), fresh);
         let all = consistency(&metadata, ConsistencyPreference::HigherConsistency.into());

@@ -16,12 +16,12 @@ use quorate_wire::openfga::v1::{
 use tonic::{Request, Response, Status};
 
 use super::convert::from_time;
-use super::error_codes::RequestKind;
+use super::error_codes::{RequestKind, from_error};
 use super::request_context::{named_model, new_id, reach, store_ulid, with_model, with_state};
 use super::validation::Validate as _;
 use super::{convert, models};
 use crate::audit::summary;
-use crate::authzed::cluster_call;
+use crate::authzed::{cluster_call, fresh_call};
 use crate::headers;
 
 pub(super) async fn create(
@@ -44,6 +44,7 @@ pub(super) async fn get(
     request: Request<GetStoreRequest>,
 ) -> Result<Response<GetStoreResponse>, Status> {
     let (call, message) = reach(services, request).await?;
+    services.await_zookies(call).await.map_err(from_error)?;
     let found = services.openfga.find_store(store_ulid(&message)?, call.deadline).await;
     let StoreMessage { id, name, created_at, updated_at, deleted_at } =
         from_store(found.map_err(|problem| RequestKind::Question.refuse(problem))?);
@@ -55,7 +56,7 @@ pub(super) async fn list(
     request: Request<ListStoresRequest>,
 ) -> Result<Response<ListStoresResponse>, Status> {
     request.get_ref().check()?;
-    let call = cluster_call(services, &request);
+    let call = fresh_call(services, &request).await.map_err(from_error)?;
     let ListStoresRequest { page_size, continuation_token, name } = request.into_inner();
     let page_size = convert::size(page_size);
     let after = convert::after(&continuation_token, StoreUlid::parse)?;
@@ -100,7 +101,7 @@ pub(super) async fn write_model(
         written.map_err(|problem| RequestKind::Question.refuse(problem))?;
     let message = WriteAuthorizationModelResponse { authorization_model_id: model.to_string() };
     let response = with_model(with_state(headers::answer(message, replayed), zookie), model);
-    Ok(awaits.answer(services, call, zookie, response).await)
+    awaits.answer_in_openfga(services, call, zookie, response).await
 }
 
 pub(super) async fn read_model(

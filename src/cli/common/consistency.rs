@@ -1,7 +1,7 @@
 //! How fresh an answer must be: as flags, and in requests.
 
 use clap::ValueEnum;
-use quorate_convert::ExtraFreshness;
+use quorate_convert::RequiredFreshness;
 use quorate_wire::authzed::v1::consistency::Requirement;
 use quorate_wire::authzed::v1::{Consistency, ZedToken};
 use tonic::Request;
@@ -24,8 +24,8 @@ pub struct ConsistencyArgs {
     zookie: Option<String>,
     #[command(flatten)]
     time: PastArgs,
-    /// Ask about exactly the state of --zookie, whatever floors say; needs a key of the scope audit
-    #[arg(long, requires = "zookie", help_heading = "The past")]
+    /// Query exactly the state of --zookie, ignoring minimum consistency levels (floors); needs a key of the scope audit
+    #[arg(long, requires = "zookie", help_heading = "Point-in-time queries")]
     past: bool,
 }
 
@@ -128,7 +128,7 @@ impl BatchConsistency {
     /// nothing that is new. So further checks of that state ask for full consistency too, and wait until it is.
     pub fn request<T>(&self, mut request: Request<T>) -> Request<T> {
         let is_full = self.asked == fully_consistent() && self.current != self.asked;
-        ExtraFreshness { zookie: None, is_full }.add_to(request.metadata_mut());
+        RequiredFreshness { is_full, ..RequiredFreshness::default() }.add_to(request.metadata_mut());
         request
     }
 

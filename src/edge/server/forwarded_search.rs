@@ -3,7 +3,7 @@
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use quorate_convert::ExtraFreshness;
+use quorate_convert::RequiredFreshness;
 use quorate_core::engine::{ResourceQuestion, SubjectQuestion};
 use quorate_core::model::TypeName;
 use quorate_gate::{FoundObjects, Page, PagedLookup};
@@ -73,7 +73,7 @@ impl Shared {
     pub(super) async fn forward_search<Q: Clone>(
         &self,
         why: NoAnswer,
-        extra: ExtraFreshness,
+        required: RequiredFreshness,
         mut lookup: PagedLookup<Q>,
         call: fn(Channel, Request<PagedLookup<Q>>) -> NodePage,
     ) -> Result<FoundObjects, ForwardError> {
@@ -83,7 +83,7 @@ impl Shared {
             };
             lookup.page.token = Some(token.to_owned());
         }
-        let mut found = self.forward(why, extra, lookup, call).await?;
+        let mut found = self.forward(why, required, lookup, call).await?;
         note_forwarded(std::iter::empty(), &found.zookie);
         found.next = found.next.map(|token| format!("{NODE_TOKEN_PREFIX}{token}"));
         Ok(found)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use http::HeaderMap;
-use quorate_convert::{ExtraFreshness, from_context, from_object, from_subject, to_decision, to_request_context};
+use quorate_convert::{from_consistency, from_context, from_object, from_subject, to_decision, to_request_context};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{CheckItem, ResourceQuestion, SubjectQuestion};
 use quorate_core::model::{Decision, EnforcementMode, Language, ObjectRef, RelationName, TypeName};
@@ -15,11 +15,10 @@ use quorate_gate::{
 };
 use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response as PairResponse;
 use quorate_wire::authzed::v1::check_permission_response::Permissionship;
-use quorate_wire::authzed::v1::consistency::Requirement;
 use quorate_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
 use quorate_wire::authzed::v1::{
     CheckBulkPermissionsPair, CheckBulkPermissionsRequest, CheckBulkPermissionsRequestItem, CheckPermissionRequest,
-    Consistency, PartialCaveatInfo, ZedToken,
+    Consistency, PartialCaveatInfo,
 };
 use tonic::Code;
 
@@ -58,22 +57,7 @@ fn page_freshness(page: &Page, wanted: &Wanted) -> Freshness {
 
 /// The same as the consistency of a request to a node.
 fn consistency(wanted: &Wanted) -> Option<Consistency> {
-    let requirement = match wanted {
-        Wanted::Fast => Requirement::MinimizeLatency(true),
-        Wanted::AtLeast(token) => Requirement::AtLeastAsFresh(ZedToken { token: token.clone() }),
-        Wanted::Full(_) => Requirement::FullyConsistent(true),
-    };
-    forwarded_consistency(Some(Consistency { requirement: Some(requirement) }))
-}
-
-/// What that consistency leaves out.
-fn extra(wanted: &Wanted) -> ExtraFreshness {
-    match wanted {
-        Wanted::AtLeast(token) | Wanted::Full(Some(token)) => {
-            ExtraFreshness { zookie: None, is_full: true }.with_token(token)
-        }
-        Wanted::Fast | Wanted::Full(None) => ExtraFreshness::default(),
-    }
+    forwarded_consistency(Some(from_consistency(wanted.consistency())))
 }
 
 /// Refuses a context that a node would refuse: the same question must not depend on who answers it.
@@ -101,7 +85,7 @@ impl GatewayDecider {
             context: (!item.context.is_empty()).then(|| from_context(&item.context)),
             with_tracing: false,
         };
-        let ask = self.0.forward(why, extra(wanted), request, |channel, request| {
+        let ask = self.0.forward(why, wanted.forwarded()?, request, |channel, request| {
             async move { PermissionsServiceClient::new(channel).check_permission(request).await }.boxed()
         });
         let answer = ask.await.map_err(unanswered)?;
@@ -129,7 +113,7 @@ impl GatewayDecider {
             items: items.iter().map(item).collect(),
             with_tracing: false,
         };
-        let ask = self.0.forward(why, extra(wanted), request, |channel, request| {
+        let ask = self.0.forward(why, wanted.forwarded()?, request, |channel, request| {
             async move { PermissionsServiceClient::new(channel).check_bulk_permissions(request).await }.boxed()
         });
         let answer = ask.await.map_err(unanswered)?;
@@ -250,7 +234,7 @@ impl Decide for GatewayDecider {
                 let lookup = PagedLookup { question, context, page, consistency: consistency(&asking.freshness) };
                 return self
                     .0
-                    .forward_search(why, extra(&asking.freshness), lookup, resource_page)
+                    .forward_search(why, asking.freshness.forwarded()?, lookup, resource_page)
                     .await
                     .map_err(unanswered);
             }
@@ -278,7 +262,7 @@ impl Decide for GatewayDecider {
                 let lookup = PagedLookup { question, context, page, consistency: consistency(&asking.freshness) };
                 return self
                     .0
-                    .forward_search(why, extra(&asking.freshness), lookup, subject_page)
+                    .forward_search(why, asking.freshness.forwarded()?, lookup, subject_page)
                     .await
                     .map_err(unanswered);
             }

@@ -7,9 +7,9 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt as _, StreamExt as _};
 use http::{HeaderMap, HeaderName};
 use quorate_convert::{
-    ExtraFreshness, ProofForm, ProofRecipient, Zookie, from_decision, from_found_resource, from_found_subject,
+    ProofForm, ProofRecipient, RequiredFreshness, Zookie, from_decision, from_found_resource, from_found_subject,
     from_missing, from_object, from_subject, is_of_known_objects, to_check_item, to_check_items, to_decision,
-    to_resource_question, to_rpc_status, to_status, to_subject_question, with_known_objects, with_metadata_consistency,
+    to_resource_question, to_rpc_status, to_status, to_subject_question, with_known_objects,
 };
 use quorate_core::engine::FoundResource;
 use quorate_core::model::{Decision, Error, ErrorCode, limits};
@@ -20,11 +20,11 @@ use quorate_wire::authzed::v1::permissions_service_server::PermissionsService;
 use quorate_wire::authzed::v1::{
     CheckBulkPermissionsPair, CheckBulkPermissionsRequest, CheckBulkPermissionsRequestItem,
     CheckBulkPermissionsResponse, CheckBulkPermissionsResponseItem, CheckPermissionRequest, CheckPermissionResponse,
-    DeleteRelationshipsRequest, DeleteRelationshipsResponse, ExpandPermissionTreeRequest, ExpandPermissionTreeResponse,
-    ExportBulkRelationshipsRequest, ExportBulkRelationshipsResponse, ImportBulkRelationshipsRequest,
-    ImportBulkRelationshipsResponse, LookupResourcesRequest, LookupResourcesResponse, LookupSubjectsRequest,
-    LookupSubjectsResponse, ReadRelationshipsRequest, ReadRelationshipsResponse, WriteRelationshipsRequest,
-    WriteRelationshipsResponse, ZedToken,
+    Consistency, DeleteRelationshipsRequest, DeleteRelationshipsResponse, ExpandPermissionTreeRequest,
+    ExpandPermissionTreeResponse, ExportBulkRelationshipsRequest, ExportBulkRelationshipsResponse,
+    ImportBulkRelationshipsRequest, ImportBulkRelationshipsResponse, LookupResourcesRequest, LookupResourcesResponse,
+    LookupSubjectsRequest, LookupSubjectsResponse, ReadRelationshipsRequest, ReadRelationshipsResponse,
+    WriteRelationshipsRequest, WriteRelationshipsResponse, ZedToken,
 };
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -135,10 +135,16 @@ fn pair(item: CheckBulkPermissionsRequestItem, answer: Result<Decision, Error>) 
 }
 
 impl Permissions {
-    /// The message of a request. Refuses metadata that only a node supports: ignoring them would change an answer.
-    fn message<T>(&self, request: Request<T>) -> Result<T, Status> {
+    /// The message of a request, with the resolved mode in `field`, and all that the request requires of freshness. Refuses
+    /// metadata that only a node supports: ignoring them would change an answer.
+    fn message<T>(
+        &self,
+        mut request: Request<T>,
+        field: fn(&mut T) -> &mut Option<Consistency>,
+    ) -> Result<(T, RequiredFreshness), Status> {
         metadata::check(&self.shared, request.metadata().as_ref(), &[ZOOKIE, CONSISTENCY]).map_err(to_status)?;
-        Ok(request.into_inner())
+        let required = RequiredFreshness::of_request(&mut request, field).map_err(to_status)?;
+        Ok((request.into_inner(), required))
     }
 }
 
@@ -153,13 +159,10 @@ impl PermissionsService for Permissions {
         &self,
         request: Request<CheckPermissionRequest>,
     ) -> Result<Response<CheckPermissionResponse>, Status> {
-        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
-        let extra =
-            ExtraFreshness::from_metadata(request.metadata()).with_consistency(request.get_ref().consistency.as_ref());
         let headers: &HeaderMap = request.metadata().as_ref();
         let is_traced = headers.contains_key(&TRACE_HEADER);
         let form = ProofForm::from_metadata(request.metadata());
-        let mut request = self.message(request)?;
+        let (mut request, required) = self.message(request, |message| &mut message.consistency)?;
         request.with_tracing |= is_traced;
         let resource = request.resource.take();
         let subject = request.subject.take();
@@ -191,7 +194,7 @@ impl PermissionsService for Permissions {
         request.consistency = forwarded_consistency(request.consistency);
         let recipient = ProofRecipient { binding: &binding, form };
         let upstream_form = recipient.upstream_form();
-        let ask = self.shared.forward(why, extra, request, move |channel, request| {
+        let ask = self.shared.forward(why, required, request, move |channel, request| {
             let request = upstream_form.request::<CheckPermissionRequest>(request);
             async move { node(channel).check_permission(request).await }.boxed()
         });
@@ -207,11 +210,8 @@ impl PermissionsService for Permissions {
         &self,
         request: Request<CheckBulkPermissionsRequest>,
     ) -> Result<Response<CheckBulkPermissionsResponse>, Status> {
-        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
-        let extra =
-            ExtraFreshness::from_metadata(request.metadata()).with_consistency(request.get_ref().consistency.as_ref());
         let form = ProofForm::from_metadata(request.metadata());
-        let mut request = self.message(request)?;
+        let (mut request, required) = self.message(request, |message| &mut message.consistency)?;
         if request.items.len() > limits::CHECKS_PER_BULK {
             let message = format!("{} checks at once; the limit is {}", request.items.len(), limits::CHECKS_PER_BULK);
             return Err(to_status(Error::new(ErrorCode::TooManyChecks, message)));
@@ -237,7 +237,7 @@ impl PermissionsService for Permissions {
         let recorded = recorded.transpose().map_err(to_status)?;
         let recipient = ProofRecipient { binding: &binding, form };
         let upstream_form = recipient.upstream_form();
-        let ask = self.shared.forward(why, extra, request, move |channel, request| {
+        let ask = self.shared.forward(why, required, request, move |channel, request| {
             let request = upstream_form.request::<CheckBulkPermissionsRequest>(request);
             async move { node(channel).check_bulk_permissions(request).await }.boxed()
         });
@@ -259,10 +259,7 @@ impl PermissionsService for Permissions {
         &self,
         request: Request<LookupResourcesRequest>,
     ) -> Result<Response<Self::LookupResourcesStream>, Status> {
-        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
-        let extra =
-            ExtraFreshness::from_metadata(request.metadata()).with_consistency(request.get_ref().consistency.as_ref());
-        let request = self.message(request)?;
+        let (request, required) = self.message(request, |message| &mut message.consistency)?;
         let (question, context) = to_resource_question(self.shared.language(), &request).map_err(to_status)?;
         keys::require(keys::RESOURCES, [&question.resource_type]).map_err(to_status)?;
         // All pages must come from one state, which an edge does not keep.
@@ -278,7 +275,7 @@ impl PermissionsService for Permissions {
             }
             Err(why) => why,
         };
-        let ask = self.shared.forward(why, extra, request, |channel, request| {
+        let ask = self.shared.forward(why, required, request, |channel, request| {
             forward_resources(channel, unlimited(request)).map(|answer| answer.map(Response::new)).boxed()
         });
         let answer = ask.await?;
@@ -290,10 +287,7 @@ impl PermissionsService for Permissions {
         &self,
         request: Request<LookupSubjectsRequest>,
     ) -> Result<Response<Self::LookupSubjectsStream>, Status> {
-        let request = with_metadata_consistency(request, |message| &mut message.consistency)?;
-        let extra =
-            ExtraFreshness::from_metadata(request.metadata()).with_consistency(request.get_ref().consistency.as_ref());
-        let request = self.message(request)?;
+        let (request, required) = self.message(request, |message| &mut message.consistency)?;
         let (question, context, wildcards) =
             to_subject_question(self.shared.language(), &request).map_err(to_status)?;
         keys::require(keys::SUBJECTS, [&question.resource.object_type]).map_err(to_status)?;
@@ -311,7 +305,7 @@ impl PermissionsService for Permissions {
         };
         let ask = self
             .shared
-            .forward(why, extra, request, |channel, request| forward_subjects(channel, unlimited(request)).boxed());
+            .forward(why, required, request, |channel, request| forward_subjects(channel, unlimited(request)).boxed());
         Ok(relay_stream(ask.await?))
     }
 

@@ -5,6 +5,7 @@
 
 mod authors;
 mod disk_reserve;
+mod freshness;
 mod idempotency;
 mod past;
 mod question_state;

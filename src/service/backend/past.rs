@@ -7,33 +7,36 @@ use quorate_core::model::{Error, ErrorCode, Revision, TimestampMs};
 use quorate_raft::FeatureLevel;
 
 use super::Backend;
-use crate::consistency::LowerBound;
+use crate::consistency::requirement;
 use crate::{Call, Consistency};
 
 impl Backend {
     /// The requirement on the view of a call that asks for `consistency`.
     pub(crate) async fn requirement(&self, call: Call, consistency: &Consistency) -> Result<Requirement, Error> {
         const TWO_STATES: &str = "the zookie of the request does not name the state at quorate-at; omit one of them";
+        const OLDER: &str = "at_exact_snapshot names an older state than quorate-zookie asks for; omit one of them";
         const NO_STATE: &str =
             "quorate-past needs the state that it is about: add quorate-at, or use at_exact_snapshot";
         let views = self.views()?;
-        let asked = consistency.requirement(|zookie| views.zookie_origin(zookie))?;
-        // A list with a foreign zookie asks for full consistency. That may lack a state that is not stable yet, and refuses
-        // no zookie from the future. So the others count first; the node does not go back behind them.
-        if let (Consistency::AtLeastAsFresh(tokens), Requirement::FullyConsistent) = (consistency, asked)
-            && let Some(revision) = LowerBound::from_tokens(tokens, |zookie| views.zookie_origin(zookie))?.revision
-        {
-            Box::pin(views.view(call.store, Requirement::AtLeastAsFresh(revision), call.deadline)).await?;
+        let mut asked = requirement(consistency, |zookie| views.zookie_origin(zookie))?;
+        if let Some(time) = call.past.at {
+            // Boxed, or this rare future would enlarge the future of every check.
+            let then = Requirement::AtExactSnapshot(Box::pin(self.revision_at(call, time)).await?);
+            // The zookie of an earlier answer about the same time makes sure that both are of one state.
+            let has_zookie = matches!(consistency, Consistency::AtLeastAsFresh(_) | Consistency::AtExactSnapshot(_));
+            if has_zookie && asked != then {
+                return Err(Error::new(ErrorCode::InvalidArgument, TWO_STATES));
+            }
+            asked = then;
         }
-        let Some(time) = call.past.at else {
-            let is_vague = call.past.is_declared && !matches!(asked, Requirement::AtExactSnapshot(_));
-            return if is_vague { Err(Error::new(ErrorCode::InvalidArgument, NO_STATE)) } else { Ok(asked) };
+        let refusal = match asked {
+            Requirement::AtExactSnapshot(revision) if revision >= call.at_least => return Ok(asked),
+            Requirement::AtExactSnapshot(_) if call.past.at.is_some() => TWO_STATES,
+            Requirement::AtExactSnapshot(_) => OLDER,
+            _ if call.past.is_declared => NO_STATE,
+            _ => return Ok(asked),
         };
-        // Boxed, or this rare future would enlarge the future of every check.
-        let then = Requirement::AtExactSnapshot(Box::pin(self.revision_at(call, time)).await?);
-        // The zookie of an earlier answer about the same time makes sure that both are of one state.
-        let has_zookie = matches!(consistency, Consistency::AtLeastAsFresh(_) | Consistency::AtExactSnapshot(_));
-        if has_zookie && asked != then { Err(Error::new(ErrorCode::InvalidArgument, TWO_STATES)) } else { Ok(then) }
+        Err(Error::new(ErrorCode::InvalidArgument, refusal))
     }
 
     /// The revision of the state that the call's store had at `time`.

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use quorate_consistency::{AnswerTypes, RaisedFloor, Requirement, ViewRequirements, Zookie};
+use quorate_consistency::{AnswerTypes, RaisedFloor, Requirement, ViewRequirements, Zookie, require_complete};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::CheckContext;
 use quorate_core::model::{
@@ -17,12 +17,13 @@ use quorate_runtime::mutants::Mutant;
 use quorate_runtime::request_attributes::{note_consistency, note_view};
 use quorate_storage::store::ReadView;
 
+use super::freshness::staleness_requirement;
 use super::{Backend, ReadPath};
 use crate::cursor::{Cursor, Digest, StreamPosition};
 use crate::schema_cache::{ReadySchema, SchemaCache};
 use crate::{Call, Consistency};
 
-/// Attempts to take a view while the floors keep changing.
+/// Attempts to take a view that meets the floors and the zookies.
 const ATTEMPTS: usize = 5;
 
 /// The data that an answer is computed from.
@@ -191,7 +192,10 @@ impl Backend {
         path: ReadPath<'_>,
     ) -> Result<ReadContext, Error> {
         let views = self.views()?;
-        let beside = call.staleness.requirement()?;
+        let beside = staleness_requirement(call.staleness);
+        // A read whose message has no mode may take any state, unless its headers ask for more.
+        let is_raised = call.is_full && requirement == Requirement::MinimizeLatency;
+        let requirement = if is_raised { Requirement::FullyConsistent } else { requirement };
         let requirements = ViewRequirements::unraised(requirement, beside, views.ceiling());
         let view = self.view(call, &requirements, path).await?;
         self.with_version(call, requirement, view, None).await
@@ -220,7 +224,7 @@ impl Backend {
         }
         let views = self.views()?;
         let requirement = self.requirement(call, consistency).await?;
-        let beside = call.staleness.requirement()?;
+        let beside = staleness_requirement(call.staleness);
         let mut floors = views.floors(call.store);
         for _ in 0..ATTEMPTS {
             let requirements = ViewRequirements::raised(&floors, &scope, requirement, beside, views.ceiling())?;
@@ -281,6 +285,9 @@ impl Backend {
         view: Arc<dyn ReadView>,
         raised: Option<RaisedFloor>,
     ) -> Result<ReadContext, Error> {
+        if let Requirement::AtExactSnapshot(at) = requirement {
+            require_complete(self.views()?.key_values(), call.store, at)?;
+        }
         let read_context = match self.read_context_from_view(call, view, raised.clone()) {
             Err(error)
                 if error.code == ErrorCode::UnknownSchemaVersion
@@ -331,7 +338,7 @@ impl Backend {
         })
     }
 
-    /// A view that satisfies all of `requirements`.
+    /// A view that satisfies all of `requirements`, and includes the zookies of the call unless it is of one exact state.
     async fn view(
         &self,
         call: Call,
@@ -339,13 +346,26 @@ impl Backend {
         path: ReadPath<'_>,
     ) -> Result<Arc<dyn ReadView>, Error> {
         note_consistency(strictest(&requirements.steps));
-        let mut view = None;
-        for step in &requirements.steps {
-            view = Some(self.view_by(call, *step, path).await?);
+        let is_exact = matches!(requirements.steps.last(), Some(Requirement::AtExactSnapshot(_)));
+        let ignores_zookies = Mutant::LeaseIgnoresZookie.is_on() || Mutant::SkipWait.is_on();
+        let at_least = if is_exact || ignores_zookies { Revision::ZERO } else { call.at_least };
+        for _ in 0..ATTEMPTS {
+            let mut view = None;
+            for step in &requirements.steps {
+                view = Some(self.view_by(call, *step, path).await?);
+            }
+            let view = view.expect("there is at least one step");
+            if view.revision() >= at_least {
+                note_view(view.revision().index());
+                return Ok(view);
+            }
+            // The applied state only grows, so the next view has the zookies.
+            Box::pin(self.await_zookies(call)).await?;
         }
-        let view = view.expect("there is at least one step");
-        note_view(view.revision().index());
-        Ok(view)
+        Err(Error::new(
+            ErrorCode::Unavailable,
+            format!("this node has not applied revision {at_least}; ask another node"),
+        ))
     }
 }
 

@@ -56,13 +56,12 @@ impl Backend {
         let views = self.views()?;
         if requirement != Requirement::FullyConsistent || matches!(path, ReadPath::Leader) {
             let view = views.view(call.store, requirement, call.deadline).await?;
-            if call.extra.is_full && matches!(requirement, Requirement::AtExactSnapshot(_)) {
+            if call.is_full && matches!(requirement, Requirement::AtExactSnapshot(_)) {
                 self.await_stable_read(view.revision(), call.deadline).await?;
             }
             return Ok(view);
         }
-        let seen = call.extra.zookie.map_or(Revision::ZERO, |zookie| zookie.revision);
-        let unstable = match views.local_view(call.store, seen, call.deadline).await? {
+        let unstable = match views.local_view(call.store, call.at_least, call.deadline).await? {
             LocalView::Stable(view) => return Ok(view),
             LocalView::Unstable(view) => view,
         };

@@ -38,6 +38,7 @@ impl HistoryService {
                     let message = format!("nothing was written: the cluster has not reached index {}", range.through);
                     return Err(Error::new(ErrorCode::ZookieFromFuture, message));
                 }
+                quorate_consistency::require_complete(self.backend.views()?.key_values(), call.store, range.since)?;
                 // As long as this view exists, history keeps what the relationships were before.
                 let Some(before) = self.backend.earlier_read_context(call, &read_context, range.since).await? else {
                     const MESSAGE: &str = "nothing was written: history no longer has the state before this write; read \
@@ -76,7 +77,9 @@ impl HistoryService {
         let views = self.backend.views()?;
         let revision = |token: &str| {
             let zookie = Zookie::decode(token)?;
-            Consistency::AtExactSnapshot(token.to_owned()).requirement(|zookie| views.zookie_origin(zookie))?;
+            crate::consistency::requirement(&Consistency::AtExactSnapshot(token.to_owned()), |zookie| {
+                views.zookie_origin(zookie)
+            })?;
             let is_own = zookie.store == call.store;
             if is_own { Ok(zookie.revision) } else { Err(Error::new(ErrorCode::InvalidZookie, OF_ANOTHER)) }
         };

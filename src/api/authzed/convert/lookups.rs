@@ -1,7 +1,7 @@
 //! Lookups and expansion: from messages to questions, and from results to messages.
 
 use quorate_convert::{
-    from_found_resource, from_object, from_subject, to_permission, to_resource, to_resource_question,
+    from_found_resource, from_object, from_subject, to_consistency, to_permission, to_resource, to_resource_question,
     to_subject_question,
 };
 use quorate_core::model::{Error, Language, ObjectRef, RelationName, Tuple};
@@ -12,7 +12,7 @@ use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::algebraic_subject_set::Operation;
 use quorate_wire::authzed::v1::permission_relationship_tree::TreeType;
 
-use super::relationships::{to_consistency, to_limit, to_zed_token};
+use super::relationships::{to_limit, to_zed_token};
 
 /// An expansion.
 pub(in crate::authzed) fn to_expand(

@@ -2,12 +2,12 @@
 //! services, and answers back.
 
 use quorate_consistency::Zookie;
-use quorate_convert::{from_tuple, to_json_text, to_tuple};
+use quorate_convert::{from_tuple, to_consistency, to_json_text, to_tuple};
 use quorate_core::model::{
     CounterName, Error, ErrorCode, IdempotencyKey, Language, Tuple, TupleFilter, TupleUpdate, UpdateKind,
 };
 use quorate_service::{
-    Consistency, Count, DeleteAnswer, DeleteTuples, ExportPage, ExportTuples, ReadTuples, TupleWithCursor, WriteTuples,
+    Count, DeleteAnswer, DeleteTuples, ExportPage, ExportTuples, ReadTuples, TupleWithCursor, WriteTuples,
 };
 use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::delete_relationships_response::DeletionProgress;
@@ -18,34 +18,6 @@ use super::filters::{to_filter, to_preconditions};
 
 fn invalid(message: &str) -> Error {
     Error::new(ErrorCode::InvalidArgument, message)
-}
-
-/// Converts the consistency; if absent, it is minimal latency. A requirement set to false is meaningless and refused,
-/// as in SpiceDB.
-pub(crate) fn to_consistency(consistency: Option<wire::Consistency>) -> Result<Consistency, Error> {
-    use wire::consistency::Requirement;
-    let Some(consistency) = consistency else {
-        return Ok(Consistency::default());
-    };
-    match consistency.requirement {
-        Some(Requirement::MinimizeLatency(true)) => Ok(Consistency::MinimizeLatency),
-        Some(Requirement::FullyConsistent(true)) => Ok(Consistency::FullyConsistent),
-        Some(Requirement::AtLeastAsFresh(token)) => Ok(Consistency::AtLeastAsFresh(given(token)?)),
-        Some(Requirement::AtExactSnapshot(token)) => Ok(Consistency::AtExactSnapshot(given(token)?)),
-        Some(Requirement::MinimizeLatency(false) | Requirement::FullyConsistent(false)) => {
-            Err(invalid("a consistency requirement cannot be false; set the one that you need to true"))
-        }
-        None => Err(invalid("consistency has no requirement; set one, or leave consistency out")),
-    }
-}
-
-/// The text of a token. An empty one comes from content that was stored before it had any.
-fn given(token: wire::ZedToken) -> Result<String, Error> {
-    if token.token.is_empty() {
-        const MESSAGE: &str = "the token is empty; where there is none yet, ask for fully_consistent";
-        return Err(Error::new(ErrorCode::InvalidZookie, MESSAGE));
-    }
-    Ok(token.token)
 }
 
 fn to_update(language: Language, update: wire::RelationshipUpdate) -> Result<TupleUpdate, Error> {
@@ -231,28 +203,6 @@ mod tests {
     };
 
     use super::*;
-
-    #[test]
-    fn consistency_has_one_requirement_that_is_true() {
-        use wire::consistency::Requirement;
-        let token = || wire::ZedToken { token: "t".to_owned() };
-        let cases = [
-            (Some(Requirement::MinimizeLatency(true)), Ok(Consistency::MinimizeLatency)),
-            (Some(Requirement::FullyConsistent(true)), Ok(Consistency::FullyConsistent)),
-            (Some(Requirement::AtLeastAsFresh(token())), Ok(Consistency::AtLeastAsFresh("t".to_owned()))),
-            (Some(Requirement::AtExactSnapshot(token())), Ok(Consistency::AtExactSnapshot("t".to_owned()))),
-            (Some(Requirement::AtLeastAsFresh(wire::ZedToken::default())), Err(ErrorCode::InvalidZookie)),
-            (Some(Requirement::AtExactSnapshot(wire::ZedToken::default())), Err(ErrorCode::InvalidZookie)),
-            (Some(Requirement::MinimizeLatency(false)), Err(ErrorCode::InvalidArgument)),
-            (Some(Requirement::FullyConsistent(false)), Err(ErrorCode::InvalidArgument)),
-            (None, Err(ErrorCode::InvalidArgument)),
-        ];
-        for (requirement, expected) in cases {
-            let found = to_consistency(Some(wire::Consistency { requirement })).map_err(|error| error.code);
-            assert_eq!(found, expected);
-        }
-        assert_eq!(to_consistency(None), Ok(Consistency::MinimizeLatency));
-    }
 
     #[test]
     fn an_update_needs_an_operation() {

@@ -3,7 +3,9 @@
 use http::{Extensions, HeaderMap};
 use parking_lot::Mutex;
 use prost_types::Struct;
-use quorate_convert::{ExtraFreshness, from_context, from_object, from_subject, to_decision, to_request_context};
+use quorate_convert::{
+    RequiredFreshness, from_consistency, from_context, from_object, from_subject, to_decision, to_request_context,
+};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::model::{Decision, Language, RelationName, TypeName};
 use quorate_gate::authzen::CONSISTENCY;
@@ -15,7 +17,6 @@ use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::PartialCaveatInfo;
 use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response as PairResponse;
 use quorate_wire::authzed::v1::check_permission_response::Permissionship;
-use quorate_wire::authzed::v1::consistency::Requirement;
 use quorate_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
 use quorate_wire::authzed::v1::schema_service_client::SchemaServiceClient;
 use quorate_wire::openfga::v1::open_fga_service_client::OpenFgaServiceClient;
@@ -91,9 +92,9 @@ impl GrpcBackend {
         let says_nothing = !self.headers.contains_key(CONSISTENCY);
         match freshness {
             Freshness::Fast if self.language == Language::Openfga && says_nothing => {
-                consistency(&Freshness::Full(None))
+                from_consistency(Freshness::Full(None).consistency())
             }
-            freshness => consistency(freshness),
+            freshness => from_consistency(freshness.consistency()),
         }
     }
 
@@ -124,10 +125,10 @@ impl GrpcBackend {
         *request.metadata_mut() = metadata(&self.headers);
         // Messages of SpiceDB's protocol have the consistency already, and further pages that of the first.
         if path.starts_with("/authzed.") {
-            let extra = ExtraFreshness::from_metadata(request.metadata());
+            let required = RequiredFreshness::of_metadata(request.metadata()).map_err(crate::to_status)?;
             request.metadata_mut().remove("quorate-zookie");
-            if extra.is_full {
-                extra.add_to(request.metadata_mut());
+            if required.is_full {
+                required.add_to(request.metadata_mut());
             }
         }
         request.extensions_mut().insert(called);
@@ -271,15 +272,6 @@ impl Decide for GrpcBackend {
             |name: &String| RelationName::kept(name).map_err(|error| DecisionError::unavailable(error.to_string()));
         names.iter().map(name).collect()
     }
-}
-
-fn consistency(freshness: &Freshness) -> wire::Consistency {
-    let requirement = match freshness {
-        Freshness::Fast => Requirement::MinimizeLatency(true),
-        Freshness::AtLeast(token) => Requirement::AtLeastAsFresh(wire::ZedToken { token: token.clone() }),
-        Freshness::Full(_) => Requirement::FullyConsistent(true),
-    };
-    wire::Consistency { requirement: Some(requirement) }
 }
 
 pub(super) fn context(context: &CaveatContext) -> Option<Struct> {

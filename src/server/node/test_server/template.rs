@@ -31,7 +31,8 @@ pub(super) async fn write(
         deadline: Instant::now() + services.request_timeout(),
         stream_deadline: None,
         staleness: StalenessBound::None,
-        extra: Default::default(),
+        is_full: false,
+        at_least: Default::default(),
         version: None,
         past: Past::default(),
     };

@@ -1,0 +1,46 @@
+//! Applies the freshness that a request requires to its call.
+//!
+//! Invariant: a call whose zookie names a state that a restore has lost is refused, whatever else the request asks for.
+//! Every other zookie of this cluster becomes [`Call::at_least`], below which no read context lies.
+
+use quorate_consistency::Requirement;
+use quorate_convert::{RequiredFreshness, StalenessBound};
+use quorate_core::model::{Error, Revision};
+
+use super::Backend;
+use crate::consistency::LowerBound;
+use crate::{Call, Services};
+
+impl Services {
+    /// The call with the requirement, as far as this cluster's history goes.
+    pub fn with_freshness(&self, call: Call, required: &RequiredFreshness) -> Result<Call, Error> {
+        let call = Call { staleness: required.staleness, is_full: required.is_full, ..call };
+        let Some(zookies) = &required.zookies else { return Ok(call) };
+        let views = self.backend.views()?;
+        let LowerBound { revision, has_foreign } = LowerBound::of(zookies, |zookie| views.zookie_origin(zookie))?;
+        Ok(Call { at_least: revision.unwrap_or_default(), is_full: call.is_full || has_foreign, ..call })
+    }
+
+    /// Waits until this node has applied the zookies of the call. Refuses a zookie that the cluster has not reached.
+    pub async fn await_zookies(&self, call: Call) -> Result<(), Error> {
+        self.backend.await_zookies(call).await
+    }
+}
+
+impl Backend {
+    pub(super) async fn await_zookies(&self, call: Call) -> Result<(), Error> {
+        if call.at_least > Revision::ZERO {
+            self.views()?.view(call.store, Requirement::AtLeastAsFresh(call.at_least), call.deadline).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The bound as a requirement of its own.
+pub(super) fn staleness_requirement(bound: StalenessBound) -> Option<Requirement> {
+    match bound {
+        StalenessBound::None => None,
+        StalenessBound::Within { bound, local_only } => Some(Requirement::MaxStaleness { bound, local_only }),
+        StalenessBound::Lag(entries) => Some(Requirement::MaxLag(entries)),
+    }
+}
