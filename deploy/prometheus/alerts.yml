@@ -54,6 +54,22 @@ groups:
         annotations:
           summary: "The backup to {{ $labels.place }} lacks the last minutes."
           runbook_url: docs/runbook.md#a-backup-is-behind
+      - alert: QuorateFullBackupOld
+        expr: >-
+          min by (cluster, namespace, place) (quorate_backup_full_age_seconds)
+          > 2 * max by (cluster, namespace, place) (quorate_backup_full_interval_seconds) + 3600
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "The full backup to {{ $labels.place }} is overdue."
+          runbook_url: docs/runbook.md#a-full-backup-is-overdue
+      - alert: QuorateTwoClusters
+        expr: max by (cluster, namespace) (quorate_problems{warning="OTHER_CLUSTER"}) > 0
+        for: 2m
+        labels: { severity: page }
+        annotations:
+          summary: "Nodes that should form one cluster belong to several, so a revocation does not reach all of them."
+          runbook_url: docs/runbook.md#two-clusters-share-addresses
       - alert: QuorateProblem
         # Whatever `quorate cluster status` reports, also if no other rule knows it.
         expr: max by (cluster, namespace, code, warning, runbook) (quorate_problems) > 0

@@ -22,6 +22,10 @@ pub enum Mutant {
     CopyJoinsMinority,
     /// The first listed node takes a silent one for empty, and forms a cluster.
     FormsBesideSilence,
+    /// A leader admits an empty node whose `cluster.peers` are those of another cluster.
+    AdmitsAnyList,
+    /// A node keeps a connection on which the wrong node answers.
+    KeepsWrongConnection,
     /// A voter is removed for an empty node while another one is still being replaced.
     ReplacesTwoAtOnce,
     /// A conflict proves the loss of entries that were acknowledged only after the append was sent.
@@ -120,6 +124,8 @@ pub enum Mutant {
     FilterNullAsInSql,
     /// A filter forgets the suspensions. The engine looks for it itself.
     FilterIgnoresSuspensions,
+    /// Permission tables stay open after a failure, or keep their rows after a schema change. The output looks for it itself.
+    PermissionTables,
     /// A move to another cluster leaves the suspensions behind. The command line looks for it itself.
     MoveWithoutSuspensions,
     /// A move to another cluster goes on during the rollout of a schema. The command line looks for it itself.
@@ -130,6 +136,8 @@ pub enum Mutant {
     RestoredStoreForgetsLast,
     /// A deleted store is restored although no backup has its deletion. The command line looks for it itself.
     RestoreNeedsNoDeletion,
+    /// A restored store answers queries about states from before it was complete.
+    RestoredStoreAnswersEarly,
     /// An edge continues from its index without proving that the cluster has the same history. Edges look for it themselves.
     EdgeProvesNoHistory,
     /// An edge whose store or key is gone takes that for an outage. Edges look for it themselves.
@@ -195,6 +203,8 @@ impl Mutant {
             "copies-take-part" => Self::CopiesTakePart,
             "copy-joins-minority" => Self::CopyJoinsMinority,
             "forms-beside-silence" => Self::FormsBesideSilence,
+            "admits-any-list" => Self::AdmitsAnyList,
+            "keeps-wrong-connection" => Self::KeepsWrongConnection,
             "replaces-two-at-once" => Self::ReplacesTwoAtOnce,
             "overtaking-fences" => Self::OvertakingFences,
             "appends-out-of-turn" => Self::AppendsOutOfTurn,
@@ -244,11 +254,13 @@ impl Mutant {
             "undo-ignores-defaults" => Self::UndoIgnoresDefaults,
             "filter-null-as-in-sql" => Self::FilterNullAsInSql,
             "filter-ignores-suspensions" => Self::FilterIgnoresSuspensions,
+            "tables-stay-open" | "tables-ignore-schema-changes" => Self::PermissionTables,
             "move-without-suspensions" => Self::MoveWithoutSuspensions,
             "move-ignores-rollout" => Self::MoveIgnoresRollout,
             "restored-store-forgets-today" => Self::RestoredStoreForgetsToday,
             "restored-store-forgets-last" => Self::RestoredStoreForgetsLast,
             "restore-needs-no-deletion" => Self::RestoreNeedsNoDeletion,
+            "restored-store-answers-early" => Self::RestoredStoreAnswersEarly,
             "edge-proves-no-history" => Self::EdgeProvesNoHistory,
             "rejection-is-outage" => Self::RejectionIsOutage,
             "await-skips-nodes" => Self::AwaitSkipsNodes,

@@ -2,9 +2,18 @@
 //! second one.
 
 use std::fs;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::net::{TcpListener, TcpStream};
+use tonic::Response;
+use tonic::transport::Endpoint;
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_client::HealthClient;
+use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use crate::harness::wire::cluster::status_response::State;
-use crate::harness::{Cluster, SCHEMA, SETTLE_LIMIT, eventually, fully, reason_of, touch};
+use crate::harness::{Cluster, SCHEMA, SETTLE_LIMIT, eventually, fully, reason_of, run_at, touch, within};
 
 const VOTERS: usize = 3;
 
@@ -152,4 +161,112 @@ async fn members_that_have_all_moved_find_each_other_by_the_list() {
     eventually("a write", SETTLE_LIMIT, async || cluster.client(1).write([touch("document:a#viewer@user:tom")]).await)
         .await;
     assert_eq!(cluster.status(1).await.lineage, lineage);
+}
+
+/// An address that leads to `target`, as a DNS name does: a change of the target moves no open connection.
+async fn alias(target: &Arc<Mutex<String>>) -> String {
+    let (listener, target) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::clone(target));
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        while let Ok((mut from, _)) = listener.accept().await {
+            let target = target.lock().clone();
+            tokio::spawn(async move {
+                tokio::io::copy_bidirectional(&mut from, &mut TcpStream::connect(target).await?).await
+            });
+        }
+    });
+    address
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stale_name_joins_nobody_to_a_stranger_and_the_right_name_heals() {
+    let mut cluster = Cluster::unstarted(3).await;
+    let (first, second, stranger) = (0, 1, 2);
+    let peers: Vec<String> = cluster.nodes.iter().map(|node| node.peer_address.clone()).collect();
+    cluster.nodes[stranger].start().await;
+    cluster.client(stranger).init().await.unwrap();
+    let targets = [stranger, second].map(|node| Arc::new(Mutex::new(peers[node].clone())));
+    let names = [alias(&targets[first]).await, alias(&targets[second]).await];
+    for (node, name) in cluster.nodes.iter_mut().zip(&names) {
+        node.flags = vec![format!("--cluster-peers={}", names.join(",")), format!("--peer-advertise={name}")];
+    }
+    cluster.nodes[first].flags.push("--cluster-form=true".to_owned());
+    start_waiting(&mut cluster, second, "does not list this node").await;
+    assert_eq!(cluster.status(stranger).await.members.len(), 1);
+
+    targets[first].lock().clone_from(&peers[first]);
+    cluster.nodes[first].start().await;
+    eventually("a write", SETTLE_LIMIT, async || cluster.client(second).write_schema(SCHEMA).await).await;
+    eventually("the second node is ready", SETTLE_LIMIT, async || {
+        let ran = run_at(&cluster, second, &["health"]).await;
+        if ran.code == Some(0) { Ok(()) } else { Err(ran) }
+    })
+    .await;
+    assert!(cluster.status(second).await.members.iter().all(|member| member.voter));
+
+    // The address of the second node is reused while it restarts.
+    targets[second].lock().clone_from(&peers[stranger]);
+    let from = cluster.nodes[first].log().len();
+    cluster.nodes[second].kill();
+    cluster.nodes[second].start().await;
+    eventually("the first node reaches the stranger", SETTLE_LIMIT, async || {
+        let log = cluster.nodes[first].log().split_off(from);
+        if log.contains("the message is from another cluster") { Ok(()) } else { Err(log) }
+    })
+    .await;
+    targets[second].lock().clone_from(&peers[second]);
+    // Only the first node's own connections can make it the leader.
+    let leader = cluster.status(first).await.node_id;
+    eventually("the first node leads both", SETTLE_LIMIT, async || {
+        cluster.client(second).transfer_leader(leader).await?;
+        cluster.client(first).write([touch("document:a#viewer@user:tom")]).await
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_replaces_its_lost_self_is_ready_only_with_its_vote() {
+    let mut cluster = Cluster::unstarted(VOTERS).await;
+    list_voters(&mut cluster, true);
+    for node in &mut cluster.nodes {
+        node.start().await;
+    }
+    whole(&cluster).await;
+    lose_volume(&mut cluster, 2);
+    cluster.nodes[2].start().await;
+    // Without pauses: the node is a learner only for a moment.
+    let mut health =
+        HealthClient::new(Endpoint::new(format!("http://{}", cluster.nodes[2].client_address)).unwrap().connect_lazy());
+    let is_ready = |answer: Response<HealthCheckResponse>| answer.get_ref().status() == ServingStatus::Serving;
+    within("the new node is ready", 2 * SETTLE_LIMIT, async {
+        while !health.check(HealthCheckRequest::default()).await.is_ok_and(is_ready) {}
+    })
+    .await;
+    cluster.nodes[0].kill();
+    eventually("two voters take a write", SETTLE_LIMIT, async || cluster.client(1).write_schema(SCHEMA).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_report_a_listed_node_of_another_cluster() {
+    let mut cluster = Cluster::unstarted(VOTERS).await;
+    for index in [0, 1] {
+        cluster.nodes[index].start().await;
+        cluster.client(index).init().await.unwrap();
+        cluster.nodes[index].stop().await;
+    }
+    list_voters(&mut cluster, false);
+    cluster.nodes[0].start().await;
+    cluster.nodes[1].start().await;
+    let other = format!("{} ({})", cluster.nodes[1].peer_address, cluster.status(1).await.lineage);
+    let warns = async |cluster: &Cluster, expected: bool| {
+        eventually("the status knows the listed nodes", SETTLE_LIMIT, async || {
+            let warnings = cluster.status(0).await.warnings;
+            if format!("{warnings:?}").contains(&other) == expected { Ok(()) } else { Err(warnings) }
+        })
+        .await;
+    };
+    warns(&cluster, true).await;
+    lose_volume(&mut cluster, 1);
+    cluster.nodes[1].start().await;
+    warns(&cluster, false).await;
 }

@@ -34,6 +34,7 @@ mod schema_versions;
 mod seeds;
 mod slow_disks;
 mod sources;
+mod stale_names;
 mod stores;
 mod suspensions;
 mod time_repair;

@@ -8,11 +8,13 @@ use crate::seeds::Processes;
 use crate::trace::Tracing;
 
 /// Bugs, each with the invariant that finds it.
-const MUTANTS: [(&str, &str); 23] = [
+const MUTANTS: [(&str, &str); 25] = [
     ("fence-in-memory", "lost entries fence a node"),
     ("copies-take-part", "a member is one process"),
     ("forms-beside-silence", "one cluster"),
     ("replaces-two-at-once", "one voter at a time"),
+    ("admits-any-list", "only the listed cluster"),
+    ("keeps-wrong-connection", "right names heal"),
     ("remove-early", "nothing too early"),
     ("remove-replaced", "watch completeness"),
     ("remove-untold", "watch completeness"),

@@ -92,6 +92,8 @@ struct Inner {
     calls: BTreeMap<u64, Call>,
     streams: BTreeMap<u64, Stream>,
     conditions: Conditions,
+    /// How often all connections between nodes have ended.
+    breaks: u64,
     /// The shortest time of a message between two nodes. In half of the runs, nodes are so far apart that appends overlap.
     quickest: u64,
     /// How much longer the messages between a node and any other one take, in milliseconds.
@@ -122,6 +124,8 @@ pub struct Conditions {
     pub crawling: BTreeSet<usize>,
     /// Nodes that run but refuse connections. Their own connections to others still work.
     pub refusing: BTreeSet<usize>,
+    /// The names that DNS resolves to another host than their own.
+    pub stale_names: BTreeMap<usize, usize>,
     /// How many of a thousand messages are lost.
     pub lost: u32,
 }
@@ -142,6 +146,7 @@ impl Net {
             calls: BTreeMap::new(),
             streams: BTreeMap::new(),
             conditions: Conditions::default(),
+            breaks: 0,
             quickest: if seed.is_multiple_of(2) { 1 } else { 3 },
             distances: BTreeMap::new(),
             votes: Vec::new(),
@@ -149,6 +154,16 @@ impl Net {
             trace,
         };
         Self { inner: Arc::new(Mutex::new(inner)), observer: Arc::default() }
+    }
+
+    /// The same network, with an observer that nobody reads.
+    pub fn unobserved(&self) -> Self {
+        Self { inner: Arc::clone(&self.inner), observer: Arc::default() }
+    }
+
+    /// Makes every node resolve the names of the others again.
+    pub fn break_connections(&self) {
+        self.inner.lock().breaks += 1;
     }
 
     pub fn now(&self) -> u64 {
@@ -462,8 +477,24 @@ fn describe(packet: &Packet) -> String {
 pub struct Wire {
     net: Net,
     me: usize,
-    /// The last stream for the log to each node.
-    streams: Mutex<BTreeMap<usize, Arc<MessageStream>>>,
+    /// The connection to each name.
+    connections: Mutex<BTreeMap<usize, Connection>>,
+}
+
+/// A connection stays with the host that its name had when it was opened.
+#[derive(Clone)]
+struct Connection {
+    host: usize,
+    /// The value of [`Inner::breaks`] at that time.
+    breaks: u64,
+    /// The last stream for the log.
+    stream: Option<Arc<MessageStream>>,
+}
+
+impl Connection {
+    fn open_stream(self) -> Option<Arc<MessageStream>> {
+        self.stream.filter(|stream| !stream.is_closed())
+    }
 }
 
 /// The peer address of a node.
@@ -473,14 +504,17 @@ pub fn address_of(node: usize) -> String {
 
 impl Wire {
     pub fn new(net: Net, me: usize) -> Self {
-        Self { net, me, streams: Mutex::default() }
+        Self { net, me, connections: Mutex::default() }
     }
 
-    fn open_stream(&self, to: usize) -> Option<Arc<MessageStream>> {
-        self.streams.lock().get(&to).filter(|stream| !stream.is_closed()).cloned()
+    fn connection(&self, address: &str) -> Connection {
+        let (name, inner, mut connections) = (Self::name(address), self.net.inner.lock(), self.connections.lock());
+        connections.retain(|_, connection| connection.breaks == inner.breaks);
+        let host = inner.conditions.stale_names.get(&name).copied().unwrap_or(name);
+        connections.entry(name).or_insert(Connection { host, breaks: inner.breaks, stream: None }).clone()
     }
 
-    fn to(address: &str) -> usize {
+    fn name(address: &str) -> usize {
         let number = address.strip_prefix("node-").and_then(|rest| rest.strip_suffix(":1"));
         number.and_then(|number| number.parse().ok()).expect("the simulation gave out all addresses")
     }
@@ -502,21 +536,25 @@ impl Wire {
 
 impl Transport for Wire {
     fn call(&self, rpc: Rpc, address: &str, envelope: Envelope) -> BoxFuture<'_, Result<Reply, CallError>> {
-        let to = Self::to(address);
-        if let Some(stream) = self.open_stream(to).filter(|_| rpc == Rpc::Raft) {
+        let (name, connection) = (Self::name(address), self.connection(address));
+        let to = connection.host;
+        if let Some(stream) = connection.open_stream().filter(|_| rpc == Rpc::Raft) {
             return stream.enqueue(envelope);
         }
         let answered = self.net.call(self.me, to, |call| Packet::Peer { call, rpc, envelope });
         let open_stream = move |reply: &Result<Reply, CallError>| {
             if rpc == Rpc::Raft && reply.is_ok() {
-                self.streams.lock().insert(to, log_streams::open(&self.net, self.me, to));
+                let stream = Some(log_streams::open(&self.net, self.me, to));
+                if let Some(connection) = self.connections.lock().get_mut(&name).filter(|it| it.host == to) {
+                    connection.stream = stream;
+                }
             }
         };
         Self::reply(address.to_owned(), answered).inspect(open_stream).boxed()
     }
 
     fn ordered_stream(&self, address: &str) -> Option<Arc<dyn OrderedStream>> {
-        self.open_stream(Self::to(address)).filter(|stream| stream.keeps_order()).map(|stream| stream as _)
+        self.connection(address).open_stream().filter(|stream| stream.keeps_order()).map(|stream| stream as _)
     }
 
     fn send_snapshot(
@@ -524,7 +562,7 @@ impl Transport for Wire {
         address: &str,
         parts: ReceiverStream<SnapshotPart>,
     ) -> BoxFuture<'_, Result<Reply, CallError>> {
-        let to = Self::to(address);
+        let to = self.connection(address).host;
         let address = address.to_owned();
         async move {
             let parts: Vec<SnapshotPart> = parts.collect().await;
@@ -534,8 +572,14 @@ impl Transport for Wire {
         .boxed()
     }
 
+    /// A connection to the right host stays: the new one would be the same.
+    fn reconnect(&self, _: Rpc, address: &str) {
+        let name = Self::name(address);
+        self.connections.lock().retain(|known, connection| *known != name || connection.host == name);
+    }
+
     fn interrupted(&self, address: &str) -> BoxFuture<'_, ()> {
-        let (_, ended) = self.net.connect(self.me, Self::to(address));
+        let (_, ended) = self.net.connect(self.me, self.connection(address).host);
         ended.map(drop).boxed()
     }
 }

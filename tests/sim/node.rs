@@ -149,6 +149,13 @@ impl Node {
         self.listed = (1..=voters).map(address_of).collect();
     }
 
+    /// An empty node on another host that belongs to no cluster of this run, with the hosts `listed` as its `cluster.peers`.
+    pub fn outsider(&self, id: usize, listed: &[usize]) -> Self {
+        let dir = self.kept.dir.with_extension(format!("outsider-{id}"));
+        let node = Self::new(id, true, self.net.unobserved(), dir, self.settings);
+        Self { listed: listed.iter().copied().map(address_of).collect(), ..node }
+    }
+
     pub fn lists_voters(&self) -> bool {
         !self.listed.is_empty()
     }

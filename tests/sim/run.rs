@@ -38,6 +38,8 @@ const RECOVERY_MS: u64 = 60_000;
 const SETTLING_MS: u64 = 2_000;
 /// In one of so many runs, all nodes have `cluster.peers` from the beginning.
 const LISTED_ONE_IN: u64 = 7;
+/// In one of so many runs, names lead to the wrong hosts for a while.
+const STALE_NAMES_ONE_IN: u64 = 9;
 /// The longest step of the simulation; the next delivery may make it shorter.
 const STEP_MS: u64 = 5;
 
@@ -52,7 +54,11 @@ pub struct Outcome {
 pub struct World {
     pub net: Net,
     pub nodes: Vec<Node>,
-    /// How many of them vote, from the first on.
+    /// Nodes of other clusters, which the observer does not see.
+    pub outsiders: Vec<Node>,
+    /// Whether DNS goes wrong after the faults.
+    has_stale_names: bool,
+    /// How many of the nodes vote, from the first on.
     pub voters: usize,
     clients: Runtime,
     begun: tokio::time::Instant,
@@ -81,8 +87,9 @@ pub fn run(seed: u64, dir: &Path, tracing: Tracing) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let clients = runtime.expect("a runtime of one thread needs nothing");
     let begun = clients.block_on(async { tokio::time::Instant::now() });
-    let mut world =
-        World { net: net.clone(), voters, nodes: (1..=voters + learners).map(node).collect(), clients, begun };
+    let nodes = (1..=voters + learners).map(node).collect();
+    let has_stale_names = scenario.is_none() && seed % STALE_NAMES_ONE_IN == 2;
+    let mut world = World { net: net.clone(), voters, nodes, outsiders: Vec::new(), has_stale_names, clients, begun };
     if scenario.is_none() && seed % LISTED_ONE_IN == 1 {
         net.count("clusters that formed by themselves", 1);
         world.nodes.iter_mut().for_each(|node| node.list_voters(voters));
@@ -115,6 +122,7 @@ impl World {
                     self.run_node(at);
                 }
             }
+            self.outsiders.iter_mut().filter(|node| node.is_due(STEP_MS)).for_each(Node::run);
             self.run_clients();
         }
         true
@@ -218,6 +226,9 @@ impl World {
         self.until(FAULTS_MS, &mut faults, |_| false);
         if let Some(mut faults) = faults {
             faults.heal(&mut self.nodes);
+        }
+        if self.has_stale_names {
+            self.confuse_names();
         }
         self.handle_volumes();
         clients.common.lock().stop = true;

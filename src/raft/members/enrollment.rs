@@ -5,8 +5,10 @@
 //! - Only the first listed node forms a cluster, and only if every listed node has just said that it is empty and has the same
 //!   list. Silence is never taken for an empty node.
 //! - A node joins only if all listed members that answer belong to one cluster.
-//! - An empty node always gets a new id. The leader decides whether its predecessor is removed: see `replacement`.
+//! - An empty node always gets a new id. The leader decides whether the node means its cluster, and whether the node's
+//!   predecessor is removed: see `replacement`.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -22,10 +24,13 @@ use super::join::ask_for_id;
 use super::replacement::{VacateRequest, request_vacancy};
 use crate::leader_confirmation::read_core;
 use crate::network::{Announcement, EmptyNode, Introduction, Peers, Transport, ask_introduction};
+use crate::state_machine::metrics_of;
 use crate::{Lineage, NodeAddress, NodeId, NodeIdentity};
 
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);
+/// Pause between two checks that the listed nodes belong to this member's cluster.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time limit for one attempt to become a learner or a voter; longer than the leader waits for a node to catch up.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -56,6 +61,8 @@ pub struct Enrollment {
     me: EmptyNode,
     /// Then it forms no cluster by itself, whatever becomes of that member.
     has_seen_member: AtomicBool,
+    /// Whether [`Self::complete`] has returned.
+    is_complete: AtomicBool,
     /// The last logged reason to wait.
     obstacle: Mutex<String>,
 }
@@ -76,6 +83,7 @@ impl Enrollment {
             announcement,
             me,
             has_seen_member: AtomicBool::new(false),
+            is_complete: AtomicBool::new(false),
             obstacle: Mutex::default(),
         }
     }
@@ -131,6 +139,37 @@ impl Enrollment {
     /// For a node that has an id: returns once it is a voter, or a learner if it is not listed, or once it is removed.
     pub async fn complete(&self, members: &MemberChanges) {
         members.discovery.look_also_at(self.me.listed.clone());
+        self.get_promoted(members).await;
+        self.is_complete.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether this node is listed as a voter, and has no vote yet. It must not be ready then: whoever replaces machines one
+    /// by one would take the next voter, and lose the quorum.
+    #[must_use]
+    pub fn awaits_vote(&self, members: &MemberChanges) -> bool {
+        let has_vote = || {
+            let stored = metrics_of(&members.raft).membership_config;
+            let voters = stored.membership().get_joint_config();
+            !voters.is_empty() && voters.iter().all(|voters| voters.contains(&members.peers.node_id()))
+        };
+        self.me.is_listed() && !self.is_complete.load(Ordering::Relaxed) && !has_vote()
+    }
+
+    /// For a member: keeps asking the listed nodes for their cluster, so that the status can warn of a second one.
+    pub async fn watch_listed(&self, members: &MemberChanges) -> Infallible {
+        loop {
+            let foreign = self.ask_all().await.into_iter().filter_map(|(address, answer)| match answer {
+                Ok(Introduction::Member { lineage }) if lineage != members.peers.me().lineage => {
+                    Some((address, lineage))
+                }
+                Ok(Introduction::Member { .. } | Introduction::Empty(_)) | Err(_) => None,
+            });
+            members.peers.foreign_calls().observe_listed(foreign.collect());
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn get_promoted(&self, members: &MemberChanges) {
         let NodeIdentity { lineage, node_id } = members.peers.me();
         let voter = self.me.is_listed();
         // Committed, since another leader may drop the last change of the members.

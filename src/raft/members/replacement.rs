@@ -1,4 +1,5 @@
-//! An empty node has the leader remove the member that was at its address, before it joins under a new id.
+//! Before an empty node with `cluster.peers` joins under a new id, the leader checks that the node means this cluster, and
+//! removes the member that was at its address.
 //!
 //! The removal is that of an operator, by joint consensus, so it loses no acknowledged write even if the old member turns up
 //! again: its id is retired. The rules here only keep the cluster from giving up more than it must.
@@ -59,7 +60,7 @@ async fn ask_to_vacate(peers: &Peers, address: &str, request: &VacateRequest) ->
 }
 
 impl MemberChanges {
-    /// On the leader: removes the member at the address of an empty node, if there is one.
+    /// On the leader: refuses an empty node of another cluster. Removes the member at the node's address, if there is one.
     pub(crate) async fn vacate(&self, VacateRequest(node): VacateRequest) -> Result<(), Rejection> {
         if !self.membership().leads {
             return Err(self.not_leader().into());
@@ -69,6 +70,16 @@ impl MemberChanges {
         let stored = metrics_of(&self.raft).membership_config;
         let addresses: BTreeMap<NodeId, String> =
             stored.membership().nodes().map(|(id, at)| (*id, at.peer.clone())).collect();
+        let own_list = self.discovery.listed.get().map_or(&[][..], Vec::as_slice);
+        if !means_this_cluster(&membership, &addresses, own_list, &node) && !Mutant::AdmitsAnyList.is_on() {
+            return Err(Rejection::NotConfirmed(format!(
+                "the cluster that answers, {:016x}, does not list this node, and its members ({}) do not match this node's \
+                 cluster.peers. Either a name leads to the wrong cluster, or cluster.peers does not spell the addresses as \
+                 the members' peer.advertise does",
+                self.peers.me().lineage,
+                Vec::from_iter(addresses.into_values()).join(", ")
+            )));
+        }
         let Some(old) = addresses.iter().find(|(_, at)| **at == node.address).map(|(id, _)| *id) else { return Ok(()) };
         let is_moving = self.peers.routes().claims().iter().any(|(id, _)| *id == old);
         may_replace(&membership, &addresses, old, is_moving, &node).map_err(Rejection::NotConfirmed)?;
@@ -81,6 +92,24 @@ impl MemberChanges {
         log_warn!(member = old.0, address = %node.address, "a member was removed, since an empty node runs at its address");
         Ok(())
     }
+}
+
+/// Whether this cluster knows the address of the empty `node`, or the node's list describes this cluster. One stale DNS record
+/// is enough to lead a node here, so it proves nothing that a member has answered at a listed name.
+fn means_this_cluster(
+    membership: &MembershipView,
+    addresses: &BTreeMap<NodeId, String>,
+    own_list: &[String],
+    node: &EmptyNode,
+) -> bool {
+    let is_member = |address: &String| addresses.values().any(|known| known == address);
+    let listed_voters =
+        membership.voters.iter().filter(|id| addresses.get(id).is_some_and(|at| node.listed.contains(at)));
+    let mut others = node.listed.iter().filter(|listed| **listed != node.address).peekable();
+    is_member(&node.address)
+        || own_list.contains(&node.address)
+        || 2 * listed_voters.count() > membership.voters.len()
+        || (others.peek().is_some() && others.all(is_member))
 }
 
 /// Whether the empty `node` may take the place of member `old`. The removal itself asks for a majority.
@@ -118,6 +147,15 @@ mod tests {
 
     /// Whether node `old` is replaced, among nodes 1 to 5 that are each at the address of their id, and of which 1 and 2 answer.
     fn decided(old: u64, voters: &[u64], listed: &[u64], is_moving: bool) -> Result<(), String> {
+        let (membership, addresses, node) = cluster_and_node(old, voters, listed);
+        may_replace(&membership, &addresses, NodeId(old), is_moving, &node)
+    }
+
+    fn cluster_and_node(
+        old: u64,
+        voters: &[u64],
+        listed: &[u64],
+    ) -> (MembershipView, BTreeMap<NodeId, String>, EmptyNode) {
         let health = |id| (NodeId(id), MemberHealth { matched: 0, answers: id <= 2, heard: None });
         let membership = MembershipView {
             me: NodeId(1),
@@ -132,7 +170,28 @@ mod tests {
         let addresses = (1..=5).map(|id| (NodeId(id), id.to_string())).collect();
         let node =
             EmptyNode { process: 1, address: old.to_string(), listed: listed.iter().map(u64::to_string).collect() };
-        may_replace(&membership, &addresses, NodeId(old), is_moving, &node)
+        (membership, addresses, node)
+    }
+
+    #[test]
+    fn a_node_is_admitted_only_if_it_is_known_or_lists_this_cluster() {
+        for (address, listed, own_list, expected) in [
+            (3, &[7, 8, 9][..], None, true),
+            (6, &[6, 7, 8], Some("6"), true),
+            (6, &[1, 2, 3, 6, 7], None, true),
+            (6, &[1], None, true),
+            (6, &[6, 7, 8], Some("1"), false),
+            (6, &[6, 7, 3], None, false),
+            (6, &[6], None, false),
+        ] {
+            let (membership, addresses, node) = cluster_and_node(address, &[1, 2, 3], listed);
+            let own_list = Vec::from_iter(own_list.map(str::to_owned));
+            assert_eq!(
+                means_this_cluster(&membership, &addresses, &own_list, &node),
+                expected,
+                "{address} with {listed:?}"
+            );
+        }
     }
 
     #[test]

@@ -2,7 +2,8 @@
 //!
 //! One lazily opened HTTP/2 connection for each address and [`TrafficClass`], so that a snapshot or a large append never delays
 //! a heartbeat. A late answer does not end a connection, but [silence](MAX_SILENCE) does: after a partition the next
-//! call starts with a new connection instead of waiting for TCP's backoff.
+//! call starts with a new connection instead of waiting for TCP's backoff. A connection is also replaced if the wrong node
+//! may be at its end: see [`Transport::reconnect`].
 //!
 //! Messages that are frequent go over one long-lived [stream](MessageStream) of their connection. Whatever cannot go there at
 //! the moment is a call of its own: while the stream is being opened, or if the other node's version has none.
@@ -20,6 +21,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::dns::Name;
 use parking_lot::{Mutex, MutexGuard};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::security::{Pem, Tls};
@@ -36,6 +38,7 @@ use super::envelope::NodeRemoval;
 use super::foreign_servers::is_foreign_server;
 use super::message_stream::MessageStream;
 use super::peers::PEER_MESSAGE_BYTES;
+use super::resolver::Resolver;
 use super::transport::{CallError, OrderedStream, Rpc, Transport};
 use crate::codec::RECORD_BYTES;
 
@@ -43,12 +46,15 @@ use crate::codec::RECORD_BYTES;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a heartbeat's late answer is awaited: it is useless to the sender, but shows that the connection works.
 const LATE_HEARTBEAT: Duration = Duration::from_secs(5);
+/// A younger connection is not replaced on request. A fenced node refuses every call, and so does a wrong one while DNS lags.
+const MIN_CONNECTION_AGE: Duration = Duration::from_secs(1);
 
 /// All connections of one node.
 #[derive(Default)]
 pub struct Connections {
     tls: Option<Arc<Tls>>,
     lines: ConnectionPool,
+    resolver: Resolver,
 }
 
 #[derive(Default, Clone)]
@@ -66,7 +72,7 @@ impl Connections {
     /// without `tls`.
     #[must_use]
     pub fn new(tls: Option<Arc<Tls>>) -> Self {
-        Self { tls, lines: ConnectionPool::default() }
+        Self { tls, ..Self::default() }
     }
 
     /// The connections that have the current certificates.
@@ -87,7 +93,8 @@ impl Connections {
         if let Some(line) = known.filter(|line| !line.is_silent()) {
             return Ok(line.clone());
         }
-        let line = PeerConnection::new(lane, connect(lane, address, open.pem.as_deref())?, known.is_some());
+        let line =
+            PeerConnection::new(lane, connect(lane, address, open.pem.as_deref(), &self.resolver)?, known.is_some());
         open.lines.insert(key, line.clone());
         Ok(line)
     }
@@ -153,10 +160,16 @@ impl Transport for Connections {
         let lines = self.lines.clone();
         let address = address.to_owned();
         let line = self.line(lane, &address);
-        let lost = address.clone();
+        let (lost, resolver) = (address.clone(), self.resolver.clone());
         let call = async move {
             let line = line?;
-            lines.outcome(&line, address.clone(), deliver(&line, rpc, &address, envelope)).await
+            match lines.outcome(&line, address.clone(), deliver(&line, rpc, &address, envelope)).await {
+                // A closed port counts as proof that the process has ended, but the node may run at a newer IP address.
+                Err(CallError::NobodyListens { address, reason }) if resolver.is_unconfirmed(&address) => {
+                    Err(CallError::NotSent { address, reason })
+                }
+                outcome => outcome,
+            }
         };
         if rpc != Rpc::Heartbeat {
             return call.boxed();
@@ -187,6 +200,13 @@ impl Transport for Connections {
             self.lines.outcome(&line, address.clone(), installed).await
         }
         .boxed()
+    }
+
+    fn reconnect(&self, rpc: Rpc, address: &str) {
+        let (key, mut open) = ((TrafficClass::of(rpc), address.to_owned()), self.lines.0.lock());
+        if open.lines.get(&key).is_some_and(|line| monotonic().duration_since(line.opened) >= MIN_CONNECTION_AGE) {
+            open.lines.remove(&key);
+        }
     }
 
     fn interrupted(&self, address: &str) -> BoxFuture<'_, ()> {
@@ -242,7 +262,12 @@ impl OrderedStream for LogStream {
 }
 
 /// Creates a connection that opens with the first call, and the count of its sockets.
-fn connect(lane: TrafficClass, address: &str, pem: Option<&Pem>) -> Result<(Channel, Sockets), CallError> {
+fn connect(
+    lane: TrafficClass,
+    address: &str,
+    pem: Option<&Pem>,
+    resolver: &Resolver,
+) -> Result<(Channel, Sockets), CallError> {
     let scheme = if pem.is_some() { "https" } else { "http" };
     let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
         .map_err(|e| CallError::NotSent { address: address.into(), reason: format!("not an address: {e}") })?;
@@ -261,7 +286,9 @@ fn connect(lane: TrafficClass, address: &str, pem: Option<&Pem>) -> Result<(Chan
         .keep_alive_timeout(timeout)
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(8 << 20);
-    let mut tcp = HttpConnector::new();
+    let resolver = resolver.clone();
+    let resolve = move |name: Name| resolver.clone().resolve(name.as_str().to_owned()).boxed();
+    let mut tcp = HttpConnector::new_with_resolver(tower::service_fn(resolve));
     // Encrypted connections have another scheme, which tonic handles.
     tcp.enforce_http(false);
     tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
@@ -387,6 +414,7 @@ impl TrafficClass {
 #[derive(Clone)]
 pub(super) struct PeerConnection {
     lane: TrafficClass,
+    opened: Instant,
     channel: Channel,
     sockets: Sockets,
     state: Arc<Mutex<ConnectionState>>,
@@ -439,7 +467,7 @@ impl PeerConnection {
         let state = Arc::new(Mutex::new(state));
         let stream = Arc::default();
         let runtime = tokio::runtime::Handle::current();
-        Self { lane, channel, sockets, state, stream, runtime, given_up: CancellationToken::new() }
+        Self { lane, opened: monotonic(), channel, sockets, state, stream, runtime, given_up: CancellationToken::new() }
     }
 
     /// Sends `envelope` over the stream, and waits for the outcome. Returns the envelope if it must be a call.

@@ -1,5 +1,6 @@
 //! Notices that the members of another cluster take this node's address for one of theirs, as after a restore into one
-//! volume while the others kept their data. Clients that know all these addresses then get answers from both clusters.
+//! volume while the others kept their data; or that a node in `cluster.peers` belongs to another cluster, as after a restore
+//! on every node. Clients that know all these addresses then get answers from several clusters.
 
 use std::time::{Duration, Instant};
 
@@ -15,9 +16,13 @@ use crate::Lineage;
 /// The warning lasts this long after the last call. Leaders and candidates call much more often.
 const WARNING_DURATION: Duration = Duration::from_secs(10);
 
-/// The last call of another cluster.
+/// What this node has seen of other clusters.
 #[derive(Debug, Default)]
-pub(crate) struct ForeignCalls(Mutex<Option<ForeignCall>>);
+pub(crate) struct ForeignCalls {
+    last_call: Mutex<Option<ForeignCall>>,
+    /// The listed addresses at which another cluster answered last time, with the id of that cluster.
+    listed: Mutex<Vec<(String, Lineage)>>,
+}
 
 #[derive(Debug, Clone, Copy)]
 struct ForeignCall {
@@ -35,16 +40,41 @@ impl ForeignCalls {
         if envelope.lineage == lineage.0 || !is_of_raft {
             return;
         }
-        let is_known = self.warning().is_some();
+        let is_known = self.call_warning().is_some();
         let call = ForeignCall { lineage: envelope.lineage, from: envelope.from, to: envelope.to, at: monotonic() };
-        *self.0.lock() = Some(call);
-        if let Some(warning) = self.warning().filter(|_| !is_known) {
+        *self.last_call.lock() = Some(call);
+        if let Some(warning) = self.call_warning().filter(|_| !is_known) {
+            log_warn!("{}", warning.text);
+        }
+    }
+
+    /// Records which listed nodes belong to other clusters now.
+    pub(crate) fn observe_listed(&self, foreign: Vec<(String, Lineage)>) {
+        let before = std::mem::replace(&mut *self.listed.lock(), foreign.clone());
+        if let Some(warning) = self.listed_warning().filter(|_| before != foreign) {
             log_warn!("{}", warning.text);
         }
     }
 
     pub(crate) fn warning(&self) -> Option<Warning> {
-        let ForeignCall { lineage, from, to, at } = (*self.0.lock())?;
+        self.call_warning().or_else(|| self.listed_warning())
+    }
+
+    fn listed_warning(&self) -> Option<Warning> {
+        let each: Vec<String> =
+            self.listed.lock().iter().map(|(at, lineage)| format!("{at} ({lineage:016x})")).collect();
+        (!each.is_empty()).then(|| {
+            WarningKind::OtherCluster.says(format_args!(
+                "cluster.peers lists nodes of another cluster: {}. A revocation reaches only one cluster. If a backup was \
+                 restored on several nodes, keep one of them, and restart the others with empty data directories. \
+                 Otherwise check DNS and cluster.peers",
+                each.join(", ")
+            ))
+        })
+    }
+
+    fn call_warning(&self) -> Option<Warning> {
+        let ForeignCall { lineage, from, to, at } = (*self.last_call.lock())?;
         (monotonic().duration_since(at) < WARNING_DURATION).then(|| {
             WarningKind::OtherCluster.says(format_args!(
                 "node {from} of another cluster, {lineage:016x}, expects its node {to} at this address: clients may reach \

@@ -43,5 +43,7 @@ impl EmptyNode {
 pub(crate) async fn ask_introduction(peers: &Peers, address: &str) -> Result<Introduction, String> {
     let asked = peers.ask_at(Rpc::Admit, address, NodeId::NONE, MessageKind::Introduce, Vec::new(), TIMEOUT);
     let reply = asked.await.map_err(|error| error.to_string())?;
+    // The wrong node does not refuse this question, so the next one must not depend on this connection.
+    peers.reconnect(Rpc::Admit, address);
     codec::decode(&reply.payload).map_err(|error| format!("{address}: {error}"))
 }

@@ -4,7 +4,7 @@
 //! itself, `acknowledgements` detects lost logs, `foreign_calls` other clusters, `routes` reach members that have moved, and
 //! `snapshot_sender` and `snapshot_delegation` send snapshots. `append_pipeline` sends the log within `append_limits`, and
 //! `append_order` keeps it in order at the receiver. `foreign_servers` finds other programs at members' addresses, and
-//! `introduction` empty nodes.
+//! `introduction` empty nodes. `resolver` looks up names.
 
 mod acknowledgements;
 mod announcement;
@@ -20,6 +20,7 @@ mod introduction;
 mod message_stream;
 mod outbound;
 mod peers;
+mod resolver;
 mod routes;
 pub(crate) mod snapshot_delegation;
 mod snapshot_sender;

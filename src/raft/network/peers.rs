@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_runtime::clock::monotonic;
+use quorate_runtime::mutants::Mutant;
 use quorate_runtime::telemetry::{part_of_trace, traceparent};
 use quorate_runtime::{log_error, log_info, log_warn};
 use quorate_wire::quorate::peer::{Announcement as Announced, Envelope, Reply, SnapshotPart};
@@ -287,7 +288,7 @@ impl Peers {
         let span = if kind.is_for_a_request() { forwarding(kind, to) } else { Span::none() };
         let envelope = Envelope { traceparent: traceparent(&span), ..self.envelope(to, kind, payload) };
         let asked = monotonic();
-        let call = self.until(kind, address, late(timeout), self.transport.call(rpc, address, envelope));
+        let call = self.until(rpc, kind, address, late(timeout), self.transport.call(rpc, address, envelope));
         let reply = call.instrument(span).await.inspect_err(|error| {
             // It went back to an earlier version, and is asked in the earlier way from now on.
             if kind == MessageKind::ReportVote && matches!(error, CallError::NotUnderstood { .. }) {
@@ -316,7 +317,7 @@ impl Peers {
         let asked = monotonic();
         let sent = self.may_send(kind, &address).map(|()| stream.enqueue(self.envelope(to, kind, payload)));
         async move {
-            let reply = self.until(kind, &address, late(timeout), sent?).await?;
+            let reply = self.until(Rpc::Raft, kind, &address, late(timeout), sent?).await?;
             Ok(self.record_reply(to, asked, reply))
         }
     }
@@ -394,7 +395,19 @@ impl Peers {
         let envelope = self.envelope(to, kind, payload);
         let asked = tokio::time::timeout(timeout, self.transport.call(rpc, address, envelope)).await;
         let late = || CallError::Lost { address: address.into(), reason: format!("no reply within {timeout:?}") };
-        asked.unwrap_or_else(|_| Err(late()))
+        asked.unwrap_or_else(|_| Err(late())).inspect_err(|error| self.reconnect_if_refused(rpc, address, error))
+    }
+
+    /// Every message names its cluster and its node, and any other node refuses it. Such a connection would never break by
+    /// itself, so it would outlast the stale DNS record that led to it.
+    fn reconnect_if_refused(&self, rpc: Rpc, address: &str, error: &CallError) {
+        if matches!(error, CallError::Refused { .. }) && !Mutant::KeepsWrongConnection.is_on() {
+            self.reconnect(rpc, address);
+        }
+    }
+
+    pub(super) fn reconnect(&self, rpc: Rpc, address: &str) {
+        self.transport.reconnect(rpc, address);
     }
 
     /// Measures the round-trip time of a member, compares its clock, and learns whether it could lead.
@@ -447,13 +460,14 @@ impl Peers {
     ) -> Result<Vec<u8>, CallError> {
         self.may_send(MessageKind::Snapshot, address)?;
         let sending = self.transport.send_snapshot(address, parts);
-        let reply = self.until(MessageKind::Snapshot, address, stalled, sending).await?;
+        let reply = self.until(Rpc::Snapshot, MessageKind::Snapshot, address, stalled, sending).await?;
         Ok(reply.payload)
     }
 
     /// The outcome of `call`, unless `late` ends the wait before.
     async fn until(
         &self,
+        rpc: Rpc,
         kind: MessageKind,
         address: &str,
         late: impl Future<Output = String>,
@@ -471,6 +485,7 @@ impl Peers {
             }
             Err(error) => self.ignore_foreign_removal(error),
         };
+        self.reconnect_if_refused(rpc, address, &error);
         // An older version accepts proposals only one by one, snapshots only as a whole, and no questions about its vote
         // or its clock, and is still a good member.
         let may_be_old = matches!(

@@ -127,6 +127,9 @@ pub trait Transport: Send + Sync + 'static {
         parts: ReceiverStream<SnapshotPart>,
     ) -> BoxFuture<'_, Result<Reply, CallError>>;
 
+    /// Makes the next `rpc` to `address` use a new connection, for which the name is resolved again. Calls under way go on.
+    fn reconnect(&self, _rpc: Rpc, _address: &str) {}
+
     /// Returns once the connection for short messages to `address` has ended, whichever side ended it; at once if there
     /// is none. Never returns if the transport cannot tell.
     fn interrupted(&self, _address: &str) -> BoxFuture<'_, ()> {

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use futures::FutureExt as _;
 use quorate_core::model::{Effect, Error, ErrorCode};
 use quorate_raft::{Lineage, MemberChange, MemberChangeError, NodeId, NodeIdentity, Opening, Replica};
 
@@ -13,7 +14,8 @@ const FORMATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause before asking again for what others are busy with.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Makes the node a member as `cluster.peers` says, unless an operator does so first. Returns only if its disk fails it.
+/// Makes the node a member as `cluster.peers` says, unless an operator does so first, and then watches the listed nodes.
+/// Returns only if its disk fails it.
 pub(super) async fn enroll(node: &Node) -> LifecycleError {
     if let Some(enrollment) = node.enrollment() {
         let member = loop {
@@ -49,7 +51,11 @@ pub(super) async fn enroll(node: &Node) -> LifecycleError {
                 return error;
             }
         };
-        enrollment.complete(member.replica.members()).await;
+        let members = member.replica.members();
+        tokio::select! {
+            never = enrollment.watch_listed(members) => match never {},
+            () = enrollment.complete(members).then(|()| std::future::pending()) => {}
+        }
     }
     std::future::pending().await
 }

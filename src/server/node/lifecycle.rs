@@ -56,7 +56,7 @@ pub(super) struct Node {
     services: Arc<Services>,
     peers: PeerServer,
     connections: Arc<Connections>,
-    enrollment: Option<Enrollment>,
+    enrollment: Option<Arc<Enrollment>>,
     /// The runtime of the replica.
     raft: Handle,
     member: SetOnce<Member>,
@@ -113,7 +113,7 @@ impl Node {
         METRICS.locality.get_or_create(&LocalityLabels { region, zone }).set(1);
         let listed = Some(config.cluster.peers.clone()).filter(|listed| !listed.is_empty());
         let enrollment = listed.map(|listed| {
-            Enrollment::new(Arc::clone(&connections) as _, address.clone(), announcement(&config), listed)
+            Arc::new(Enrollment::new(Arc::clone(&connections) as _, address.clone(), announcement(&config), listed))
         });
         if let Some(enrollment) = &enrollment {
             peers.introduce_as(enrollment.introduction());
@@ -155,7 +155,7 @@ impl Node {
 
     /// What brings the node into its cluster, if it has `cluster.peers`.
     pub(super) fn enrollment(&self) -> Option<&Enrollment> {
-        self.enrollment.as_ref()
+        self.enrollment.as_deref()
     }
 
     /// The connections to other nodes.
@@ -255,13 +255,18 @@ impl Node {
         self.services.attach(Arc::clone(&views) as _, log, changes);
         let fresh = Arc::clone(&views);
         let services = Arc::clone(&self.services);
+        let readiness = Readiness {
+            views: Arc::downgrade(&views),
+            replica: Arc::downgrade(&replica),
+            enrollment: self.enrollment.clone(),
+        };
+        tokio::spawn(report_readiness(Arc::clone(&self.services), readiness.clone()));
         tokio::spawn(async move {
             fresh.catch_up().await;
             // At once: clients that wait for the node need not wait for the next check in `report_readiness`.
-            services.set_ready(fresh.is_fresh());
+            services.set_ready(readiness.is_ready() == Some(true));
             fresh.keep_fresh().await;
         });
-        tokio::spawn(report_readiness(Arc::clone(&self.services), Arc::downgrade(&views)));
         let first = self.member.set(Member { replica, views }).is_ok();
         assert!(first, "transitions are serialized and a member never becomes one again");
         Ok(self.membership().await)
@@ -285,11 +290,27 @@ fn announcement(config: &NodeConfig) -> Announcement {
 /// Interval of the checks whether the node's state is fresh enough for requests.
 const READINESS_INTERVAL: Duration = Duration::from_millis(250);
 
+/// What decides whether a member is ready for requests.
+#[derive(Clone)]
+struct Readiness {
+    views: Weak<ReplicaViews>,
+    replica: Weak<Replica>,
+    enrollment: Option<Arc<Enrollment>>,
+}
+
+impl Readiness {
+    /// `None` once the member has stopped.
+    fn is_ready(&self) -> Option<bool> {
+        let (views, replica) = (self.views.upgrade()?, self.replica.upgrade()?);
+        Some(views.is_fresh() && !self.enrollment.as_ref().is_some_and(|it| it.awaits_vote(replica.members())))
+    }
+}
+
 /// Reports whether the node is ready for requests, as long as its views exist. So an isolated or removed node sends its
 /// clients elsewhere by itself.
-async fn report_readiness(services: Arc<Services>, views: Weak<ReplicaViews>) {
+async fn report_readiness(services: Arc<Services>, readiness: Readiness) {
     let mut ticks = tokio::time::interval(READINESS_INTERVAL);
-    while let Some(ready) = views.upgrade().map(|views| views.is_fresh()) {
+    while let Some(ready) = readiness.is_ready() {
         services.set_ready(ready);
         ticks.tick().await;
     }
