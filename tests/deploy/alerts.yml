@@ -41,6 +41,21 @@ tests:
             exp_annotations:
               summary: The backup to gs://stopped lacks the last minutes.
               runbook_url: docs/runbook.md#a-backup-is-behind
+  # Two full backups are three days old. One of them is weekly.
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_backup_full_age_seconds{instance="a",place="gs://daily"}', values: "259200+60x20" }
+      - { series: 'quorate_backup_full_interval_seconds{instance="a",place="gs://daily"}', values: "86400x20" }
+      - { series: 'quorate_backup_full_age_seconds{instance="a",place="gs://weekly"}', values: "259200+60x20" }
+      - { series: 'quorate_backup_full_interval_seconds{instance="a",place="gs://weekly"}', values: "604800x20" }
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: QuorateFullBackupOld
+        exp_alerts:
+          - exp_labels: { severity: ticket, place: "gs://daily" }
+            exp_annotations:
+              summary: The full backup to gs://daily is overdue.
+              runbook_url: docs/runbook.md#a-full-backup-is-overdue
   # One of two disks fills up.
   - interval: 15s
     input_series:
@@ -332,3 +347,15 @@ tests:
         exp_alerts:
           - exp_labels: { severity: ticket, cluster: production, code: NO_RESERVE, runbook: docs/runbook.md#the-voters-bear-no-loss }
             exp_annotations: { summary: The status has the problem NO_RESERVE., runbook_url: docs/runbook.md#the-voters-bear-no-loss }
+  - interval: 15s
+    input_series:
+      - { series: 'quorate_problems{cluster="production",instance="a",code="WARNING",warning="OTHER_CLUSTER"}', values: "1x20" }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: QuorateTwoClusters, exp_alerts: [] }
+      - eval_time: 3m
+        alertname: QuorateTwoClusters
+        exp_alerts:
+          - exp_labels: { severity: page, cluster: production }
+            exp_annotations:
+              summary: Nodes that should form one cluster belong to several, so a revocation does not reach all of them.
+              runbook_url: docs/runbook.md#two-clusters-share-addresses
