@@ -2,7 +2,6 @@
 //!
 //! They follow from its calls to the cluster and from its events, so they mean the same for every kind of source.
 
-use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
@@ -15,8 +14,10 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use quorate_core::model::ObjectRef;
+use quorate_io::HttpListener;
 use quorate_wire::quorate::v1::{self as wire, ingest_response, open_source_response, sweep_response};
 use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
 
 use crate::cluster_api::{ClusterResult, ConnectorApi};
 use crate::events::ConnectorEvent;
@@ -25,12 +26,9 @@ use crate::scim::RevocationApi;
 const FORMAT: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Serves `text` at `/metrics` on this port.
-pub(crate) async fn serve(
-    listener: TcpListener,
-    text: impl Fn() -> String + Clone + Send + Sync + 'static,
-) -> io::Result<()> {
+pub(crate) async fn serve(listener: TcpListener, text: impl Fn() -> String + Clone + Send + Sync + 'static) {
     let answer = move || std::future::ready(([(CONTENT_TYPE, FORMAT)], text()));
-    axum::serve(listener, Router::new().route("/metrics", get(answer))).await
+    HttpListener::from(listener).serve(Router::new().route("/metrics", get(answer)), CancellationToken::new()).await;
 }
 
 /// The counters and gauges of one connector.
@@ -138,8 +136,8 @@ impl ConnectorMetrics {
     }
 
     /// Serves `/metrics` on this port.
-    pub async fn serve(self: Arc<Self>, listener: TcpListener) -> io::Result<()> {
-        serve(listener, move || self.text()).await
+    pub async fn serve(self: Arc<Self>, listener: TcpListener) {
+        serve(listener, move || self.text()).await;
     }
 }
 

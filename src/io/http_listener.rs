@@ -1,11 +1,12 @@
-//! Serves HTTP/1.1 and HTTP/2 on one port, for edges and SCIM connectors. The number of connections is limited, and so is
-//! the time for the head of a request.
+//! Serves HTTP/1.1 and HTTP/2 on one port, for edges and connectors. The number of connections is limited, and so is the
+//! time for the head of a request. Silent and stalled clients have the time limits of a node's ports.
 
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http::{Request, Response};
@@ -17,13 +18,14 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tower::Service;
+use tower::{Service, ServiceExt as _};
 use tracing::Level;
 
 use crate::BoxError;
 use crate::certificate::Certificate;
 use crate::listener::{HandshakeError, ServerStream, TlsListener};
 use crate::public_address::PublicAddress;
+use crate::timed_stream::TimedStream;
 
 /// The name by which filters of the log know this module.
 const LOG_TARGET: &str = "quorate_edge::server::listener";
@@ -66,6 +68,13 @@ where
 pub struct HttpListener {
     listener: TlsListener,
     advertised: Option<PublicAddress>,
+}
+
+impl From<TcpListener> for HttpListener {
+    /// A port without TLS, for what is no secret, such as metrics.
+    fn from(socket: TcpListener) -> Self {
+        Self { listener: TlsListener::new(socket, None), advertised: None }
+    }
 }
 
 impl HttpListener {
@@ -139,6 +148,13 @@ fn log_accept_error(error: &io::Error) {
 }
 
 async fn serve_connection(stream: ServerStream, services: impl HttpService, stop: CancellationToken) {
+    // hyper's own time limits begin only once the first bytes have shown the version of HTTP.
+    let has_request = Arc::new(AtomicBool::new(false));
+    let stream = TimedStream::new(stream, TimedStream::FIRST_CALL_TIMEOUT, Arc::clone(&has_request));
+    let services = services.map_request(move |request: Request<Incoming>| {
+        has_request.store(true, Ordering::Relaxed);
+        request
+    });
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
     builder

@@ -13,6 +13,7 @@ mod http_url;
 mod listener;
 mod proxy;
 mod public_address;
+mod timed_stream;
 mod wall_clock;
 
 pub use certificate::{Certificate, LoadedCertificate, Pem, TlsError, TlsFault, TlsFiles};
@@ -24,6 +25,7 @@ pub use http_url::{HttpUrl, HttpUrlError, is_loopback};
 pub use listener::{AcceptedConnection, HANDSHAKE_TIMEOUT, HandshakeError, ServerStream, TlsListener};
 pub use proxy::{Proxy, ProxyError};
 pub use public_address::PublicAddress;
+pub use timed_stream::{StreamTimeout, TimedStream};
 pub use wall_clock::wall_clock;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;

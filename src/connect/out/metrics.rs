@@ -1,6 +1,5 @@
 //! The metrics of an output, in the text format that Prometheus scrapes. All names are here.
 
-use std::io;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
@@ -72,8 +71,8 @@ impl Metrics {
     }
 
     /// Serves `/metrics` on this port.
-    pub async fn serve(self: Arc<Self>, listener: TcpListener) -> io::Result<()> {
-        crate::metrics::serve(listener, move || self.text()).await
+    pub async fn serve(self: Arc<Self>, listener: TcpListener) {
+        crate::metrics::serve(listener, move || self.text()).await;
     }
 }
 

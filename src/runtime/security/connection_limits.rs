@@ -92,7 +92,7 @@ struct ConnectionEntry {
     admission: Arc<Admission>,
     /// Changed only under the lock of the table.
     is_counted: AtomicBool,
-    asked: AtomicBool,
+    asked: Arc<AtomicBool>,
     proved: AtomicBool,
     ended: AtomicBool,
     /// The waker of the only task that reads from and writes to the connection.
@@ -135,7 +135,7 @@ impl Admission {
             from,
             admission: Arc::clone(self),
             is_counted: AtomicBool::new(true),
-            asked: AtomicBool::default(),
+            asked: Arc::default(),
             proved: AtomicBool::default(),
             ended: AtomicBool::default(),
             waker: AtomicWaker::new(),
@@ -267,8 +267,9 @@ impl ConnectionHandle {
         UnauthenticatedCall(Arc::clone(&self.0))
     }
 
-    pub(super) fn has_asked(&self) -> bool {
-        self.0.asked.load(Ordering::Relaxed)
+    /// The flag that [`Self::asked`] sets.
+    pub(super) fn has_asked(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.0.asked)
     }
 
     /// Ends the connection: its reads and writes then fail.

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -13,8 +13,8 @@ use tokio::process::{Child, Command};
 use super::stop;
 use crate::edges::process::Edge;
 use crate::harness::{
-    Authority, Cluster, Fault, KEY, Ran, SETTLE_LIMIT, binary, eventually, exchange_over_tls, filter, fully, run,
-    run_at, touch, within,
+    Authority, Cluster, Fault, KEY, Ran, SETTLE_LIMIT, binary, eventually, exchange, exchange_over_tls, filter, fully,
+    run, run_at, touch, within,
 };
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
@@ -357,4 +357,22 @@ async fn requests_that_wait_share_an_entry_and_one_that_changes_nothing_needs_no
     join_all(deletions.iter().map(|line| provider.call(&idp, line, Value::Null))).await;
     assert_eq!(suspended(&cluster).await.len(), names.len() + 1);
     assert_eq!(provider.call(&idp, "GET /Users", Value::Null).await["totalResults"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connector_and_an_edge_close_connections_that_send_no_request() {
+    let cluster = Cluster::form(1).await;
+    let provider = Provider::new();
+    let connector = provider.connector(&cluster, "one").await;
+    let edge = Edge::start(&cluster).await;
+    let closed = async {
+        tokio::join!(
+            exchange_over_tls(&connector.address, &provider.authority, b""),
+            exchange(&edge.address, b""),
+            // A part of the preface of HTTP/2.
+            exchange(&edge.address, b"PRI * HT"),
+        )
+    };
+    // The connections may end with a reset.
+    let _ = within("the connections are closed", Duration::from_secs(35), closed).await;
 }
