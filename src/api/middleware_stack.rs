@@ -29,9 +29,9 @@ use crate::call_metrics::{CallCounter, CallTimer};
 use crate::call_trace::{span_of, traced};
 use crate::connection_auth::ConnectionAuth;
 use crate::decompression::Decompression;
-use crate::headers::{awaits, refuse_malformed_freshness, refuse_unsupported_names};
+use crate::headers::{awaits, ensure_operation, refuse_malformed_freshness, refuse_unsupported_names};
 use crate::history_metadata::HistoryMetadata;
-use crate::methods::{Method, Property};
+use crate::methods::{CallKind, Method, Property};
 use crate::middleware::{AnswerFuture, Middleware};
 use crate::request_id::RequestId;
 use crate::response::{ResponseMeta, STATUS, follow};
@@ -129,6 +129,9 @@ fn with_own_metadata<E: Send + 'static>(
     if let Err(error) = refuse_malformed_freshness(request.headers_mut(), method) {
         let is_of_openfga = method.service.starts_with("openfga.");
         return refuse(if is_of_openfga { openfga::from_error(error) } else { to_status(error) });
+    }
+    if method.kind == CallKind::Import {
+        ensure_operation(request.headers_mut());
     }
     if !method.has(Property::DecidesNothing) {
         return call(request);

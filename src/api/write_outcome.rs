@@ -44,6 +44,9 @@ impl WriteCall {
         let mut details = status.get_error_details();
         // OpenFGA's own errors stay as OpenFGA gives them.
         let mut info = details.error_info().filter(|info| info.domain != "openfga.dev")?.clone();
+        if info.reason == "NOT_ENFORCED" {
+            return None;
+        }
         let has_changed_state = noted(|notes| notes.effect.is_some()).unwrap_or(false);
         let (effect, preface) = self.outcome(&info, has_changed_state);
         info.metadata.insert(Effect::DETAIL.to_owned(), effect.as_str().to_owned());

@@ -68,6 +68,9 @@ impl Client {
             IdempotencyKey::new(&write.idempotency_key).map_err(|error| Error::new(ErrorKind::InvalidInput, error))?;
         let mut metadata = self.metadata.clone();
         metadata.insert(IDEMPOTENCY_KEY_HEADER, to_metadata(&key));
+        if write.is_awaited {
+            metadata.insert("quorate-await", to_metadata(&"required"));
+        }
         let send = |attempt: Attempt| {
             let mut node = PermissionsServiceClient::new(attempt.channel(metadata.clone()));
             let request = write.request.clone();

@@ -11,6 +11,7 @@ pub struct Error {
     kind: ErrorKind,
     effect: Effect,
     reason: Option<String>,
+    zookie: Option<String>,
     message: String,
 }
 
@@ -28,6 +29,9 @@ pub enum ErrorKind {
     Refused,
     /// A node had a fault, or the server is not a node.
     Internal,
+    /// An [awaited write](crate::Write::await_enforced) is stored at [`Error::zookie`], but a node or an edge may still answer
+    /// without it. Its effect counts as [`Effect::Unknown`]: send the same write again to keep waiting.
+    NotEnforced,
 }
 
 impl Error {
@@ -50,9 +54,15 @@ impl Error {
         self.reason.as_deref()
     }
 
+    /// The zookie of a write that is stored but [not enforced](ErrorKind::NotEnforced).
+    #[must_use]
+    pub fn zookie(&self) -> Option<&str> {
+        self.zookie.as_deref()
+    }
+
     /// An error of a call that changed nothing.
     pub(crate) fn new(kind: ErrorKind, message: impl ToString) -> Self {
-        Self { kind, effect: Effect::None, reason: None, message: message.to_string() }
+        Self { kind, effect: Effect::None, reason: None, zookie: None, message: message.to_string() }
     }
 
     pub(crate) fn from_setup(error: SetupError) -> Self {
@@ -62,11 +72,13 @@ impl Error {
     pub(crate) fn from_call(error: CallError) -> Self {
         let reason = error.reason();
         let kind = match reason.as_deref() {
+            _ if error.is_not_enforced() => ErrorKind::NotEnforced,
             _ if error.timed_out() => ErrorKind::DeadlineExceeded,
             _ if error.is_transient() => ErrorKind::Unavailable,
             None | Some("INTERNAL") => ErrorKind::Internal,
             Some(_) => ErrorKind::Refused,
         };
-        Self { kind, effect: error.effect(), reason, message: error.to_string() }
+        let zookie = error.detail("zookie").filter(|_| kind == ErrorKind::NotEnforced);
+        Self { kind, effect: error.effect(), reason, zookie, message: error.to_string() }
     }
 }

@@ -84,6 +84,7 @@ impl Check {
 pub struct Write {
     pub(crate) request: wire::WriteRelationshipsRequest,
     pub(crate) idempotency_key: String,
+    pub(crate) is_awaited: bool,
 }
 
 impl Write {
@@ -93,6 +94,7 @@ impl Write {
         Self {
             request: wire::WriteRelationshipsRequest::default(),
             idempotency_key: random_idempotency_key().to_string(),
+            is_awaited: false,
         }
     }
 
@@ -119,6 +121,14 @@ impl Write {
     #[must_use]
     pub fn idempotency_key(self, key: impl Into<String>) -> Self {
         Self { idempotency_key: key.into(), ..self }
+    }
+
+    /// Succeeds only once no node or edge can answer without the write; otherwise fails with
+    /// [`ErrorKind::NotEnforced`](crate::ErrorKind::NotEnforced). An unresponsive node delays the write for 10.5 seconds by
+    /// default, so set a longer [timeout](crate::ClientBuilder::timeout). Nodes before 1.1 refuse such a write.
+    #[must_use]
+    pub fn await_enforced(self) -> Self {
+        Self { is_awaited: true, ..self }
     }
 
     fn with_update(mut self, operation: Operation, resource: &Object, relation: String, subject: Subject) -> Self {

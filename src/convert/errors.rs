@@ -40,6 +40,7 @@ pub fn to_status(error: Error) -> Status {
     let (code, reason) = code_and_reason(error.code);
     let error = match error.effect() {
         Some(effect) => error.with_effect(effect),
+        None if error.code == ErrorCode::NotEnforced => error.with(Effect::DETAIL, Effect::STORED),
         None => error,
     };
     let message = if error.code == ErrorCode::Internal {
@@ -130,6 +131,8 @@ fn code_and_reason(code: ErrorCode) -> (Code, Reason) {
         ErrorCode::DeadlineExceeded => (Code::DeadlineExceeded, Own("DEADLINE_EXCEEDED")),
         // Not UNAVAILABLE or ABORTED: clients retry those automatically, and a write must not be repeated blindly.
         ErrorCode::OutcomeUnknown => (Code::DeadlineExceeded, Own("OUTCOME_UNKNOWN")),
+        // Not DEADLINE_EXCEEDED: a client that retries it reaches its own deadline, and loses the zookie in this error.
+        ErrorCode::NotEnforced => (Code::FailedPrecondition, Own("NOT_ENFORCED")),
         ErrorCode::ResourceExhausted => (Code::ResourceExhausted, Own("RESOURCE_EXHAUSTED")),
         ErrorCode::RateLimited => (Code::ResourceExhausted, Own("RATE_LIMITED")),
         ErrorCode::Internal => (Code::Internal, Own("INTERNAL")),

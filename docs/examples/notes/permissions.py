@@ -84,9 +84,15 @@ class Permissions:
     def revoke(self, relationships: Sequence[Relationship]) -> bool:
         """Deletes the relationships, and waits. True if no node or edge can allow anything by them any more."""
         request = v1.WriteRelationshipsRequest(updates=[update("OPERATION_DELETE", *one) for one in relationships])
-        metadata = [*self.once(), ("quorate-await", "enforced")]
-        _, call = self.client.WriteRelationships.with_call(request, metadata=metadata, timeout=AWAIT_SECONDS)
-        return ("quorate-enforced", "true") in call.initial_metadata()
+        metadata = [*self.once(), ("quorate-await", "required")]
+        try:
+            self.client.WriteRelationships(request, metadata=metadata, timeout=AWAIT_SECONDS)
+        except grpc.RpcError as error:
+            # The deletion is stored, but the deadline came before every node and edge had it.
+            if ("quorate-enforced", "false") in (error.trailing_metadata() or ()):
+                return False
+            raise
+        return True
 
     def forget(self, resource: str) -> None:
         request = v1.DeleteRelationshipsRequest(relationship_filter=all_of(resource))

@@ -72,7 +72,7 @@ impl ConsistencyService for Consistency {
         let set =
             self.services.floors.set_floors(call, Revision::new(expected_version), floors).await.map_err(to_status)?;
         let message = wire::SetFloorsResponse { version: set.revision.index(), set_at: Some(to_zed_token(set)) };
-        Ok(awaits.answer(&self.services, call, set, Response::new(message)).await)
+        awaits.answer(&self.services, call, set, Response::new(message)).await
     }
 }
 

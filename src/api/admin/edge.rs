@@ -109,7 +109,7 @@ impl EdgeService for Edge {
         binding.require(&resource_type).map_err(to_status)?;
         let zookie = self.services.enforcement.set_point_mode(call, resource_type, setting).await.map_err(to_status)?;
         let response = Response::new(wire::SetPointModeResponse { zookie: zookie.encode() });
-        Ok(awaits.answer(&self.services, call, zookie, response).await)
+        awaits.answer(&self.services, call, zookie, response).await
     }
 
     async fn remove_point(

@@ -29,7 +29,7 @@ pub(super) async fn replace(
     let (written, model) = services.schemas.replace_schema(call, new, active).await.map_err(to_status)?;
     let model = model.map(|id| id.to_string()).unwrap_or_default();
     let message = wire::ReplaceSchemaResponse { zookie: written.zookie.encode(), model };
-    Ok(awaits.answer(services, call, written.zookie, answer(message, written.replayed)).await)
+    awaits.answer(services, call, written.zookie, answer(message, written.replayed)).await
 }
 
 pub(super) async fn keep(
@@ -56,7 +56,7 @@ pub(super) async fn release(
     note_what(|| summary::schema_version(version, None));
     let zookie = services.releases.release_schema(call, version).await.map_err(to_status)?.zookie;
     let response = Response::new(wire::ReleaseSchemaResponse { zookie: zookie.encode() });
-    Ok(awaits.answer(services, call, zookie, response).await)
+    awaits.answer(services, call, zookie, response).await
 }
 
 pub(super) async fn retire(
@@ -69,7 +69,7 @@ pub(super) async fn retire(
     note_what(|| summary::schema_version(version, None));
     let zookie = services.releases.retire_schema(call, version).await.map_err(to_status)?.zookie;
     let response = Response::new(wire::RetireSchemaResponse { zookie: zookie.encode() });
-    Ok(awaits.answer(services, call, zookie, response).await)
+    awaits.answer(services, call, zookie, response).await
 }
 
 pub(super) async fn rollout(
@@ -101,7 +101,7 @@ pub(super) async fn start(
     note_what(|| summary::schema_version(version, Some(share)));
     let zookie = services.releases.start_rollout(call, version, by, share).await.map_err(to_status)?.zookie;
     let response = Response::new(wire::StartRolloutResponse { zookie: zookie.encode() });
-    Ok(awaits.answer(services, call, zookie, response).await)
+    awaits.answer(services, call, zookie, response).await
 }
 
 pub(super) async fn step(
@@ -114,7 +114,7 @@ pub(super) async fn step(
     note_what(|| AdminRequest::RolloutShare { share: share.to_string() });
     let (version, zookie) = noted_version(services.releases.step_rollout(call, share).await)?;
     let response = Response::new(wire::StepRolloutResponse { version, zookie: zookie.encode() });
-    Ok(awaits.answer(services, call, zookie, response).await)
+    awaits.answer(services, call, zookie, response).await
 }
 
 pub(super) async fn finish(
@@ -125,7 +125,7 @@ pub(super) async fn finish(
     let awaits = awaits(request.metadata())?;
     let (version, zookie) = noted_version(services.releases.finish_rollout(call).await)?;
     let response = Response::new(wire::FinishRolloutResponse { version, zookie: zookie.encode() });
-    Ok(awaits.answer(services, call, zookie, response).await)
+    awaits.answer(services, call, zookie, response).await
 }
 
 pub(super) async fn stop(
@@ -136,7 +136,7 @@ pub(super) async fn stop(
     let awaits = awaits(request.metadata())?;
     let (version, zookie) = noted_version(services.releases.stop_rollout(call).await)?;
     let response = Response::new(wire::StopRolloutResponse { version, zookie: zookie.encode() });
-    Ok(awaits.answer(services, call, zookie, response).await)
+    awaits.answer(services, call, zookie, response).await
 }
 
 /// Returns the version and the zookie after a change to the version being rolled out, and notes that version for the

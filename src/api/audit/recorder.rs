@@ -318,6 +318,7 @@ impl CallOutcome {
         let is_unknown = matches!(reason.as_deref(), Some("OUTCOME_UNKNOWN" | "INTERNAL") | None);
         let outcome = match quorate_convert::stated_effect(&status) {
             _ if is_unknown => Outcome::Unknown,
+            _ if reason.as_deref() == Some("NOT_ENFORCED") => Outcome::Done,
             Some(Effect::Unknown) => Outcome::Unknown,
             Some(Effect::Partial) => Outcome::Partly,
             Some(Effect::None) => Outcome::Refused,

@@ -76,7 +76,7 @@ impl ExperimentalService for Experimental {
     ) -> Result<Response<BulkImportRelationshipsResponse>, Status> {
         let (metadata, extensions, messages) = request.into_parts();
         let messages = messages.map(|message| transcode(&message?));
-        Ok(Response::new(transcode(&self.permissions.import(&metadata, &extensions, messages).await?)?))
+        transcode_response(self.permissions.import(&metadata, &extensions, messages).await?)
     }
 
     type BulkExportRelationshipsStream = BoxStream<'static, Result<BulkExportRelationshipsResponse, Status>>;

@@ -30,7 +30,11 @@ const OWN: [Header; 16] = [
         &[],
         "A contextual relationship: an `authzed.api.v1.Relationship` as protobuf, in Base64.",
     ),
-    ("quorate-await", &["enforced"], "Answer only when the change has arrived at all nodes and enforcement points."),
+    (
+        "quorate-await",
+        &["required", "enforced"],
+        "Wait until all nodes and edges enforce the change. At the deadline, `required` fails the call, though the write is stored.",
+    ),
     ("quorate-idempotency-key", &[], "Makes the write safe to repeat: it takes effect once."),
     ("quorate-reason", &[], "Why you write, for the history."),
     ("quorate-operation", &[], "Up to 16 hexadecimal digits, which group writes for one undo."),
@@ -59,7 +63,7 @@ const OTHERS: [(Header, Applies); 5] = [
     ),
 ];
 
-const ANSWERS: [(Header, Applies); 11] = [
+const ANSWERS: [(Header, Applies); 12] = [
     (("x-request-id", &[], "The id of the request in the logs."), |_| true),
     (("quorate-at", &[], "Confirms that the answer is about that time."), Method::takes_past),
     (("quorate-past", &[], "Confirms that the answer is an audit."), Method::takes_past),
@@ -76,6 +80,7 @@ const ANSWERS: [(Header, Applies); 11] = [
     (("quorate-known-objects", &[], "Objects without any relationship may have the permission too."), |call| {
         call.name.ends_with("LookupResources")
     }),
+    (("quorate-zookie", &[], "The zookie of the state that has the import."), |call| call.name.contains("Import")),
     (("quorate-exported-at", &[], "The zookie of the exported state."), |call| call.name.contains("Export")),
 ];
 

@@ -1,5 +1,8 @@
-//! `quorate-await: enforced` on a write: the answer waits until every enforcement point and node enforces the write, and
-//! reports that. The protocol has no field for this.
+//! `quorate-await` on a write: the answer waits until every enforcement point and node enforces the write. The protocols have
+//! no field for this.
+//!
+//! If the deadline comes first, `required` fails the call, and `enforced` says so only in the metadata of a successful answer,
+//! which some clients drop.
 
 use http::{HeaderMap, HeaderValue};
 use quorate_consistency::Zookie;
@@ -8,11 +11,9 @@ use quorate_service::{Call, Services};
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Response, Status};
 
-use crate::to_status;
+use crate::{openfga, to_status};
 
-/// The condition that an answer waits for. The only one is `enforced`.
 const AWAIT: &str = "quorate-await";
-const ENFORCED: &str = "enforced";
 /// In the answer: `true`, or `false` if the deadline passed first.
 const IS_ENFORCED: &str = "quorate-enforced";
 /// In the answer: the number of missing points, and the names of some, separated by commas.
@@ -21,69 +22,127 @@ const MISSING: &str = "quorate-missing-points";
 const UNAWAITED: &str = "quorate-unawaited-points";
 /// The ids of the missing nodes, separated by commas.
 const MISSING_NODES: &str = "quorate-missing-nodes";
-/// The maximum number of names in the answer.
+/// The maximum number of names in a successful answer.
 const MAX_POINT_NAMES: usize = 100;
+/// The same in an error, which repeats them in its message and details. Clients accept about 8 KiB of metadata.
+const MAX_POINT_NAMES_IN_ERROR: usize = 10;
 
-/// Whether an answer is to wait for the enforcement points.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct AwaitEnforcement(bool);
+/// Whether an answer waits for the enforcement points and nodes. Later variants are stricter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum AwaitEnforcement {
+    No,
+    /// It waits, and reports the result in its metadata.
+    Enforced,
+    /// It waits, and is an error unless the write is enforced.
+    Required,
+}
 
-/// Reads whether `metadata` asks to wait.
+/// Reads whether `metadata` asks to wait. An interceptor and a call may both add a value; the stricter one counts.
 pub(crate) fn awaits(metadata: &MetadataMap) -> Result<AwaitEnforcement, Status> {
-    match metadata.get(AWAIT) {
-        None => Ok(AwaitEnforcement(false)),
-        Some(value) if value.as_bytes() == ENFORCED.as_bytes() => Ok(AwaitEnforcement(true)),
-        Some(_) => {
-            const MESSAGE: &str = "quorate-await has one value: enforced";
-            Err(to_status(Error::new(ErrorCode::InvalidArgument, MESSAGE)))
-        }
-    }
+    const MESSAGE: &str = "quorate-await must be required or enforced";
+    metadata.get_all(AWAIT).iter().try_fold(AwaitEnforcement::No, |strictest, value| match value.as_bytes() {
+        b"enforced" => Ok(strictest.max(AwaitEnforcement::Enforced)),
+        b"required" => Ok(AwaitEnforcement::Required),
+        _ => Err(to_status(Error::new(ErrorCode::InvalidArgument, MESSAGE))),
+    })
+}
+
+/// Adds the zookie of a write to an answer whose message has no field for it.
+pub(crate) fn add_zookie(metadata: &mut MetadataMap, zookie: Zookie) {
+    metadata.insert("quorate-zookie", zookie.encode().parse().expect("a zookie is plain text"));
 }
 
 impl AwaitEnforcement {
     /// Marks the headers of the answer to a write on which no decision depends.
     pub(crate) fn answer_at_once(self, headers: &mut HeaderMap) {
-        if self.0 {
+        if self != Self::No {
             headers.insert(IS_ENFORCED, HeaderValue::from_static("true"));
         }
     }
 
-    /// Answers a write that took effect at `zookie`, once all points enforce it, or else with the points that do not.
+    /// Answers a write that took effect at `zookie`, once all points and nodes enforce it, or else with those that do not.
     pub(crate) async fn answer<T>(
         self,
         services: &Services,
         call: Call,
         zookie: Zookie,
+        response: Response<T>,
+    ) -> Result<Response<T>, Status> {
+        self.answer_with(services, call, zookie, response, to_status).await
+    }
+
+    /// The same in OpenFGA's protocol.
+    pub(crate) async fn answer_in_openfga<T>(
+        self,
+        services: &Services,
+        call: Call,
+        zookie: Zookie,
+        response: Response<T>,
+    ) -> Result<Response<T>, Status> {
+        self.answer_with(services, call, zookie, response, openfga::from_error).await
+    }
+
+    async fn answer_with<T>(
+        self,
+        services: &Services,
+        call: Call,
+        zookie: Zookie,
         mut response: Response<T>,
-    ) -> Response<T> {
-        if !self.0 {
-            return response;
+        to_status: fn(Error) -> Status,
+    ) -> Result<Response<T>, Status> {
+        if self == Self::No {
+            return Ok(response);
         }
         // Even if the wait fails, the write took effect.
         let enforcement = services.enforcement.enforced(call, zookie).await.unwrap_or_default();
+        let fails = self == Self::Required && !enforcement.enforced;
+        let max_names = if fails { MAX_POINT_NAMES_IN_ERROR } else { MAX_POINT_NAMES };
+        let points = named(&enforcement.missing, max_names);
+        let unawaited = named(&enforcement.unawaited, max_names);
+        let nodes: Vec<String> = enforcement.missing_nodes.iter().map(ToString::to_string).collect();
+        let nodes = Some(nodes.join(",")).filter(|nodes| !nodes.is_empty());
         let metadata = response.metadata_mut();
-        let word = if enforcement.enforced { "true" } else { "false" };
-        metadata.insert(IS_ENFORCED, MetadataValue::from_static(word));
-        for (name, points) in [(MISSING, &enforcement.missing), (UNAWAITED, &enforcement.unawaited)] {
-            if let Some(named) = named(points) {
-                metadata.insert(name, named);
+        metadata.insert(IS_ENFORCED, MetadataValue::from_static(if enforcement.enforced { "true" } else { "false" }));
+        for (name, text) in [(MISSING, &points), (UNAWAITED, &unawaited), (MISSING_NODES, &nodes)] {
+            if let Some(value) = text.as_ref().and_then(|text| text.parse().ok()) {
+                metadata.insert(name, value);
             }
         }
-        let nodes: Vec<String> = enforcement.missing_nodes.iter().map(ToString::to_string).collect();
-        if let Some(nodes) = nodes.join(",").parse().ok().filter(|_| !nodes.is_empty()) {
-            metadata.insert(MISSING_NODES, nodes);
+        if !fails {
+            return Ok(response);
         }
-        response
+        // OpenFGA's errors have no details, so the error keeps all metadata of the answer.
+        add_zookie(metadata, zookie);
+        let mut status = to_status(not_enforced(zookie, nodes, points));
+        let headers: &mut HeaderMap = status.metadata_mut().as_mut();
+        headers.extend(std::mem::take(metadata).into_headers());
+        Err(status)
     }
 }
 
+/// The error of a write that is stored, while these `nodes` and `points` may still answer without it.
+fn not_enforced(zookie: Zookie, nodes: Option<String>, points: Option<String>) -> Error {
+    let zookie = zookie.encode();
+    let who = match (&nodes, &points) {
+        (Some(nodes), Some(points)) => format!("missing nodes: {nodes}; missing edges: {points}"),
+        (Some(nodes), None) => format!("missing nodes: {nodes}"),
+        (None, Some(points)) => format!("missing edges: {points}"),
+        (None, None) => "it is unknown which nodes or edges are missing".to_owned(),
+    };
+    let message = format!(
+        "the write is stored, but the deadline came before it was enforced everywhere ({who}); keep waiting with \
+         WaitEnforced or `quorate edge wait {zookie}`"
+    );
+    let mut error = Error::new(ErrorCode::NotEnforced, message).with("zookie", zookie);
+    error.details.extend(nodes.map(|nodes| ("missing_nodes", nodes)));
+    error.details.extend(points.map(|points| ("missing_points", points)));
+    error
+}
+
 /// The number of points, and the names of some; `None` if there are none.
-fn named(points: &[PointName]) -> Option<MetadataValue<tonic::metadata::Ascii>> {
-    if points.is_empty() {
-        return None;
-    }
-    let names: Vec<&str> = points.iter().take(MAX_POINT_NAMES).map(|name| name.as_str()).collect();
-    format!("{}: {}", points.len(), names.join(",")).parse().ok()
+fn named(points: &[PointName], max_names: usize) -> Option<String> {
+    let names: Vec<&str> = points.iter().take(max_names).map(|name| name.as_str()).collect();
+    (!points.is_empty()).then(|| format!("{}: {}", points.len(), names.join(",")))
 }
 
 #[cfg(test)]
@@ -92,36 +151,58 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn an_answer_says_whether_it_is_enforced_only_where_that_was_asked() {
-        let (_, services) = TestNode::start();
-        let written = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
-        for (value, expected) in [(None, Ok(None)), (Some("enforced"), Ok(Some("true"))), (Some("true"), Err(()))] {
+    #[test]
+    fn the_strictest_value_counts_and_an_unknown_one_is_refused() {
+        let cases: [(&[&str], _); 7] = [
+            (&[], Some(AwaitEnforcement::No)),
+            (&["enforced"], Some(AwaitEnforcement::Enforced)),
+            (&["required"], Some(AwaitEnforcement::Required)),
+            (&["enforced", "required"], Some(AwaitEnforcement::Required)),
+            (&["required", "enforced"], Some(AwaitEnforcement::Required)),
+            (&["required", "true"], None),
+            (&[""], None),
+        ];
+        for (values, expected) in cases {
             let mut metadata = MetadataMap::new();
-            if let Some(value) = value {
-                metadata.insert(AWAIT, value.parse().expect("plain text"));
+            for value in values {
+                metadata.append(AWAIT, value.parse().expect("plain text"));
             }
-            let found = match awaits(&metadata) {
-                Ok(awaits) => {
-                    let answer = awaits.answer(&services, call(), written.zookie, Response::new(())).await;
-                    Ok(answer.metadata().get(IS_ENFORCED).map(|value| value.to_str().expect("text").to_owned()))
-                }
-                Err(_) => Err(()),
-            };
-            assert_eq!(found, expected.map(|value| value.map(str::to_owned)), "{value:?}");
+            assert_eq!(awaits(&metadata).ok(), expected, "{values:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_wait_that_fails_is_an_error_only_if_it_was_required() {
+        let (_, services) = TestNode::start();
+        let written = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid").zookie;
+        // No wait for a write to another store can succeed.
+        let foreign = Zookie { store: quorate_core::model::StoreId::new(9), ..written };
+        for (awaits, zookie, expected) in [
+            (AwaitEnforcement::No, written, Ok(None)),
+            (AwaitEnforcement::Enforced, written, Ok(Some("true"))),
+            (AwaitEnforcement::Required, written, Ok(Some("true"))),
+            (AwaitEnforcement::Enforced, foreign, Ok(Some("false"))),
+            (AwaitEnforcement::Required, foreign, Err(Some("false"))),
+        ] {
+            let answer = awaits.answer(&services, call(), zookie, Response::new(())).await;
+            let found = answer.as_ref().map(Response::metadata).map_err(Status::metadata);
+            assert_eq!(found.map(said).map_err(said), expected, "{awaits:?}");
+        }
+    }
+
+    fn said(metadata: &MetadataMap) -> Option<&str> {
+        metadata.get(IS_ENFORCED).map(|value| value.to_str().expect("text"))
     }
 
     #[test]
     fn some_of_the_points_are_named() {
         let of = |count: usize| {
             let name = |at| PointName::new(&format!("gate-{at}")).expect("valid");
-            named(&(0..count).map(name).collect::<Vec<_>>())
+            named(&(0..count).map(name).collect::<Vec<_>>(), MAX_POINT_NAMES)
         };
         assert_eq!(of(0), None);
         assert_eq!(of(2).expect("two"), "2: gate-0,gate-1");
         let many = of(2000).expect("many");
-        let many = many.to_str().expect("text");
         assert!(many.starts_with("2000: gate-0,") && many.ends_with("gate-99"), "{many}");
     }
 }

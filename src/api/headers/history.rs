@@ -62,7 +62,7 @@ fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a [u
 
 /// Reads the past that a request is about.
 pub(crate) fn past(headers: &HeaderMap) -> Result<Past, Error> {
-    const FORM: &str = "write a time since 1970 in the format of RFC 3339, such as 2026-12-01T10:00:00Z";
+    const FORM: &str = "expected an RFC 3339 time, not before 1970, such as 2026-12-01T10:00:00Z";
     let time = |text: &[u8]| {
         let time: jiff::Timestamp = std::str::from_utf8(text).ok()?.parse().ok()?;
         u64::try_from(time.as_millisecond()).ok().map(TimestampMs)
@@ -80,6 +80,23 @@ pub(crate) fn past(headers: &HeaderMap) -> Result<Past, Error> {
 pub(crate) fn parse_operation(text: &str) -> Result<u64, Error> {
     let number = u64::from_str_radix(text, 16).ok().filter(|number| *number > 0);
     number.ok_or_else(|| invalid(&OPERATION, "write up to 16 hexadecimal digits, not all of them 0"))
+}
+
+/// Gives a call an operation of its own unless it names one, so that one undo covers all of its writes.
+pub(crate) fn ensure_operation(headers: &mut HeaderMap) {
+    let operation = || format!("{:016x}", rand::random::<u64>().max(1)).parse().expect("hexadecimal digits");
+    headers.entry(&OPERATION).or_insert_with(operation);
+}
+
+/// Adds to the error of an import that has written something how to undo that.
+pub(crate) fn with_undo(mut error: Error, headers: &HeaderMap) -> Error {
+    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+    let before = error.details.iter().find(|(name, _)| *name == "zookie_before").map(|(_, before)| before);
+    let (Some(before), Some(operation)) = (before, text(OPERATION.as_str())) else { return error };
+    let store = text("quorate-store").map(|store| format!(" --store {store}")).unwrap_or_default();
+    let undo = format!("quorate relationship undo --operation {operation} --since {before}{store}");
+    error.message = format!("{}; to undo the import, run `{undo}`", error.message);
+    error.with("operation", operation)
 }
 
 /// Reads the author of a write that is made with `key`.

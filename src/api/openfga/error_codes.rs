@@ -190,7 +190,7 @@ fn number_of_error(code: ErrorCode) -> ErrorNumber {
         ErrorCode::SchemaNotFound => Input::LatestAuthorizationModelNotFound.into(),
         ErrorCode::UnknownSchemaVersion => Input::AuthorizationModelNotFound.into(),
         // The same number as for a cancelled request: the client must not retry this automatically.
-        ErrorCode::OutcomeUnknown => Input::Cancelled.into(),
+        ErrorCode::OutcomeUnknown | ErrorCode::NotEnforced => Input::Cancelled.into(),
         ErrorCode::Conflict | ErrorCode::MembersBusy | ErrorCode::AnotherLeads => ErrorNumber::CONFLICT,
         ErrorCode::Unauthenticated => AuthErrorCode::BearerTokenMissing.into(),
         ErrorCode::PermissionDenied => AuthErrorCode::Unauthenticated.into(),

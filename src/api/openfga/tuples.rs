@@ -57,8 +57,8 @@ pub(super) async fn write(
     let written = services.openfga.write(call, write).await;
     let (written, model) = written.map_err(|problem| RequestKind::Write.refuse(problem))?;
     let response = with_state(headers::answer(WriteResponse {}, written.replayed), written.zookie);
-    let response = awaits.answer(services, call, written.zookie, response).await;
-    Ok(if let Some(model) = model { with_model(response, model) } else { response })
+    let response = if let Some(model) = model { with_model(response, model) } else { response };
+    awaits.answer_in_openfga(services, call, written.zookie, response).await
 }
 
 /// For tuples that come from another system: when each tuple in `writes` was written there, in milliseconds since 1970,

@@ -32,7 +32,7 @@ fn nonsense(name: &str) -> Option<(&'static str, &'static str)> {
         "consistency" => ("banana", "quorate-consistency must be"),
         "zookie" => ("banana", "quorate-zookie:"),
         "max-staleness" | "max-lag" | "local-only" => ("banana", "the limit of staleness is invalid"),
-        "await" => ("banana", "quorate-await has one value"),
+        "await" => ("banana", "quorate-await must be"),
         "idempotency-key" => ("", "quorate-idempotency-key:"),
         "write-times" => ("banana", "quorate-write-times:"),
         "schema-version" => ("banana", "version"),

@@ -13,6 +13,9 @@ use tonic_types::StatusExt as _;
 
 use super::older_nodes;
 
+/// What messages call a node whose endpoint is not known.
+const UNKNOWN_ENDPOINT: &str = "the node";
+
 /// Whether a call changes anything. This decides what a missing answer means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallKind {
@@ -171,7 +174,7 @@ impl CallError {
 
     /// An error in the middle of a stream of answers.
     pub fn in_stream(status: Status) -> Self {
-        Self::new(CallKind::Read, "the node", status)
+        Self::new(CallKind::Read, UNKNOWN_ENDPOINT, status)
     }
 
     /// The server's reason without its prefix, such as `UNKNOWN_DEFINITION`.
@@ -188,6 +191,11 @@ impl CallError {
     /// The message of the status, for people.
     pub fn message(&self) -> &str {
         self.status.message()
+    }
+
+    /// The endpoint that was called; `None` for an error in a stream.
+    pub fn endpoint(&self) -> Option<&str> {
+        Some(&*self.endpoint).filter(|endpoint| *endpoint != UNKNOWN_ENDPOINT)
     }
 
     /// The name of the status code, such as `PERMISSION_DENIED`.
@@ -244,6 +252,11 @@ impl CallError {
             Delivery::Answered if self.wrong_server().is_some() => Fault::WrongServer,
             Delivery::Answered => Fault::Refusal,
         }
+    }
+
+    /// Whether the write is stored, but was not enforced everywhere before the deadline.
+    pub fn is_not_enforced(&self) -> bool {
+        self.reason().as_deref() == Some("NOT_ENFORCED")
     }
 
     /// Whether the requested thing does not exist, such as a schema before the first one is written.

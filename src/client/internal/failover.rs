@@ -278,6 +278,10 @@ impl Failover {
         if !error.is_answer() {
             node.is_responsive.store(false, Ordering::Relaxed);
         }
+        // This settles what earlier attempts left open.
+        if error.is_not_enforced() {
+            return ControlFlow::Break(Err(error));
+        }
         if !error.another_may_answer() {
             // A refusal by one node does not undo what another one may have done.
             return ControlFlow::Break(Err(call.unknown.take().unwrap_or(error).after_attempts(call.may_have_effect)));

@@ -99,6 +99,8 @@ pub enum ErrorCode {
     DeadlineExceeded,
     /// A write was proposed, and whether it took effect is not known.
     OutcomeUnknown,
+    /// The write is stored, but a node or an edge may still answer without it, and the client required otherwise.
+    NotEnforced,
     /// A bound on concurrency or queue length was reached. Nothing was done.
     ResourceExhausted,
     /// Requests arrived faster than the allowed rate. Nothing was done.
@@ -144,6 +146,9 @@ pub enum Effect {
 impl Effect {
     /// The name of the detail of an error that holds its effect.
     pub const DETAIL: &'static str = "effect";
+    /// The value of that detail for [`ErrorCode::NotEnforced`]: the whole write took effect. It has no variant, since programs
+    /// match this enum exhaustively. They read it as [`Effect::Unknown`], and repeating the write is the right response.
+    pub const STORED: &'static str = "stored";
 
     /// The value of that detail.
     #[must_use]

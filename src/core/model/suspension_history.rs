@@ -238,11 +238,11 @@ impl SuspensionHistory {
         self.covering(store).any(|of_scope| of_scope.journal.last().is_some_and(|(last, _)| *last > at))
     }
 
-    /// Whether the entry at `at` began or ended a suspension of `scope`.
+    /// The last entry up to `through` that began or ended a suspension of `scope`.
     #[must_use]
-    pub fn was_changed_at(&self, scope: SuspensionScope, at: Revision) -> bool {
-        let next = self.by_scope.get(&scope).and_then(|of_scope| of_scope.journal.range((at, None)..).next());
-        next.is_some_and(|(next, _)| *next == at)
+    pub fn last_change(&self, scope: SuspensionScope, through: Revision) -> Option<Revision> {
+        let next = Revision::new(through.index().saturating_add(1));
+        self.by_scope.get(&scope)?.journal.range(..(next, None)).next_back().map(|(at, _)| *at)
     }
 
     /// What the entries in `(after, through]` changed in `store`, in their order.
@@ -393,8 +393,9 @@ mod tests {
     #[test]
     fn what_is_removed_leaves_no_trace() {
         let mut history = history();
-        assert!(history.was_changed_at(SuspensionScope::AllStores, Revision::new(9)));
-        assert!(!history.was_changed_at(SuspensionScope::AllStores, Revision::new(7)));
+        let last_change = |through| history.last_change(SuspensionScope::AllStores, Revision::new(through));
+        assert_eq!([last_change(9), last_change(10)], [Some(Revision::new(9)); 2]);
+        assert!(last_change(7) < Some(Revision::new(7)));
         assert_eq!((history.count_in_force(), history.count_ended()), (1, 2));
         assert_eq!(history.first_ended().as_deref(), Some(&all()[0]));
         all().iter().for_each(|suspension| history.remove(suspension));

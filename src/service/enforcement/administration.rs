@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join};
@@ -106,16 +107,28 @@ impl EnforcementService {
                 }
                 return Ok(Enforcement { enforced: false, ..points.enforced(store, at, begun).await });
             }
-            let history = views.suspensions();
-            let [in_all, _] = SuspensionScope::covering(store).map(|scope| history.was_changed_at(scope, at));
             // The zookie of a change in all stores is one of the default store.
-            let store = Some(store).filter(|store| !in_all || *store != StoreId::DEFAULT);
+            let in_all =
+                views.suspensions().last_change(SuspensionScope::AllStores, at).filter(|_| store == StoreId::DEFAULT);
+            let store = Some(store).filter(|_| in_all != Some(at));
             // The time limit of requests is shorter than the wait for a silent node, and a client that sets none would wait.
             let deadline = match call.stream_deadline {
                 Some(_) => call.deadline,
                 None => call.deadline + EnforcementPoints::max_node_wait(views.ceiling()).min(MAX_EXTRA_WAIT),
             };
             let mut enforcement = points.enforced_with_nodes(store, at, views.ceiling(), deadline).await;
+            // A repeated call about all stores may have changed nothing, while the first one has not arrived.
+            let seen = &self.enforced_in_all_stores;
+            if let Some(earlier) = in_all.filter(|it| *it < at && it.index() > seen.load(Ordering::Relaxed))
+                && enforcement.enforced
+            {
+                let of_earlier = points.enforced_with_nodes(None, earlier, views.ceiling(), deadline).await;
+                if of_earlier.enforced {
+                    seen.fetch_max(earlier.index(), Ordering::Relaxed);
+                } else {
+                    enforcement = of_earlier;
+                }
+            }
             enforcement.enforced = enforcement.enforced && points.outlast_earlier_leases(LEASE, deadline).await;
             // A silent node may answer under its read lease for longer than its ceiling.
             if enforcement.enforced

@@ -12,6 +12,7 @@ mod session;
 mod tests;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 pub use administration::{PointList, PointStatus};
 pub use feed::PointStream;
@@ -23,10 +24,12 @@ use crate::backend::Backend;
 /// Feeds enforcement points, administers them, and waits for them after a write.
 pub struct EnforcementService {
     backend: Arc<Backend>,
+    /// The index of the last change of suspensions in all stores that this node has seen enforced.
+    enforced_in_all_stores: AtomicU64,
 }
 
 impl EnforcementService {
     pub(crate) fn new(backend: &Arc<Backend>) -> Self {
-        Self { backend: Arc::clone(backend) }
+        Self { backend: Arc::clone(backend), enforced_in_all_stores: AtomicU64::new(0) }
     }
 }

@@ -13,7 +13,8 @@ use foldhash::HashSet;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
-use quorate_core::model::{Effect, Error, ErrorCode, Tuple, TupleKey, TupleUpdate, UpdateKind, limits};
+use quorate_consistency::Zookie;
+use quorate_core::model::{Effect, Error, ErrorCode, Revision, Tuple, TupleKey, TupleUpdate, UpdateKind, limits};
 use quorate_runtime::clock::monotonic;
 use tokio::time::timeout;
 
@@ -24,6 +25,15 @@ use crate::backend::is_lack_of_space;
 
 /// An import ends if its client sends nothing for this long.
 const SENDER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The result of an import.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ImportAnswer {
+    /// The number of tuples.
+    pub count: u64,
+    /// The state that has all of them.
+    pub zookie: Zookie,
+}
 
 /// Tuples that wait to become one entry.
 #[derive(Default)]
@@ -58,17 +68,19 @@ struct ImportProgress {
     skipped: Option<Error>,
     /// The tuples that were stored after that.
     loaded_later: u64,
+    /// The first and the last entry that was stored.
+    written: Option<(Zookie, Zookie)>,
 }
 
 impl TupleService {
-    /// Creates the tuples of `batches`, and returns how many there were.
+    /// Creates the tuples of `batches`.
     ///
     /// The deadline of `call` is for the whole import; one entry has at most the time of one request.
     pub fn import_tuples<'a>(
         &'a self,
         call: Call,
         batches: impl Stream<Item = Result<Vec<Tuple>, Error>> + Send + 'a,
-    ) -> BoxFuture<'a, Result<u64, Error>> {
+    ) -> BoxFuture<'a, Result<ImportAnswer, Error>> {
         self.import_tuples_boxed(call, batches.boxed())
     }
 
@@ -76,7 +88,7 @@ impl TupleService {
         &'a self,
         call: Call,
         batches: BoxStream<'a, Result<Vec<Tuple>, Error>>,
-    ) -> BoxFuture<'a, Result<u64, Error>> {
+    ) -> BoxFuture<'a, Result<ImportAnswer, Error>> {
         Box::pin(async move {
             const BUSY: &str = "nothing was imported: this node has too many imports in progress; try again later";
             let _permit = self
@@ -85,10 +97,14 @@ impl TupleService {
                 .map_err(|_| Error::new(ErrorCode::ResourceExhausted, BUSY).with_effect(Effect::None))?;
             let mut progress = ImportProgress::default();
             let ended = self.import_all(call, batches, &mut progress).await;
-            match ended.err().or(progress.skipped.take()) {
-                Some(error) => Err(partial_import_error(error, &progress)),
-                None => Ok(progress.loaded),
+            if let Some(error) = ended.err().or(progress.skipped.take()) {
+                return Err(partial_import_error(error, &progress));
             }
+            let zookie = match progress.written {
+                Some((_, last)) => last,
+                None => self.write_tuples(self.step_of_import(call), WriteTuples::default()).await?.zookie,
+            };
+            Ok(ImportAnswer { count: progress.loaded, zookie })
         })
     }
 
@@ -125,15 +141,21 @@ impl TupleService {
         if count == 0 {
             return Ok(());
         }
-        let deadline = call.deadline.min(monotonic() + self.backend.limits.request_timeout);
         let request = WriteTuples { updates: pending.updates, ..WriteTuples::default() };
-        match self.propose_write(Call { deadline, ..call }, request).await {
-            Ok(_) if progress.skipped.is_some() => progress.loaded_later += count,
-            Ok(_) => progress.loaded += count,
+        match self.propose_write(self.step_of_import(call), request).await {
+            Ok(receipt) => {
+                *if progress.skipped.is_some() { &mut progress.loaded_later } else { &mut progress.loaded } += count;
+                progress.written = Some((progress.written.map_or(receipt.zookie, |(first, _)| first), receipt.zookie));
+            }
             Err(error) if is_lack_of_space(&error) => _ = progress.skipped.get_or_insert(error),
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+
+    /// The call for one step of an import, which has at most the time of one request.
+    fn step_of_import(&self, call: Call) -> Call {
+        Call { deadline: call.deadline.min(monotonic() + self.backend.limits.request_timeout), ..call }
     }
 }
 
@@ -155,12 +177,13 @@ fn partial_import_error(mut error: Error, progress: &ImportProgress) -> Error {
         ),
         _ => "continue after them".to_owned(),
     };
-    if loaded + loaded_later > 0 {
+    if let Some((first, last)) = progress.written {
         // What is said of the refused entry is not true of the whole import.
         let claims = ["nothing was written: ", "nothing was changed: "];
         let why = claims.iter().find_map(|claim| error.message.strip_prefix(claim)).unwrap_or(&error.message);
         error.message = format!("{why}; the first {loaded} relationships of the stream were imported: {advice}");
-        error = error.with_effect(Effect::Partial);
+        let before = Zookie { revision: Revision::new(first.revision.index().saturating_sub(1)), ..first };
+        error = error.with_effect(Effect::Partial).with("zookie", last.encode()).with("zookie_before", before.encode());
     }
-    error.with("relationships_loaded", loaded)
+    error.with("relationships_loaded", loaded).with("relationships_written", loaded + loaded_later)
 }

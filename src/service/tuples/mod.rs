@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 pub use delete::{DeleteAnswer, DeleteTuples};
 pub use export::{ExportPage, ExportStream, ExportTuples};
+pub use import::ImportAnswer;
 use quorate_core::model::limits;
 pub(super) use read::scope;
 pub use read::{ReadTuples, TupleStream, TupleWithCursor};

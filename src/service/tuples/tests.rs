@@ -302,8 +302,8 @@ fn numbered(numbers: std::ops::Range<usize>) -> Vec<Tuple> {
 async fn an_import_of_one_entry_is_all_or_nothing() {
     let (_, services) = with_schema().await;
     let import = |stream| services.tuples.import_tuples(call(), batches(stream));
-    assert_eq!(import(vec![]).await, Ok(0));
-    assert_eq!(import(vec![numbered(0..3), vec![], numbered(3..10)]).await, Ok(10));
+    assert_eq!(import(vec![]).await.map(|it| it.count), Ok(0));
+    assert_eq!(import(vec![numbered(0..3), vec![], numbered(3..10)]).await.map(|it| it.count), Ok(10));
     let refused = [
         (vec![numbered(10..12), numbered(9..10)], ErrorCode::AlreadyExists),
         (vec![numbered(10..12), numbered(11..13)], ErrorCode::AlreadyExists),
@@ -326,7 +326,8 @@ async fn a_long_import_says_how_far_it_came() {
     let (node, services) = with_schema().await;
     let all = limits::IMPORT_ENTRY_TUPLES + 5;
     let before = node.applied();
-    assert_eq!(services.tuples.import_tuples(call(), batches(vec![numbered(0..all)])).await, Ok(all as u64));
+    let imported = services.tuples.import_tuples(call(), batches(vec![numbered(0..all)])).await.expect("valid");
+    assert_eq!((imported.count, imported.zookie.revision), (all as u64, node.applied()));
     assert_eq!(node.applied().index(), before.index() + 2, "two entries");
     let clash = vec![numbered(all..2 * all), numbered(0..1)];
     let error = services.tuples.import_tuples(call(), batches(clash)).await.expect_err("exists");
@@ -337,7 +338,7 @@ async fn a_long_import_says_how_far_it_came() {
         .tuples
         .import_tuples(call(), batches(vec![numbered(all + limits::IMPORT_ENTRY_TUPLES..2 * all)]))
         .await;
-    assert_eq!(rest, Ok(5), "it goes on where it stopped");
+    assert_eq!(rest.map(|it| it.count), Ok(5), "it goes on where it stopped");
 }
 
 #[tokio::test]
