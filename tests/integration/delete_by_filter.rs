@@ -11,10 +11,14 @@ use crate::harness::{Cluster, KEY, Ran, binary, fully, run_at, run_command, touc
 const FILTER: [&str; 6] = ["relationship", "delete", "--resource-type", "document", "--resource-id", "plan"];
 
 /// The command on a terminal where somebody types `answer`.
-async fn answered(cluster: &Cluster, answer: &str) -> Ran {
+async fn answered(cluster: &Cluster, answer: &str, flags: &[&str]) -> Ran {
     let terminal = openpty(None, None).expect("the system has pseudo-terminals");
     let mut command = binary();
-    command.args(FILTER).args(["--endpoint", &cluster.nodes[0].client_address, "--key", KEY]).stdin(terminal.slave);
+    command
+        .args(FILTER)
+        .args(flags)
+        .args(["--endpoint", &cluster.nodes[0].client_address, "--key", KEY])
+        .stdin(terminal.slave);
     File::from(terminal.master.try_clone().expect("a descriptor can be doubled"))
         .write_all(format!("{answer}\n").as_bytes())
         .expect("a terminal takes keys");
@@ -37,10 +41,11 @@ async fn what_matches_is_counted_asked_about_and_deleted() {
     let unasked = run_at(&cluster, 0, &FILTER).await;
     assert_eq!(unasked.code, Some(2), "{unasked:?}");
     assert!(unasked.err.contains("3 relationships match") && unasked.err.contains("--yes"), "{unasked:?}");
-    let declined = answered(&cluster, "n").await;
+    let declined = answered(&cluster, "n", &[]).await;
     assert!(declined.code == Some(0) && declined.out.contains("nothing was deleted"), "{declined:?}");
+    assert_eq!(answered(&cluster, "n", &["--await-enforced"]).await.code, Some(1), "no revocation is enforced");
     assert_eq!(left().await, 4);
-    let agreed = answered(&cluster, "y").await;
+    let agreed = answered(&cluster, "y", &[]).await;
     assert!(agreed.code == Some(0) && agreed.out.starts_with("3 relationships deleted\n"), "{agreed:?}");
     assert_eq!(left().await, 1);
     assert!(client.check("document:other#view@user:a", fully()).await.expect("an answer").allowed);

@@ -22,6 +22,7 @@ mod silent_nodes;
 mod suspensions;
 mod tls;
 mod tokens;
+mod unenforced;
 
 use std::fs;
 use std::path::Path;

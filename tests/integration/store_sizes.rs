@@ -1,6 +1,14 @@
 //! The size of a store, also of one from before sizes were counted; and its limit.
 
-use crate::harness::{Cluster, SETTLE_LIMIT, Settings, delete, eventually, metric, run_at, touch};
+use tonic_types::StatusExt as _;
+
+use crate::harness::wire::authzed::{ImportBulkRelationshipsRequest, ZedToken};
+use crate::harness::{
+    Cluster, SETTLE_LIMIT, Settings, delete, eventually, exactly, filter, fully, metric, relationship, run_at, touch,
+};
+
+/// The number of relationships in one transaction of a bulk import.
+const ENTRY_TUPLES: usize = 20_000;
 
 fn viewer(user: &str) -> String {
     format!("document:plan#viewer@user:{user}")
@@ -38,4 +46,50 @@ async fn an_older_store_is_counted_and_past_its_limit_takes_only_what_takes_acce
     assert_eq!(shown.to_string(), "5");
     assert_eq!(run_at(&cluster, 0, &["store", "limit", "default", "--none"]).await.code, Some(0));
     client.write([touch(&viewer("kim"))]).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_import_that_stops_at_the_limit_says_how_much_it_wrote_and_how_to_undo_that() {
+    let cluster = Cluster::form(1).await;
+    let client = cluster.client(0);
+    client.write([touch(&viewer("ann"))]).await.unwrap();
+    assert_eq!(run_at(&cluster, 0, &["store", "limit", "default", "1"]).await.code, Some(0));
+    let stored = async || client.read(filter("document"), fully()).await.unwrap().0.len();
+    let undo = async |command: &str| {
+        let words: Vec<&str> = command.split(' ').skip(1).chain(["--yes"]).collect();
+        let undone = run_at(&cluster, 0, &words).await;
+        assert_eq!((undone.code, stored().await), (Some(0), 1), "{undone:?}");
+    };
+    // Only the last batch or entry can take access away, so only that one is written.
+    let lines =
+        |grants: usize| (0..grants).map(|n| viewer(&n.to_string())).chain(["document:a#banned@user:eve".to_owned()]);
+
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("grants.txt");
+    std::fs::write(&file, lines(1500).collect::<Vec<_>>().join("\n")).unwrap();
+    let ran = run_at(&cluster, 0, &["relationship", "import", file.to_str().unwrap(), "--json"]).await;
+    let error: serde_json::Value = serde_json::from_str(ran.err.lines().last().unwrap()).expect("JSON");
+    let error = &error["error"];
+    assert_eq!((ran.code, error["relationships"].as_u64(), stored().await), (Some(1), Some(501), 502), "{ran:?}");
+    assert!(!ran.err.contains("nothing was written") && ran.err.contains("501 relationships were written"), "{ran:?}");
+    undo(error["undo"].as_str().expect("a command")).await;
+
+    let import = async |lines: Vec<String>| {
+        let request =
+            ImportBulkRelationshipsRequest { relationships: lines.iter().map(|it| relationship(it)).collect() };
+        client.permissions.clone().import_bulk_relationships(tokio_stream::iter([request])).await
+    };
+    let refused = import(lines(ENTRY_TUPLES + 2).collect()).await.unwrap_err();
+    let details = refused.get_details_error_info().expect("details").metadata;
+    assert_eq!((&*details["relationships_loaded"], &*details["relationships_written"]), ("0", "3"), "{refused:?}");
+    assert!(!refused.message().contains("nothing was written"), "{refused:?}");
+    undo(refused.message().rsplit('`').nth(1).expect("a command")).await;
+
+    // An import that succeeds has a zookie, also an empty one.
+    assert_eq!(run_at(&cluster, 0, &["store", "limit", "default", "--none"]).await.code, Some(0));
+    for lines in [vec![viewer("bob")], Vec::new()] {
+        let answer = import(lines).await.unwrap();
+        let token = answer.metadata().get("quorate-zookie").expect("a zookie").to_str().unwrap().to_owned();
+        assert!(client.check("document:plan#view@user:bob", exactly(&ZedToken { token })).await.unwrap().allowed);
+    }
 }

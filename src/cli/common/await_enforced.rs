@@ -42,7 +42,7 @@ pub async fn run(connection: &ConnectionArgs, args: WaitArgs) -> Result<Exit, Fa
     } else if found.enforced {
         print_line(enforced(&found))?;
     }
-    exit_status(&found, &args.zookie)
+    exit_status(&found, connection, &args.zookie)
 }
 
 /// The message after every point has applied the write.
@@ -72,8 +72,23 @@ impl AwaitArgs {
 
     /// Prints the result of a write, as `text` or as `document`, and, with the flag, the result of waiting for the
     /// enforcement points. If the server did not wait, asks it to wait now.
+    ///
+    /// A command that found nothing to change ends here too, with the zookie of the state that it found: an earlier run may have
+    /// made the change without seeing it arrive.
     pub async fn done(
         self,
+        connection: &ConnectionArgs,
+        zookie: &str,
+        document: Value,
+        text: impl Display,
+    ) -> Result<Exit, Failure> {
+        self.all_done(&[], connection, zookie, document, text).await
+    }
+
+    /// Like [`Self::done`], after `earlier` writes to other stores, each with its connection and zookie.
+    pub async fn all_done(
+        self,
+        earlier: &[(ConnectionArgs, String)],
         connection: &ConnectionArgs,
         zookie: &str,
         mut document: Value,
@@ -83,30 +98,56 @@ impl AwaitArgs {
             // Print this first: a user who interrupts the remaining wait needs the zookie.
             print_line(text)?;
         }
-        let said = connection.write_answer_metadata().as_ref().and_then(found);
-        let found = match said {
-            None if self.await_enforced => match wait(connection, zookie).await {
-                Ok(found) => Some(found),
-                Err(failure) => {
-                    // The write took effect, so this is no failure of the whole command.
-                    note(format_args!("the wait failed: {}", failure.message()));
-                    Some(WaitEnforcedResponse::default())
-                }
-            },
-            said => said,
-        };
+        let mut result = None::<WaitEnforcedResponse>;
+        let mut exit = Ok(Exit::Done);
+        let earlier = earlier.iter().map(|(connection, zookie)| (connection, zookie.as_str()));
+        for (connection, zookie) in earlier.chain([(connection, zookie)]) {
+            let Some(mut found) = self.result_of_wait(connection, zookie).await else { continue };
+            if let Some(before) = result {
+                found.unawaited_count += before.unawaited_count;
+                found.unawaited.extend(before.unawaited);
+            }
+            exit = exit_status(&found, connection, zookie);
+            result = Some(found);
+            if exit.is_err() {
+                break;
+            }
+        }
         if connection.json {
-            if let (Some(found), Value::Object(fields)) = (&found, &mut document)
+            if let (Some(found), Value::Object(fields)) = (&result, &mut document)
                 && let Value::Object(more) = to_json(found)
             {
                 fields.extend(more);
             }
             print_line(document)?;
-        } else if let Some(found) = found.as_ref().filter(|found| found.enforced) {
+        } else if let Some(found) = result.as_ref().filter(|found| found.enforced) {
             print_line(enforced(found))?;
         }
-        found.map_or(Ok(Exit::Done), |found| exit_status(&found, zookie))
+        exit
     }
+
+    /// Ends a command whose user has answered no. With the flag, success would claim that the change is enforced.
+    pub fn declined(self, text: &str) -> Result<Exit, Failure> {
+        print_line(text)?;
+        Ok(if self.await_enforced { Exit::Failed } else { Exit::Done })
+    }
+
+    /// `None` without the flag.
+    async fn result_of_wait(self, connection: &ConnectionArgs, zookie: &str) -> Option<WaitEnforcedResponse> {
+        match connection.write_answer_metadata().as_ref().and_then(found) {
+            None if self.await_enforced => Some(wait(connection, zookie).await.unwrap_or_else(|failure| {
+                // The write took effect, so this is no failure of the whole command.
+                note(format_args!("the wait failed: {}", failure.message()));
+                WaitEnforcedResponse::default()
+            })),
+            said => said,
+        }
+    }
+}
+
+/// The hint of a command that ends before its write is enforced.
+pub fn keep_waiting(connection: &ConnectionArgs, zookie: &str) -> String {
+    format!("continue to wait: quorate edge wait {zookie}{}", connection.store_flag())
 }
 
 /// Reads the result of waiting from the answer to a write; `None` if the server did not wait.
@@ -169,7 +210,7 @@ fn awaited(found: &WaitEnforcedResponse) -> String {
     if names.is_empty() { "the edges and nodes".to_owned() } else { names.join(", ") }
 }
 
-fn exit_status(found: &WaitEnforcedResponse, zookie: &str) -> Result<Exit, Failure> {
+fn exit_status(found: &WaitEnforcedResponse, connection: &ConnectionArgs, zookie: &str) -> Result<Exit, Failure> {
     if found.enforced {
         return Ok(Exit::Done);
     }
@@ -185,7 +226,7 @@ fn exit_status(found: &WaitEnforcedResponse, zookie: &str) -> Result<Exit, Failu
             names.join(", ")
         ),
     };
-    Err(Failure::new(message).because("NOT_ENFORCED").hint(format!("continue to wait: quorate edge wait {zookie}")))
+    Err(Failure::new(message).because("NOT_ENFORCED").hint(keep_waiting(connection, zookie)))
 }
 
 fn to_json(found: &WaitEnforcedResponse) -> Value {

@@ -68,12 +68,32 @@ pub struct Failure {
     hint: Option<Box<str>>,
     /// The code for programs: the server's reason, if there is one.
     reason: Option<Box<str>>,
+    /// Further fields of the JSON.
+    fields: Vec<(&'static str, Value)>,
+    /// The name that the schema lacks, until a hint explains the failure better.
+    pub(crate) unknown_name: Option<Box<UnknownName>>,
+}
+
+/// A type, or a relation or permission of a type, that a node did not find in the schema.
+#[derive(Debug)]
+pub(crate) struct UnknownName {
+    /// The node, if it is known.
+    pub(crate) endpoint: Option<String>,
+    pub(crate) definition: String,
+    pub(crate) member: Option<String>,
 }
 
 impl Failure {
     /// The operation failed.
     pub fn new(message: impl Into<String>) -> Self {
-        Self { exit: Exit::Failed, message: message.into(), hint: None, reason: None }
+        Self {
+            exit: Exit::Failed,
+            message: message.into(),
+            hint: None,
+            reason: None,
+            fields: Vec::new(),
+            unknown_name: None,
+        }
     }
 
     /// The operation failed in a way that has its own exit code.
@@ -90,6 +110,7 @@ impl Failure {
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into().into_boxed_str());
+        self.unknown_name = None;
         self
     }
 
@@ -107,6 +128,27 @@ impl Failure {
     #[must_use]
     pub fn because(self, reason: impl Into<String>) -> Self {
         Self { reason: Some(reason.into().into_boxed_str()), ..self }
+    }
+
+    /// Adds a field to the JSON.
+    #[must_use]
+    pub fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
+        self.fields.push((name, value.into()));
+        self
+    }
+
+    /// Adds a clause to the end of the message.
+    #[must_use]
+    pub fn and(mut self, clause: impl std::fmt::Display) -> Self {
+        self.message = format!("{}; {clause}", self.message);
+        self
+    }
+
+    /// Removes a `claim` from the message that is true of one call, but not of the whole command.
+    #[must_use]
+    pub fn without(mut self, claim: &str) -> Self {
+        self.message = self.message.replacen(claim, "", 1);
+        self
     }
 
     /// Changes the exit code.
@@ -152,6 +194,11 @@ impl Failure {
         &self.message
     }
 
+    /// What to do, if that is known.
+    pub fn advice(&self) -> Option<&str> {
+        self.hint.as_deref()
+    }
+
     /// The message and the hint in one text.
     pub fn whole(&self) -> String {
         self.hint.as_ref().map_or_else(|| self.message.clone(), |hint| format!("{}; {hint}", self.message))
@@ -170,7 +217,12 @@ impl Failure {
             Exit::Interrupted | Exit::Terminated => "INTERRUPTED",
             Exit::Done | Exit::Failed | Exit::Denied => "FAILED",
         });
-        json!({ "error": { "code": reason, "message": self.message, "hint": self.hint, "exit_code": self.exit.code() } })
+        let mut error =
+            json!({ "code": reason, "message": self.message, "hint": self.hint, "exit_code": self.exit.code() });
+        for (name, value) in &self.fields {
+            error[*name] = value.clone();
+        }
+        json!({ "error": error })
     }
 
     /// The failure for a person, on one line; a hint is on the next one.

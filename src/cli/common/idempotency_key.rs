@@ -24,6 +24,8 @@ impl IdempotencyKeyArgs {
 
 /// How the message begins for a write that certainly had no effect.
 pub const NOTHING_WRITTEN: &str = "nothing was written: ";
+/// The same for one attempt of a write with an idempotency key.
+pub const NOTHING_WRITTEN_NOW: &str = "nothing was written by this attempt: ";
 
 /// The idempotency key of one write.
 #[derive(Debug, Clone)]
@@ -74,7 +76,7 @@ impl WriteKey {
         let is_stated = error.stated_effect().is_some();
         let failure = Failure::from(error);
         if wrote_nothing && is_stated {
-            return failure.replace_prefix("nothing was written by this attempt: ", NOTHING_WRITTEN);
+            return failure.replace_prefix(NOTHING_WRITTEN_NOW, NOTHING_WRITTEN);
         }
         if wrote_nothing {
             return failure.at(NOTHING_WRITTEN.trim_end_matches(": "));

@@ -8,7 +8,7 @@
 //! a command does, and its exit code, never depend on the reader.
 
 use std::fmt::{self, Display};
-use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
+use std::io::{self, BufRead as _, BufWriter, IsTerminal, Stdout, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -167,6 +167,18 @@ pub fn note_failure(failure: &Failure, coloured: bool) {
 
 fn write_note(line: &str) {
     let _ = WRITES.during(|| writeln!(io::stderr(), "{line}"));
+}
+
+/// Asks the person at the terminal, on standard error. Any answer but yes means no.
+pub fn confirm(question: &str) -> Result<bool, Failure> {
+    let mut errors = io::stderr();
+    let _ = write!(errors, "{} [y/N] ", printable(question)).and_then(|()| errors.flush());
+    let mut answer = String::new();
+    io::stdin()
+        .lock()
+        .read_line(&mut answer)
+        .map_err(|error| Failure::new(format!("cannot read an answer: {error}")))?;
+    Ok(["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()))
 }
 
 /// `1 node`, `2 nodes`.

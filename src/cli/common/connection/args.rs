@@ -42,7 +42,7 @@ pub struct ConnectionArgs {
         help_heading = "Connection"
     )]
     endpoint: Vec<String>,
-    /// Bearer key of the cluster
+    /// API key, or a token (JWT)
     #[arg(
         long,
         global = true,
@@ -55,7 +55,7 @@ pub struct ConnectionArgs {
     /// Store to use, by name or id [default: the store that the key is bound to, else `default`]
     #[arg(long, global = true, env = "QUORATE_STORE", value_name = "STORE", help_heading = "Connection")]
     store: Option<StoreRef>,
-    /// Person or program on whose behalf you act, for the audit log
+    /// Person or service on whose behalf you act, for the audit log
     #[arg(long, global = true, env = "QUORATE_ACTOR", value_name = "NAME", value_parser = parse_actor, help_heading = "Connection")]
     actor: Option<HeaderValue>,
     /// The released version of the schema that all calls name.
@@ -192,6 +192,11 @@ impl ConnectionArgs {
     /// The store that the user named.
     pub fn store(&self) -> Option<&StoreRef> {
         self.store.as_ref()
+    }
+
+    /// The flag that names the same store in a suggested command, with a space before it; empty if the user named none.
+    pub fn store_flag(&self) -> String {
+        self.store.as_ref().map(|store| format!(" --store {store}")).unwrap_or_default()
     }
 
     /// Returns the same flags without the store.

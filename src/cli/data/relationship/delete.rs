@@ -10,7 +10,7 @@ use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::idempotency_key::IdempotencyKeyArgs;
 use quorate_cli_common::interrupt::Interrupt;
-use quorate_cli_common::output::{note, print_line};
+use quorate_cli_common::output::note;
 use quorate_cli_common::write_record::ReasonArgs;
 use quorate_core::model::Tuple;
 use quorate_validation::text_format::relationship_syntax::{RelationshipText, parse_tuple};
@@ -18,7 +18,10 @@ use quorate_wire::authzed::v1::RelationshipFilter;
 use quorate_wire::authzed::v1::relationship_update::Operation;
 use serde_json::json;
 
-use super::deletion::{DeleteResult, TIMEOUT, at_once, conclude, delete, interrupted_wait, may_delete, step_of};
+use super::deletion::{
+    DeleteResult, TIMEOUT, at_once, conclude, confirm_deletion, delete, delete_absent, interrupted_wait, matching,
+    step_of,
+};
 use super::disambiguation::{disambiguate, first, only};
 use super::filter::FilterArgs;
 use super::written_range::WrittenRange;
@@ -39,11 +42,11 @@ ones are ignored.
 With a filter, the command shows how many relationships match and asks before it deletes them; --yes deletes without \
 asking. Up to 100,000 are deleted in one write, which can hold up other requests for seconds. More, or any number \
 with --in-steps, are deleted in small writes. If that is interrupted, repeat the command to delete the rest. \
-The command prints the zookie of before, and how to take the deletion back.
+The command prints the previous zookie, and how to undo the deletion.
 
-If a source owns one of the relationships, none is deleted. With --skip-owned the others are, in one write for each \
-relation, and the output names those that stay. A filter is sent also if nothing matches, so that no undo brings back \
-what it would match.";
+If a source owns one of the relationships, none is deleted. With --skip-owned the others are, in one write for each relation, \
+and the output names those that stay. A filter is sent even if nothing matches, so that no later undo restores a matching \
+relationship.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -61,10 +64,10 @@ pub(super) struct DeleteArgs {
     /// Delete all matching relationships without asking
     #[arg(long)]
     yes: bool,
-    /// Delete all but the relationships that follow a source, and name these
+    /// Skip the relationships that a source owns, and list them
     #[arg(long, conflicts_with = "idempotency_key")]
     skip_owned: bool,
-    /// Delete in many small writes, between which others are served, instead of all or nothing
+    /// Delete in many small writes, between which other requests are served, instead of in one transaction
     #[arg(long, conflicts_with_all = ["relationships", "skip_owned"])]
     in_steps: bool,
     #[command(flatten)]
@@ -131,9 +134,17 @@ async fn delete_matches(connection: &ConnectionArgs, args: DeleteArgs) -> Result
     let steps = connection.open(timeout)?;
     let connection = &args.awaits.ask(connection);
     let cluster = connection.open(timeout)?;
-    if !is_named && !args.yes && !may_delete(&steps, &filter).await? {
-        print_line("nothing was deleted")?;
-        return Ok(Exit::Done);
+    if !is_named && !args.yes {
+        let (count, examples) = matching(&steps, &filter).await?;
+        if count == 0 {
+            let zookie = delete_absent(&cluster, &filter).await?;
+            note("no relationships match");
+            let document = json!({ "zookie": zookie, "deleted": 0, "complete": true });
+            return args.awaits.done(connection, &zookie, document, "nothing was deleted").await;
+        }
+        if !confirm_deletion(count, &examples)? {
+            return args.awaits.declined("nothing was deleted");
+        }
     }
     let mut interrupt = Interrupt::listen()?;
     let asked_to_stop = async {
@@ -147,8 +158,7 @@ async fn delete_matches(connection: &ConnectionArgs, args: DeleteArgs) -> Result
         Some("RELATION_OWNED") if !is_named => failure.hint("add --skip-owned to delete the others"),
         Some(_) | None => failure,
     });
-    let DeleteResult { count, zookie, cut_short } =
-        deleted.inspect_err(|_| written.print_undo_command(connection, false))?;
+    let DeleteResult { count, zookie, cut_short } = deleted.map_err(|failure| written.explain(connection, failure))?;
     let mut document = json!({ "zookie": zookie, "deleted": count, "complete": cut_short.is_none() });
     written.add_undo_command(connection, &mut document);
     let why = if is_named && count == 0 { ": it did not exist" } else { "" };
@@ -159,8 +169,8 @@ async fn delete_matches(connection: &ConnectionArgs, args: DeleteArgs) -> Result
         biased;
         done = args.awaits.done(connection, &zookie, document, text) => done,
         // Once this process listens for signals, none of them ends it by itself.
-        () = interrupt.asked_again() => Err(interrupted_wait(interrupt.exit(), &zookie)),
+        () = interrupt.asked_again() => Err(interrupted_wait(interrupt.exit(), connection, &zookie)),
     };
-    written.print_undo_command(connection, true);
+    written.print_undo_command(connection);
     conclude(waited, cut_short)
 }

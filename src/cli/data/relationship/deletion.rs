@@ -1,16 +1,17 @@
 //! Deletes the relationships that match a filter: counts them and asks for confirmation, then deletes them at once or in
 //! steps, until it is done or interrupted.
 
-use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
+use std::io::{self, IsTerminal as _};
 use std::pin::pin;
 use std::time::Duration;
 
+use quorate_cli_common::await_enforced::keep_waiting;
 use quorate_cli_common::call_error::CallError;
-use quorate_cli_common::connection::Connection;
+use quorate_cli_common::connection::{Connection, ConnectionArgs};
 use quorate_cli_common::consistency::fully_consistent;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::idempotency_key::{NOTHING_WRITTEN, WriteKey};
-use quorate_cli_common::output::{note, progress};
+use quorate_cli_common::output::{confirm, note, progress};
 use quorate_validation::text_format::relationship_syntax::RelationshipText;
 use quorate_wire::authzed::v1::delete_relationships_response::DeletionProgress;
 use quorate_wire::authzed::v1::precondition::Operation;
@@ -36,9 +37,9 @@ const TOO_MANY: &str = "TOO_MANY_RELATIONSHIPS_FOR_TRANSACTIONAL_DELETE";
 const STEP: u32 = 1_000;
 
 /// The failure of a command that is stopped while it waits for the enforcement points.
-pub(super) fn interrupted_wait(exit: Exit, zookie: &str) -> Failure {
+pub(super) fn interrupted_wait(exit: Exit, connection: &ConnectionArgs, zookie: &str) -> Failure {
     const MESSAGE: &str = "interrupted before every enforcement point decided by the deletion";
-    Failure::with_exit(exit, MESSAGE).hint(format!("continue to wait: quorate edge wait {zookie}"))
+    Failure::with_exit(exit, MESSAGE).hint(keep_waiting(connection, zookie))
 }
 
 /// The result of the command after it `waited` for the enforcement points. Relationships that were left undeleted matter
@@ -51,24 +52,15 @@ pub(super) fn conclude(waited: Result<Exit, Failure>, cut_short: Option<Exit>) -
     }
 }
 
-/// Shows how many relationships match, and asks for confirmation.
-pub(super) async fn may_delete(cluster: &Connection, filter: &RelationshipFilter) -> Result<bool, Failure> {
-    let (count, examples) = matching(cluster, filter).await?;
-    if count == 0 {
-        delete_absent(cluster, filter).await?;
-    }
-    confirm_deletion(count, &examples)
-}
-
-/// Sends a filter that matches nothing, so that no undo brings back what it would match. Nobody was asked, so it fails if
-/// something matches by then.
-pub(super) async fn delete_absent(cluster: &Connection, filter: &RelationshipFilter) -> Result<(), Failure> {
+/// Sends a filter that matches nothing, so that no undo brings back what it would match, and returns the zookie. Nobody was
+/// asked, so it fails if something matches by then.
+pub(super) async fn delete_absent(cluster: &Connection, filter: &RelationshipFilter) -> Result<String, Failure> {
     let nothing = Precondition { operation: Operation::MustNotMatch.into(), filter: Some(filter.clone()) };
     let request = DeleteRelationshipsRequest { optional_preconditions: vec![nothing], ..at_once(filter.clone()) };
     let key = WriteKey::random();
     let sent =
         cluster.write_once(&key, async |node| node.permissions().delete_relationships(request.clone()).await).await;
-    sent.map(drop).map_err(|error| match error.reason().as_deref() {
+    sent.map(|answer| answer.deleted_at.unwrap_or_default().token).map_err(|error| match error.reason().as_deref() {
         Some("WRITE_OR_DELETE_PRECONDITION_FAILURE") => {
             Failure::new("nothing was deleted: a matching relationship was written just now").hint("repeat the command")
         }
@@ -78,10 +70,6 @@ pub(super) async fn delete_absent(cluster: &Connection, filter: &RelationshipFil
 
 /// Shows the number of relationships to delete with some of them, and asks for confirmation.
 pub(super) fn confirm_deletion(count: u64, examples: &[String]) -> Result<bool, Failure> {
-    if count == 0 {
-        note("no relationships match");
-        return Ok(false);
-    }
     let number = if count > MAX_COUNTED { format!("more than {MAX_COUNTED}") } else { count.to_string() };
     note(format_args!("{number} {}", if count == 1 { "relationship matches:" } else { "relationships match:" }));
     for example in examples {
@@ -97,20 +85,8 @@ pub(super) fn confirm_deletion(count: u64, examples: &[String]) -> Result<bool, 
     confirm("Delete?")
 }
 
-/// Asks the person at the terminal.
-pub(super) fn confirm(question: &str) -> Result<bool, Failure> {
-    let mut errors = io::stderr();
-    let _ = write!(errors, "{question} [y/N] ").and_then(|()| errors.flush());
-    let mut answer = String::new();
-    io::stdin()
-        .lock()
-        .read_line(&mut answer)
-        .map_err(|error| Failure::new(format!("cannot read an answer: {error}")))?;
-    Ok(["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()))
-}
-
 /// Counts the relationships that match now, and returns the first ones.
-async fn matching(cluster: &Connection, filter: &RelationshipFilter) -> Result<(u64, Vec<String>), Failure> {
+pub(super) async fn matching(cluster: &Connection, filter: &RelationshipFilter) -> Result<(u64, Vec<String>), Failure> {
     let request = ReadRelationshipsRequest {
         consistency: Some(fully_consistent()),
         relationship_filter: Some(filter.clone()),

@@ -9,13 +9,14 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};
-use quorate_cli_common::idempotency_key::WriteKey;
+use quorate_cli_common::idempotency_key::{NOTHING_WRITTEN, WriteKey};
 use quorate_cli_common::interrupt::Interrupt;
-use quorate_cli_common::output::{note, print_line, progress};
+use quorate_cli_common::output::{counted, note, print_line, progress};
 use quorate_cli_common::write_record::ReasonArgs;
 use quorate_core::model::Tuple;
 use quorate_core::text_encoding::{EncodingError, EncodingErrorKind};
@@ -122,11 +123,16 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
     let batches = Batches::from_records(records, usize::from(args.batch), Duplicates::Drop, args.skip);
     let in_flight = usize::from(args.in_flight);
     let cluster = &cluster;
+    // Unlike the summary, this includes batches after a refused one, and the parts of a batch.
+    let stored = &AtomicU64::new(0);
     let mut window = InFlightBatches::new(batches.ahead(in_flight), in_flight, |batch| async move {
         let touch = |items: Vec<Tuple>| async move {
             let items = values.last_values(items).await;
             let sent = import_batches::send(cluster, write_request(&items, Operation::Touch)).await;
-            sent.inspect(|sent| sent.zookie.iter().for_each(|zookie| written.add(&zookie.token)))
+            sent.inspect(|sent| {
+                stored.fetch_add(items.len() as u64, Ordering::Relaxed);
+                sent.zookie.iter().for_each(|zookie| written.add(&zookie.token));
+            })
         };
         let sent = narrow::send(&batch, touch).await;
         (batch, sent)
@@ -162,20 +168,23 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
             }
         }
     };
-    if skipped.is_none() && matches!(stop, Some(ImportStop::Asked)) {
-        // Open batches may be written at any moment, so wait for their results.
-        window.stop();
-        let rest = async {
-            while let Some(Ok((batch, Ok(sent)))) = window.next().await {
-                summary.add(&batch, sent);
+    // Open batches may be written at any moment, so wait for their results.
+    window.stop();
+    let mut has_no_gap = skipped.is_none() && matches!(stop, Some(ImportStop::Asked));
+    let rest = async {
+        while let Some(answer) = window.next().await {
+            match answer {
+                Ok((batch, Ok(sent))) if has_no_gap => summary.add(&batch, sent),
+                _ => has_no_gap = false,
             }
-        };
-        tokio::select! {
-            () = rest => {}
-            () = interrupt.asked_again() => {}
-            () = tokio::time::sleep(STOP_TIMEOUT) => {}
         }
-    }
+    };
+    let is_settled = tokio::select! {
+        biased;
+        () = rest => true,
+        () = interrupt.asked_again() => false,
+        () = tokio::time::sleep(STOP_TIMEOUT) => false,
+    };
     bar.finish_and_clear();
     let stop = match (stop, skipped) {
         (None, Some(refused)) => {
@@ -189,13 +198,26 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
         (stop, _) => stop,
     };
     if let Some(stop) = stop {
-        written.print_undo_command(connection, false);
-        let failure = stop.explain(&args, unit, &summary);
+        let count = stored.load(Ordering::Relaxed);
+        let says_count = matches!(stop, ImportStop::Asked) && count == summary.relationships();
+        let mut failure = written.explain(connection, stop.explain(&args, unit, &summary));
+        if count > 0 && !says_count {
+            let count = counted(count, "relationship was", "relationships were");
+            failure = failure.and(format_args!("in all, {count} written"));
+        }
+        if !is_settled {
+            failure = failure.without(NOTHING_WRITTEN).and("batches that got no answer may be written too");
+        }
+        let failure = failure.with("relationships", count).with("zookie", written.last_zookie());
         return Err(if matches!(failure.exit(), Exit::Interrupted) {
             failure.exiting(interrupt.exit())
         } else {
             failure
         });
+    }
+    // The cluster may have applied the last batch of the file before an earlier one.
+    if let Some(last) = written.last_zookie() {
+        summary.zookie = last;
     }
     summary.expired.warn();
     let took = started.elapsed();
@@ -205,7 +227,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ImportArgs) -> Result
         print_line(document)?;
     } else {
         print_line(summary.text(took))?;
-        written.print_undo_command(connection, true);
+        written.print_undo_command(connection);
     }
     if summary.relationships() == 0 && summary.last_line() == args.skip {
         let file = args.file.display();

@@ -26,7 +26,8 @@ pub(super) struct ImportStats {
     retries: u64,
     /// Everything up to this line is written.
     last_line: u64,
-    zookie: String,
+    /// The zookie of a state that has all batches.
+    pub(super) zookie: String,
     latency: Histogram<u64>,
     pub(super) expired: Expired,
 }

@@ -13,7 +13,7 @@ use quorate_cli_common::consistency::fully_consistent;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::idempotency_key::{NOTHING_WRITTEN, WriteKey};
 use quorate_cli_common::interrupt::Interrupt;
-use quorate_cli_common::output::{counted, print_answer, print_line};
+use quorate_cli_common::output::counted;
 use quorate_cli_common::store_schema;
 use quorate_core::schema::{Relation, Schema};
 use quorate_validation::text_format::relationship_syntax::RelationshipText;
@@ -22,6 +22,7 @@ use quorate_wire::quorate::v1::ListSourcesRequest;
 use serde_json::{Value, json};
 
 use super::deletion::{SHOWN, TIMEOUT, at_once, conclude, confirm_deletion, delete, delete_absent, interrupted_wait};
+use super::undo::latest_zookie;
 use super::written_range::WrittenRange;
 
 /// The most relationships of sources that are named; the others are counted.
@@ -91,7 +92,7 @@ impl Matches {
     }
 
     /// What to print after `count` were deleted, as JSON and as text.
-    fn report(&self, count: u64, zookie: Option<&str>, is_complete: bool) -> (Value, String) {
+    fn report(&self, count: u64, zookie: &str, is_complete: bool) -> (Value, String) {
         let owned: Vec<Value> =
             self.owned.iter().map(|(text, source)| json!({ "relationship": text, "source": source })).collect();
         let document = json!({ "zookie": zookie, "deleted": count, "complete": is_complete, "owned": owned, "owned_count": self.owned_count });
@@ -110,9 +111,7 @@ impl Matches {
         if self.owned_count > self.owned.len() as u64 {
             text.push_str("\n  …");
         }
-        if let Some(zookie) = zookie {
-            let _ = write!(text, "\nzookie: {zookie}");
-        }
+        let _ = write!(text, "\nzookie: {zookie}");
         (document, text)
     }
 }
@@ -149,15 +148,19 @@ pub(super) async fn delete_others(
     let cluster = connection.open(TIMEOUT)?;
     let matches = Matches::find(connection, &cluster, filters).await?;
     if matches.deletable_count == 0 {
+        let mut zookie = None;
         for filter in &matches.deletable {
-            delete_absent(&cluster, filter).await?;
+            zookie = Some(delete_absent(&cluster, filter).await?);
         }
-        let (document, text) = matches.report(0, None, true);
-        return print_answer(connection.json, document, text);
+        let zookie = match zookie {
+            Some(zookie) => zookie,
+            None => latest_zookie(&cluster).await?,
+        };
+        let (document, text) = matches.report(0, &zookie, true);
+        return awaits.done(connection, &zookie, document, text).await;
     }
     if !is_confirmed && !confirm_deletion(matches.deletable_count, &matches.examples)? {
-        print_line("nothing was deleted")?;
-        return Ok(Exit::Done);
+        return awaits.declined("nothing was deleted");
     }
     let mut count = 0;
     let mut zookie = String::new();
@@ -171,7 +174,7 @@ pub(super) async fn delete_others(
         };
         let deleted =
             delete(&cluster, &cluster, at_once(filter.clone()), &WriteKey::random(), written, asked_to_stop).await;
-        let deleted = deleted.inspect_err(|_| written.print_undo_command(connection, false));
+        let deleted = deleted.map_err(|failure| written.explain(connection, failure));
         let deleted = deleted.map_err(|failure| match count {
             0 => failure,
             _ => failure.not_at(NOTHING_WRITTEN).at(format_args!("after {count} relationships were deleted")),
@@ -182,14 +185,14 @@ pub(super) async fn delete_others(
             break;
         }
     }
-    let (mut document, text) = matches.report(count, Some(&zookie), cut_short.is_none());
+    let (mut document, text) = matches.report(count, &zookie, cut_short.is_none());
     written.add_undo_command(connection, &mut document);
     let waited = tokio::select! {
         // First, since it prints the result before it waits.
         biased;
         done = awaits.done(connection, &zookie, document, text) => done,
-        () = interrupt.asked_again() => Err(interrupted_wait(interrupt.exit(), &zookie)),
+        () = interrupt.asked_again() => Err(interrupted_wait(interrupt.exit(), connection, &zookie)),
     };
-    written.print_undo_command(connection, true);
+    written.print_undo_command(connection);
     conclude(waited, cut_short)
 }

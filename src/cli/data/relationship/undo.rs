@@ -9,7 +9,7 @@ use quorate_cli_common::connection::{Connection, ConnectionArgs};
 use quorate_cli_common::consistency::{fully_consistent, parse_zookie};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::idempotency_key::{NOTHING_WRITTEN, WriteKey};
-use quorate_cli_common::output::{Output, counted, note, print_answer, print_line};
+use quorate_cli_common::output::{Output, confirm, counted, note, print_answer, print_line};
 use quorate_cli_common::write_record::{ReasonArgs, to_cells, to_json};
 use quorate_core::model::Author;
 use quorate_validation::text_format::relationship_syntax::RelationshipText;
@@ -17,7 +17,6 @@ use quorate_wire::authzed::v1::ReflectSchemaRequest;
 use quorate_wire::quorate::v1::{UndoRelationshipsRequest, UndoResult, UndoneRelationship, WriteRecord};
 use serde_json::{Value, json};
 
-use super::deletion::confirm;
 use super::written_range::WrittenRange;
 
 const EXAMPLES: &str = "\
@@ -26,8 +25,9 @@ Examples:
   quorate relationship undo $ZOOKIE --reason mistake --yes --require-complete
   quorate relationship undo $ZOOKIE --operation 5f0c2a9e41d7b386 --since $BEFORE    as an import printed it
 
-The zookie is that of the write itself, not that of before. An undo lets nobody in who was kept out both before the write and \
-before the undo, nor against a later revocation. What the write gave is taken, or named in the last line. Take back several \
+Pass the zookie that the write returned, not the previous zookie. An undo never gives access to someone who has none now and \
+had none before the write. It also never restores a relationship that was revoked again after the write. An undo removes the \
+access that the write granted; if it cannot, the last line lists the relationships that still grant that access. Undo several \
 writes newest first. The command shows what it would do and asks; --yes does not ask. History must still have the write: by \
 default for a day. If the command is interrupted, repeat it.";
 
@@ -46,22 +46,22 @@ pub(super) struct UndoArgs {
     /// Zookie of the write, or of the last write of the operation
     #[arg(value_parser = parse_zookie, required_unless_present = "operation")]
     zookie: Option<String>,
-    /// Take back all writes of this import or deletion
+    /// Revert all writes of this import or deletion
     #[arg(long, value_name = "ID", requires = "since")]
     operation: Option<String>,
-    /// Zookie of before the operation
+    /// Zookie from before the operation
     #[arg(long, value_name = "ZOOKIE", value_parser = parse_zookie, requires = "operation")]
     since: Option<String>,
     /// Only show what would be done
     #[arg(long, conflicts_with_all = ["yes", "await_enforced"])]
     dry_run: bool,
-    /// Take it back without asking
+    /// Revert without asking
     #[arg(long)]
     yes: bool,
-    /// Exit with 1 if access may remain that the write or its operation gave
+    /// Exit with 1 if access may remain that the write or its operation granted
     #[arg(long)]
     require_complete: bool,
-    /// Also restore what lets somebody in only with later writes or schemas
+    /// Also restore relationships that grant new access in combination with later writes or schemas
     #[arg(long)]
     allow_new_access: bool,
     #[command(flatten)]
@@ -76,7 +76,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: UndoArgs) -> Result<E
     let request = UndoRelationshipsRequest {
         zookie: match args.zookie {
             Some(zookie) => zookie,
-            None => latest(&cluster).await?,
+            None => latest_zookie(&cluster).await?,
         },
         operation: args.operation.unwrap_or_default(),
         since: args.since.unwrap_or_default(),
@@ -86,11 +86,16 @@ pub(super) async fn run(connection: &ConnectionArgs, args: UndoArgs) -> Result<E
     };
     if !args.dry_run && !args.yes {
         let plan = preview(&cluster, &request).await?;
-        let has_changes = plan.restored + plan.deleted > 0;
-        if !has_changes || !may_undo()? {
-            print_line("nothing was changed")?;
-            let exit = plan.conclude(connection, args.require_complete, !has_changes)?;
-            return Ok(if has_changes && args.require_complete { Exit::Failed } else { exit });
+        if plan.restored + plan.deleted == 0 {
+            let document = plan.to_json(connection, false);
+            let done = args.awaits.done(connection, &plan.zookie, document, "nothing was changed").await;
+            let exit = plan.conclude(connection, args.require_complete, true)?;
+            return done.map(|_| exit);
+        }
+        if !may_undo()? {
+            let exit = args.awaits.declined("nothing was changed")?;
+            plan.conclude(connection, args.require_complete, false)?;
+            return Ok(if args.require_complete { Exit::Failed } else { exit });
         }
     }
     let mut output = Output::new();
@@ -99,7 +104,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: UndoArgs) -> Result<E
     };
     let tally = undo(&cluster, request, Some(&written), print).await;
     output.flush()?;
-    let tally = tally.inspect_err(|_| written.print_undo_command(connection, false))?;
+    let tally = tally.map_err(|failure| written.explain(connection, failure))?;
     tally.warn();
     let mut document = tally.to_json(connection, args.dry_run);
     let text = tally.to_text(args.dry_run);
@@ -109,13 +114,13 @@ pub(super) async fn run(connection: &ConnectionArgs, args: UndoArgs) -> Result<E
     }
     written.add_undo_command(connection, &mut document);
     let done = args.awaits.done(connection, &tally.zookie, document, format!("{text}\nzookie: {}", tally.zookie)).await;
-    written.print_undo_command(connection, true);
+    written.print_undo_command(connection);
     let exit = tally.conclude(connection, args.require_complete, true)?;
     done.map(|done| if done == Exit::Done { exit } else { done })
 }
 
 /// The zookie of the latest state.
-async fn latest(cluster: &Connection) -> Result<String, Failure> {
+pub(super) async fn latest_zookie(cluster: &Connection) -> Result<String, Failure> {
     let request = ReflectSchemaRequest { consistency: Some(fully_consistent()), ..ReflectSchemaRequest::default() };
     let answer = cluster.read(async |node| node.schema().reflect_schema(request.clone()).await).await?;
     Ok(answer.read_at.unwrap_or_default().token)
@@ -146,9 +151,9 @@ async fn preview(cluster: &Connection, request: &UndoRelationshipsRequest) -> Re
 fn may_undo() -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::usage("nothing was changed: confirmation needs a terminal")
-            .hint("add --yes to take it back without confirmation"));
+            .hint("add --yes to revert without confirmation"));
     }
-    confirm("Take it back?")
+    confirm("Revert?")
 }
 
 /// Goes through all parts, passes each relationship to `show`, and adds the parts that change something to `written`.
@@ -201,11 +206,11 @@ fn explain(error: CallError, done: u64) -> Failure {
     let is_expired = error.reason().as_deref() == Some("REVISION_EXPIRED");
     let mut failure = Failure::from(error);
     if done > 0 {
-        failure = failure.not_at(NOTHING_WRITTEN).at(format_args!("after {done} relationships were taken back"));
-        failure = failure.hint("repeat the command to take back the rest");
+        failure = failure.not_at(NOTHING_WRITTEN).at(format_args!("after {done} relationships were reverted"));
+        failure = failure.hint("repeat the command to revert the rest");
     }
     if is_expired {
-        failure.hint("`quorate relationship read --backup FOLDER --zookie BEFORE` lists them")
+        failure.hint("`quorate relationship read --backup LOCATION --zookie BEFORE` lists them")
     } else {
         failure
     }
@@ -240,7 +245,7 @@ impl Tally {
     }
 
     fn command_for_rest(&self, connection: &ConnectionArgs) -> Option<String> {
-        let store = connection.store().map(|store| format!(" --store {store}")).unwrap_or_default();
+        let store = connection.store_flag();
         self.rest.as_ref().map(|rest| format!("quorate relationship undo {rest}{store}"))
     }
 
@@ -250,7 +255,7 @@ impl Tally {
         }
         if self.new_access > 0 {
             note(format_args!(
-                "note: {} would let in somebody new; take back later writes first, or add --allow-new-access if they are meant",
+                "note: {} would grant new access; undo later writes first, or add --allow-new-access if that is intended",
                 counted(self.new_access, "change", "changes")
             ));
         }
@@ -289,7 +294,7 @@ impl Tally {
         }
         if let Some(command) = self.command_for_rest(connection).filter(|_| !connection.json) {
             print_line(format_args!(
-                "incomplete: this is one of several writes of an operation; to take back all: {command}"
+                "incomplete: this is one of several writes of an operation; to undo all: {command}"
             ))?;
         }
         if self.remaining > 0 && !connection.json {
@@ -315,7 +320,7 @@ impl Tally {
         let verb = if is_dry_run { "would be " } else { "" };
         format!(
             "{what} at index {index} (time: {time}, key: {key}{reason})\n{} {verb}restored, {deleted} deleted; \
-             {as_before} as before already, {left} left alone",
+             {as_before} unchanged, {left} skipped",
             counted(*restored, "relationship", "relationships")
         )
     }
@@ -351,7 +356,7 @@ fn to_line(undone: UndoneRelationship) -> String {
         ),
         UndoResult::Restored => format!("restore  {relationship}"),
         UndoResult::Deleted => format!("delete   {relationship}"),
-        UndoResult::AsBefore => format!("leave    {relationship}: it is as before already"),
+        UndoResult::AsBefore => format!("leave    {relationship}: it is unchanged"),
         UndoResult::ChangedSince if detail.is_empty() => {
             format!("leave    {relationship}: it was changed since{remains}")
         }

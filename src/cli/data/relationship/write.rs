@@ -72,7 +72,7 @@ pub(super) async fn write(
     }
     written.add_undo_command(connection, &mut document);
     let done = awaits.done(connection, &zookie, document, text).await;
-    written.print_undo_command(connection, true);
+    written.print_undo_command(connection);
     if done.is_ok() && operation != Operation::Delete {
         let mut expired = Expired::default();
         expired.add(tuples);

@@ -2,7 +2,8 @@
 
 use parking_lot::Mutex;
 use quorate_cli_common::connection::ConnectionArgs;
-use quorate_cli_common::idempotency_key::WriteKey;
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::idempotency_key::{NOTHING_WRITTEN, NOTHING_WRITTEN_NOW, WriteKey};
 use quorate_cli_common::output::note;
 use quorate_convert::Zookie;
 use quorate_core::model::Revision;
@@ -47,7 +48,7 @@ impl WrittenRange {
             true => format!("{} {all}", last.encode()),
             false => all,
         };
-        let store = connection.store().map(|store| format!(" --store {store}")).unwrap_or_default();
+        let store = connection.store_flag();
         Some((before, format!("quorate relationship undo {what}{store}")))
     }
 
@@ -59,10 +60,34 @@ impl WrittenRange {
         }
     }
 
-    /// Prints the undo command for a person, on standard error: scripts read the zookie of the write from standard output.
-    pub(super) fn print_undo_command(&self, connection: &ConnectionArgs, is_complete: bool) {
-        if let Some((before, command)) = self.undo_command(connection, is_complete).filter(|_| !connection.json) {
-            note(format_args!("zookie of before: {before}\nto take it back: {command}"));
+    /// Prints the undo command of a command that is done.
+    pub(super) fn print_undo_command(&self, connection: &ConnectionArgs) {
+        if let Some((before, command)) = self.undo_command(connection, true) {
+            print_for_person(connection, &before, &command);
         }
+    }
+
+    /// Completes the failure of a command that may have written something: then it says how to undo that, and no longer claims
+    /// that nothing was written.
+    pub(super) fn explain(&self, connection: &ConnectionArgs, failure: Failure) -> Failure {
+        let Some((before, command)) = self.undo_command(connection, false) else { return failure };
+        print_for_person(connection, &before, &command);
+        failure
+            .without(NOTHING_WRITTEN)
+            .without(NOTHING_WRITTEN_NOW)
+            .with("zookie_before", before)
+            .with("undo", command)
+    }
+
+    /// The zookie of the last write in the log, which includes all others.
+    pub(super) fn last_zookie(&self) -> Option<String> {
+        self.ends.lock().map(|(_, last)| last.encode())
+    }
+}
+
+/// Prints on standard error: scripts read the zookie of the write from standard output.
+fn print_for_person(connection: &ConnectionArgs, before: &str, command: &str) {
+    if !connection.json {
+        note(format_args!("previous zookie: {before}\nto undo: {command}"));
     }
 }
