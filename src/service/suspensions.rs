@@ -4,14 +4,17 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
-    Error, ErrorCode, ObjectRef, Revision, SourceName, StoreId, StoreName, SubjectFilter, SubjectRelationFilter,
-    Suspension, SuspensionScope, SuspensionTerms, TupleFilter, escaped_object, limits, unescaped_object,
+    Error, ErrorCode, ObjectRef, Revision, SourceName, StoreId, StoreName, StoreRecord, SubjectFilter,
+    SubjectRelationFilter, Suspension, SuspensionScope, SuspensionTerms, TupleFilter, TypeName, escaped_object, limits,
+    unescaped_object,
 };
 use quorate_raft::{ChangeSuspensions, FeatureLevel, SuspensionChange, TooManySuspensions};
+use quorate_runtime::clock::monotonic;
 
 use crate::Call;
 use crate::backend::{Backend, proposal_result};
@@ -116,6 +119,84 @@ impl SuspensionService {
             let answer = self.answer(call, all_stores, subjects, zookie).await;
             Ok(SuspendAnswer { longer: longer.into_iter().collect(), ..answer })
         })
+    }
+
+    /// The suspensions in force that [`Self::suspend`] would shorten with these arguments.
+    pub fn shortened_by<'a>(
+        &'a self,
+        call: Call,
+        all_stores: bool,
+        subjects: &'a BTreeSet<ObjectRef>,
+        terms: &'a SuspensionTerms,
+    ) -> BoxFuture<'a, Result<Vec<ListedSuspension>, Error>> {
+        Box::pin(async move {
+            if terms.until.is_none() {
+                return Ok(Vec::new());
+            }
+            let (subjects, terms) = (in_all_forms(all_stores, subjects.clone())?, terms.clone());
+            let scope = scope_of(call, all_stores);
+            let wanted =
+                move |it: &Suspension| it.scope == scope && it.terms.outlasts(&terms) && subjects.contains(&it.subject);
+            self.suspensions(call, all_stores, Requirement::FullyConsistent, wanted).await
+        })
+    }
+
+    /// Those of `types` that the schema of the call's store does not define, or that of no store. It is only a warning about a
+    /// suspension that took effect `at` this revision, so it is empty if the schemas cannot be read in time.
+    pub fn unknown_types(
+        &self,
+        call: Call,
+        all_stores: bool,
+        at: Revision,
+        types: BTreeSet<TypeName>,
+    ) -> BoxFuture<'_, BTreeSet<TypeName>> {
+        let call = Call { deadline: call.deadline.min(monotonic() + TYPE_SEARCH_TIMEOUT), ..call };
+        Box::pin(async move { self.search_types(call, all_stores, at, types).await.unwrap_or_default() })
+    }
+
+    async fn search_types(
+        &self,
+        call: Call,
+        all_stores: bool,
+        at: Revision,
+        mut types: BTreeSet<TypeName>,
+    ) -> Result<BTreeSet<TypeName>, Error> {
+        if !all_stores {
+            return self.undefined_in(call, at, types).await;
+        }
+        // The list of stores lacks the default one.
+        let mut stores = vec![StoreRecord::of_default()];
+        let mut after = None;
+        while !stores.is_empty() {
+            for store in stores {
+                types =
+                    self.undefined_in(Call { store: store.id, language: store.language, ..call }, at, types).await?;
+                if types.is_empty() {
+                    return Ok(types);
+                }
+            }
+            let views = Arc::clone(self.backend.views()?);
+            let list = move || Ok(views.directory().list_stores(after.as_ref(), limits::STORES_PER_LIST)?);
+            stores = self.backend.pool.run(call.deadline, list).await?;
+            after = stores.last().map(|last| last.name.clone());
+        }
+        Ok(types)
+    }
+
+    /// Those of `types` that the schema of the call's store does not define.
+    async fn undefined_in(
+        &self,
+        call: Call,
+        at: Revision,
+        mut types: BTreeSet<TypeName>,
+    ) -> Result<BTreeSet<TypeName>, Error> {
+        let read_context = self.backend.read_context(call, Requirement::AtLeastAsFresh(at)).await?;
+        let search = move || {
+            let ready = read_context.active_schema()?;
+            types.retain(|name| !ready.schema().definitions.contains_key(name));
+            Ok(types)
+        };
+        self.backend.pool.run(call.deadline, search).await
     }
 
     fn check_terms(&self, terms: &SuspensionTerms) -> Result<(), Error> {
@@ -284,6 +365,8 @@ impl SuspensionService {
 
 /// Stored rows that are read to find a relationship of a subject.
 const SEARCHED_ROWS: usize = 100;
+/// The longest time by which the search for misspelled types delays the answer to a suspension.
+const TYPE_SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn scope_of(call: Call, all_stores: bool) -> SuspensionScope {
     if all_stores { SuspensionScope::AllStores } else { SuspensionScope::Store(call.store) }

@@ -230,3 +230,64 @@ async fn a_deletion_can_leave_what_a_source_owns_and_names_it() {
     let left = async |of: &str| cluster.client(0).read(filter(of), fully()).await.expect("it answers").0;
     assert_eq!([left("document").await, left("group").await].concat(), [TUPLE, others[2]]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_changes_the_suspensions_that_it_names_and_reports_those_that_it_shortens() {
+    let cluster = Cluster::form(1).await;
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = |text: &str| {
+        let path = folder.path().join("subjects");
+        std::fs::write(&path, text).expect("writable");
+        format!("--file {}", path.display())
+    };
+    let listed = async |reason: &str| {
+        let all = done(&cluster, "subject list --all-stores --json").await;
+        all.lines()
+            .filter(|line| line.contains(&format!("\"reason\":\"{reason}\"")))
+            .map(str::to_owned)
+            .collect::<Vec<_>>()
+    };
+    done(&cluster, "store create portal").await;
+    done(
+        &cluster,
+        &format!("subject suspend --reason fraud {}", file("#,subject,store\r\n1,user:tom,Oslo 2\r\n2,user:eve,\r\n")),
+    )
+    .await;
+    let fraud = listed("fraud").await;
+    assert_eq!(fraud.len(), 2);
+    for flags in ["user:tom --store portal", "user:eve --origin hr", "user:tom --all-stores"] {
+        done(&cluster, &format!("subject suspend --reason leave {flags}")).await;
+    }
+    let leave = listed("leave").await.join("\n");
+    let table = "subject,store,origin\nuser:tom,portal,\nuser:eve,default,hr\nuser:tom,(all),-\n";
+    for (text, flags) in [(&*leave, ""), (&*leave, " --store default"), (table, " --await-enforced")] {
+        let resumed = command(&cluster, &format!("subject resume --json {}{flags}", file(text))).await.json();
+        assert_eq!(resumed["ended"], 3, "{resumed}");
+        assert!(!resumed["remaining"].to_string().contains("leave"), "{resumed}");
+        assert_eq!((listed("leave").await.len(), &listed("fraud").await), (0, &fraud));
+        done(&cluster, &format!("subject suspend --reason leave {}", file(&leave))).await;
+        assert_eq!((listed("leave").await.len(), &listed("fraud").await), (3, &fraud));
+    }
+    let unclear = command(&cluster, &format!("subject resume {}", file("subject,store\nuser:tom,\n"))).await;
+    assert!(unclear.code == Some(2) && unclear.err.contains("line 2: the store is empty"), "{unclear:?}");
+
+    let on_leave = format!("subject suspend --reason leave --until 30d {}", file("user:ada\nuser:tom\n"));
+    let ran = command(&cluster, &on_leave).await;
+    assert!(
+        ran.err.contains("shortens the suspension of user:tom, which was without an end (reason: fraud)"),
+        "{ran:?}"
+    );
+    assert_eq!(ran.err.matches("shortens").count(), 1, "{ran:?}");
+    assert_eq!(command(&cluster, &format!("{on_leave} --json")).await.json()["shortened"], json!([]));
+    let earlier = command(&cluster, "subject suspend user:ada --reason leave --until 1d --json").await.json();
+    assert_eq!(earlier["shortened"][0]["subject"], "user:ada", "{earlier}");
+
+    let schema = file("definition robot {}");
+    done(&cluster, &format!("schema write {} --store portal", schema.trim_start_matches("--file "))).await;
+    for (flags, expected) in [(" --all-stores", json!(["usr"])), ("", json!(["robot", "usr"]))] {
+        let ran =
+            command(&cluster, &format!("subject suspend usr:al user:al robot:r2 --reason left --json{flags}")).await;
+        assert_eq!(ran.json()["unknown_types"], expected, "{ran:?}");
+        assert!(ran.err.contains("type `usr`"), "{ran:?}");
+    }
+}

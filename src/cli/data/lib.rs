@@ -8,6 +8,7 @@ pub mod floor;
 pub mod permission;
 pub mod relationship;
 mod subject;
+mod subject_file;
 mod value_speller;
 mod watch;
 mod zookie;

@@ -1,29 +1,28 @@
 //! `quorate subject`: suspends subjects, resumes them, and lists who is suspended.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Subcommand;
 use jiff::Timestamp;
 use quorate_cli_common::await_enforced::AwaitArgs;
 use quorate_cli_common::call_error::CallError;
-use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::duration::parse_duration;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, counted, note, table};
-use quorate_cli_common::text_file;
-use quorate_core::model::{ObjectRef, SourceName, escape_id, escaped_object, limits, unescaped_object};
-use quorate_validation::FILE_BYTES;
-use quorate_validation::text_format::fields::FieldRules;
+use quorate_core::model::{ObjectRef, SourceName, escaped_object, limits, unescaped_object};
 use quorate_validation::text_format::relationship_syntax::{object_to_wire, parse_subject, wire_object_to_text};
-use quorate_validation::text_format::subject_list;
+use quorate_validation::text_format::subject_list::{ALL_STORES, ListedSubject, NO_ORIGIN};
 use quorate_wire::authzed::v1::ObjectReference;
 use quorate_wire::quorate::v1::{
     ListSuspensionsRequest, ResumeRequest, ResumeResponse, SuspendRequest, SuspendResponse, Suspension,
 };
 use serde_json::{Value, json};
+
+use crate::subject_file::{self, Group, Stores, Target};
 
 const SUSPEND_EXAMPLES: &str = "\
 Examples:
@@ -33,7 +32,7 @@ Examples:
   quorate subject suspend --file leavers.csv --reason left
 
 Every question about a suspended subject is denied, whatever relationships say; they stay as they are. To change the \
-reason or the end, repeat the command. The key needs the scope `suspend`.
+reason or the end, repeat the command; it names the suspensions that become shorter. The key needs the scope `suspend`.
 
 A file has one subject a line, or is a table with the column `subject`, or with `subject_type` and `subject_id`. If a \
 line cannot be read, nobody is suspended. More than 1,000 subjects are sent in parts; if the store refuses an id, \
@@ -42,8 +41,10 @@ const RESUME_EXAMPLES: &str = "\
 Examples:
   quorate subject resume user:tom
   quorate subject resume user:tom --all-stores
+  quorate subject resume --file ended.json
 
-Give --all-stores and --origin as for the suspension. Other suspensions of the subject stay, and are shown.";
+Give --all-stores and --origin as for the suspension. Other suspensions of the subject stay, and are shown. If a line of the \
+file has a `store` or an `origin`, as those of `subject list --json` do, they count instead of the flags.";
 const LIST_EXAMPLES: &str = "\
 Examples:
   quorate subject list
@@ -110,72 +111,77 @@ struct TargetArgs {
 }
 
 impl TargetArgs {
-    /// Adds the subjects of the file, each once.
-    fn with_file(mut self) -> Result<Self, Failure> {
-        if let Some(path) = &self.file {
-            self.subjects.extend(read_subjects(path, self.escape)?);
-            let mut seen = HashSet::new();
-            self.subjects.retain(|subject| seen.insert(subject.clone()));
-        }
-        Ok(self)
+    /// The target that the flags name.
+    fn target(&self, connection: &ConnectionArgs) -> Target {
+        let stores = if self.all_stores { Stores::All } else { Stores::One(connection.store().cloned()) };
+        Target { stores, origin: self.origin.clone() }
     }
 
-    /// The subjects of each call.
-    fn parts(&self) -> impl Iterator<Item = &[ObjectRef]> {
-        let needs_room = self.all_stores && self.subjects.len() > limits::SUSPENDED_PER_CALL;
-        self.subjects.chunks(limits::SUSPENDED_PER_CALL / if needs_room { 2 } else { 1 })
-    }
-
-    /// Adds to the failure of a call how far the calls before it got.
-    fn after(&self, done: usize, failure: Failure) -> Failure {
-        match done {
-            0 => failure,
-            _ => failure.at(format_args!("after the first {done} of {} subjects", self.subjects.len())),
-        }
-    }
-
-    fn to_wire(&self, part: &[ObjectRef]) -> Vec<ObjectReference> {
-        // Nodes add the names in the other language too, but those of earlier builds do not.
-        let other_form = |subject: &ObjectRef| escaped_object(subject).or_else(|| unescaped_object(subject));
-        let mut others: Vec<ObjectRef> = part.iter().filter(|_| self.all_stores).filter_map(other_form).collect();
-        if !others.is_empty() && part.len() + others.len() > limits::SUSPENDED_PER_CALL {
-            note(
-                "warning: with so many subjects in one command, nodes of earlier builds cover only the names as given",
-            );
-            others.clear();
-        }
-        part.iter().cloned().chain(others).map(|subject| object_to_wire(&subject)).collect()
-    }
-
-    /// The flags for earlier parts, and those for the last one, whose wait covers them all. The zookie of a change in all stores
-    /// is one of the default store.
-    fn connections(&self, flags: &ConnectionArgs) -> [ConnectionArgs; 2] {
-        let flags = if self.all_stores { flags.without_store() } else { flags.clone() };
-        [flags.clone(), self.awaits.ask(&flags)]
-    }
-
-    fn origin(&self) -> String {
-        self.origin.as_ref().map(ToString::to_string).unwrap_or_default()
+    /// The subjects of the arguments, with the target of the `flags`, and those of the file, with that of their lines.
+    fn groups(
+        &self,
+        flags: &Target,
+        target_of: impl FnMut(&ListedSubject) -> Result<Target, String>,
+    ) -> Result<Vec<Group>, Failure> {
+        let listed = self.file.as_ref().map(|path| subject_file::read(path, self.escape, target_of)).transpose()?;
+        let named = self.subjects.iter().map(|subject| (flags.clone(), subject.clone()));
+        Ok(subject_file::group(named.chain(listed.unwrap_or_default())))
     }
 }
 
-fn read_subjects(path: &Path, escapes_ids: bool) -> Result<Vec<ObjectRef>, Failure> {
-    let refuse = |problem: String| Failure::usage(format!("{}: {problem}; nothing was changed", path.display()));
-    let text = text_file::read(path, FILE_BYTES).map_err(|error| refuse(error.to_string()))?;
-    let found = subject_list::read(&text, FieldRules { dates: None, escapes_ids });
-    let found = found.map_err(|error| refuse(error.to_string()))?;
-    if found.is_empty() {
-        return Err(refuse("there are no subjects in it".to_owned()));
-    }
-    let escape = |(line, subject): (u64, ObjectRef)| {
-        if !escapes_ids {
-            return Ok(subject);
+/// Makes a call for each part of each group; `send` returns its zookie. Returns the flags and the last zookie of each group,
+/// whose wait covers the group's earlier parts.
+async fn send_parts(
+    flags: &ConnectionArgs,
+    awaits: AwaitArgs,
+    groups: &[Group],
+    mut send: impl AsyncFnMut(&Connection, &Target, Vec<ObjectReference>) -> Result<String, Failure>,
+) -> Result<Vec<(ConnectionArgs, String)>, Failure> {
+    let total: usize = groups.iter().map(|group| group.subjects.len()).sum();
+    let mut done = 0;
+    let mut writes = Vec::new();
+    for Group { target, subjects } in groups {
+        let unawaited = target.connection(flags);
+        let awaited = awaits.ask(&unawaited);
+        let clusters = [unawaited.open(TIMEOUT)?, awaited.open(TIMEOUT)?];
+        let needs_room = target.is_in_all_stores() && subjects.len() > limits::SUSPENDED_PER_CALL;
+        let parts = subjects.chunks(limits::SUSPENDED_PER_CALL / if needs_room { 2 } else { 1 });
+        let count = parts.len();
+        let mut zookie = String::new();
+        for (number, part) in parts.enumerate() {
+            let sent = send(&clusters[usize::from(number + 1 == count)], target, to_wire(target, part)).await;
+            zookie = sent.map_err(|failure| match done {
+                0 => failure,
+                _ => failure.at(format_args!("after the first {done} of {total} subjects")),
+            })?;
+            done += part.len();
         }
-        let mut id = String::new();
-        escape_id(subject.object_id.as_str(), &mut id);
-        ObjectRef::new(subject.object_type.as_str(), &id).map_err(|error| refuse(format!("line {line}: {error}")))
-    };
-    found.into_iter().map(escape).collect()
+        writes.push((awaited, zookie));
+    }
+    Ok(writes)
+}
+
+/// Prints the result of the `writes` of [`send_parts`], and waits for them if that was asked for.
+async fn finish(
+    awaits: AwaitArgs,
+    writes: &[(ConnectionArgs, String)],
+    mut document: Value,
+    text: &str,
+) -> Result<Exit, Failure> {
+    let ((connection, zookie), earlier) = writes.split_last().expect("a command has at least one subject");
+    document["zookie"] = json!(zookie);
+    awaits.all_done(earlier, connection, zookie, document, format!("{text}\nzookie: {zookie}")).await
+}
+
+fn to_wire(target: &Target, part: &[ObjectRef]) -> Vec<ObjectReference> {
+    // Nodes add the names in the other language too, but those of earlier builds do not.
+    let other_form = |subject: &ObjectRef| escaped_object(subject).or_else(|| unescaped_object(subject));
+    let mut others: Vec<ObjectRef> = part.iter().filter(|_| target.is_in_all_stores()).filter_map(other_form).collect();
+    if !others.is_empty() && part.len() + others.len() > limits::SUSPENDED_PER_CALL {
+        note("warning: with so many subjects in one command, nodes of earlier builds cover only the names as given");
+        others.clear();
+    }
+    part.iter().cloned().chain(others).map(|subject| object_to_wire(&subject)).collect()
 }
 
 fn parse_suspendable(text: &str) -> Result<ObjectRef, String> {
@@ -200,30 +206,44 @@ fn parse_until(text: &str) -> Result<Timestamp, &'static str> {
 pub(super) async fn run(args: SubjectArgs) -> Result<Exit, Failure> {
     let connection = &args.connection;
     match args.command {
-        SubjectCommand::Suspend { target, reason, until } => {
-            suspend(connection, target.with_file()?, reason, until).await
-        }
-        SubjectCommand::Resume(target) => resume(connection, target.with_file()?).await,
+        SubjectCommand::Suspend { target, reason, until } => suspend(connection, &target, reason, until).await,
+        SubjectCommand::Resume(target) => resume(connection, &target).await,
         SubjectCommand::List { all_stores } => list(connection, all_stores).await,
     }
 }
 
+/// The subjects to suspend. A flag counts before the file, since a list may be copied to another store. The columns `store` and
+/// `origin` of a table are ignored: in an export of staff they mean something else, and must not keep anybody in.
+fn groups_to_suspend(connection: &ConnectionArgs, args: &TargetArgs) -> Result<Vec<Group>, Failure> {
+    let flags = args.target(connection);
+    let mut overruled = None;
+    let groups = args.groups(&flags, |listed| {
+        let obeyed = ListedSubject {
+            store: listed.store.clone().filter(|_| !listed.is_row && flags.stores == Stores::One(None)),
+            origin: listed.origin.clone().filter(|_| !listed.is_row && flags.origin.is_none()),
+            ..listed.clone()
+        };
+        let target = flags.as_listed(&obeyed)?;
+        if !flags.as_listed(listed).is_ok_and(|named| named == target) {
+            overruled.get_or_insert(listed.line);
+        }
+        Ok(target)
+    })?;
+    if let Some(line) = overruled {
+        note(format_args!("warning: line {line} names another store or origin; those of the command are used instead"));
+    }
+    Ok(groups)
+}
+
 async fn suspend(
     connection: &ConnectionArgs,
-    target: TargetArgs,
+    args: &TargetArgs,
     reason: String,
     until: Option<Timestamp>,
 ) -> Result<Exit, Failure> {
-    let terms = SuspendRequest {
-        subjects: Vec::new(),
-        reason,
-        until: until
-            .map(|until| prost_types::Timestamp { seconds: until.as_second(), nanos: until.subsec_nanosecond() }),
-        all_stores: target.all_stores,
-        origin: target.origin(),
-    };
-    let [unawaited, connection] = &target.connections(connection);
-    let clusters = [unawaited.open(TIMEOUT)?, connection.open(TIMEOUT)?];
+    let groups = groups_to_suspend(connection, args)?;
+    let end =
+        until.map(|until| prost_types::Timestamp { seconds: until.as_second(), nanos: until.subsec_nanosecond() });
     let explain = |error: CallError| {
         if error.outcome_unknown() {
             Failure::from(error).hint("repeat the command: suspending twice does no harm")
@@ -234,17 +254,24 @@ async fn suspend(
         }
     };
     let mut answer = SuspendResponse::default();
-    let mut done = 0;
-    for part in target.parts() {
-        let cluster = &clusters[usize::from(done + part.len() == target.subjects.len())];
-        let request = SuspendRequest { subjects: target.to_wire(part), ..terms.clone() };
-        let sent = cluster.write(async |node| node.suspensions().suspend(request.clone()).await).await;
-        let sent = sent.map_err(|error| target.after(done, explain(error)))?;
-        answer.zookie = sent.zookie;
+    let mut warned_of = BTreeSet::new();
+    let writes = send_parts(connection, args.awaits, &groups, async |cluster, target, subjects| {
+        let (all_stores, origin) = (target.is_in_all_stores(), target.origin_name());
+        let request = SuspendRequest { subjects, reason: reason.clone(), until: end, all_stores, origin };
+        let sent =
+            cluster.write(async |node| node.suspensions().suspend(request.clone()).await).await.map_err(explain)?;
+        for name in sent.unknown_types.into_iter().filter(|name| warned_of.insert(name.clone())) {
+            let lack = if all_stores { "no store has the" } else { "this store has no" };
+            note(format_args!("warning: {lack} type `{name}`; check the spelling"));
+        }
+        // At once: a later part may fail.
+        sent.shortened.iter().for_each(warn_of_shortened);
+        answer.shortened.extend(sent.shortened);
         answer.unknown_subjects.extend(sent.unknown_subjects);
         answer.longer_suspended.extend(sent.longer_suspended);
-        done += part.len();
-    }
+        Ok(sent.zookie)
+    })
+    .await?;
     let unknown: Vec<String> = answer.unknown_subjects.into_iter().map(|it| wire_object_to_text(Some(it))).collect();
     if !unknown.is_empty() && !connection.json {
         note(format_args!(
@@ -252,7 +279,7 @@ async fn suspend(
             unknown.join(", ")
         ));
     }
-    for subject in target.subjects.iter().filter(|_| target.all_stores) {
+    for subject in groups.iter().filter(|it| it.target.is_in_all_stores()).flat_map(|it| &it.subjects) {
         let refusal = ObjectRef::new(subject.object_type.as_str(), subject.object_id.as_str()).err();
         match (escaped_object(subject), refusal) {
             (Some(escaped), _) => {
@@ -269,12 +296,12 @@ async fn suspend(
         }
     }
     let longer: Vec<String> = answer.longer_suspended.into_iter().map(|it| wire_object_to_text(Some(it))).collect();
-    let subjects: Vec<String> = target.subjects.iter().map(ToString::to_string).collect();
+    let subjects: Vec<String> = groups.iter().flat_map(|it| &it.subjects).map(ToString::to_string).collect();
     let who = match subjects.as_slice() {
         [one] => format!("{one} is"),
         several => format!("{} subjects are", several.len()),
     };
-    let place = if target.all_stores { " in all stores" } else { "" };
+    let place = if groups.iter().all(|it| it.target.is_in_all_stores()) { " in all stores" } else { "" };
     let mut end = until.map(|until| format!(" until {until:.0}")).unwrap_or_default();
     if !longer.is_empty() {
         end = format!(
@@ -282,28 +309,50 @@ async fn suspend(
             longer.join(", ")
         );
     }
-    let text = format!("{who} suspended{place}{end}\nzookie: {}", answer.zookie);
-    let document =
-        json!({ "zookie": answer.zookie, "suspended": subjects, "unknown": unknown, "longer_suspended": longer });
-    target.awaits.done(connection, &answer.zookie, document, text).await
+    let shortened: Vec<Value> = answer.shortened.iter().map(to_json).collect();
+    let document = json!({
+        "suspended": subjects,
+        "unknown": unknown,
+        "unknown_types": warned_of,
+        "longer_suspended": longer,
+        "shortened": shortened,
+    });
+    finish(args.awaits, &writes, document, &format!("{who} suspended{place}{end}")).await
 }
 
-async fn resume(connection: &ConnectionArgs, target: TargetArgs) -> Result<Exit, Failure> {
-    let [unawaited, connection] = &target.connections(connection);
-    let clusters = [unawaited.open(TIMEOUT)?, connection.open(TIMEOUT)?];
+/// Names a suspension that was replaced by a shorter one, with all that is needed to restore it.
+fn warn_of_shortened(Suspension { subject, reason, until, .. }: &Suspension) {
+    let subject = wire_object_to_text(subject.clone());
+    let end = time(*until).map_or_else(|| "without an end".to_owned(), |until| format!("until {until}"));
+    note(format_args!(
+        "warning: this shortens the suspension of {subject}, which was {end} (reason: {reason}); to restore it, suspend {subject} again"
+    ));
+}
+
+async fn resume(connection: &ConnectionArgs, args: &TargetArgs) -> Result<Exit, Failure> {
+    let flags = args.target(connection);
+    let groups = args.groups(&flags, |listed| flags.as_listed(listed))?;
     let mut answer = ResumeResponse::default();
-    let mut done = 0;
-    for part in target.parts() {
-        let cluster = &clusters[usize::from(done + part.len() == target.subjects.len())];
-        let subjects = target.to_wire(part);
-        let request = ResumeRequest { subjects, all_stores: target.all_stores, origin: target.origin() };
-        let sent = cluster.write(async |node| node.suspensions().resume(request.clone()).await).await;
-        let sent = sent.map_err(|error| target.after(done, error.into()))?;
-        answer.zookie = sent.zookie;
+    let writes = send_parts(connection, args.awaits, &groups, async |cluster, target, subjects| {
+        let request = ResumeRequest { subjects, all_stores: target.is_in_all_stores(), origin: target.origin_name() };
+        let sent = cluster.write(async |node| node.suspensions().resume(request.clone()).await).await?;
         answer.ended += sent.ended;
+        // An earlier call has reported as remaining what this one has ended.
+        let is_ended = |it: &Suspension| {
+            let is_covered = match &target.stores {
+                Stores::All => it.store.is_empty(),
+                Stores::One(Some(store)) => it.store == store.to_string(),
+                Stores::One(None) => false,
+            };
+            is_covered
+                && it.origin == request.origin
+                && request.subjects.iter().any(|one| it.subject.as_ref() == Some(one))
+        };
+        answer.remaining.retain(|it| !is_ended(it) && !sent.remaining.contains(it));
         answer.remaining.extend(sent.remaining);
-        done += part.len();
-    }
+        Ok(sent.zookie)
+    })
+    .await?;
     let mut text = format!("{} ended", counted(answer.ended.into(), "suspension", "suspensions"));
     for Suspension { subject, store, origin, .. } in &answer.remaining {
         let place = if store.is_empty() { "--all-stores".to_owned() } else { format!("--store {store}") };
@@ -312,8 +361,7 @@ async fn resume(connection: &ConnectionArgs, target: TargetArgs) -> Result<Exit,
         let _ = write!(text, "\n{} is still suspended with {place}{origin}", wire_object_to_text(subject.clone()));
     }
     let remaining: Vec<Value> = answer.remaining.iter().map(to_json).collect();
-    let document = json!({ "zookie": answer.zookie, "ended": answer.ended, "remaining": remaining });
-    target.awaits.done(connection, &answer.zookie, document, format!("{text}\nzookie: {}", answer.zookie)).await
+    finish(args.awaits, &writes, json!({ "ended": answer.ended, "remaining": remaining }), &text).await
 }
 
 async fn list(connection: &ConnectionArgs, all_stores: bool) -> Result<Exit, Failure> {
@@ -334,11 +382,11 @@ async fn list(connection: &ConnectionArgs, all_stores: bool) -> Result<Exit, Fai
             let until = time(until).unwrap_or_else(|| "-".to_owned());
             rows.add_row([
                 wire_object_to_text(subject),
-                or(store, "(all)"),
+                or(store, ALL_STORES),
                 since,
                 until,
                 key,
-                or(origin, "-"),
+                or(origin, NO_ORIGIN),
                 reason,
             ]);
         }
