@@ -1,12 +1,15 @@
 //! Stores: created, used and deleted over the command line, on any node at once; and a key that reaches one only.
 
 use std::fs;
+use std::io::Write as _;
+use std::process::Stdio;
 use std::time::Duration;
 
+use nix::pty::openpty;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::harness::{Cluster, KEY, Ran, SCHEMA, Settings, run, run_at};
+use crate::harness::{Cluster, KEY, Ran, SCHEMA, Settings, binary, run, run_at, within};
 
 const LIMIT: Duration = Duration::from_secs(20);
 const TUPLE: &str = "document:plan#viewer@user:tom";
@@ -88,4 +91,30 @@ async fn a_store_is_a_tenants_own_until_it_is_deleted() {
     let empty = in_store(0, "acme", &["schema", "read"]).await;
     assert!(empty.code == FAILED && empty.err.contains("no schema"), "another store has the name: {empty:?}");
     cluster.assert_same_state().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_person_confirms_the_deletion_of_a_store_and_a_script_does_not() {
+    let cluster = Cluster::form(1).await;
+    // The answer that is typed, the flags, whether a script captures the output, and whether the store is deleted.
+    for (name, answer, flags, is_captured, is_deleted) in [
+        ("kept", "n\n", &[][..], false, false),
+        ("agreed", "y\n", &[][..], false, true),
+        ("forced", "", &["--yes"][..], false, true),
+        ("scripted", "", &[][..], true, true),
+    ] {
+        assert_eq!(run_at(&cluster, 0, &["store", "create", name]).await.code, ALLOWED);
+        let terminal = openpty(None, None).expect("the system has pseudo-terminals");
+        let screen = || Stdio::from(terminal.slave.try_clone().expect("a descriptor can be doubled"));
+        let mut command = tokio::process::Command::from(binary());
+        command
+            .args(["store", "delete", name, "--endpoint", &cluster.nodes[0].client_address, "--key", KEY])
+            .args(flags);
+        command.stdin(screen()).stderr(screen()).stdout(if is_captured { Stdio::null() } else { screen() });
+        let mut keyboard = fs::File::from(terminal.master.try_clone().expect("a descriptor can be doubled"));
+        keyboard.write_all(answer.as_bytes()).expect("a terminal takes keys");
+        let status = within(name, LIMIT, command.kill_on_drop(true).status()).await.expect("the binary starts");
+        let is_listed = run_at(&cluster, 0, &["store", "list"]).await.out.contains(name);
+        assert_eq!((status.success(), is_listed), (is_deleted, !is_deleted), "{name}");
+    }
 }

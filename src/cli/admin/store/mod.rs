@@ -1,11 +1,12 @@
 //! `quorate store`: manages stores, each with its own relationships, schemas, floors and watches.
 
 use std::collections::HashMap;
+use std::io::{self, IsTerminal as _};
 
 use clap::Subcommand;
 use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::{Exit, Failure};
-use quorate_cli_common::output::{Output, print_answer, print_line, table};
+use quorate_cli_common::output::{Output, confirm, print_answer, print_line, table};
 use quorate_core::model::{StoreName, StoreRef};
 use quorate_wire::openfga::v1 as openfga;
 use quorate_wire::quorate::v1::{
@@ -34,7 +35,7 @@ enum StoreCommand {
     /// Show the store that other commands use
     #[command(after_help = SHOW_EXAMPLES)]
     Show,
-    /// Limit the number of a store's relationships
+    /// Set a quota on the number of a store's relationships
     Limit(LimitArgs),
     /// Delete a store with all its data
     Delete(DeleteArgs),
@@ -75,7 +76,8 @@ struct CreateArgs {
 
 async fn create(connection: &ConnectionArgs, args: CreateArgs) -> Result<Exit, Failure> {
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
-    let request = CreateStoreRequest { name: args.name.to_string(), language: args.language, incomplete: false };
+    let request =
+        CreateStoreRequest { name: args.name.to_string(), language: args.language, ..CreateStoreRequest::default() };
     let answer = cluster.write(async |node| node.stores().create_store(request.clone()).await).await?;
     let store = require_store(answer.store)?;
     let mut document = to_json(&store);
@@ -166,8 +168,8 @@ Examples:
   quorate store limit acme 1000000
   quorate store limit acme --none
 
-The key needs the scope `admin`. Past the limit, writes that only grant access are refused. Whatever takes access away or \
-replaces a value is still written, and so are the rows of connectors. Writes that arrive together can exceed the limit.";
+The key needs the scope `admin`. Above the limit, writes that only grant access are refused. Writes that revoke access or \
+replace a value still succeed, and so do the writes of connectors. Concurrent writes can exceed the limit.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = LIMIT_EXAMPLES)]
@@ -175,7 +177,7 @@ struct LimitArgs {
     /// Name or id of the store
     #[arg(value_name = "STORE")]
     which: StoreRef,
-    /// The largest number of relationships
+    /// Maximum number of relationships
     #[arg(value_name = "NUMBER", required_unless_present = "none")]
     relationships: Option<u64>,
     /// Remove the limit
@@ -196,7 +198,9 @@ async fn limit(connection: &ConnectionArgs, args: LimitArgs) -> Result<Exit, Fai
 const DELETE_EXAMPLES: &str = "\
 Examples:
   quorate store delete acme
-  quorate store delete 01ARYZ6S410000000000000007
+  quorate store delete 01ARYZ6S410000000000000007 --yes
+
+On a terminal, the command asks for confirmation. It does not ask with --yes, or if its input or output is redirected.
 
 The key needs the scope `admin`. A deleted store cannot be used or read any more, not even at an earlier state. Only \
 `quorate store restore` brings it back, from a backup. Its name can be used again. Its disk space is freed once history no longer contains it.";
@@ -207,11 +211,38 @@ struct DeleteArgs {
     /// Name or id of the store, as `quorate store list` shows them
     #[arg(value_name = "STORE")]
     which: StoreRef,
+    /// Delete without asking
+    #[arg(long)]
+    yes: bool,
+}
+
+/// Asks the person at the terminal, and returns the store that they agreed to delete.
+async fn confirm_deletion(cluster: &Connection, which: &StoreRef) -> Result<String, Failure> {
+    let in_store = cluster.in_store(&which.to_string());
+    let (store, what) = match in_store.read(async |node| node.stores().get_store(GetStoreRequest {}).await).await {
+        Ok(answer) => {
+            let store = require_store(answer.store)?;
+            let size = store.relationships.map(|count| format!(", relationships: {count}")).unwrap_or_default();
+            // By its id: another store may have the name when the answer comes.
+            (store.id.clone(), format!("{} (id: {}{size})", store.name, store.id))
+        }
+        Err(error) if error.reached_no_server() => return Err(error.into()),
+        // A key may delete without being allowed to read. The deletion reports any other problem.
+        Err(_) => (which.to_string(), which.to_string()),
+    };
+    if confirm(&format!("Delete the store {what} with all its data?"))? {
+        Ok(store)
+    } else {
+        Err(Failure::new("the store was not deleted"))
+    }
 }
 
 async fn delete(connection: &ConnectionArgs, args: DeleteArgs) -> Result<Exit, Failure> {
     let cluster = connection.open(DEFAULT_TIMEOUT)?;
-    let request = DeleteStoreRequest { store: args.which.to_string() };
+    // A script that was started from a terminal inherits its input, but often captures the output.
+    let asks = !args.yes && io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal();
+    let store = if asks { confirm_deletion(&cluster, &args.which).await? } else { args.which.to_string() };
+    let request = DeleteStoreRequest { store };
     let answer = cluster.write(async |node| node.stores().delete_store(request.clone()).await).await?;
     let store = require_store(answer.store)?;
     let document = json!({ "deleted": to_json(&store), "zookie": answer.zookie });
