@@ -172,7 +172,7 @@ def a_link_holds_the_text_and_a_reload_keeps_it(browser: Browser) -> None:
     enter(browser, "schema", schema)
     validated(browser, "All 3 assertions hold")
     browser.click("#play-link")
-    browser.sees("and no key", ".said")
+    browser.sees("but not your key", ".said")
     link = browser.run("return location.hash")
     assert KEY not in link and len(link) < 1000 and browser.run("return location.search") == "", link
     begin(browser)
@@ -214,7 +214,7 @@ def no_change_of_language_or_example_loses_typed_text(browser: Browser) -> None:
     browser.press(DOWN)
     browser.sees("This is the example", ".said")
     browser.press(UP)
-    browser.sees("your last texts", ".said")
+    browser.sees("your last draft", ".said")
     assert value(browser, "schema") == "definition an_hour_of_work {}"
 
     browser.press(DOWN)
@@ -223,7 +223,7 @@ def no_change_of_language_or_example_loses_typed_text(browser: Browser) -> None:
     activate(browser, "#play-example")
     browser.run("document.getElementById('play-language').focus()")
     browser.press(UP)
-    browser.sees("your last texts", ".said")
+    browser.sees("your last draft", ".said")
     activate(browser, "#play-example")
     validated(browser, "All 3 assertions hold")
     wait("a link", lambda: "text=" in browser.run("return location.hash"))
@@ -242,7 +242,7 @@ def no_change_of_language_or_example_loses_typed_text(browser: Browser) -> None:
     earlier = [title.split(" · ")[1:] for title in texts(browser, "dialog li")]
     assert earlier == [["SpiceDB", "an_hour_of_work"], ["OpenFGA", "user, shop"]], earlier
     browser.press(TAB + ENTER)
-    browser.sees("the earlier texts", ".said")
+    browser.sees("the earlier draft", ".said")
     assert value(browser, "schema") == MODEL
 
 

@@ -79,7 +79,7 @@ def who_can_see_this_and_by_which_way(browser: Browser) -> None:
 def the_first_thousand_subjects_are_shown(browser: Browser) -> None:
     touch([f"document:popular#viewer@user:u{number}" for number in range(1000)])
     go(browser, "access?resource=document:popular&permission=view&type=user")
-    browser.sees("1,000 in all", ".list header")
+    browser.sees("1,000 total", ".list header")
     touch(["document:popular#viewer@user:one-more"])
     submit(browser)
     browser.sees("The first 1,000", ".list header")

@@ -32,7 +32,7 @@ async function way(question, zookie, name, signal) {
   const records = explanation && (await recordsOf(explanation, question, signal));
   const isDenied = decisionOf(answer).tone === "bad";
   return [
-    isDenied && h("p", { class: "notice warn" }, "Denied by now, ", stateText(answer.checkedAt), "."),
+    isDenied && h("p", { class: "notice warn" }, "No longer allowed, ", stateText(answer.checkedAt), "."),
     suspension(explanation),
     explanation && proofTree(explanation, { when, records, isWay: !isDenied }),
     h(
@@ -49,7 +49,7 @@ const condition = ({ permissionship, partialCaveatInfo }) =>
 
 /** One row. Its check is made when it is first opened, and again if that failed. */
 function row(name, question, zookie, signal, tags, more) {
-  const body = h("div", { class: "way" }, quiet("p", "Looking for the way…"));
+  const body = h("div", { class: "way" }, quiet("p", "Looking for the path…"));
   let isKnown = false;
   const open = async ({ target }) => {
     if (!target.open || isKnown) return;
@@ -83,7 +83,7 @@ async function subjects(values, { signal, types }) {
   });
   const isCut = found.length > MAX_SUBJECTS;
   const rest = isCut && quiet("span", "There are more: ", code("quorate permission lookup-subjects"), " lists all.");
-  const size = h("span", { role: "status" }, isCut ? `The first ${count(rows.length)} ` : `${count(rows.length)} in all `, stateText(found[0].lookedUpAt));
+  const size = h("span", { role: "status" }, isCut ? `The first ${count(rows.length)} ` : `${count(rows.length)} total `, stateText(found[0].lookedUpAt));
   return h("div", { class: "list" }, h("header", {}, size, rest), rows);
 }
 
@@ -136,7 +136,7 @@ export function accessPage(root, { values }) {
   const tab = ([id, { name }]) => h("a", { href: linkTo("access", { list: id, ...whenOf(values) }), "aria-current": id === list && "true" }, name);
   root.append(
     h("h1", {}, "Access"),
-    h("p", { class: "lead" }, "Open a row to see the way that leads there."),
+    h("p", { class: "lead" }, "Expand a row to see the relationships that grant the permission."),
     h("nav", { class: "tabs", "aria-label": "Lists" }, Object.entries(LISTS).map(tab)),
   );
   return questionForm(root, { values, fixed: { list }, ...LISTS[list], hasContext: true, action: "List" });

@@ -86,7 +86,7 @@ export function findingsOf({ problems, warnings, invariants, skipsInvariants, lo
 /** The answer to the user's own check: its tone, its words, and its explanation. */
 export function checkOf({ check, isOld }) {
   if (isOld) return ["", "", remark(tooOld("answer a check here"))];
-  if (!check) return ["", "", remark("The check is answered once the texts above can be evaluated.")];
+  if (!check) return ["", "", remark("The check is answered once the editors above have no errors.")];
   if (!check.explanation) return ["", "No answer", remark(quoted(check.error))];
   const lacks = check.missing.length > 0 ? `: needs ${check.missing.join(", ")}` : "";
   return [...(DECISIONS[check.explanation.root.verdict] ?? ["warn", `Conditional${lacks}`]), proofTree(check.explanation, { isDraft: true })];

@@ -32,7 +32,7 @@ const sum = (values) => values.reduce((total, value) => total + (value ?? 0), 0)
 
 function summary(look, history) {
   const { localRegions: regions, awaited } = look;
-  const holders = awaited.length === 0 ? "no holder" : `node${awaited.length > 1 ? "s" : ""} ${awaited.join(", ")}`;
+  const holders = awaited.length === 0 ? "no lease holder" : `node${awaited.length > 1 ? "s" : ""} ${awaited.join(", ")}`;
   const known = look.nodes.filter((node) => node.hash);
   const together = known.every((node) => node.applied === known[0]?.applied);
   const hash = look.quarrel
@@ -88,7 +88,7 @@ function card(node, look) {
       {},
       fact("Applied", said(node.applied, count)),
       fact(node.answers ? "Lag" : "Log lag", lag, node.lag > LAGS ? "warn" : ""),
-      fact("Data at most", said(node.ageMs, (age) => `${span(age)} old`), node.ageMs > LATE_MS ? "warn" : ""),
+      fact("Staleness", said(node.ageMs, (age) => `≤ ${span(age)}`), node.ageMs > LATE_MS ? "warn" : ""),
       fact("Checks / s", said(node.checkRate, rate)),
       fact("Writes / s", said(node.writeRate, rate)),
       (node.hasLease || node.lacksLease) && [
@@ -137,7 +137,7 @@ function problems({ problems: all }) {
 function draw(look, history) {
   const leader = look.leader === undefined ? "no leader is known" : `node ${look.leader} leads`;
   const lead = look.isMember ? `Term ${look.term}, ${leader}, as reported by node ${look.asked}.` : "This node is new: it has not joined a cluster yet.";
-  const backups = look.backups.map(({ place, index, lagMs }) => ` The backup to ${place} ${Number(index) ? `is ${Math.round((lagMs ?? 0) / 1000)} s behind` : "has no base yet"}.`);
+  const backups = look.backups.map(({ place, index, lagMs }) => ` The backup to ${place} ${Number(index) ? `is ${Math.round((lagMs ?? 0) / 1000)} s behind` : "has no full backup yet"}.`);
   return [h("h1", {}, "Cluster ", code(look.lineage)), h("p", { class: "lead" }, lead + backups.join("")), problems(look), look.isMember && [summary(look, history), map(look)]];
 }
 

@@ -24,7 +24,7 @@ const CHARTS = [
   latency("checks", "Latency of checks"),
   latency("writes", "Latency of writes"),
   { name: "calls", title: "Calls", note: "checks and writes a minute", least: 10, text: count, of: (it) => number(it.checks?.calls) + number(it.writes?.calls) },
-  { name: "processor", title: "Processor", note: "100% is one core", least: 0.1, text: percent, of: (it) => number(it.cores) },
+  { name: "processor", title: "CPU", note: "100% is one core", least: 0.1, text: percent, of: (it) => number(it.cores) },
   { name: "memory", title: "Memory", note: "resident", least: 2 ** 26, isBinary: true, text: bytes, of: (it) => number(it.memoryBytes) },
   {
     name: "disk",

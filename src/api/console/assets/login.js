@@ -79,7 +79,7 @@ export function storesPage(root) {
   );
   const link = (store) => h("a", { class: "chip", href: linkTo("schema", { store: store.name }) }, code(store.name));
   call("/quorate/v1/stores/list", { limit: SHOWN_STORES }).then(
-    ({ stores }) => fillWith(list, stores.map(link), stores.length === SHOWN_STORES && quiet("span", "These are the first.")),
+    ({ stores }) => fillWith(list, stores.map(link), stores.length === SHOWN_STORES && quiet("span", "There may be more stores.")),
     (error) => fillWith(list, quiet("span", error.reason === "SCOPE_MISSING" ? "This key opens only the stores that it is bound to." : error.message)),
   );
 }

@@ -35,7 +35,7 @@ export async function paged({ read, draw, state, none }) {
     at = to;
     const [rows, hasMore] = [pages[at].slice(0, PAGE), pages[at].length > PAGE];
     const last = count(at * PAGE + rows.length);
-    const range = at === 0 && !hasMore ? `${last} in all` : `${count(at * PAGE + 1)} to ${last}${hasMore ? "" : ` of ${last}`}`;
+    const range = at === 0 && !hasMore ? `${last} total` : `${count(at * PAGE + 1)} to ${last}${hasMore ? "" : ` of ${last}`}`;
     fillWith(where, range, " ", state(pages[0][0]));
     [previous.ariaDisabled, next.ariaDisabled] = [String(at === 0), String(!hasMore)];
     fillWith(body, draw(rows));

@@ -96,7 +96,7 @@ class Playground {
       h("option", { value: "spicedb" }, "SpiceDB"),
       h("option", { value: "openfga" }, "OpenFGA"),
     );
-    this.earlier = h("dialog", { "aria-label": "Earlier texts" });
+    this.earlier = h("dialog", { "aria-label": "Draft history" });
     this.question = h("input", { id: "play-check", spellcheck: "false", autocapitalize: "off", autocomplete: "off" });
     this.question.addEventListener("input", () => {
       this.draft.check = this.question.value;
@@ -133,14 +133,14 @@ class Playground {
         button("play-live", "Load the live schema", () => this.attempt(() => this.loadLive())),
         button("play-example", "Load the example", () => this.replace(example(this.draft.openfga), "This is the example.")),
         this.picker("play-open", "Open…", async (files) => this.replace(await opened(files), `Opened ${files.map(({ name }) => name).join(", ")}.`)),
-        this.picker("play-add", "Add files that it names…", (files) => this.add(files)),
-        button("play-earlier", "Earlier texts…", () => this.showEarlier()),
+        this.picker("play-add", "Add imported files…", (files) => this.add(files)),
+        button("play-earlier", "Draft history…", () => this.showEarlier()),
         button("play-link", "Copy link", () => this.attempt(() => this.copyLink())),
       ),
       this.said,
       this.earlier,
       h("div", {}, this.panes, this.files, questions, this.verdict),
-      h("h2", {}, "Take it to the cluster"),
+      h("h2", {}, "Deploy to the cluster"),
       this.saving,
       h("pre", { class: "source commands", tabindex: 0, role: "region", "aria-label": "Commands" }, this.commands),
     );
@@ -151,11 +151,11 @@ class Playground {
     reloaded = undefined;
     const linked = isNew && (await unpack(text).catch(() => undefined));
     if (this.isClosed) return;
-    if (linked && this.draft && !isSame(linked, this.draft)) return this.replace(linked, "These are the texts of the link.");
+    if (linked && this.draft && !isSame(linked, this.draft)) return this.replace(linked, "This is the draft from the link.");
     this.shelf.open(linked || this.draft || example(false), true);
     this.show();
     if (linked) this.shelf.link = text;
-    else if (isNew) this.say("bad", "The text of this link is damaged, and was not opened. Was it cut off?");
+    else if (isNew) this.say("bad", "The draft in this link is damaged, and was not opened. Was it cut off?");
     // The address may be older than what is kept.
     if (text && !isNew) this.link();
     this.validate();
@@ -207,20 +207,20 @@ class Playground {
 
   changeLanguage(openfga) {
     const earlier = this.shelf.newest(openfga);
-    this.replace(earlier ?? example(openfga), earlier ? "These are your last texts in this language." : "This is the example.");
+    this.replace(earlier ?? example(openfga), earlier ? "This is your last draft in this language." : "This is the example.");
   }
 
   showEarlier() {
     const item = (it) => {
       const open = () => {
         this.earlier.close();
-        this.replace(it.draft, "These are the earlier texts.");
+        this.replace(it.draft, "This is the earlier draft.");
       };
       return h("li", {}, button(undefined, titleOf(it), open));
     };
     fillWith(this.earlier,
-      h("h2", {}, "Earlier texts"),
-      remark("Texts that others replace are kept here, in this tab, until you sign out."),
+      h("h2", {}, "Draft history"),
+      remark("Replaced drafts are kept here, in this tab, until you sign out."),
       this.shelf.earlier.length > 0 ? h("ul", {}, this.shelf.earlier.map(item)) : h("p", {}, "There are none yet."),
       button(undefined, "Close", () => this.earlier.close()),
     );
@@ -251,7 +251,7 @@ class Playground {
     if (!(await this.link())) throw new Error("A link holds 8 KiB, and this is more even when it is compressed: send the saved file.");
     // Browsers keep the clipboard from pages without TLS.
     const isCopied = await navigator.clipboard?.writeText(location.href).then(() => true, () => false);
-    this.say("", isCopied ? "The link is copied." : "Copy the address of this page.", " It holds these texts, and no key.");
+    this.say("", isCopied ? "The link is copied." : "Copy the address of this page.", " The link contains this draft, but not your key.");
   }
 
   /** Puts the draft into the address. Returns whether it fits. */
@@ -325,7 +325,7 @@ class Playground {
       ["Run these tests, as your CI can.", `validate ${whole}`],
       ["Compare with the live schema, and find relationships that would not fit.", `schema diff ${schema}${store}`],
       ["Evaluate live checks with both, without changing an answer.", `schema shadow start ${schema}${store}`],
-      ["Write it.", `schema write ${schema}${store}`],
+      ["Write the schema.", `schema write ${schema}${store}`],
     ];
     const named = schemaFileOf(this.draft);
     const key = `${whole} ${schema} ${named}`;
@@ -335,7 +335,7 @@ class Playground {
     this.saving.replaceChildren(
       button("play-save", `Save ${whole}`, () => save(whole, compose(this.draft).text)),
       button("play-save-schema", `Save ${schema}`, () => save(schema, this.draft.schema)),
-      named && h("p", { class: "quiet small" }, "The first names the second as ", code(named), ": save both."),
+      named && h("p", { class: "quiet small" }, "The test file refers to the schema as ", code(named), ": save both."),
     );
   }
 

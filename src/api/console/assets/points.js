@@ -94,7 +94,7 @@ function draw({ points = [], modes = [], index }) {
         ? "This store has none. An edge registers as one when it starts: quorate edge run."
         : `${count(points.length)} of this store, which has reached index ${count(number(index))}. A write can wait until those that it concerns use it.`,
     ),
-    silent > 0 && alarm(`${count(silent)} silent: an awaited write may wait for up to 3.1 seconds.`),
+    silent > 0 && alarm(`${count(silent)} silent (unresponsive): an awaited write may wait for up to 3.1 seconds.`),
     others.length > 0 &&
       h("p", { class: "notice warn modes" }, "Not enforced for everybody: ", others.map(([type, text]) => [code(type), ` ${text}. `])),
     points.length > 0 && table(points, number(index), new Map(others)),

@@ -29,7 +29,7 @@ export function suspension(explanation) {
   if (!explanation?.suspendedAt) return undefined;
   const time = new Date(explanation.suspendedAt).toISOString().slice(0, 19);
   const since = `${subjectText(explanation.subject)} is suspended since ${time}Z (index ${explanation.suspendedIndex})`;
-  return h("p", { class: "notice bad suspended" }, `${since}. Every question about it is denied, whatever its relationships say. Who suspended it and why: `, code("quorate subject list"));
+  return h("p", { class: "notice bad suspended" }, `${since}. Every check for this subject is denied, whatever the relationships say. To see who suspended the subject and why: `, code("quorate subject list"));
 }
 
 /** The result of a caveat or call in words; undefined if nothing was evaluated. */

@@ -47,7 +47,7 @@ function questions(object, type, types, when) {
 function overview(types, when) {
   if (types.length === 0) return nothing("There is no schema yet.");
   const link = ({ name }) => h("a", { class: "chip", href: linkTo("relationships", { object: name, ...when }) }, code(name));
-  return [h("h2", {}, "Or begin with a type"), h("p", { class: "chips" }, types.map(link))];
+  return [h("h2", {}, "Or choose a type"), h("p", { class: "chips" }, types.map(link))];
 }
 
 async function answer(values, { signal, types }) {

@@ -274,7 +274,7 @@ export function schemaPage(root, { values }) {
       legend(),
       panel,
       about,
-      h("details", { class: "text", open: !isLarge }, h("summary", {}, h("h2", {}, "The whole text")), coloured(schemaText)),
+      h("details", { class: "text", open: !isLarge }, h("summary", {}, h("h2", {}, "Full schema")), coloured(schemaText)),
     );
     picture.begin(body, values.type);
   };
