@@ -42,7 +42,7 @@ With --json, errors are JSON documents on standard error, each with a code that 
 /// The text of `--version`; `-V` omits the commit.
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("QUORATE_COMMIT"), ")");
 
-/// An authorization cluster: it stores relationships and answers whether a subject may do something to an object.
+/// A strongly consistent authorization cluster (ReBAC): stores relationships, and checks permissions.
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version, long_version = VERSION, after_help = EXAMPLES, propagate_version = true, max_term_width = 110)]
 pub(super) struct Cli {
@@ -70,21 +70,21 @@ enum Command {
     Watch(WatchArgs),
     /// Check permissions, and list who has them
     Permission(PermissionArgs),
-    /// Shut subjects out at once, let them in again, and list them
+    /// Suspend subjects at once, resume them, and list them
     Subject(SubjectArgs),
-    /// Set the minimum consistency of object types
+    /// Set minimum consistency levels (floors) of object types
     Floor(FloorArgs),
     /// Create, list and delete stores, for example one for each tenant
     Store(StoreArgs),
     /// Run and manage edges, which answer checks beside applications
     Edge(EdgeArgs),
-    /// Decode a zookie
+    /// Decode a zookie (a consistency token)
     Zookie(ZookieArgs),
-    /// Create, list and remove keys
+    /// Create, list and remove API keys
     Key(KeyArgs),
     /// Search and verify the audit logs of nodes and edges
     Audit(AuditArgs),
-    /// Sync relationships from database tables, Kafka or files
+    /// Sync relationships from databases, or out to other systems
     Connect(ConnectArgs),
     /// Migrate from or to SpiceDB and OpenFGA
     Migrate(MigrateArgs),
@@ -92,7 +92,7 @@ enum Command {
     Backup(BackupArgs),
     /// Create the first node of a new cluster from a backup
     Restore(RestoreArgs),
-    /// Create a new cluster from one node after losing the majority
+    /// Create a new cluster from one node after losing the quorum
     Recover(RecoverArgs),
     /// Check schemas and validation files without a cluster
     Validate(ValidateArgs),
@@ -100,7 +100,7 @@ enum Command {
     Bench(Box<BenchArgs>),
     /// Print shell completions
     Completions(CompletionsArgs),
-    /// Write the manual pages to a folder
+    /// Write the manual pages to a directory
     #[command(hide = true)]
     Man(ManArgs),
     /// Print the version, as --version does

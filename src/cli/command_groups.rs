@@ -42,6 +42,7 @@ mod tests {
     #[test]
     fn the_help_lists_every_command_once_within_80_columns() {
         let help = grouped(Cli::command()).max_term_width(0).term_width(80).render_long_help().to_string();
+        assert!(help.contains("or out to other systems"), "`connect` also exports: {help}");
         for sub in Cli::command().get_subcommands() {
             let lines = help.lines().filter(|line| line.starts_with(&format!("  {} ", sub.get_name())));
             let widths: Vec<usize> = lines.map(|line| line.chars().count()).collect();

@@ -18,7 +18,7 @@ Writes quorate.1, and quorate-COMMAND.1 for each command.";
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct ManArgs {
-    /// Folder to write them to, created if it is missing
+    /// Directory to write the pages to, created if it is missing
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
 }

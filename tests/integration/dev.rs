@@ -117,6 +117,9 @@ async fn what_was_revoked_in_the_example_stays_revoked() {
     let client = Client::with_key(&ports.client(0), Some(DEV_KEY));
     let shown = "document:readme#view@user:emil";
     assert!(client.check(shown, fully()).await.unwrap().allowed);
+    let log = ["relationship", "log", "document:readme", "--json", "--key", DEV_KEY, "--endpoint", &ports.client(0)];
+    let log = run(&log, READY_LIMIT).await;
+    assert!(log.out.contains(r#""key":"dev""#), "the key has a name: {log:?}");
     client
         .write([delete("document:readme#viewer@user:emil"), delete("document:roadmap#banned@user:ivo")])
         .await

@@ -54,7 +54,16 @@ async fn mistakes_are_answered_with_the_right_command_and_never_with_a_decision(
     for (line, code, expected) in [
         ("permission check user:ann viewer page:p", 1, "quorate permission check page:p viewer user:ann"),
         ("permission check page:p user:ann viewer", 2, "quorate permission check page:p viewer user:ann"),
-        ("permission check page:p veiwer user:ann", 1, "`quorate schema read` shows"),
+        ("permission check page:p veiwer user:ann", 1, "did you mean `viewer`? `quorate schema read` shows"),
+        ("permission check page:p delete user:ann", 1, "hint: `quorate schema read` shows"),
+        ("permission check pgae:p viewer user:ann", 1, "did you mean `page`?"),
+        ("permission check page:p viewer usr:ann", 1, "did you mean `user`?"),
+        ("permission lookup-resources page viewers user:ann", 1, "did you mean `viewer`?"),
+        ("permission lookup-subjects page:p viewer users", 1, "did you mean `user`?"),
+        ("permission expand page:p viewr", 1, "did you mean `viewer`?"),
+        ("relationship add page:p#viewr@user:ann", 1, "did you mean `viewer`?"),
+        ("relationship read --resource-type pages", 1, "did you mean `page`?"),
+        ("permission check page:p viewer user:ann --at tuesday", 2, "expected an RFC 3339 time"),
         ("permission check page:p viewer user:ann —explain", 2, "type '--explain'"),
         ("relationship add page:p#viewer@user:ann@example.com", 1, "ann=40example=2Ecom"),
         ("relationship add page:p viewer user:ann", 2, "page:p#viewer@user:ann"),
@@ -62,6 +71,35 @@ async fn mistakes_are_answered_with_the_right_command_and_never_with_a_decision(
         let ran = desk.run("k", line).await;
         assert!(ran.code == Some(code) && ran.err.contains(expected) && ran.out.is_empty(), "{line}: {ran:?}");
     }
+}
+
+#[tokio::test]
+async fn a_misspelled_name_in_a_validation_file_gets_a_suggestion() {
+    let desk = Desk::new();
+    desk.file("s.zed", SCHEMA);
+    for rest in ["relationships: page:p#viewr@user:ann", "assertions:\n  assertFalse: [page:p#veiwer@user:ann]"] {
+        let file = desk.file("test.yaml", &format!("schemaFile: s.zed\n{rest}\n"));
+        let ran = run(&["validate", &file], Duration::from_secs(30)).await;
+        assert!(ran.code == Some(1) && format!("{}{}", ran.out, ran.err).contains("did you mean `viewer`?"), "{ran:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_counterexample_is_a_test_that_passes_and_says_so() {
+    let desk = Desk::new();
+    let members = "relation reader: user\nrelation writer: user\npermission view = reader\npermission edit = writer";
+    desk.file("s.zed", &format!("definition user {{}}\ndefinition page {{\n{members}\n}}"));
+    let file = desk.file("rules.yaml", "schemaFile: s.zed\ninvariants:\n  - 'page: edit => view'\n");
+    let ran = run(&["validate", &file], Duration::from_secs(30)).await;
+    let said = format!("{}{}", ran.out, ran.err);
+    let mut lines =
+        said.lines().skip_while(|line| !line.contains("# This test passes today. Flip the wrong assertion"));
+    let first = lines.next().unwrap_or_else(|| panic!("{ran:?}"));
+    let indent = &first[..first.find('#').expect("it is a comment")];
+    let test: Vec<&str> = lines.map_while(|line| line.strip_prefix(indent)).collect();
+    let file = desk.file("test.yaml", &format!("schemaFile: s.zed\n{}\n", test.join("\n")));
+    let ran = run(&["validate", &file], Duration::from_secs(30)).await;
+    assert!(ran.code == Some(0) && test.contains(&"assertions:"), "{test:?}: {ran:?}");
 }
 
 #[tokio::test]
@@ -97,6 +135,7 @@ async fn a_store_of_openfga_reads_its_tools_files_and_speaks_its_language() {
         ("relationship add club:a#member@user:jo", "type `club` not found"),
         ("relationship add guild:a#lead@user:jo", "relation `lead` not found on type `guild`"),
         ("permission check user:jo member guild:a", "check guild:a member user:jo"),
+        ("permission check guild:a can_psot user:jo", "did you mean `can_post`?"),
         ("permission check club:a member user:jo", "the model does not define `club`"),
         (
             "permission lookup-resources guild lead user:jo",

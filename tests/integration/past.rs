@@ -344,9 +344,8 @@ async fn a_deletion_and_an_import_are_taken_back_by_the_command_that_they_print(
     let cluster = &Cluster::form(1).await;
     write_schema(cluster, folder.path()).await;
     let all = async || done(cluster, KEY, "relationship read --all --consistency full").await.out;
-    let undo_of = |ran: &Ran| {
-        ran.err.split_once("to take it back: quorate ").unwrap_or_else(|| panic!("{ran:?}")).1.trim().to_owned()
-    };
+    let undo_of =
+        |ran: &Ran| ran.err.split_once("to undo: quorate ").unwrap_or_else(|| panic!("{ran:?}")).1.trim().to_owned();
     done(cluster, KEY, "relationship touch payment:3#approver@user:ada").await;
     let file = folder.path().join("rights.txt");
     std::fs::write(&file, (0..7).map(|n| format!("payment:{n}#approver@user:ada\n")).collect::<Vec<_>>().concat())
@@ -359,6 +358,13 @@ async fn a_deletion_and_an_import_are_taken_back_by_the_command_that_they_print(
     assert_eq!(quorate(cluster, KEY, &undo).await.code, Some(2), "it asks first");
     let dry_run = done(cluster, KEY, &format!("{undo} --dry-run")).await.out;
     assert!(dry_run.contains("7 relationships would be restored") && all().await.is_empty(), "{dry_run}");
+    assert!(dry_run.contains("0 deleted; 0 unchanged, 0 skipped"), "{dry_run}");
+    assert!(deleted.err.contains("previous zookie: "), "{deleted:?}");
+    let refused = quorate(cluster, "wrong", &undo).await;
+    assert!(
+        refused.err.contains("error: the API key is not valid") && !refused.err.contains("preshared"),
+        "{refused:?}"
+    );
     let undone = done(cluster, KEY, &format!("{undo} --yes --await-enforced")).await;
     assert_eq!(all().await, with_import);
     let again = done(cluster, KEY, &format!("{} --dry-run", undo_of(&undone))).await.out;

@@ -15,25 +15,25 @@ Examples:
   quorate recover --data-dir /var/lib/quorate            only shows the data; changes nothing
   quorate recover --data-dir /var/lib/quorate --abandon-cluster 8c814030c2050771
 
-Use this only if a majority of the voters is permanently lost: with a majority, a cluster continues by itself. First make \
+Use this only if a majority of the voters is permanently lost: with a quorum, a cluster continues by itself. First make \
 sure that no lost voter can come back.
 
 Stop all remaining nodes. Run the command on each, as the user that the node runs as, to see where its data ends. Choose \
 the node with the highest term and, among those, the highest index. Create the new cluster there. On every other machine, \
-move the data folder away, and join the node with an empty one. Delete nothing until the new cluster works.
+move the data directory away, and join the node with an empty one. Delete nothing until the new cluster works.
 
-It also makes a cluster of its own from a copy of a node's folder; the original is not affected.
+The command can also make a separate cluster from a copy of a node's data directory; the original is not affected.
 
 Without --abandon-cluster, the exit code is 2.
 
 The new cluster has all stores of the old one. Its other members must join again, and old zookies are invalid. The old \
-data is kept in the folder before-ID beside the new data.";
+data is kept in the directory before-ID beside the new data.";
 
 /// The arguments of `quorate recover`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct RecoverArgs {
-    /// Data folder of the node
+    /// Data directory of the node
     #[arg(long, env = "QUORATE_DATA_DIR", value_name = "DIR")]
     data_dir: PathBuf,
     /// Create the new cluster, and abandon the cluster with this id
@@ -94,7 +94,7 @@ pub(super) fn note_next_steps(data_dir: &Path) {
         note(advice);
     }
     note(
-        "start it. On every other machine, move the data folder away, and join the node with an empty one: `quorate \
+        "start it. On every other machine, move the data directory away, and join the node with an empty one: `quorate \
          cluster join`",
     );
 }

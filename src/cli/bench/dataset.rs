@@ -230,13 +230,13 @@ const FULL_SIZE: u64 = 100_000;
 /// How a document fans out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Shape {
-    /// 9,000 users can view it directly
+    /// 9,000 users can view the document directly
     Direct,
-    /// A group of 81 groups can view it
+    /// A group of 81 groups can view the document
     Subgroups,
-    /// 30 groups of 20 users can view it
+    /// 30 groups of 20 users can view the document
     Groups,
-    /// It has 999 parents
+    /// The document has 999 parents
     Parents,
 }
 

@@ -98,7 +98,7 @@ pub struct BenchArgs {
     /// Number of connections, spread over the endpoints
     #[arg(long, value_name = "COUNT", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=1024))]
     connections: u16,
-    /// Threads of the load generator [default: one for every two processors]
+    /// Threads of the load generator [default: one for every two CPUs]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,
     /// Warm-up, which is not measured
@@ -107,7 +107,7 @@ pub struct BenchArgs {
     /// Seconds to measure each number of clients or rate
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: u64,
-    /// Process id of a server on this machine, to measure its processor time and memory; can be repeated
+    /// Process id of a server on this machine, to measure its CPU time and memory; can be repeated
     #[arg(long, value_name = "PID")]
     pid: Vec<u32>,
     /// Write an HTML page that plots latency against load
@@ -119,8 +119,8 @@ pub struct BenchArgs {
     /// Simulate this many enforcement points, for which every write waits
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["etcd", "shadow"], value_parser = clap::value_parser!(u16).range(1..))]
     points: Option<u16>,
-    /// Measure each level over authzed.api.v1 and over openfga.v1 in turns, and compare the processor time of the --pid; the
-    /// second needs a store of its own, which is created
+    /// Measure each level over authzed.api.v1 and over openfga.v1 in turns, and compare the CPU time of the --pid; openfga.v1
+    /// needs a store of its own, which is created
     #[arg(long, conflicts_with_all = ["etcd", "shadow", "points"], requires = "pid")]
     openfga: bool,
     /// Check over openfga.v1 only: the endpoint is an OpenFGA server with the data, copied by `quorate migrate to-openfga`

@@ -4,7 +4,7 @@ pub use quorate_client::internal::{CallError, CallKind};
 use quorate_client::internal::{Fault, SetupError};
 use tonic::Code;
 
-use crate::failure::{Exit, Failure};
+use crate::failure::{Exit, Failure, UnknownName};
 
 impl From<SetupError> for Failure {
     fn from(error: SetupError) -> Self {
@@ -18,8 +18,14 @@ impl From<SetupError> for Failure {
 impl From<CallError> for Failure {
     fn from(error: CallError) -> Self {
         let reason = error.reason();
-        let failure = Self::new(error.to_string());
-        let failure = match error.fault() {
+        // Nodes use SpiceDB's words for a wrong or missing key, because SpiceDB's clients match on them.
+        let failure = Self::new(error.to_string())
+            .replace_prefix("invalid preshared key: invalid token", "the API key is not valid")
+            .replace_prefix(
+                "no preshared key: send it as the metadata `authorization: Bearer KEY`",
+                "no API key was given",
+            );
+        let mut failure = match error.fault() {
             Fault::Tls => failure.hint(TLS_HINT),
             Fault::TlsWithoutGrpc | Fault::WrongServer => failure.hint(PORT_HINT),
             Fault::NotHttp2 | Fault::ClosedBeforeCall | Fault::HungUp => failure.hint(CLOSED_HINT),
@@ -31,7 +37,7 @@ impl From<CallError> for Failure {
             ),
             Fault::OutcomeUnknown => failure.exiting(Exit::Unknown).hint(UNKNOWN_HINT),
             Fault::Refusal if error.detail("earliest_time").is_some() => {
-                failure.hint("`--backup FOLDER` asks the first backup after that time")
+                failure.hint("`--backup LOCATION` queries the first backup after that time")
             }
             Fault::Refusal if error.detail("limit_of").as_deref() == Some("disk") => {
                 failure.hint("see \"A disk is full\" in the runbook")
@@ -45,10 +51,18 @@ impl From<CallError> for Failure {
                 None => failure.hint_at_look_alike(),
             },
         };
+        if matches!(reason.as_deref(), Some("UNKNOWN_DEFINITION" | "UNKNOWN_RELATION_OR_PERMISSION")) {
+            let (endpoint, member) = (error.endpoint().map(str::to_owned), error.detail("relation_or_permission_name"));
+            failure.unknown_name = error
+                .detail("definition_name")
+                .map(|definition| Box::new(UnknownName { endpoint, definition, member }));
+        }
         let fallback = || if error.outcome_unknown() { "OUTCOME_UNKNOWN".to_owned() } else { error.code_name() };
         failure.because(reason.unwrap_or_else(fallback))
     }
 }
+
+pub(crate) const SCHEMA_HINT: &str = "`quorate schema read` shows what the schema allows";
 
 const TLS_HINT: &str = "--ca names the certificate authorities to trust; --certificate and --certificate-key are for \
                         nodes that require a client certificate; for a node without TLS, use http://HOST:PORT";
@@ -76,7 +90,7 @@ fn hint(code: Code, reason: Option<&str>) -> Option<&'static str> {
             Some("the node does not know this key: see [client] keys and key_file in its configuration")
         }
         (_, Some("UNKNOWN_DEFINITION" | "UNKNOWN_RELATION_OR_PERMISSION" | "INVALID_SUBJECT_TYPE")) => {
-            Some("`quorate schema read` shows what the schema allows")
+            Some(SCHEMA_HINT)
         }
         (_, Some("ATTEMPT_TO_RECREATE_RELATIONSHIP")) => {
             Some("`quorate relationship touch` writes a relationship whether or not it exists")

@@ -2,13 +2,19 @@
 
 use std::time::Duration;
 
-use jiff::{Span, SpanRelativeTo};
+use jiff::{Span, SpanRelativeTo, Timestamp};
 
 /// Parses `500ms`, `10s`, `2m`, `4h`, `7d`, `1h 30m`, `1.5s`, `PT2H` and the other forms of `jiff`. A day has 24 hours.
 /// `None` also for a negative duration, and for months and years, which have no fixed length.
 pub fn parse_duration(text: &str) -> Option<Duration> {
     let duration = text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
     Duration::try_from(duration).ok()
+}
+
+/// Parses a duration as the time that long ago.
+pub fn parse_ago(text: &str) -> Option<Timestamp> {
+    // `10:00:00` is meant as a time of day, not as ten hours.
+    Timestamp::now().checked_sub(parse_duration(text).filter(|_| !text.contains(':'))?).ok()
 }
 
 /// Parses a timeout or an interval: a duration from a millisecond to a day.

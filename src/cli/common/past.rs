@@ -9,6 +9,7 @@ use quorate_core::model::TimestampMs;
 use quorate_validation::text_format::relationship_syntax::parse_time;
 
 use crate::connection::{ConnectionArgs, PastQuestion};
+use crate::duration::parse_ago;
 use crate::failure::Failure;
 
 /// What a backup must contain.
@@ -39,20 +40,29 @@ pub type BackupOpener =
 /// The time that a command asks about, and where it is looked up.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct PastArgs {
-    /// Ask about the state at this time: 2026-12-01T10:00:00Z, in UTC if it has no zone. Types with a floor need a key of the scope audit
-    #[arg(long, value_name = "TIME", value_parser = parse_past_time, help_heading = "The past")]
+    /// Query the state at this time: 2026-12-01T10:00:00Z (UTC if it has no zone), or 30m, 2h, 7d ago. Types with a minimum
+    /// consistency level need a key of the scope audit
+    #[arg(long, value_name = "TIME", value_parser = parse_past_time, help_heading = "Point-in-time queries")]
     at: Option<TimestampMs>,
-    /// Ask the first backup after that time in this folder or bucket, instead of a cluster
-    #[arg(long, value_name = "PLACE", help_heading = "The past")]
+    /// Query the first backup after that time in this backup location (directory or bucket), instead of a cluster
+    #[arg(long, value_name = "LOCATION", help_heading = "Point-in-time queries")]
     backup: Option<PathBuf>,
     /// File with the private key, if that backup is encrypted
-    #[arg(long, env = "QUORATE_DECRYPT_WITH", hide_env_values = true, value_name = "FILE", help_heading = "The past")]
+    #[arg(
+        long,
+        env = "QUORATE_DECRYPT_WITH",
+        hide_env_values = true,
+        value_name = "FILE",
+        help_heading = "Point-in-time queries"
+    )]
     decrypt_with: Option<PathBuf>,
 }
 
-/// Parses the time of `--at`.
+/// Parses the time of `--at`: a timestamp, or how long ago.
 pub fn parse_past_time(text: &str) -> Result<TimestampMs, &'static str> {
-    parse_time(text.trim()).map_err(|_| "write a time since 1970, for example 2026-12-01T10:00:00Z")
+    let ago = || u64::try_from(parse_ago(text.trim())?.as_millisecond()).ok().map(TimestampMs);
+    let time = parse_time(text.trim()).ok().or_else(ago);
+    time.ok_or("expected an RFC 3339 time such as 2026-12-01T10:00:00Z, not before 1970; or how long ago: 30m, 2h, 7d")
 }
 
 impl PastArgs {
@@ -84,5 +94,21 @@ impl PastArgs {
             None => connection.clone(),
         };
         Ok(connection.about_past(Arc::new(PastQuestion::new(self.at, backup))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_past_time_is_a_timestamp_or_how_long_ago() {
+        assert_eq!(parse_past_time("1970-01-01T00:00:01Z"), Ok(TimestampMs(1000)));
+        let hour_ago = || TimestampMs(u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap() - 3_600_000);
+        let (before, parsed, after) = (hour_ago(), parse_past_time("1h").unwrap(), hour_ago());
+        assert!(before.0 <= parsed.0 && parsed.0 <= after.0, "{parsed:?}");
+        for wrong in ["last tuesday", "10:00:00", "-1h", "60", "1969-12-31T00:00:00Z", "99999d", ""] {
+            assert!(parse_past_time(wrong).unwrap_err().starts_with("expected an RFC 3339 time"), "{wrong}");
+        }
     }
 }

@@ -13,11 +13,11 @@ use crate::failure::Failure;
 /// How nodes, and this command, prove their identity.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct TlsArgs {
-    /// Certificate authorities to trust for nodes, in PEM; uses TLS unless the endpoint begins with http:// [default: the
+    /// CA certificates to trust for nodes, in PEM; uses TLS unless the endpoint begins with http:// [default: the
     /// system's, for https://]
     #[arg(long, global = true, env = "QUORATE_CA", value_name = "FILE", help_heading = "Connection")]
     ca: Option<PathBuf>,
-    /// Client certificate, for nodes that require one, in PEM
+    /// Client certificate, for nodes that require one (mTLS), in PEM
     #[arg(
         long,
         global = true,

@@ -17,7 +17,7 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 /// The flag of commands that write.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct ReasonArgs {
-    /// Why, in up to 500 bytes; it is kept with the write, beside the time and the name of the key
+    /// Reason for the write, up to 500 bytes; stored with the time and the name of the API key
     #[arg(long, value_name = "TEXT", value_parser = parse_reason)]
     reason: Option<String>,
 }

@@ -24,8 +24,9 @@ Examples:
   quorate connect check crm.toml --source postgresql://quorate@db.internal/crm
   quorate connect check crm.toml --source kafka://quorate@broker.internal:9092/crm
 
-Compares the mapping with the schema of the cluster. With --source, also compares it with the tables of the database or \
-the topics, and shows the relationships of ten rows of each. For SCIM, tries what Okta and Entra send. Writes nothing on either side.";
+Compares the mapping with the schema of the cluster. With --source, also compares the mapping with the database tables or the \
+Kafka topics, and shows the relationships of ten rows of each. For SCIM, tries what Okta and Entra send. Writes nothing on \
+either side.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]

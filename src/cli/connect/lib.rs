@@ -41,7 +41,7 @@ pub struct ConnectArgs {
 enum ConnectCommand {
     /// Show which relationships a mapping would create from a database
     Check(check::CheckArgs),
-    /// Run a connector: sync relationships from a source
+    /// Run a connector: sync relationships from a database (change data capture), Kafka, SCIM or a file
     Run(run::RunArgs),
     /// Compare the rows of a database with those in the cluster
     Verify(verify::VerifyArgs),

@@ -36,8 +36,8 @@ Examples:
   quorate connect run hr.toml --source changes.jsonl
   export-rights | quorate connect run hr.toml --source - --full
 
-The first run reads all rows, then every change. A later run continues where the last one stopped, on any machine. \
-Several can run for the same source: one is active, and another takes over when it stops.
+The first run reads all rows, then every change. A later run continues where the last one stopped, on any machine. For high \
+availability, run several connectors for the same source: one is active, and a standby takes over when the active one stops.
 
 The password comes from PGPASSWORD, KAFKA_PASSWORD or --password-file. Ctrl-C stops after the current rows are \
 stored.";
@@ -50,7 +50,7 @@ pub(super) struct RunArgs {
     /// Name of this connector; after a crash, one with the same name continues at once [default: a new one]
     #[arg(long, value_name = "NAME", value_parser = parse_name)]
     name: Option<String>,
-    /// Time without a sign of life after which another connector takes over
+    /// Time without a heartbeat after which another connector takes over
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_takeover)]
     takeover: Duration,
     /// Stop when the cluster has everything that is in the source now

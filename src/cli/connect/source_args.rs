@@ -16,7 +16,7 @@ const MAPPING_BYTES: usize = 4 << 20;
 /// A mapping and what it is for.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct SourceArgs {
-    /// Mapping file: which relationships each row gives
+    /// Mapping file: which relationships to derive from each row
     #[arg(value_name = "MAPPING")]
     pub(super) mapping: PathBuf,
     #[command(flatten)]

@@ -25,8 +25,8 @@ Examples:
   quorate connect sources list --json      one document per line
   quorate connect sources list --source postgresql://quorate@db.internal/crm
 
-BEHIND is the size of the log that is not stored yet. With --source, the database says it; otherwise, the connector did, \
-and it is unknown while none runs.
+BEHIND is the size of the log that is not stored yet. With --source, the value comes from the database; otherwise it is the \
+connector's last report, and unknown while no connector runs.
 
 Only the connector of a source can write the relations that the source owns.";
 
@@ -34,9 +34,9 @@ const CONFIRM: &str = "\
 Examples:
   quorate connect sources confirm crm
 
-After it has read all rows again, a connector waits for confirmation before it removes more than 5 % of the known \
-rows. This command confirms it once. For SCIM, it says that the identity provider has sent everything: what did not \
-come is removed.";
+After a full resync, a connector waits for confirmation before it removes more than 5 % of the known rows. This command \
+confirms one such removal. For SCIM, the command declares that the identity provider has sent everything: whatever was not \
+sent is removed.";
 
 const RETRY: &str = "\
 Examples:
@@ -116,7 +116,7 @@ pub(super) struct RetryArgs {
 pub(super) struct RemoveArgs {
     #[command(flatten)]
     source: NameArgs,
-    /// Keep the relationships; anybody with a key to write can change them then
+    /// Keep the relationships; any key with the scope write can then change them
     #[arg(long)]
     keep_relationships: bool,
 }

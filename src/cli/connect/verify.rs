@@ -22,7 +22,7 @@ Examples:
   quorate connect verify crm.toml --source postgresql://quorate@db.internal/crm --repair
 
 Compares while both sides change, and needs a connector that follows the source. The exit code is 1 if something differs. \
-With --repair, all rows are read again; that takes the source from its connector, which continues afterwards.";
+With --repair, all rows are read again; the source's connector pauses meanwhile, and continues afterwards.";
 
 /// The maximum number of differences that are printed.
 const SHOWN: usize = 100;

@@ -17,7 +17,7 @@ Examples:
 
 Ask PostgreSQL for the LSN right after the commit: SELECT pg_current_wal_insert_lsn(). A check with the printed \
 zookie sees everything that was committed before; for Kafka, everything that the topics had at that time. Rows that \
-failed, and so give only a part of their relationships or none, are named in a warning.";
+failed, so that some or all of their relationships are missing, are named in a warning.";
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most failed rows that are named.
@@ -32,7 +32,7 @@ pub(super) struct WaitArgs {
     /// Position in the log of PostgreSQL
     #[arg(long, value_name = "LSN", value_parser = read_lsn, required_unless_present = "time", conflicts_with = "time")]
     lsn: Option<Lsn>,
-    /// Moment for topics of Kafka, such as 2030-01-31T12:00:00Z, or now
+    /// Point in time, for Kafka topics, such as 2030-01-31T12:00:00Z, or now
     #[arg(long, value_name = "TIME", value_parser = read_time)]
     time: Option<u64>,
 }

@@ -53,8 +53,8 @@ pub struct ServeTestingArgs {
     /// Address to listen on for JSON over HTTP (port 0: any free port) [default: none]
     #[arg(long, value_name = "HOST:PORT")]
     gateway_listen: Option<SocketAddr>,
-    /// Origins of web pages that may call it from a browser, such as http://localhost:3000, separated by commas; * for all
-    /// [default: none]
+    /// Origins of web pages that may call the server from a browser, such as http://localhost:3000, separated by commas; * for
+    /// all [default: none]
     #[arg(long, value_name = "ORIGIN", value_delimiter = ',', value_parser = parse_origin)]
     gateway_allowed_origins: Vec<String>,
     /// Files with the schema and the relationships that each key begins with, separated by commas; STORE=FILE for a named

@@ -23,8 +23,8 @@ const SET_EXAMPLES: &str = "\
 Examples:
   quorate floor set payment=fully-consistent catalog=5s
 
-Requests about these types that ask for less are raised to the minimum, on every node that has applied the change; those \
-for an exact snapshot are refused. Other types keep their minimum.";
+A floor is a minimum consistency level. Requests about these types that ask for a weaker level are raised to the floor, on \
+every node that has applied the change; requests for an exact snapshot are refused. Other types keep their floor.";
 const UNSET_EXAMPLES: &str = "\
 Examples:
   quorate floor unset catalog";
@@ -47,18 +47,18 @@ enum FloorCommand {
     /// Set the minimum consistency of object types
     #[command(after_help = SET_EXAMPLES)]
     Set {
-        /// TYPE=fully-consistent, or TYPE=TIME for the maximum age of an answer: 250ms, 5s, 2m
+        /// TYPE=fully-consistent, or TYPE=TIME for the maximum staleness: 250ms, 5s, 2m
         #[arg(required = true, value_name = "TYPE=FLOOR", value_parser = parse_assignment)]
         floors: Vec<FloorAssignment>,
     },
-    /// Remove the minimum of types
+    /// Remove the minimum consistency of object types
     #[command(after_help = UNSET_EXAMPLES)]
     Unset {
         /// The types
         #[arg(required = true, value_name = "TYPE", value_parser = parse_type)]
         types: Vec<TypeName>,
     },
-    /// Show the minimum of every type that has one
+    /// Show the minimum consistency of every type that has one
     #[command(after_help = LIST_EXAMPLES)]
     List,
 }

@@ -29,9 +29,10 @@ Examples:
   quorate migrate from-spicedb --from https://spicedb.internal:50051 --follow
   quorate migrate from-spicedb --from 127.0.0.1:50051 --from-key secret --endpoint 127.0.0.1:7000 --key quorate-dev
 
-Pass the keys as QUORATE_FROM_KEY and QUORATE_KEY. The source is only read. Without --follow, the command ends once \
-everything is copied. The file of --state records the progress: after any interruption, repeat the command to continue. \
-From another Quorate, suspensions and floors come along, and a rollout of a schema must end first. docs/start/from-spicedb.md describes a whole migration.";
+Pass the keys as QUORATE_FROM_KEY and QUORATE_KEY. The source is only read. Without --follow, the command ends once everything \
+is copied. The file of --state records the progress: after any interruption, repeat the command to continue. From another \
+Quorate, suspensions and floors are copied too, and a schema rollout must end first. docs/start/from-spicedb.md describes a \
+whole migration.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]

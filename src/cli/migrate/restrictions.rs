@@ -38,7 +38,7 @@ const HINT: &str = "suspensions need the scope `suspend` on both sides, and floo
 
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub(super) struct RestrictionArgs {
-    /// Go on where suspensions or floors cannot come along
+    /// Continue even if suspensions or floors cannot be copied
     #[arg(long)]
     skip_restrictions: bool,
 }
@@ -74,6 +74,8 @@ pub(super) struct RestrictionCopy {
     /// Whether those have changed since the last [`Self::tighten`], whose result therefore must end none.
     has_source_changed: bool,
     has_warned: bool,
+    /// Whether the reasons of copied suspensions name the source, so that [`Self::relax`] can end them.
+    marks_copies: bool,
 }
 
 impl RestrictionCopy {
@@ -95,7 +97,13 @@ impl RestrictionCopy {
             last_read: None,
             has_source_changed: false,
             has_warned: false,
+            marks_copies: true,
         }
+    }
+
+    /// Leaves the reasons as they are, for a copy that will not follow its source.
+    pub(super) fn without_marks(self) -> Self {
+        Self { marks_copies: false, ..self }
     }
 
     /// Whether it is time to compare again.
@@ -206,7 +214,7 @@ impl RestrictionCopy {
             }
             (Some(wanted), Some(held)) => (wanted, held),
         };
-        let mut lines = suspension_differences(&wanted, &held)?.to_lines();
+        let mut lines = suspension_differences(&wanted, &held, self.marks_copies)?.to_lines();
         for (name, least) in stricter_floors(&wanted, &held) {
             let line = format!("the floor of {name} is {} only there", floor::to_text(&least));
             // Whoever has set another floor here has decided about it.
@@ -227,7 +235,7 @@ impl RestrictionCopy {
             // Other products have their own rules of consistency.
             return if suspended.is_empty() { Ok(()) } else { Err(suspensions::cannot_hold(suspended)) };
         };
-        let copied = match suspension_differences(wanted, &held) {
+        let copied = match suspension_differences(wanted, &held, self.marks_copies) {
             Ok(SuspensionDifferences { missing, .. }) => self.suspend(target, &missing).await,
             Err(failure) => Err(failure),
         };
@@ -253,7 +261,7 @@ impl RestrictionCopy {
 
     async fn remove(&self, wanted: &Restrictions) -> Result<(), Failure> {
         let Some((target, held)) = self.target.as_ref().zip(self.read_target().await?) else { return Ok(()) };
-        let SuspensionDifferences { shortened, ended, .. } = suspension_differences(wanted, &held)?;
+        let SuspensionDifferences { shortened, ended, .. } = suspension_differences(wanted, &held, self.marks_copies)?;
         self.suspend(target, &shortened).await?;
         for request in suspensions::resume_requests(&ended) {
             let resumed = self.ask(target, async |node| node.suspensions().resume(request.clone()).await).await;
@@ -381,12 +389,16 @@ fn listed<'r>(restrictions: &'r Restrictions, side: &str) -> Result<&'r [Suspens
     restrictions.suspensions.as_deref().ok_or_else(hidden)
 }
 
-fn suspension_differences(wanted: &Restrictions, held: &Restrictions) -> Result<SuspensionDifferences, Failure> {
+fn suspension_differences(
+    wanted: &Restrictions,
+    held: &Restrictions,
+    marks_copies: bool,
+) -> Result<SuspensionDifferences, Failure> {
     let suspended = listed(wanted, "source")?;
     // A key that cannot list suspensions has copied none.
     let copies =
         if suspended.is_empty() { listed(held, "target").unwrap_or_default() } else { listed(held, "target")? };
-    Ok(SuspensionDifferences::find(suspended, copies, &wanted.zookie))
+    Ok(SuspensionDifferences::find(suspended, copies, marks_copies.then_some(wanted.zookie.as_str())))
 }
 
 /// The floors of the source that the target lacks, or has in a weaker form.

@@ -29,9 +29,9 @@ Examples:
   quorate migrate to-backup quorate.zedbackup
   zed backup restore quorate.zedbackup
 
-The file contains the schema and all relationships of one state, with caveats and expirations, except those that have \
-expired. It appears under its name once it is complete, and only its owner can read it. It cannot hold \
-suspensions, so the command fails while anybody is suspended.";
+The file contains the schema and all relationships of one state, with caveats and expirations, except those that have expired. \
+The file gets its name only once it is complete, and only its owner can read it. The format cannot hold suspensions, so the \
+command fails while anybody is suspended.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]

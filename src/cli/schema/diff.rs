@@ -25,8 +25,8 @@ Examples:
   quorate schema diff old.zed new.zed --no-gains          for CI
   quorate schema diff 41-9f2c0a1b 58-03be77d0             two versions, as `schema versions` lists them
 
-Below the changes, each permission has what it allows and denies beside the older schema, for all data: proved, shown by an \
-example, without an example up to a size, or not judged.
+Below the changes, the output says for each permission whether it allows or denies more than in the older schema, for any \
+data. Each result is proved, shown by a counterexample, without a counterexample up to a size, or not judged.
 
 Nothing is written. The exit code is 1 if what --no-gains or --same requires is not proved. It is 0 even if there are conflicts; \
 `schema write --dry-run` fails in that case.";

@@ -62,7 +62,7 @@ enum SchemaCommand {
     Release(versions::ReleaseArgs),
     /// Refuse requests that name a version
     Retire(versions::RetireArgs),
-    /// Roll out a version gradually
+    /// Roll out a version gradually (a canary)
     Rollout(rollout::RolloutArgs),
 }
 

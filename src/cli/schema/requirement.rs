@@ -19,10 +19,10 @@ pub(super) struct RequirementArgs {
     /// Fail unless it is proved that both schemas allow the same, for all data
     #[arg(long)]
     same: bool,
-    /// Require nothing of this relation or permission, such as a new one; can be repeated
+    /// Exempt this relation or permission, such as a new one; can be repeated
     #[arg(long, value_name = "TYPE#NAME", requires = "requirement", value_delimiter = ',')]
     except: Vec<String>,
-    /// Require nothing for subjects such as document:1#edit, if no relation accepts that userset
+    /// Exempt subjects such as document:1#edit, if no relation accepts that userset
     #[arg(long, requires = "requirement")]
     except_unaccepted_usersets: bool,
 }

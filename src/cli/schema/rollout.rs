@@ -32,7 +32,7 @@ enum RolloutCommand {
     /// Use the new version for all checks: it becomes the active schema
     #[command(after_help = FINISH_EXAMPLES)]
     Finish(AwaitArgs),
-    /// Cancel the rollout: all checks use the active schema again
+    /// Roll back: all checks use the active schema again
     #[command(after_help = BACK_EXAMPLES)]
     Back(AwaitArgs),
 }

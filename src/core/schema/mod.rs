@@ -19,6 +19,7 @@ mod implication;
 mod ir;
 pub mod openfga;
 mod reflect;
+mod spelling;
 pub mod spicedb;
 mod tuple_validation;
 mod validate;

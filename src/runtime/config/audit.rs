@@ -75,22 +75,22 @@ section! {
         /// Where the audit log goes: a path that begins with / or ./, stdout, or off [default: off]
         #[arg(value_name = "PATH")]
         file: AuditFile = AuditFile::Off, "audit-file", "QUORATE_AUDIT_FILE";
-        /// Folder for the trail of all changes of the cluster [default: none]
+        /// Directory for the change log (the trail) of the whole cluster [default: none]
         #[arg(value_name = "DIR")]
         changes: PathBuf = PathBuf::new(), "audit-changes", "QUORATE_AUDIT_CHANGES";
-        /// Days for which the files of the trail are kept; 0: for ever [default: 400]
+        /// Days for which the files of the change log are kept; 0: forever [default: 400]
         #[arg(value_name = "DAYS")]
         changes_keep_days: u32 = 400, "audit-changes-keep-days", "QUORATE_AUDIT_CHANGES_KEEP_DAYS";
-        /// Collector that gets the audit log by OTLP over gRPC, as http://HOST:PORT or https://HOST:PORT [default: off]
+        /// Collector that receives the audit log by OTLP over gRPC, as http://HOST:PORT or https://HOST:PORT [default: off]
         #[arg(value_name = "URL")]
         endpoint: String = AuditFile::OFF.to_owned(), "audit-endpoint", "QUORATE_AUDIT_ENDPOINT";
-        /// Certificate authorities to trust for the collector, in PEM; without them, those of the system
+        /// CA certificates to trust for the collector, in PEM; without them, those of the system
         #[arg(value_name = "FILE")]
         ca: PathBuf = PathBuf::new(), "audit-ca", "QUORATE_AUDIT_CA";
         /// Record one of this many reads; 1 records all, 0 none [default: 1000]
         #[arg(value_name = "COUNT")]
         reads_sampled: u64 = AuditPolicy::default().reads_sampled, "audit-reads-sampled", "QUORATE_AUDIT_READS_SAMPLED";
-        /// Most lines a second about denied checks; the others are counted [default: 100]
+        /// Maximum lines per second about denied checks; further denials are only counted [default: 100]
         #[arg(value_name = "COUNT")]
         denied_per_second: u32 = AuditPolicy::default().denied_per_second,
             "audit-denied-per-second", "QUORATE_AUDIT_DENIED_PER_SECOND";
@@ -106,7 +106,7 @@ section! {
         /// Refuse changes while the audit log cannot be written [default: false]
         #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
         required: bool = false, "audit-required", "QUORATE_AUDIT_REQUIRED";
-        /// Size in MiB at which a new file begins; 0: the file grows until you move it away [default: 100]
+        /// Size in MiB at which the file is rotated; 0: the file grows until you move it away [default: 100]
         #[arg(value_name = "MIB")]
         max_mib: u64 = 100, "audit-max-mib", "QUORATE_AUDIT_MAX_MIB";
         /// Number of older files to keep, as PATH.1 and so on [default: 10]

@@ -18,7 +18,7 @@ section! {
         /// Address at which clients reach this node [default: the address that it listens on]
         #[arg(value_name = "HOST:PORT")]
         advertise: String = listen.to_string(), "client-advertise", "QUORATE_CLIENT_ADVERTISE";
-        /// Bearer key that clients must present; repeat the flag for several; at least one is needed
+        /// API key that clients must present; repeat the flag for several; at least one is needed
         #[serde(skip_serializing)]
         #[arg(value_name = "KEY", value_delimiter = ',')]
         keys: Vec<String> = Vec::new(), "key", "QUORATE_KEYS";
@@ -31,10 +31,11 @@ section! {
         /// Private key of that certificate, in PEM
         #[arg(value_name = "FILE")]
         tls_key: PathBuf = PathBuf::new(), "client-tls-key", "QUORATE_CLIENT_TLS_KEY";
-        /// Certificate authorities for clients, in PEM; if set, every client needs a certificate from one of them
+        /// CA certificates for mTLS, in PEM; if set, every client needs a certificate from one of these CAs
         #[arg(value_name = "FILE")]
         tls_ca: PathBuf = PathBuf::new(), "client-tls-ca", "QUORATE_CLIENT_TLS_CA";
-        /// Allow clients on other machines without TLS; others on the network can then read keys and answers [default: false]
+        /// Allow unencrypted connections from clients on other machines; others on the network can then read keys and answers
+        /// [default: false]
         #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
         plaintext: bool = false, "client-plaintext", "QUORATE_CLIENT_PLAINTEXT";
     }

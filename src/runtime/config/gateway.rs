@@ -76,7 +76,7 @@ section! {
         /// Address that the JSON gateway listens on (port 0: any free port), or off [default: off]
         #[arg(value_name = "HOST:PORT")]
         listen: OptionalListen = OptionalListen::Off, "gateway-listen", "QUORATE_GATEWAY_LISTEN";
-        /// Address where clients reach the gateway, such as https://authz.example.com; AuthZEN's description names it
+        /// Address where clients reach the gateway, such as https://authz.example.com; published in the AuthZEN metadata
         /// [default: the address that it listens on]
         #[arg(value_name = "URL")]
         advertise: String = String::new(), "gateway-advertise", "QUORATE_GATEWAY_ADVERTISE";

@@ -13,7 +13,7 @@ section! {
         /// Number of newest states that stay readable regardless of their age [default: 100000]
         #[arg(value_name = "ENTRIES")]
         retain_entries: u64 = 100_000, "history-retain-entries", "QUORATE_HISTORY_RETAIN_ENTRIES";
-        /// Remove expired relationships, from feature level 3 on [default: true]
+        /// Remove expired relationships [default: true]
         #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
         remove_expired: bool = true, "history-remove-expired", "QUORATE_HISTORY_REMOVE_EXPIRED";
         /// Time, in milliseconds, after which expired relationships are removed; clocks may be wrong by this much [default:

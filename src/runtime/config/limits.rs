@@ -14,7 +14,7 @@ section! {
         /// Time limit, in milliseconds, of requests whose client sets no deadline [default: 5000]
         #[arg(value_name = "MS")]
         request_timeout_ms: u64 = 5_000, "request-timeout-ms", "QUORATE_REQUEST_TIMEOUT_MS";
-        /// Checks that are evaluated at the same time; others wait [default: 4 for each processor, 8 to 256]
+        /// Checks that are evaluated at the same time; others wait [default: 4 for each CPU, 8 to 256]
         #[arg(value_name = "COUNT")]
         concurrent_evaluations: usize = default_evaluations(), "concurrent-evaluations", "QUORATE_CONCURRENT_EVALUATIONS";
         /// Time, in milliseconds, that a check may wait during a burst; under constant overload, a tenth of it [default:

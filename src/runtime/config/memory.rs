@@ -171,10 +171,10 @@ section! {
         /// Memory for writes that are not yet in a table file, in MiB [default: 64, or a sixteenth of the memory]
         #[arg(value_name = "MIB")]
         write_buffer_mib: u64 = buffer_size(64) as u64, "write-buffer-mib", "QUORATE_WRITE_BUFFER_MIB";
-        /// Share of the disk that is kept for writes which take access away; 0: none [default: 5]
+        /// Share of the disk that is reserved for writes that revoke access; 0: none [default: 5]
         #[arg(value_name = "PERCENT")]
         disk_reserve_percent: u8 = 5, "disk-reserve-percent", "QUORATE_DISK_RESERVE_PERCENT";
-        /// Interval at which all files are read, to find damage [default: 86400000]
+        /// Interval at which all files are read to find corruption [default: 86400000]
         #[arg(value_name = "MS")]
         scrub_interval_ms: u64 = 86_400_000, "scrub-interval-ms", "QUORATE_SCRUB_INTERVAL_MS";
     }

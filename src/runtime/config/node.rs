@@ -74,7 +74,7 @@ pub struct NodeConfig {
 #[derive(Clone, Default, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
 pub struct NodeOverrides {
-    /// Data folder, which must survive restarts [default: /var/lib/quorate]
+    /// Data directory, which must survive restarts [default: /var/lib/quorate]
     #[arg(long, env = "QUORATE_DATA_DIR", value_name = "DIR")]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -349,7 +349,7 @@ section! {
         /// Region of this node [default: none]
         #[arg(value_name = "NAME")]
         region: String = String::new(), "node-region", "QUORATE_NODE_REGION";
-        /// Zone of this node within the region; a zone is what can fail together [default: none]
+        /// Zone of this node within the region; a zone is a failure domain [default: none]
         #[arg(value_name = "NAME")]
         zone: String = String::new(), "node-zone", "QUORATE_NODE_ZONE";
     }

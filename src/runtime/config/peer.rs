@@ -25,10 +25,12 @@ section! {
         /// Private key of that certificate, in PEM
         #[arg(value_name = "FILE")]
         tls_key: PathBuf = PathBuf::new(), "peer-tls-key", "QUORATE_PEER_TLS_KEY";
-        /// Certificate authorities for nodes, in PEM; whoever has a certificate from one of them is accepted as a node
+        /// CA certificates for mTLS between nodes, in PEM; whoever has a certificate from one of these CAs is accepted as a
+        /// node
         #[arg(value_name = "FILE")]
         tls_ca: PathBuf = PathBuf::new(), "peer-tls-ca", "QUORATE_PEER_TLS_CA";
-        /// Allow nodes on other machines without TLS; whoever reaches this port then controls the cluster [default: false]
+        /// Allow unencrypted connections from nodes on other machines; whoever reaches this port then controls the cluster
+        /// [default: false]
         #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
         plaintext: bool = false, "peer-plaintext", "QUORATE_PEER_PLAINTEXT";
     }

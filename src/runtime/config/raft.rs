@@ -15,11 +15,11 @@ section! {
         /// Time between two heartbeats of the leader, in milliseconds [default: 100]
         #[arg(value_name = "MS")]
         heartbeat_ms: u64 = 100, "heartbeat-ms", "QUORATE_HEARTBEAT_MS";
-        /// The shortest silence of the leader before an election is halfway between this and the longest, in milliseconds
+        /// Minimum election timeout, in milliseconds; an election begins no sooner than halfway between this and the maximum
         /// [default: 1000]
         #[arg(value_name = "MS")]
         election_timeout_min_ms: u64 = 1000, "election-timeout-min-ms", "QUORATE_ELECTION_TIMEOUT_MIN_MS";
-        /// Longest silence of the leader before an election, in milliseconds [default: 2000]
+        /// Maximum election timeout: the longest time without a heartbeat before an election, in milliseconds [default: 2000]
         #[arg(value_name = "MS")]
         election_timeout_max_ms: u64 = 2000, "election-timeout-max-ms", "QUORATE_ELECTION_TIMEOUT_MAX_MS";
         /// Log entries after which a node takes a snapshot [default: 50000]

@@ -7,7 +7,7 @@ section! {
     /// Freshness of a node's own state.
     #[derive(Debug)]
     ReadsSection, ReadsOverrides, "reads" {
-        /// Maximum age, in milliseconds, of the state for reads without a consistency requirement [default: 10000]
+        /// Maximum staleness, in milliseconds, of reads without a consistency requirement [default: 10000]
         #[arg(value_name = "MS")]
         max_staleness_ms: u64 = 10_000, "max-staleness-ms", "QUORATE_MAX_STALENESS_MS";
         /// Time, in milliseconds, between two checks of how old the node's state is [default: 200]

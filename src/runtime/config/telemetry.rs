@@ -66,7 +66,7 @@ section! {
         /// Collector that speaks OTLP over gRPC, as http://HOST:PORT or https://HOST:PORT; off: no traces [default: off]
         #[arg(value_name = "URL")]
         endpoint: String = TracesSection::OFF.to_owned(), "traces-endpoint", "QUORATE_TRACES_ENDPOINT";
-        /// Certificate authorities to trust for the collector, in PEM; without them, those of the system
+        /// CA certificates to trust for the collector, in PEM; without them, those of the system
         #[arg(value_name = "FILE")]
         ca: PathBuf = PathBuf::new(), "traces-ca", "QUORATE_TRACES_CA";
         /// Fraction of the requests to trace, in addition to those that clients trace [default: 0.01]
@@ -118,7 +118,7 @@ impl TracesSection {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
     /// One JSON object per line.
     Json,

@@ -153,25 +153,26 @@ impl KeyEntry {
     #[must_use]
     pub fn generate(name: &str, scopes: &[Scope]) -> (String, Self) {
         let key = format!("quorate_{}", URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()));
-        let hash = blake3::hash(key.as_bytes()).to_hex().to_string();
-        let scopes = scopes.to_vec();
-        let name = name.to_owned();
-        (
-            key,
-            Self {
-                name,
-                hash,
-                scopes,
-                stores: None,
-                sources: None,
-                types: None,
-                points: None,
-                rate: None,
-                burst: None,
-                concurrent: None,
-                only: BTreeMap::new(),
-            },
-        )
+        let entry = Self::of_key(name, &key, scopes);
+        (key, entry)
+    }
+
+    /// The entry for a given key. The hash protects only a random key, so any other key must be one for experiments.
+    #[must_use]
+    pub fn of_key(name: &str, key: &str, scopes: &[Scope]) -> Self {
+        Self {
+            name: name.to_owned(),
+            hash: blake3::hash(key.as_bytes()).to_hex().to_string(),
+            scopes: scopes.to_vec(),
+            stores: None,
+            sources: None,
+            types: None,
+            points: None,
+            rate: None,
+            burst: None,
+            concurrent: None,
+            only: BTreeMap::new(),
+        }
     }
 
     /// The entry as text for the file.

@@ -16,14 +16,13 @@ pub enum Scope {
     Schema,
     /// Administration of the cluster: members, snapshots, floors, stores; backups, which contain everything.
     Admin,
-    /// Sending what sources of relationships have, and reading their rows. Writes what the source owns, and nothing
-    /// else.
+    /// Running a connector: sending and reading a source's rows. Writes only the relations that the source owns.
     Connect,
     /// Being an enforcement point: writes may wait for one.
     Edge,
     /// Suspending subjects, and resuming them.
     Suspend,
-    /// Questions about the past, which floors do not restrict.
+    /// Point-in-time queries, which minimum consistency levels (floors) do not restrict.
     Audit,
 }
 

@@ -209,8 +209,6 @@ pub(super) struct Version {
     /// Whether no request could name it before the write.
     pub(super) is_later: bool,
     graph: InfluenceGraph,
-    /// For the permissions that were asked about, whether each is a mere step towards a ban.
-    steps: RefCell<HashMap<TypeMember, bool>>,
 }
 
 /// The versions that a request can name, and the one that was active before the write.
@@ -249,7 +247,6 @@ impl<'a> Effects<'a> {
             schema: Arc::clone(ready.plan.schema()),
             is_later: texts.contains(&ready.text),
             graph: InfluenceGraph::of(ready.plan.schema()),
-            steps: RefCell::default(),
         });
         Ok(Self { versions: versions.collect(), states, uses: RefCell::default() })
     }
@@ -271,38 +268,6 @@ impl<'a> Effects<'a> {
         }
         self.uses.borrow_mut().insert(member.clone(), all);
         Ok(all)
-    }
-
-    /// Whether a permission is a mere step towards a ban: it counts against permissions that nothing excludes, and for none.
-    fn is_step(&self, Version { graph, steps, .. }: &Version, permission: &TypeMember) -> Result<bool, StoreError> {
-        if let Some(known) = steps.borrow().get(permission) {
-            return Ok(*known);
-        }
-        let mut ends = Effect::default();
-        for node in &graph.influence(permission, None, &self.states)?.nodes {
-            if graph.is_permission(&node.member) && !graph.influence(&node.member, None, &self.states)?.restricts {
-                ends.gives |= !node.is_negative;
-                ends.takes |= node.is_negative;
-            }
-        }
-        let is_step = ends.takes && !ends.gives;
-        steps.borrow_mut().insert(permission.clone(), is_step);
-        Ok(is_step)
-    }
-
-    /// Whether a node of `influence` is a permission that counts as access.
-    fn is_access(&self, version: &Version, influence: &Influence, node: &Dependent) -> Result<bool, StoreError> {
-        Ok(version.graph.is_permission(&node.member)
-            && !(influence.restricts && self.is_step(version, &node.member)?))
-    }
-
-    fn grants(&self, version: &Version, influence: &Influence) -> Result<bool, StoreError> {
-        for node in influence.nodes.iter().filter(|node| !node.is_negative) {
-            if self.is_access(version, influence, node)? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
     }
 
     /// Whether a change makes a relation hold for more. That gives access if applications ask about the relation itself, and
@@ -369,7 +334,7 @@ impl<'a> Effects<'a> {
         let is_asked = influences.first().is_some_and(|(_, influence)| !influence.restricts);
         for (version, influence) in influences {
             let shift = Shift::of(&version.schema, key, from, to)?;
-            let grants = is_asked || (influence.permits && self.grants(version, &influence)?);
+            let grants = is_asked || (influence.permits && version.grants(&influence));
             effect.gives |= shift.becomes_known || (shift.rises && grants) || (shift.falls && influence.restricts);
             effect.takes |= shift.becomes_unknown || (shift.falls && grants) || (shift.rises && influence.restricts);
         }
@@ -412,7 +377,7 @@ impl<'a> Effects<'a> {
         let mut targets = Vec::new();
         for node in influence.nodes.iter().filter(|node| gain.shift.gives_at(node)) {
             let used = self.use_of(&node.member)?;
-            if self.is_access(version, &influence, node)? || !(used.restricts || used.is_attribute) {
+            if version.is_access(&influence, node) || !(used.restricts || used.is_attribute) {
                 targets.push((node.member.clone(), node.id.clone()));
             }
         }
@@ -421,6 +386,15 @@ impl<'a> Effects<'a> {
 }
 
 impl Version {
+    /// Whether a node of `influence` is a permission that counts as access.
+    fn is_access(&self, influence: &Influence, node: &Dependent) -> bool {
+        self.graph.is_permission(&node.member) && !(influence.restricts && self.graph.is_ban_step(&node.member))
+    }
+
+    fn grants(&self, influence: &Influence) -> bool {
+        influence.nodes.iter().any(|node| !node.is_negative && self.is_access(influence, node))
+    }
+
     fn has_attribute(&self, (object_type, name): &TypeMember) -> bool {
         self.schema.attribute(object_type.as_str(), name.as_str()).is_some()
     }
@@ -473,7 +447,7 @@ fn different_models(read_context: &ReadContext) -> Result<Vec<SchemaChoice>, Err
         }
         if bytes > MAX_MODEL_BYTES {
             const MESSAGE: &str = "nothing was written: this store has too many different models to check an undo against \
-                                   all; read the relationships at the zookie of before, and write them again";
+                                   all; read the relationships at the previous zookie, and write them again";
             return Err(Error::new(ErrorCode::WrongState, MESSAGE));
         }
     }

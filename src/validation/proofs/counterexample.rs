@@ -110,7 +110,7 @@ impl Counterexample {
             return [given.to_owned()].into_iter().chain(relationships).collect();
         }
         let mut lines =
-            vec!["# As the schema answers now: turn the answer that is wrong into its opposite.".to_owned()];
+            vec!["# This test passes today. Flip the wrong assertion to keep it as a regression test.".to_owned()];
         match language {
             Language::Spicedb => self.add_assertions(&mut lines),
             Language::Openfga => self.add_openfga_test(&mut lines),

@@ -35,7 +35,8 @@ impl SandboxData<'_> {
         let plan = self.plan;
         let tuples = self.tuples;
         let budget = Budget::on_behalf_of(self.cancel_token.clone());
-        Ok(engine::check(plan, tuples, resource, permission, subject, &check_context, &budget)?.decision)
+        let outcome = engine::check(plan, tuples, resource, permission, subject, &check_context, &budget);
+        Ok(outcome.map_err(|error| plan.schema().with_suggestion(error.into()))?.decision)
     }
 
     /// Answers one check, and says why.

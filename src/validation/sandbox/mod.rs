@@ -56,7 +56,8 @@ impl<'a> Sandbox<'a> {
         let at = next(&self.reached);
         for (position, tuple) in tuples.enumerate() {
             let wrong = |error| RefusedTuple { position, error };
-            self.plan.schema().check_tuple(tuple).map_err(wrong)?;
+            let schema = self.plan.schema();
+            schema.check_tuple(tuple).map_err(|error| wrong(schema.with_suggestion(error)))?;
             if !seen.insert(&tuple.key) || matches!(self.view.lookup(&tuple.key), Ok(Some(_))) {
                 let message = format!("`{}` is listed twice", tuple.key);
                 return Err(wrong(Error::new(ErrorCode::DuplicateUpdate, message)));

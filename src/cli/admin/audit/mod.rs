@@ -30,7 +30,7 @@ pub struct AuditArgs {
 enum AuditCommand {
     /// Find decisions and changes in audit files, also in rotated and compressed ones
     Search(Box<search::SearchArgs>),
-    /// Check that no line of audit files is missing or changed, and compare trails of changes
+    /// Check that no line of audit files is missing or changed, and compare change logs (trails)
     Verify(Box<verify::VerifyArgs>),
 }
 

@@ -9,7 +9,7 @@ use quorate_audit::{
     AdminRequest, AnswerSummary, ChangedRow, ChangedRows, CheckAnswer, ExportScope, FilterSummary, Lookup,
     RequestSummary, StoredCall, TRAIL_KIND, TrailEvent, TrailLine,
 };
-use quorate_cli_common::duration::parse_duration;
+use quorate_cli_common::duration::parse_ago;
 use quorate_core::caveat::ValueType;
 use quorate_core::model::{escape_id, unescape_id};
 use quorate_core::text_encoding::unescape_name;
@@ -51,7 +51,7 @@ pub(super) struct Query {
     /// Only lines of this kind; change includes trail
     #[arg(long, value_name = "KIND", value_parser = ["change", "read", "refused", "process", "trail"])]
     kind: Option<String>,
-    /// Only calls with the key of this name
+    /// Only calls with the API key of this name
     #[arg(long, value_name = "NAME")]
     key_name: Option<String>,
     /// Only calls with a token of this subject
@@ -91,13 +91,11 @@ fn as_value(subject: &str) -> Option<(&str, String)> {
 }
 
 fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
-    // `10:00:00` is meant as a time of day, not as ten hours.
-    let ago = || Timestamp::now().checked_sub(parse_duration(text).filter(|_| !text.contains(':'))?).ok();
     let day = || {
         let date = text.parse::<jiff::civil::Date>().ok().filter(|_| text.len() == "2026-12-01".len())?;
         Some(date.to_zoned(TimeZone::UTC).ok()?.timestamp())
     };
-    let time = text.parse().ok().or_else(day).or_else(ago);
+    let time = text.parse().ok().or_else(day).or_else(|| parse_ago(text));
     time.ok_or("write 2026-12-01T10:00:00Z with its time zone, a day as 2026-12-01, or how long ago: 30m, 2h, 7d")
 }
 

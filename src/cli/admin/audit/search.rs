@@ -43,7 +43,7 @@ const MAX_FOUNDINGS: usize = 100;
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct SearchArgs {
-    /// Audit files, folders that contain them, or - for standard input
+    /// Audit files, directories that contain them, or - for standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     #[command(flatten)]

@@ -24,8 +24,8 @@ Examples:
   quorate audit verify node-1/changes node-2/changes node-3/changes
   quorate audit verify /var/log/quorate/changes --cluster --json
 
-Names the lines that are missing, changed or out of order, the first one first. Trails of changes in folders below the given \
-ones are verified, too, and each is compared with the others. Exit codes: 0 no fault, 3 a fault, 1 a file or the cluster cannot be read.";
+Reports the lines that are missing, changed or out of order, the earliest first. Change logs (trails) in subdirectories are \
+verified too, and compared with each other. Exit codes: 0 no fault, 3 a fault, 1 a file or the cluster cannot be read.";
 
 /// How long a node may take to copy the cluster's newest change into its trail.
 const TRAIL_LAG: Duration = Duration::from_secs(3);
@@ -37,10 +37,10 @@ const MAX_SHOWN: usize = 20;
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct VerifyArgs {
-    /// Audit files, folders that contain them, or - for standard input
+    /// Audit files, directories that contain them, or - for standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Also compare the trails of changes with the running cluster; needs a key of the scope admin
+    /// Also compare the change logs with the running cluster; needs a key of the scope admin
     #[arg(long)]
     cluster: bool,
     #[command(flatten)]

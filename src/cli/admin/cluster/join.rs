@@ -20,14 +20,14 @@ Examples:
   quorate cluster join --endpoint node-4:50051 --peer node-1:50151 --peer node-2:50151
   quorate cluster join --endpoint node-5:50051 --peer node-1:50151 --learner    reads only, no vote
 
---endpoint is the new node, which must have an empty data folder; --peer is the peer address of a member. To continue an \
+--endpoint is the new node, which must have an empty data directory; --peer is the peer address of a member. To continue an \
 interrupted join, repeat the command.
 
-To replace a node, move its data folder away, remove its old id with `quorate cluster remove`, then join it. `quorate \
+To replace a node, move its data directory away, remove its old id with `quorate cluster remove`, then join it. `quorate \
 cluster promote` gives a learner a vote.
 
-On a member with a new address, the command confirms that the process at its old address has ended for good. So keep it out \
-of scripts that start with a machine: a copy of that machine could make a second majority.";
+On a member with a new address, the command confirms that the process at its old address has stopped permanently. So keep the \
+command out of boot scripts: a clone of that machine could form a second quorum (split brain).";
 
 /// The time between two progress messages if there is no progress bar.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);

@@ -21,13 +21,13 @@ Examples:
   quorate cluster local-reads south west    these regions, and no others
   quorate cluster local-reads --none        end local reads
 
-The nodes of these regions (`node.region`) hold read leases: they answer fully consistent reads from their own state, \
-without asking the leader. In return, every write of the cluster waits for the farthest of them, and one that fails delays \
+The nodes of these regions (`node.region`) hold read leases: they answer fully consistent reads from their own state, without \
+asking the leader. In return, every write of the cluster waits for the farthest of these nodes, and a node that fails delays \
 writes once, for up to 4.2 seconds. The clocks of all nodes must run at the same speed, within 3%. Any node accepts this \
-command, from feature level 11 on.
+command.
 
-LEASE is how long a node's lease lasts without a renewal, and ROUND TRIP its distance from the leader. LOCAL READS is the \
-share of its fully consistent reads, since it started, for which it did not ask the leader.";
+LEASE is how long a node's lease lasts without a renewal, and ROUND TRIP is the node's round-trip time to the leader. LOCAL \
+READS is the share of fully consistent reads that the node has served without asking the leader, since its start.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]

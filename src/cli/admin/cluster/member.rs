@@ -22,7 +22,7 @@ Examples:
   quorate cluster demote 4
 
 Any node accepts this command. The node keeps its data and still serves every read, but writes no longer wait for it, \
-unless it holds a read lease. If it leads, it hands over first. Refused for the last voter, and unless the leader reaches a \
+unless it holds a read lease. A leader first transfers leadership. Refused for the last voter, and unless the leader reaches a \
 majority of both the old and the new voters.";
 
 pub(super) const REMOVE_EXAMPLES: &str = "\
@@ -30,7 +30,7 @@ Examples:
   quorate cluster remove 4 --endpoint node-1:50051
 
 Any other member accepts this command; the node to remove may be down. A removed node answers no requests, and its id is \
-never used again. To use the machine again, move the data folder away and join it as a new node. Refused unless the \
+never used again. To use the machine again, move the data directory away and join as a new node. Refused unless the \
 leader reaches a majority of both the old and the new voters.";
 
 /// Long enough for a learner to catch up, or a leader to hand over.

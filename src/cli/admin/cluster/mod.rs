@@ -65,17 +65,17 @@ enum ClusterCommand {
     LocalReads(local_reads::LocalReadsArgs),
     /// Raise the feature level once every node runs the new version; this cannot be undone
     Upgrade(UpgradeArgs),
-    /// Replace the pods of a StatefulSet one at a time, each only while all others are well
+    /// Replace the pods of a StatefulSet one at a time, each only while all others are healthy
     ReplacePods(pods::ReplacePodsArgs),
-    /// Tell the nodes that their clocks are right after a jump
+    /// Tell the nodes that their clocks are right after a clock step
     #[command(after_help = time::CONFIRM_EXAMPLES)]
     ConfirmTime,
-    /// Set the log's time back, after wrong clocks have moved it ahead
+    /// Roll the log's time back, after wrong clocks have moved it ahead
     RepairTime(time::RepairArgs),
     /// Write a snapshot on one node now, and purge the log that it covers
     #[command(after_help = SNAPSHOT_EXAMPLES)]
     Snapshot,
-    /// Write an archive for whoever helps: status, settings, metrics
+    /// Write a support bundle: status, settings, metrics
     Report(report::ReportArgs),
 }
 
@@ -137,7 +137,7 @@ const INIT_EXAMPLES: &str = "\
 Examples:
   quorate cluster init --endpoint node-1:50051 --key secret
 
-Do this once, on one node. The others join it.";
+Do this once, on one node. Then add the other nodes with `quorate cluster join`.";
 
 async fn init(connection: &ConnectionArgs) -> Result<Exit, Failure> {
     connection.require_one_endpoint()?;
@@ -155,7 +155,7 @@ Examples:
   quorate cluster transfer-leader --to 3
 
 Any node accepts this command. Writes wait during the transfer, and none fails because of it. The next leader must be a \
-voter that answers and is not far behind. Repeating the command is safe: it does nothing if the node already leads.";
+reachable voter that is not far behind. Repeating the command is safe: it does nothing if the node is already the leader.";
 
 /// Long enough to repeat a failed election a few times.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -183,9 +183,9 @@ Examples:
   quorate cluster home-region north     prefer a leader in the north
   quorate cluster home-region --none    the leader may be anywhere
 
-Any node accepts this command. Regions are named in the configuration of the nodes (`node.region`), and `quorate \
-cluster status` shows them. A leader elsewhere hands over to a voter in the home region that has been able to lead \
-for some seconds.";
+Any node accepts this command. Regions are named in the configuration of the nodes (`node.region`), and `quorate cluster \
+status` shows them. A leader elsewhere transfers leadership to a voter in the home region, once that voter has been healthy \
+and up to date for some seconds.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = HOME_REGION_EXAMPLES)]
@@ -216,7 +216,7 @@ Examples:
 Run this once every node runs the new version, to let the cluster use the new features. Any node accepts this command. \
 Every member, including learners, must answer and support the level; otherwise nothing changes.
 
-This cannot be undone: afterwards, the old version refuses the data. Until then, each node can return to the old \
+This cannot be undone: afterwards, the old version refuses the data. Until then, each node can be rolled back to the old \
 version.";
 
 /// Long enough for every member to answer.

@@ -25,8 +25,8 @@ Examples:
   quorate cluster report incident.tar.gz --endpoint node-2:50051
 
 The archive has the status with its problems, the versions, and of each member the settings, the metrics and the last hour. It \
-has no relationships, no schema, no keys and no logs; it does have addresses, paths, and the names of stores and keys. What \
-cannot be had is listed in missing.txt. Settings and metrics need a key with the scope admin.";
+has no relationships, no schema, no keys and no logs; it does have addresses, paths, and the names of stores and keys. \
+Whatever could not be collected is listed in missing.txt. Settings and metrics need a key with the scope admin.";
 
 /// Time limit for each call to a node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -24,15 +24,14 @@ Examples:
   quorate cluster status --watch    refreshed every two seconds, with rates; q quits
   quorate cluster status --watch --interval 10s --json > status.jsonl
 
-The first endpoint that is a member lists the members; the command then asks each of them. OLDEST is the oldest log index \
-that exact reads and watches can use. LAG is the number of committed log entries that a member has not applied yet, or - \
-if no answering node knows what is committed. HASH covers everything that a member has applied: members at the same index \
-must have the same hash. The exit code is 1 if hashes differ. With --check, it is also 1 if there is no leader or no \
-majority, if the cluster would stop writing without one of its voters, if the endpoints belong to two clusters, if a member \
-does not answer, has lost its data, or \
-is ten seconds behind, if a node lacks its read lease, if a source has stalled or waits for a confirmation, and for everything \
-that a node warns of. Problems are reported on standard error, each with its runbook, and with --json in `problems`. \
-`quorate cluster local-reads --help` explains the table of read leases.";
+The first endpoint that is a member lists the members; the command then asks each of them. OLDEST is the oldest log index that \
+exact reads and watches can use. LAG is the number of committed log entries that a member has not applied yet, or - if no \
+reachable node knows what is committed. HASH covers everything that a member has applied: members at the same index must have \
+the same hash. The exit code is 1 if hashes differ. With --check, it is also 1 if there is no leader or no quorum, if losing \
+one more voter would lose the quorum, if the endpoints belong to two clusters, if a member is unresponsive, has lost its data, \
+or is ten seconds behind, if a node lacks its read lease, if a source has stalled or waits for a confirmation, and for \
+everything that a node warns of. Problems are reported on standard error, each with its runbook, and with --json in \
+`problems`. `quorate cluster local-reads --help` explains the table of read leases.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]

@@ -14,18 +14,19 @@ pub(super) const CONFIRM_EXAMPLES: &str = "\
 Examples:
   quorate cluster confirm-time --endpoint node-1:50051
 
-A node whose clock jumps takes both times for possible for an hour, and `quorate cluster status` warns of it. If the new \
-time is right, this command ends the wait on every member whose clock agrees with that of the node that you ask. \
-Relationships and suspensions then end by the new time.";
+After its system clock jumps, a node does not know whether the old or the new time is right. For an hour, the node allows only \
+what is allowed at both times, and `quorate cluster status` shows a warning. If the new time is right, this command ends the \
+wait on every member whose clock agrees with that of the node that you ask. Relationships and suspensions then expire by the \
+new time.";
 
 const REPAIR_EXAMPLES: &str = "\
 Examples:
-  quorate cluster repair-time --dry-run    list what would count again
+  quorate cluster repair-time --dry-run    list what would be valid again
   quorate cluster repair-time
 
 Use this when wrong clocks have moved the log's time ahead, after you have corrected the clocks of all voters. Any node \
-accepts this command. Relationships that had expired only by the wrong time count again; suspensions that have ended stay \
-ended. Questions by time about anything before the repair are refused from then on.";
+accepts this command. Relationships that had expired only by the wrong time become valid again; suspensions that have ended \
+stay ended. Afterwards, queries for a time before the repair are refused.";
 
 /// Long enough to read millions of expirations.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
@@ -33,7 +34,7 @@ const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Debug, clap::Args)]
 #[command(after_help = REPAIR_EXAMPLES)]
 pub(super) struct RepairArgs {
-    /// Change nothing, and list the relationships that would count again
+    /// Change nothing, and list the relationships that would be valid again
     #[arg(long)]
     pub(super) dry_run: bool,
 }

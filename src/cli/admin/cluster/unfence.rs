@@ -11,8 +11,8 @@ Examples:
   quorate cluster unfence --endpoint node-2:50051    only shows the risk
   quorate cluster unfence --endpoint node-2:50051 --accept-risk
 
-A node is fenced if it is a copy of another, has lost log entries, or differs from the majority. Replacing the node is \
-safe; lifting its fence is not. Use this if the cluster has no majority without the node.
+A node is fenced if it is a copy of another, has lost log entries, or has diverged from the majority. Replacing the node is \
+safe; lifting its fence is not. Use this if the cluster has no quorum without the node.
 
 Send the command to the fenced node. Without --accept-risk, the exit code is 2 if the node is fenced.";
 

@@ -27,13 +27,12 @@ Examples:
   quorate key list /etc/quorate/keys.toml
   quorate key list /etc/quorate/keys.toml --edge 127.0.0.1:50201 --json
 
-The file contains only hashes of the keys, so the keys cannot be shown. LIMITS has the words of `quorate key \
-create`. A key may use all stores, sources, types and calls unless some are listed; other limits are those of the node \
-or the cluster.
+The file contains only hashes of the keys, so the keys cannot be shown. LIMITS uses the flag names of `quorate key create`. A \
+key may use all stores, sources, types and calls unless some are listed; other limits are those of the node or the cluster.
 
-With a key in --key or QUORATE_KEY that has the scope `read` for everything, it asks all nodes when each key was last \
-used, and finds in the schema what a key that writes some types can grant on others. For a key that is not bound to \
-stores, that is the schema of --store.";
+With a key in --key or QUORATE_KEY that has the scope `read` for everything, the command asks all nodes when each key was last \
+used. The command also finds in the schema what a key that may write only some types can grant on other types. For a key that \
+is not bound to stores, that is the schema of --store.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -41,7 +40,7 @@ pub(super) struct ListArgs {
     /// File that the nodes read as client.key_file
     #[arg(value_name = "FILE", env = "QUORATE_KEY_FILE")]
     file: PathBuf,
-    /// Edge to ask too when keys were used, since nodes do not see its clients; separate several with commas
+    /// Also ask this edge when keys were last used, since nodes do not see an edge's clients; separate several with commas
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = parse_endpoint)]
     edge: Vec<String>,
     #[command(flatten)]

@@ -30,7 +30,7 @@ pub struct KeyArgs {
 
 #[derive(Debug, Subcommand)]
 enum KeyCommand {
-    /// Create a key, and its entry for the key file
+    /// Create an API key, and its entry for the key file
     Create(Box<CreateArgs>),
     /// List the keys in a file, with what they can do and their last use
     List(Box<ListArgs>),
@@ -60,10 +60,10 @@ Examples:
   quorate key create web --scope read --only-call CheckPermission
   quorate key create pay --scope read,write --only-type write=payment
 
-The key is shown once and stored nowhere. Nodes reload the file within 30 seconds, or at once on SIGHUP. Use the flags --only-… once all nodes and edges that read the \
-file know them: earlier builds refuse it.
+The key is shown once and stored nowhere. Nodes reload the file within 30 seconds, or at once on SIGHUP. The flags --only-… \
+need version 1.0 or later on all nodes and edges that read the file.
 
-To replace a key, create one with another name, switch its users to it, and remove the old one with `quorate key \
+To rotate a key, create one with another name, switch its users to it, and remove the old one with `quorate key \
 remove`.";
 
 #[derive(Debug, clap::Args)]

@@ -9,6 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use quorate::security::{KeyEntry, Scope};
 use quorate_cli_common::failure::Failure;
 use quorate_io::atomic_file::{self, Access, Durability};
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,9 @@ use serde::{Deserialize, Serialize};
 const RECORD: &str = "dev.json";
 const NEW_RECORD: &str = "dev.json.new";
 const LOCK: &str = "dev.lock";
+const KEY_FILE: &str = "dev-key.toml";
+/// The author of writes in history and in the console.
+const KEY_NAME: &str = "dev";
 /// Exists while the example is being loaded.
 const LOADING: &str = "example.loading";
 const DEFAULT_NODES: u16 = 3;
@@ -172,6 +176,21 @@ impl Folder {
             Ok(found)
         };
         remove().map_err(|error| Failure::new(format!("cannot remove what is in {}: {error}", self.path.display())))
+    }
+
+    /// Writes the nodes' key file, which gives `key` a name and all scopes. Returns the path of the file.
+    pub(super) fn write_key_file(&self, key: &str) -> Result<PathBuf, Failure> {
+        let text = KeyEntry::of_key(KEY_NAME, key, &Scope::ALL).to_toml();
+        let path = self.path.join(KEY_FILE);
+        atomic_file::replace(
+            &path,
+            &path.with_extension("new"),
+            text.as_bytes(),
+            Access::OwnerOnly,
+            Durability::Unsynced,
+        )
+        .map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))?;
+        Ok(path)
     }
 
     /// Records the layout of the folder, atomically.

@@ -41,13 +41,13 @@ const FEWEST_TO_SPARE_ONE: usize = 3;
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct DevArgs {
-    /// Number of nodes [default: 3, or as many as the folder holds]
+    /// Number of nodes [default: 3, or as many as the directory holds]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=MAX_NODES))]
     nodes: Option<u16>,
-    /// Folder for the data and the logs of all nodes
+    /// Directory for the data and the logs of all nodes
     #[arg(long, value_name = "DIR", default_value = "./quorate-data")]
     dir: PathBuf,
-    /// Port of the first node's public API [default: 50051, or that of the cluster in the folder]
+    /// Port of the first node's public API [default: 50051, or that of the cluster in the directory]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..=65_400))]
     base_port: Option<u16>,
     /// Also serve the API as JSON over HTTP
@@ -56,13 +56,13 @@ pub struct DevArgs {
     /// Also serve the web console
     #[arg(long)]
     console: bool,
-    /// Start over: first remove the data of earlier starts from the folder
+    /// Start over: first remove the data of earlier starts from the directory
     #[arg(long)]
     fresh: bool,
     /// Do not load the example schema and relationships
     #[arg(long)]
     no_example: bool,
-    /// Bearer key that clients must present
+    /// API key that clients must present; history and the audit log call it `dev`
     #[arg(long, value_name = "KEY", default_value = "quorate-dev", value_parser = parse_key)]
     key: String,
     #[command(flatten)]
@@ -149,9 +149,10 @@ struct Nodes {
 impl Nodes {
     fn start(folder: &Folder, key: &str, flags: &[String]) -> Result<Self, Failure> {
         let (sender, exits) = mpsc::channel(folder.layout().nodes.into());
+        let key_file = folder.write_key_file(key)?;
         let mut running = Vec::new();
         for place in folder.places() {
-            running.push(NodeProcess::start(place, key, flags, sender.clone())?);
+            running.push(NodeProcess::start(place, &key_file, flags, sender.clone())?);
         }
         Ok(Self { running, exits })
     }

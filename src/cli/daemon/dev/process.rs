@@ -60,13 +60,13 @@ impl NodeProcess {
     /// Starts the node, with further `flags`. If it ends unexpectedly, this is sent to `exits`.
     pub(super) fn start(
         place: NodeLayout,
-        key: &str,
+        key_file: &Path,
         flags: &[String],
         exits: mpsc::Sender<NodeExit>,
     ) -> Result<Self, Failure> {
         let number = place.number;
-        let mut child =
-            spawn(&place, key, flags).map_err(|error| Failure::new(format!("cannot start node {number}: {error}")))?;
+        let mut child = spawn(&place, key_file, flags)
+            .map_err(|error| Failure::new(format!("cannot start node {number}: {error}")))?;
         let process = child.id();
         let stdout = child.stdout.take().expect("standard output was asked for as a pipe");
         let (listens, listening) = oneshot::channel();
@@ -110,7 +110,7 @@ impl NodeProcess {
     }
 }
 
-fn spawn(place: &NodeLayout, key: &str, flags: &[String]) -> io::Result<Child> {
+fn spawn(place: &NodeLayout, key_file: &Path, flags: &[String]) -> io::Result<Child> {
     let log = OpenOptions::new().create(true).append(true).open(&place.log)?;
     let mut command = Command::new(std::env::current_exe()?);
     command
@@ -142,7 +142,8 @@ fn spawn(place: &NodeLayout, key: &str, flags: &[String]) -> io::Result<Child> {
         command.env("MALLOC_ARENA_MAX", "2");
     }
     command
-        .env("QUORATE_KEYS", key) // Not an argument: those are for everyone to see.
+        .arg("--key-file")
+        .arg(key_file)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(log)

@@ -13,8 +13,8 @@ Examples:
   quorate edge explain 'GET /orders/7' --rules gateway.toml --claim sub=ann
   quorate edge explain 'GET /orders/7' --rules gateway.toml --header 'x-user: a'
 
-The tests in the file run first. Exit codes: 0 the request is a question, or open
-to everybody; 3 it does not pass, whatever the relationships are.";
+The tests in the file run first. Exit codes: 0 the request maps to a check, or is public; 3 the request is refused, whatever \
+the relationships are.";
 
 /// The maximum size of a mapping file.
 const MAX_BYTES: usize = 4 << 20;
@@ -34,7 +34,7 @@ pub(super) struct ExplainArgs {
     /// A claim, instead of a token that has it; may be repeated
     #[arg(long = "claim", value_name = "NAME=VALUE", value_parser = claim)]
     claims: Vec<(String, String)>,
-    /// Believe the token without verifying it, as a listener that trusts its gateway does
+    /// Trust the token without verifying it, as a listener that trusts its gateway does
     #[arg(long, conflicts_with = "claims")]
     gateway_verifies: bool,
 }

@@ -26,7 +26,7 @@ pub struct EdgeArgs {
 
 #[derive(Debug, Subcommand)]
 enum EdgeCommand {
-    /// Run an edge: it answers checks from memory
+    /// Run an edge: a sidecar that answers checks from memory
     Run(Box<run::RunArgs>),
     /// List the relations that an edge needs for some permissions
     Scope(ScopeArgs),
@@ -35,11 +35,11 @@ enum EdgeCommand {
     /// List the enforcement points of a store and their progress
     #[command(after_help = status::EXAMPLES)]
     Status,
-    /// Wait until every edge uses a write
+    /// Wait until every edge enforces a write
     Wait(await_enforced::WaitArgs),
     /// Choose whether decisions about a type are enforced, or only compared with another system
     Mode(mode::ModeArgs),
-    /// Remove an enforcement point that has stopped for good
+    /// Remove an enforcement point that has stopped permanently
     Remove(status::RemoveArgs),
 }
 
@@ -62,7 +62,7 @@ Examples:
   quorate edge scope document#view          what one permission needs
   quorate edge scope document folder#view   all permissions of a type, and one more
 
-A host that runs an edge with these questions holds the relationships of these
+A host that runs an edge for these permissions holds the relationships of these
 relations, and no others.";
 
 #[derive(Debug, clap::Args)]

@@ -14,9 +14,9 @@ Examples:
   quorate edge mode document enforce --share 10% --await-enforced
   quorate edge mode document default
 
-All enforcement points of the store change at the same index. With --share, the other subjects have the previous \
-mode: `shadow` if it is `enforce`, `off` if it is `shadow`. When the share grows, those that had the mode keep it. \
-Types without a mode of their own are enforced.";
+All enforcement points of the store change at the same index. With --share, the other subjects have the previous mode: \
+`shadow` if the new mode is `enforce`, `off` if the new mode is `shadow`. When the share grows, subjects that had the new mode \
+keep it. Types without a mode of their own are enforced.";
 
 /// Whether decisions about a type are enforced.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]

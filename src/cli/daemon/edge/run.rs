@@ -32,7 +32,7 @@ Examples:
   quorate edge run --question document --key-file keys.toml
   quorate edge run --question payment --audit-file ./audit.log --audit-types payment
 
-It needs a key with the scope `edge`, and `read` to pass questions on to a node.
+The edge needs a key with the scope `edge`, and `read` to forward queries to a node.
 It prints `listening ADDR`, and `ready INDEX` once it can answer.
 Changed rules, keys and certificates are used within 30 seconds, or at once on
 SIGHUP.
@@ -76,11 +76,11 @@ struct EdgeSettings {
     /// Address to listen on, for HTTP and gRPC [default: 127.0.0.1:50201]
     #[arg(long, env = "QUORATE_EDGE_LISTEN", value_name = "HOST:PORT", value_parser = parse_listen)]
     listen: Option<SocketAddr>,
-    /// Address where clients reach the edge, such as https://edge.example.com; AuthZEN's description names it [default: the
+    /// Address where clients reach the edge, such as https://edge.example.com; published in the AuthZEN metadata [default: the
     /// address that it listens on]
     #[arg(long, env = "QUORATE_EDGE_ADVERTISE", value_name = "URL")]
     advertise: Option<String>,
-    /// Folder for a copy of the edge's data, for a faster restart; each edge needs its own
+    /// Directory for a copy of the edge's data, for a faster restart; each edge needs its own
     #[arg(long, env = "QUORATE_EDGE_FOLDER", value_name = "FOLDER")]
     folder: Option<PathBuf>,
     /// Rules for gateways: which permission each request to the application needs
@@ -90,13 +90,13 @@ struct EdgeSettings {
     /// Traefik) or request-line, with which this port answers nothing else [default: x-original-uri]
     #[arg(long, env = "QUORATE_EDGE_ORIGIN", value_name = "ORIGIN")]
     origin: Option<String>,
-    /// Believe tokens without verifying them, because the gateway has verified them
+    /// Trust tokens without verifying them, because the gateway has verified them
     #[arg(long, env = "QUORATE_EDGE_GATEWAY_VERIFIES")]
     gateway_verifies: bool,
     /// Let gateways pass requests that other edges refuse, and only report the decision, as in the mode `shadow`
     #[arg(long, env = "QUORATE_EDGE_SHADOW")]
     shadow: bool,
-    /// Key that clients of the edge must present; repeat the flag for several [default: none is needed]
+    /// API key that clients of the edge must present; repeat the flag for several [default: none is needed]
     #[arg(long, env = "QUORATE_EDGE_CLIENT_KEYS", hide_env_values = true, value_name = "KEY", value_delimiter = ',')]
     client_key: Vec<String>,
     /// File with the hashes of more keys: those with the scope `read` are for clients, those with `edge` for edges that follow
@@ -109,10 +109,10 @@ struct EdgeSettings {
     /// Private key of that certificate, in PEM
     #[arg(long, env = "QUORATE_EDGE_TLS_KEY", value_name = "FILE")]
     tls_key: Option<PathBuf>,
-    /// Certificate authorities for clients, in PEM; if set, every client needs a certificate from one of them
+    /// CA certificates for mTLS, in PEM; if set, every client needs a certificate from one of these CAs
     #[arg(long, env = "QUORATE_EDGE_TLS_CA", value_name = "FILE")]
     tls_ca: Option<PathBuf>,
-    /// Allow clients on other machines without TLS; others on the network can then read keys and answers
+    /// Allow unencrypted connections from other machines; others on the network can then read keys and answers
     #[arg(long, env = "QUORATE_EDGE_PLAINTEXT")]
     plaintext: bool,
     /// Answer only from the edge's own data, and never ask a node
@@ -136,16 +136,16 @@ struct EdgeSettings {
     /// Where decisions are recorded: a path that begins with / or ./, stdout, or off [default: off]
     #[arg(long, env = "QUORATE_EDGE_AUDIT_FILE", value_name = "PATH", help_heading = AUDIT)]
     audit_file: Option<AuditFile>,
-    /// Collector that gets them by OTLP over gRPC, as http://HOST:PORT or https://HOST:PORT [default: off]
+    /// Collector that receives the decisions by OTLP over gRPC, as http://HOST:PORT or https://HOST:PORT [default: off]
     #[arg(long, env = "QUORATE_EDGE_AUDIT_ENDPOINT", value_name = "URL", help_heading = AUDIT)]
     audit_endpoint: Option<String>,
-    /// Certificate authorities to trust for the collector, in PEM; without them, those of the system
+    /// CA certificates to trust for the collector, in PEM [default: the system's]
     #[arg(long, env = "QUORATE_EDGE_AUDIT_CA", value_name = "FILE", help_heading = AUDIT)]
     audit_ca: Option<PathBuf>,
-    /// Record one of this many questions; 1 records all, 0 none [default: 1000]
+    /// Record one of this many queries; 1 records all, 0 none [default: 1000]
     #[arg(long, env = "QUORATE_EDGE_AUDIT_READS_SAMPLED", value_name = "COUNT", help_heading = AUDIT)]
     audit_reads_sampled: Option<u64>,
-    /// Most lines a second about denials; the others are counted [default: 100]
+    /// Maximum lines per second about denials; further denials are only counted [default: 100]
     #[arg(long, env = "QUORATE_EDGE_AUDIT_DENIED_PER_SECOND", value_name = "COUNT", help_heading = AUDIT)]
     audit_denied_per_second: Option<u32>,
     /// Resource types whose checks are all recorded, with the path that allowed them; * for all [default: none]
@@ -160,7 +160,7 @@ struct EdgeSettings {
     #[arg(long, env = "QUORATE_EDGE_AUDIT_CHECKS_REQUIRED", value_name = "BOOL", help_heading = AUDIT)]
     #[arg(num_args = 0..=1, default_missing_value = "true")]
     audit_checks_required: Option<bool>,
-    /// Size in MiB at which a new file begins; 0: the file grows until you move it away [default: 100]
+    /// Size in MiB at which the file is rotated; 0: the file grows until you move it away [default: 100]
     #[arg(long, env = "QUORATE_EDGE_AUDIT_MAX_MIB", value_name = "MIB", help_heading = AUDIT)]
     audit_max_mib: Option<u64>,
     /// Number of older files to keep, as PATH.1 and so on [default: 10]

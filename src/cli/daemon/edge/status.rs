@@ -15,10 +15,10 @@ Examples:
   quorate edge status
   quorate edge status --json                one document per line
 
-LAG is the number of log entries that a point has not confirmed. A fenced point allows nothing, and no write waits \
-for it. Nor does a write wait for an unawaited point, which keeps answering without the cluster, from data up to the \
-age shown. The gateways of a point in the state shadow let requests pass, whatever it decides. While a point doubts \
-a jump of its clock, what expires between the two times grants nothing there.";
+LAG is the number of log entries that an enforcement point has not confirmed. A fenced point allows nothing, and no write \
+waits for it. Nor does a write wait for an unawaited point, which keeps answering without the cluster, from data up to the age \
+shown. The gateways of a point in the state shadow let requests pass, whatever the point decides. While a point distrusts a \
+step of its clock, relationships that expire between the old and the new time grant nothing at that point.";
 
 const REMOVE_EXAMPLES: &str = "\
 Examples:

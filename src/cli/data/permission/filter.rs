@@ -43,10 +43,10 @@ pub(super) struct FilterArgs {
     /// The subject: type:id or type:id#relation
     #[arg(value_parser = parse_subject)]
     subject: SubjectRef,
-    /// Relations and attributes that the table has as columns; parent=folder_id if it calls one otherwise
+    /// Relations and attributes that the table has as columns; parent=folder_id if a column has a different name
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = parse_column)]
     columns: Vec<(RelationName, Option<String>)>,
-    /// The form of the condition
+    /// Format of the condition
     #[arg(long, value_enum, default_value_t = Format::Plan)]
     format: Format,
     /// The column of the id [default: id, and _id for Elasticsearch]

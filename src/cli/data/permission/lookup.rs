@@ -52,7 +52,7 @@ pub(super) struct LookupResourcesArgs {
     /// Maximum number of results
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
-    /// Continue after the result that has this cursor; all other options must be as they were
+    /// For pagination: continue after the result that has this cursor; all other options must stay the same
     #[arg(long, requires = "limit")]
     cursor: Option<String>,
     #[command(flatten)]
@@ -211,7 +211,7 @@ pub(super) struct LookupSubjectsArgs {
     /// Maximum number of results
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
-    /// Continue after the result that has this cursor; all other options must be as they were
+    /// For pagination: continue after the result that has this cursor; all other options must stay the same
     #[arg(long, requires = "limit")]
     cursor: Option<String>,
     #[command(flatten)]

@@ -9,6 +9,7 @@ use prost_types::Struct;
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::past::BackupOpener;
+use quorate_cli_common::store_schema::with_suggestion;
 use quorate_convert::from_json_text;
 use quorate_core::model::SchemaVersionId;
 use quorate_validation::text_format::relationship_syntax::look_alike_in;
@@ -61,13 +62,13 @@ enum PermissionCommand {
     Filter(filter::FilterArgs),
     /// Show the relationships that grant a permission on a resource
     Expand(expand::ExpandArgs),
-    /// List who can do what with a resource, or what a person can do, and through which relationships
+    /// Access review: list who can do what with a resource, or what a subject can do, and why
     Review(review::ReviewArgs),
 }
 
 pub(super) async fn run(args: PermissionArgs) -> Result<Exit, Failure> {
     let connection = &args.connection.with_schema_version(args.schema_version);
-    match args.command {
+    let outcome = match args.command {
         PermissionCommand::Check(check) => check::run(connection, check).await,
         PermissionCommand::Bulk(bulk) => bulk::run(connection, bulk).await,
         PermissionCommand::LookupResources(lookup) => lookup::run(connection, lookup).await,
@@ -75,6 +76,10 @@ pub(super) async fn run(args: PermissionArgs) -> Result<Exit, Failure> {
         PermissionCommand::Filter(filter) => filter::run(connection, filter).await,
         PermissionCommand::Expand(expand) => expand::run(connection, expand).await,
         PermissionCommand::Review(review) => review::run(connection, review).await,
+    };
+    match outcome {
+        Ok(exit) => Ok(exit),
+        Err(failure) => Err(with_suggestion(connection, failure).await),
     }
 }
 

@@ -40,10 +40,10 @@ Examples:
   quorate permission review payment:5 --at 2026-12-01T10:00:00Z --backup /backup/quorate --format csv
   quorate permission review --subject user:tom --at 2026-12-01T10:00:00Z
 
-For each permission, it shows one way that suffices: its relationships, when each was written, through which key and why. \
-It also shows who deleted or weakened a ban, a flag or a suspension that would deny it, while history has that. There may be \
-further ways; `permission expand` shows all. Without --at, it reads the latest state. All of the report is of one state; for \
-types with a floor, that needs a key of the scope `audit`.";
+For each permission, the report shows one path that grants it: the relationships, when each was written, with which key and \
+why. The report also shows who deleted or weakened a ban, a flag or a suspension that would deny the permission, as far back \
+as history is retained. There may be further paths; `permission expand` shows all. Without --at, the command reads the latest \
+state. The whole report comes from one state; for types with a floor, that needs a key of the scope `audit`.";
 
 const TIMEOUT: Duration = Duration::from_secs(600);
 /// The most permissions in one review, which are all held in memory.

@@ -17,7 +17,7 @@ use crate::relationship::{logged_to_json, note_missing_records};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum ReportFormat {
-    /// For people
+    /// A human-readable table
     Table,
     /// A row for each relationship of each permission
     Csv,

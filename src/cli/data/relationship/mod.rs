@@ -27,6 +27,7 @@ pub(super) use log::{logged_to_json, note_missing_records, read_log};
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::past::BackupOpener;
+use quorate_cli_common::store_schema::with_suggestion;
 use quorate_wire::authzed::v1::relationship_update::Operation;
 pub use write::write_request;
 
@@ -63,15 +64,15 @@ enum RelationshipCommand {
     Read(read::ReadArgs),
     /// Write all relationships in a file, whether or not they exist
     Import(import::ImportArgs),
-    /// Show who gave which relationship, when, through which key and why
+    /// Show who wrote each relationship, when, with which key and why
     Log(log::LogArgs),
-    /// Take back a write, a deletion or an import
+    /// Revert a write, a deletion or an import
     Undo(undo::UndoArgs),
 }
 
 pub(super) async fn run(args: RelationshipArgs) -> Result<Exit, Failure> {
     let connection = &args.connection;
-    match args.command {
+    let outcome = match args.command {
         RelationshipCommand::Create(write) => write::run(connection, write, Operation::Create).await,
         RelationshipCommand::Touch(write) => write::run(connection, write, Operation::Touch).await,
         RelationshipCommand::Delete(delete) => delete::run(connection, delete).await,
@@ -79,5 +80,9 @@ pub(super) async fn run(args: RelationshipArgs) -> Result<Exit, Failure> {
         RelationshipCommand::Import(import) => import::run(connection, import).await,
         RelationshipCommand::Log(log) => log::run(connection, log).await,
         RelationshipCommand::Undo(undo) => undo::run(connection, undo).await,
+    };
+    match outcome {
+        Ok(exit) => Ok(exit),
+        Err(failure) => Err(with_suggestion(connection, failure).await),
     }
 }

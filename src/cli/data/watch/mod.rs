@@ -50,7 +50,7 @@ pub struct WatchArgs {
     /// Begin after the state of this zookie, from a write, a list or an earlier watch
     #[arg(long, value_name = "ZOOKIE", value_parser = parse_zookie, conflicts_with = "existing")]
     zookie: Option<String>,
-    /// Begin after the state at this time: 2026-12-01T10:00:00Z
+    /// Begin after the state at this time: 2026-12-01T10:00:00Z, or 30m, 2h, 7d ago
     #[arg(long, value_name = "TIME", value_parser = parse_past_time, conflicts_with_all = ["zookie", "existing"])]
     at: Option<TimestampMs>,
     /// First show all existing relationships

@@ -73,23 +73,6 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FromOpenfgaArgs) -> R
     move_stores(&source, &destination, IdMap::Same, &args.moved, connection.json).await
 }
 
-/// Copies the models and tuples of a store that does not change into an empty one, and returns the number of tuples.
-pub(super) async fn copy_content(
-    from: &ConnectionArgs,
-    original: &str,
-    to: &ConnectionArgs,
-    copy: &str,
-    patience: Duration,
-) -> Result<u64, Failure> {
-    let (source, destination) = (OpenfgaEndpoint::cluster(from, patience)?, OpenfgaEndpoint::cluster(to, patience)?);
-    let args = CopyArgs { only: Vec::new(), follow: false, patience, restrictions: RestrictionArgs::default() };
-    let store = Store { id: original.to_owned(), ..Store::default() };
-    let copied = id_map::CopiedStore { id: copy.to_owned(), ..id_map::CopiedStore::default() };
-    let mut moving = StoreCopy::new(&source, &destination, store, copied, &args);
-    moving.copy_models(&source, &destination, &mut IdMap::Same).await?;
-    Ok(moving.copy_tuples(&source, &destination).await?.count() as u64)
-}
-
 async fn move_stores(
     source: &OpenfgaEndpoint,
     destination: &OpenfgaEndpoint,
@@ -259,7 +242,7 @@ pub(super) struct TargetArgs {
     /// Preshared key of the target, if it needs one
     #[arg(long, env = "QUORATE_TO_KEY", hide_env_values = true, value_name = "KEY", help_heading = "Target")]
     to_key: Option<String>,
-    /// Certificate authorities to trust for the target, in PEM; uses TLS unless the address begins with http:// [default: the
+    /// CA certificates to trust for the target, in PEM; uses TLS unless the address begins with http:// [default: the
     /// system's, for https://]
     #[arg(long, env = "QUORATE_TO_CA", value_name = "FILE", help_heading = "Target")]
     to_ca: Option<PathBuf>,

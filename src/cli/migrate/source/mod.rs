@@ -152,7 +152,7 @@ pub(crate) struct SourceArgs {
     /// Preshared key of the source
     #[arg(long, env = "QUORATE_FROM_KEY", hide_env_values = true, value_name = "KEY", help_heading = "Source")]
     from_key: Option<String>,
-    /// Certificate authorities to trust for the source, in PEM; uses TLS unless the address begins with http:// [default: the
+    /// CA certificates to trust for the source, in PEM; uses TLS unless the address begins with http:// [default: the
     /// system's, for https://]
     #[arg(long, env = "QUORATE_FROM_CA", value_name = "FILE", help_heading = "Source")]
     from_ca: Option<PathBuf>,

@@ -50,7 +50,7 @@ Examples:
   quorate schema shadow start 58-03be77d0 --share 5%
   quorate schema shadow start next.zed --share 100%
 
-Clients get the same answers as before, without delay: checks that a node has no time for are dropped, and counted. The shadow \
+Clients get the same answers as before, without delay: a busy node skips comparisons, and counts them. The shadow \
 runs on all nodes, and survives restarts. A store has one shadow; starting another replaces it.";
 
 const STOP_EXAMPLES: &str = "\

@@ -18,7 +18,7 @@ Examples:
   quorate schema shadow status --watch                    every two seconds, until Ctrl-C
   quorate schema shadow status --json | jq '.differences'
 
-Each node counts since its start. DROPPED counts checks that the node had no time to compare. Lists and failed checks are \
+Each node counts since its start. DROPPED counts checks that the node was too busy to compare. Lists and failed checks are \
 not compared.";
 
 /// The time between two refreshes.

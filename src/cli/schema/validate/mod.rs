@@ -28,14 +28,14 @@ Examples:
 
 A validation file is YAML with `schema` (or `schemaFile`, a path relative to the file), `relationships`, `assertions` \
 with the lists `assertTrue`, `assertFalse` and `assertCaveated`, and `validation`, which lists all subjects that have a \
-relation or permission. `zed validate` and the SpiceDB playground use the same format. In folders, the command checks all \
+relation or permission. `zed validate` and the SpiceDB playground use the same format. In directories, the command checks all \
 validation files, and all schemas (*.zed) that no other schema imports.
 
 OpenFGA models are checked as well: text (*.fga), JSON, and modules (fga.mod). So are their test files (*.fga.yaml), as \
 `fga model test` does it.
 
-`invariants` and `assumptions` are lists of `type: A => B`, such as `document: edit => view`. An invariant passes only if it is \
-proved for all data under which the assumptions hold; an example against it is printed as a test.
+`invariants` and `assumptions` are lists of `type: A => B`, such as `document: edit => view`. An invariant passes only if it \
+is proved for all data under which the assumptions hold; a counterexample is printed as a test.
 
 Warnings are about what is valid but probably a mistake. They go to standard error, and do not change the exit code.";
 
@@ -43,7 +43,7 @@ Warnings are about what is valid but probably a mistake. They go to standard err
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ValidateArgs {
-    /// Schemas, validation files, and folders of them; - is standard input
+    /// Schemas, validation files, and directories of them; - is standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Print JSON, one line per file

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use super::error::{ModelRule, RuleViolation};
 use super::model::{At, Condition, Model, Relation, Restriction, Subjects, TypeDefinition};
 use crate::model::{CaveatName, RelationName, TypeName};
+use crate::schema::spelling::{closest, did_you_mean};
 
 /// The index of a relation in the order of the model.
 pub(super) type RelationId = usize;
@@ -94,6 +95,17 @@ impl<'m> Names<'m> {
             None => Ok(()),
             Some(_) => refuse(ModelRule::Duplicate, format!("condition `{key}` is defined twice")),
         }
+    }
+
+    /// The end of the message about the unknown type `name`.
+    pub(super) fn suggest_type(&self, name: &str) -> String {
+        did_you_mean(closest(name, self.types.keys().copied()))
+    }
+
+    /// The end of the message about the unknown relation `name` of the type `of`.
+    pub(super) fn suggest_relation(&self, of: &str, name: &str) -> String {
+        let relations = self.relations.iter().filter(|named| named.of.name.value == of);
+        did_you_mean(closest(name, relations.map(|named| named.name.as_str())))
     }
 
     pub(super) fn type_name(&self, name: &str) -> Option<&TypeName> {

@@ -102,7 +102,8 @@ impl Validator<'_, '_> {
         let of = named.of.name.value.as_str();
         let known = |name: &At<String>| {
             self.names.relation(of, &name.value).ok_or_else(|| {
-                let message = format!("relation `{}` is not defined in type `{of}`", quoted(&name.value));
+                let hint = self.names.suggest_relation(of, &name.value);
+                let message = format!("relation `{}` is not defined in type `{of}`{hint}", quoted(&name.value));
                 RuleViolation::new(ModelRule::Missing, name.place, message)
             })
         };
@@ -177,7 +178,8 @@ impl Validator<'_, '_> {
         let Restriction { subject_type, subjects, condition } = &at.value;
         let refuse = |rule, message: String| Err(RuleViolation::new(rule, at.place, message));
         if self.names.type_name(subject_type).is_none() {
-            return refuse(ModelRule::Type, format!("type `{}` is not defined", quoted(subject_type)));
+            let hint = self.names.suggest_type(subject_type);
+            return refuse(ModelRule::Type, format!("type `{}` is not defined{hint}", quoted(subject_type)));
         }
         if is_tupleset && *subjects != Subjects::Objects {
             let message = format!("relation {} is used after `from`, so it can only allow objects", shown(named));
@@ -186,7 +188,8 @@ impl Validator<'_, '_> {
         if let Subjects::Userset(relation) = subjects
             && self.names.relation(subject_type, relation).is_none()
         {
-            let message = format!("relation `{}` is not defined in type `{subject_type}`", quoted(relation));
+            let hint = self.names.suggest_relation(subject_type, relation);
+            let message = format!("relation `{}` is not defined in type `{subject_type}`{hint}", quoted(relation));
             return refuse(ModelRule::Type, message);
         }
         if let Some(condition) = condition

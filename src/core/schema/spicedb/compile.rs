@@ -42,9 +42,12 @@ pub fn parse(text: &str) -> Result<Schema, SchemaError> {
     find_faults(&compiler.schema, &mut report);
     incomplete_annotations(&compiler.schema, &annotations, &mut report);
     match first {
-        Some((place, fault)) => Err(SchemaError::type_check(text, place.start, fault.message)
-            .with_source(text, place.end, fault.source_code)
-            .with_details(fault.details)),
+        Some((place, fault)) => {
+            let message = fault.message + &compiler.schema.suggestion(&fault.details);
+            Err(SchemaError::type_check(text, place.start, message)
+                .with_source(text, place.end, fault.source_code)
+                .with_details(fault.details))
+        }
         None => Ok(compiler.schema),
     }
 }
