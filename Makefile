@@ -418,6 +418,10 @@ bench: bench-etcd
 doc: packages
 	$(WITHOUT_LINTS) RUSTDOCFLAGS=-Dwarnings cargo doc --locked --workspace --no-deps --lib
 
+## reference: write docs/reference/cli.md and api.md from the help texts and the comments of proto/quorate/v1
+reference: packages-test
+	QUORATE_WRITE_REFERENCE=1 $(call unit,cli) -- the_reference_of
+
 ## fmt: format the sources
 fmt:
 	cargo fmt --all

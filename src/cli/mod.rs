@@ -13,6 +13,8 @@ mod completions;
 mod help_text;
 mod invocation;
 mod man;
+#[cfg(test)]
+mod tests;
 mod typos;
 
 pub use invocation::Invocation;
