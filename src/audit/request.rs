@@ -284,6 +284,10 @@ pub enum AdminRequest {
         store: String,
         new_name: String,
     },
+    FillStore {
+        store: String,
+        record_bytes: usize,
+    },
     StoreLimit {
         store: String,
         #[serde(deserialize_with = "Option::deserialize")]

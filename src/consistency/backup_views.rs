@@ -13,7 +13,7 @@ use quorate_core::model::{
 use quorate_raft::{AppliedMark, BackupState, DeletedStore, FeatureLevel, Lineage, RestorePoint, Shadow};
 use quorate_storage::store::{KeyValues, ReadView, StateStore as _, StoreCatalog, StoreError};
 
-use crate::{Requirement, ViewSource, revision_at};
+use crate::{Requirement, ViewSource, require_complete, revision_at};
 
 /// Provides the views of a backup.
 pub struct BackupViews {
@@ -32,16 +32,26 @@ impl BackupViews {
     }
 
     /// Makes the state of a store at `point` the newest one, so that it can be copied like that of a running cluster.
-    pub fn rewound(mut self, called: &StoreRef, point: RestorePoint) -> Result<Self, Error> {
+    /// Returns the store, and that state.
+    pub fn rewind(
+        &mut self,
+        called: &StoreRef,
+        point: RestorePoint,
+    ) -> Result<(StoreRecord, Arc<dyn ReadView>), Error> {
         let found = if called.is_default() { Some(StoreRecord::of_default()) } else { self.find_store(called)? };
         let unknown = || Error::new(ErrorCode::UnknownStore, format!("it has no store {called} at that time"));
-        let store = found.ok_or_else(unknown)?;
+        let store = found.filter(|store| !store.is_incomplete()).ok_or_else(unknown)?;
         let at = match point {
             RestorePoint::Latest => self.deleted(store.id).map_or(self.state.applied.revision, |gone| before(gone.at)),
             RestorePoint::Index(index) => index.min(self.state.applied.revision),
             RestorePoint::Time(time) => revision_at(&*self.state.store, store.id, time)?,
         };
-        self.state.store.view(store.id, at)?;
+        require_complete(&*self.state.store, store.id, at)?;
+        let view = self.state.store.view(store.id, at)?;
+        if view.metadata().schema_revision()?.is_none() {
+            let message = format!("at that time the store {called} had no schema, and so no relationships");
+            return Err(Error::new(ErrorCode::SchemaNotFound, message));
+        }
         if at < self.state.suspensions.complete_from {
             return Err(Error::new(ErrorCode::RevisionExpired, "it no longer knows who was suspended at that time"));
         }
@@ -52,7 +62,7 @@ impl BackupViews {
             holding.for_each(|it| then.insert(Suspension { to: None, ..Suspension::clone(it) }));
         }
         (self.state.applied.revision, self.state.suspensions, self.has_floors) = (at, Arc::new(then), true);
-        Ok(self)
+        Ok((store, view))
     }
 
     /// The newest state.

@@ -1,11 +1,13 @@
 //! The state that a store had at a time, found by bisecting its changelog: the times in it never decrease, except at a
-//! repair of the log's time. The search begins after the last repair, and earlier times are refused.
+//! repair of the log's time. The search begins after the last repair, and earlier times are refused. So are the
+//! states of a restored store from before it was complete.
 
 use std::ops::ControlFlow;
 
 use quorate_core::model::{Error, ErrorCode, Revision, StoreId, TimestampMs};
-use quorate_raft::{TimeGap, last_noted, log_time, timed_since};
-use quorate_storage::store::{ExpiredChanges, StateStore, StoreError};
+use quorate_raft::{RestoredStore, TimeGap, last_noted, log_time, timed_since};
+use quorate_runtime::mutants::Mutant;
+use quorate_storage::store::{ExpiredChanges, KeyValues, StateStore, StoreError};
 
 /// The earliest readable revision that has all changes of the store `id` and of suspensions up to `time`, and no later
 /// one.
@@ -22,6 +24,14 @@ pub fn revision_at(store: &dyn StateStore, id: StoreId, time: TimestampMs) -> Re
     if time < began {
         let advice = "name a later time: nothing is known from before the upgrade, or a repair of the log's time";
         return Err(too_early("the cluster has kept the times of writes only since", began, advice));
+    }
+    if store.store(id)?.is_some_and(|record| record.is_incomplete()) {
+        return Err(Error::new(ErrorCode::WrongState, "the store is still being restored, and has no past yet"));
+    }
+    // A restore from before a repair may have any time, and precedes every time that can be asked for.
+    let restored = restored(store, id)?.filter(|restored| restored.completed_at > since);
+    if let Some(restored) = restored.filter(|restored| time < restored.time) {
+        return Err(before_restore(&time.to_rfc3339(), restored));
     }
     // A gap that began before a repair may end at a wrong time.
     if let Some(gap) = TimeGap::around(store, time)?.filter(|gap| gap.after >= began) {
@@ -41,6 +51,7 @@ pub fn revision_at(store: &dyn StateStore, id: StoreId, time: TimestampMs) -> Re
     }
     // The changes up to `low` are not later than `time`, and those above `high` are.
     let mut low = oldest.max(since).max(suspended.map(|(at, _)| at).unwrap_or_default());
+    low = low.max(restored.map(|restored| restored.completed_at).unwrap_or_default());
     while low < high {
         let middle = Revision::new(low.index() + (high.index() - low.index()) / 2);
         match first_change(store, id, middle, high)? {
@@ -49,6 +60,28 @@ pub fn revision_at(store: &dyn StateStore, id: StoreId, time: TimestampMs) -> Re
         }
     }
     Ok(low)
+}
+
+/// Refuses a state of a restored store from before the store was complete.
+pub fn require_complete(state: &dyn KeyValues, id: StoreId, at: Revision) -> Result<(), Error> {
+    match restored(state, id)?.filter(|restored| at < restored.completed_at) {
+        Some(restored) => Err(before_restore(&format!("index {at}"), restored)),
+        None => Ok(()),
+    }
+}
+
+fn restored(state: &dyn KeyValues, id: StoreId) -> Result<Option<RestoredStore>, StoreError> {
+    Ok(RestoredStore::read(state, id)?.filter(|_| !Mutant::RestoredStoreAnswersEarly.is_on()))
+}
+
+fn before_restore(asked: &str, restored: RestoredStore) -> Error {
+    let earliest = restored.time.to_rfc3339();
+    let message = format!(
+        "the state at {asked} is not known: this store was restored from a backup, and its history begins at {earliest} \
+         (index {}); name a later state, or query the original store in the backup",
+        restored.completed_at
+    );
+    Error::new(ErrorCode::RevisionExpired, message).with("earliest_time", earliest)
 }
 
 fn lost_time(time: TimestampMs, gap: TimeGap) -> Error {

@@ -376,6 +376,8 @@ fn backups_and_sizes(golden: &mut Golden) {
     let report = ChangeBackups::Report { place: place(), process: 9, replaces: at, progress, is_last: true };
     golden.record("change_backups", &[report, ChangeBackups::Forget { place: place() }].map(CommandBody::from));
     let record = BackupRecord { process: Some(9), reported_at: at, since: time, progress };
+    let full = crate::FullBackup { taken: time, interval_ms: 3 };
+    golden.record("record_full_backup", &CommandBody::from(ChangeBackups::RecordFull { place: place(), full }));
     golden.record("backup_table", &BackupTable::from([(place(), record)]));
     let changes = [
         StoreAlteration::Complete { name: StoreName::new("acme").unwrap() },
@@ -384,6 +386,11 @@ fn backups_and_sizes(golden: &mut Golden) {
     ];
     golden
         .record("alter_store", &changes.map(|change| CommandBody::from(AlterStore { store: StoreId::new(2), change })));
+    let (name, origin) = (StoreName::new("acme").unwrap(), StoreUlid::new(time, 8));
+    golden.record("complete_copy", &StoreAlteration::CompleteCopy { name: name.clone(), origin });
+    golden.record("restore_schema", &ReleaseChange::Restore { written_at: at, text: "x".into(), is_active: true });
+    golden.record("restored_store", &crate::RestoredStore { origin, completed_at: at, time });
+    golden.record("deleted_copy", &crate::DeletedCopy { ulid: origin, name, suspensions: 3 });
     golden.record("store_size", &StoreSize { counted: 4, is_complete: true, limit: Some(3) });
     let record = quorate_core::model::StoreRecord::of_default();
     golden.record("deleted_store", &DeletedStore { record, floors: std::sync::Arc::default(), at, time });

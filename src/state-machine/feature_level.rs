@@ -86,9 +86,13 @@ impl FeatureLevel {
     pub const CONTINUOUS_BACKUP: Self = Self(12);
     /// The relationships of each store are counted, and can have a limit.
     pub const STORE_SIZES: Self = Self(12);
+    /// A restored store records its origin and when it was complete, and keeps the ids of its schema versions.
+    pub const STORE_COPIES: Self = Self(13);
+    /// The cluster knows the time of the last full backup in each backup location.
+    pub const FULL_BACKUP_AGE: Self = Self(13);
 
     /// The highest level that this program implements.
-    pub const NEWEST: Self = Self(12);
+    pub const NEWEST: Self = Self(13);
 
     /// The level with this number.
     #[must_use]

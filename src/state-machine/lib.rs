@@ -17,12 +17,12 @@ mod testing;
 mod trail;
 
 pub use apply::{
-    BackupRecord, BackupTable, ClusterSettings, DeletedStore, FloorTable, HolderRecord, HolderTable, PointRecord,
-    PointTable, RunningShadows, Shadow, ShadowTable, SourceTable, StoreSize, TraceSearch, TracedUndo, last_noted,
-    log_time, read_backups, recall, stored_revision, timed_since,
+    BackupRecord, BackupTable, ClusterSettings, DeletedCopy, DeletedStore, FloorTable, HolderRecord, HolderTable,
+    PointRecord, PointTable, RestoredStore, RunningShadows, Shadow, ShadowTable, SourceTable, StoreSize, TraceSearch,
+    TracedUndo, last_noted, log_time, read_backups, read_full_backups, recall, stored_revision, timed_since,
 };
 pub use codec::CodecError;
-pub use commands::backups::{BackupProgress, ChangeBackups};
+pub use commands::backups::{BackupProgress, ChangeBackups, FullBackup};
 pub use commands::command::{
     ChangeCounter, Command, CommandBody, CreateStore, DeleteStep, DeleteStore, DeleteTuples, KeyedRequest, NodeAddress,
     Outcome, RaiseLevel, Refusal, RemoveExpired, SetFloors, WriteSchema, WriteTuples,

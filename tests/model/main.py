@@ -28,12 +28,15 @@ MUTANTS = {
     "undo-ignores-defaults": ["an undo lets somebody in", "an undo ignores a revocation", "an undo lets somebody in by a later schema"],
     "filter-null-as-in-sql": ["the filter"],
     "filter-ignores-suspensions": ["the filter"],
+    "tables-ignore-schema-changes": ["the permission tables", "permission tables stay open"],
+    "tables-stay-open": ["permission tables stay open"],
     "undos-are-later-changes": ["an undo leaves too much"],
     "name-is-a-person": ["the status of SCIM", "suspensions"],
     "move-without-suspensions": ["suspensions"],
     "restored-store-forgets-today": ["suspensions", "floors"],
     "restored-store-forgets-last": ["suspensions"],
     "restore-needs-no-deletion": ["suspensions"],
+    "restored-store-answers-early": ["a time before a restore is answered"],
 }
 
 

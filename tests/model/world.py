@@ -27,6 +27,7 @@ from questions import (
 from schema import OPEN_SCHEMA, PEOPLE, PERMISSIONS, ROWS_MAPPING, TABLES, TEAMS, schema_text, scim_mapping
 from sequences import Step
 from servers import KEY, SCIM_TOKEN, Cluster, Json, Postgres, Violation, eventually, request
+from tables import PermissionTables
 from undo_rules import Undo
 
 DAY_SECONDS = 86_400
@@ -43,7 +44,7 @@ def printed_undo(answer: Json) -> list[str]:
 
 
 def copy_unless_unknown(target: Cluster, command: list[str], original: Model) -> bool:
-    """Runs a command that copies a store. No write can make a flag unknown, so it must refuse a store with such a flag."""
+    """Runs a command that migrates a store. No write can make a flag unknown, so it must refuse a store with such a flag."""
     if all(row.blocked != "perhaps" for row in original.rows.values()):
         target.run(*command)
         return True
@@ -73,6 +74,7 @@ class World:
         self.backup: tuple[Model, int] | None = None  # and how many moments it has
         self.alarm_key = ""
         self.readers = ReaderKeys(cluster)
+        self.tables = PermissionTables(cluster, postgres)
         self.focus = QUESTIONS[0]
         self.moves = 0
 
@@ -88,6 +90,7 @@ class World:
         cluster.run("store", "create", "open")
         cluster.call("/v1/schema/write", {"schema": OPEN_SCHEMA}, {"quorate-store": "open"})
         cluster.run("relationship", "touch", "document:d1#view@user:*", "--store=open")
+        cluster.run("store", "create", "mirror")
         cluster.write("scim.token", SCIM_TOKEN)
         cluster.write("idp.toml", scim_mapping(cluster.scim_port, self.model.naming))
         cluster.write("hr.toml", ROWS_MAPPING)
@@ -107,6 +110,7 @@ class World:
         eventually("SCIM is served", lambda: cluster.scim("GET", "/Users")[0] == 200)
         eventually("the edge is ready", lambda: request(cluster.edge_port, "GET", "/readyz", None, {})[0] == 200)
         self.wait_for_rows()
+        self.tables.start()
 
     def take(self, step: Step) -> None:
         # By the step alone, so that a shorter sequence asks the same.
@@ -130,6 +134,7 @@ class World:
         lists.compare_filter()
         lists.compare_at_edge()
         lists.compare_review()
+        self.tables.compare(self.model.relationships(), choice)
         for moment in [self.past[choice % len(self.past)], *self.past[-2:-1]]:
             self.compare_past(moment)
 
@@ -336,10 +341,12 @@ class World:
             then.suspend((person, origin, False), until, may_resume=False)
         then.floors = set(self.model.floors)
         self.cluster.run("backup", "create", "--to=latest")
-        restore = ["store", "restore", "default", "--from=latest", f"--at={zookie}", "--as=then"]
-        if copy_unless_unknown(self.cluster, restore, then):
-            zookie = compare_state(self.cluster.in_store("then"), then)
-            self.delete_and_restore_copy(zookie, then, PEOPLE[age // 2 % len(PEOPLE)])
+        self.cluster.run("store", "restore", "default", "--from=latest", f"--at={zookie}", "--as=then")
+        restored = self.cluster.in_store("then")
+        if (early := restored.try_run("relationship", "read", "--all", f"--at={self.past[-1].time}")).returncode == 0:
+            raise Violation("a time before a restore is answered", f"{early}")
+        compare_versions(restored, then)
+        self.delete_and_restore_copy(compare_state(restored, then), then, PEOPLE[age // 2 % len(PEOPLE)])
         shutil.rmtree(self.cluster.folder / "latest")
 
     def delete_and_restore_copy(self, zookie: str, copied: Model, person: str) -> None:

@@ -103,7 +103,7 @@ impl Versions {
                 self.kept.retain(|(kept, _)| kept != version);
                 VersionChangeResult::InForce { without_banned: rolling.without_banned }
             }
-            ReleaseChange::Release { .. } | ReleaseChange::Retire { .. } => {
+            ReleaseChange::Release { .. } | ReleaseChange::Retire { .. } | ReleaseChange::Restore { .. } => {
                 panic!("the simulated clients name no version")
             }
             ReleaseChange::StepRollout { .. }

@@ -58,6 +58,7 @@ fn every_call_has_a_place() {
             "/ListStores",
             "/UpdateStore",
             "/DeleteStore",
+            "/FillStore",
             "/CompleteStore",
             "/SetStoreLimit",
             "KeyService/",

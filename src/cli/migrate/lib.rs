@@ -29,7 +29,7 @@ use clap::Subcommand;
 use quorate_cli_common::command::{CommandFuture, Run};
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};
-pub use store_restore::{copy_content, copy_restrictions};
+pub use store_restore::{StoreWriter, copy_restrictions};
 
 /// The arguments of `quorate migrate`.
 #[derive(Debug, clap::Args)]

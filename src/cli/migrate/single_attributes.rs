@@ -19,9 +19,6 @@ use super::source::Source;
 /// The attributes that are read from the source at the same time.
 const MAX_CONCURRENT_READS: usize = 16;
 
-/// The code of the failure at such an attribute.
-pub(super) const SEVERAL_VALUES: &str = "SEVERAL_VALUES";
-
 /// An attribute of one object.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Attribute {
@@ -118,7 +115,7 @@ impl SingleAttributes {
                 "{object_type}:{object_id}#{name} has several values at the source, where it is unknown, but a copy could \
                  have only one; mend the rows that give them there, or write the right value"
             ))
-            .because(SEVERAL_VALUES)
+            .because("SEVERAL_VALUES")
             .hint("repeat the command to continue"));
         }
         Ok(values.pop())

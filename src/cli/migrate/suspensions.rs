@@ -25,9 +25,9 @@ pub(super) struct SuspensionDifferences {
 }
 
 impl SuspensionDifferences {
-    /// `zookie` is any of the source.
-    pub(super) fn find(source: &[Suspension], target: &[Suspension], zookie: &str) -> Self {
-        let mark = mark(zookie);
+    /// `zookie` is any of the source. Without one, the copies get no mark, and only `missing` is meaningful.
+    pub(super) fn find(source: &[Suspension], target: &[Suspension], zookie: Option<&str>) -> Self {
+        let mark = zookie.map(mark).unwrap_or_default();
         let mut held = longest(target.iter().filter(|it| !it.store.is_empty()));
         let mut differences = Self::default();
         for (identity, wanted) in longest(source.iter()) {
@@ -86,6 +86,9 @@ fn mark(zookie: &str) -> String {
 }
 
 fn marked(reason: &str, mark: &str) -> String {
+    if mark.is_empty() {
+        return reason.to_owned();
+    }
     let room = limits::SUSPENSION_REASON_BYTES - mark.len() - 1;
     format!("{} {mark}", &reason[..reason.floor_char_boundary(room)]).trim_start().to_owned()
 }

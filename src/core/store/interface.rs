@@ -621,6 +621,11 @@ pub trait StoreCatalog: Send + Sync {
 
     /// The same in order of their ids.
     fn list_stores_by_id(&self, after: Option<StoreUlid>, limit: usize) -> Result<Vec<StoreRecord>, StoreError>;
+
+    /// The deleted stores whose data this node has not removed yet. A catalog that keeps no such list has none.
+    fn deleted_stores(&self) -> Result<Vec<StoreId>, StoreError> {
+        Ok(Vec::new())
+    }
 }
 
 // The memory and disk space of a store, for monitoring.

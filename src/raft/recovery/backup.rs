@@ -7,7 +7,8 @@ use std::time::Instant;
 
 use quorate_core::model::{Error, ErrorCode, Revision, SuspensionHistory};
 use quorate_storage::store::{
-    FileEntry, Inspection, MetaKey, RocksStore, StateStore, StoreError, StoreOptions, inspect_checkpoint,
+    FileEntry, Inspection, MetaKey, RocksStore, StateStore, StoreCatalog as _, StoreError, StoreOptions,
+    inspect_checkpoint,
 };
 
 use crate::apply::{AppliedState, ApplyError, ClusterSettings, read_suspensions};

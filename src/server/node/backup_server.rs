@@ -12,7 +12,7 @@ use quorate_consistency::{BackupViews, ReplicaChanges};
 use quorate_core::model::{StoreRef, TimestampMs};
 use quorate_raft::{Applied, BackupState, CommandBody, Propose, ProposeError, RestorePoint};
 use quorate_runtime::security::{ConnectionLimits, Keyring, Protocol, RateLimits};
-use quorate_service::{ServiceLimits, Services};
+use quorate_service::{ServiceLimits, Services, StoreReader};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -35,6 +35,8 @@ pub struct BackupServer {
     pub log_time: TimestampMs,
     /// Whether the backup has the deletion of the store that is copied.
     pub has_deletion: bool,
+    /// Reads the records of the store that is copied.
+    pub copied: Option<StoreReader>,
     _stop: DropGuard,
 }
 
@@ -60,9 +62,9 @@ impl BackupServer {
         let (log_time, store) = (state.applied.cluster_time, Arc::clone(&state.store));
         let mut views = BackupViews::new(state, taken, point);
         let has_deletion = copied.is_some_and(|copied| views.has_deletion_of(copied));
-        if let Some(copied) = copied {
-            views = views.rewound(copied, point).map_err(|error| ServeError::Start(error.message))?;
-        }
+        let copied = copied.map(|copied| views.rewind(copied, point)).transpose();
+        let copied =
+            copied.map_err(|error| ServeError::Start(error.message))?.map(|(store, view)| StoreReader { store, view });
         let applied = watch::channel(views.applied()).1;
         let removed = watch::channel(false).1;
         let changes = ReplicaChanges::from_store(store, applied, removed);
@@ -93,7 +95,7 @@ impl BackupServer {
         let stop = CancellationToken::new();
         // If it fails, so do the calls, which say so.
         tokio::spawn(quorate_api::serve(listeners, served, Arc::new(keyring), limits, stop.clone()));
-        Ok(Self { address, key, log_time, has_deletion, _stop: stop.drop_guard() })
+        Ok(Self { address, key, log_time, has_deletion, copied, _stop: stop.drop_guard() })
     }
 }
 

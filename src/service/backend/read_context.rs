@@ -25,6 +25,8 @@ use crate::{Call, Consistency};
 
 /// Attempts to take a view that meets the floors and the zookies.
 const ATTEMPTS: usize = 5;
+/// Clients can name any model of OpenFGA in a check. So many of the newest are taken to be in use.
+const MODELS_IN_USE: usize = 8;
 
 /// The data that an answer is computed from.
 #[derive(Clone)]
@@ -158,6 +160,18 @@ impl ReadContext {
     pub(crate) fn rollout(&self) -> Option<(Rollout, SchemaChoice)> {
         let rollout = self.releases.as_ref()?.rollout?;
         Some((rollout, self.kept(rollout.version)?))
+    }
+
+    /// The schemas that may evaluate a check: the active one, the released ones, one that is being rolled out, and the newest
+    /// models. Reads storage and may compile.
+    pub(crate) fn versions_in_use(&self) -> Result<Vec<Arc<ReadySchema>>, Error> {
+        let kept = self.releases().into_iter().flat_map(|releases| &releases.kept);
+        let mut versions = vec![SchemaChoice::Active];
+        versions.extend(kept.filter(|kept| kept.released).map(|kept| SchemaChoice::Kept(kept.kept_at)));
+        versions.extend(self.rollout().map(|(_, version)| version));
+        let models = self.view.metadata().models().list(Revision::new(u64::MAX), MODELS_IN_USE)?;
+        versions.extend(models.iter().map(|model| SchemaChoice::Model(model.schema.revision)));
+        versions.into_iter().map(|version| self.ready(version)).collect()
     }
 
     /// The schema versions of the store beside the active one.

@@ -110,7 +110,9 @@ impl OpenfgaService {
                 let ListStores { mut after, name, limit } = list;
                 let is_meant = |store: &StoreRecord| {
                     let called = if store.label.is_empty() { store.name.as_str() } else { &store.label };
-                    store.language == Language::Openfga && name.as_ref().is_none_or(|name| name == called)
+                    store.language == Language::Openfga
+                        && !store.is_incomplete()
+                        && name.as_ref().is_none_or(|name| name == called)
                 };
                 let mut items: Vec<Store> = Vec::new();
                 while cancel_token.waits() {

@@ -211,7 +211,8 @@ fn describe_command(command: &CommandBody) -> Option<(TrailEvent, Value)> {
         CommandBody::CreateStore(create) => (Store, json!({ "action": "create", "language": create.language.name() })),
         CommandBody::DeleteStore(_) => (Store, json!({ "action": "delete" })),
         CommandBody::AlterStore(alter) => match &alter.change {
-            quorate_raft::StoreAlteration::Complete { name } => {
+            quorate_raft::StoreAlteration::Complete { name }
+            | quorate_raft::StoreAlteration::CompleteCopy { name, .. } => {
                 (Store, json!({ "action": "complete", "name": name.as_str() }))
             }
             quorate_raft::StoreAlteration::SetLimit { relationships } => {
@@ -239,7 +240,7 @@ fn describe_release(change: &ReleaseChange) -> Option<Value> {
         ReleaseChange::StepRollout { version, share } => ("step_rollout", version, Some(share)),
         ReleaseChange::FinishRollout { version } => ("finish_rollout", version, None),
         ReleaseChange::StopRollout { version } => ("stop_rollout", version, None),
-        ReleaseChange::Keep { .. } | ReleaseChange::KeepOnce { .. } => return None,
+        ReleaseChange::Keep { .. } | ReleaseChange::KeepOnce { .. } | ReleaseChange::Restore { .. } => return None,
     };
     Some(json!({ "action": action, "version": text(version), "share": share.map(text) }))
 }

@@ -1,5 +1,5 @@
 //! What the cluster's tables had about a store when it was deleted. It is kept in the store's own key-value table, and so goes
-//! with its data. Only backups read it: no running node answers about a deleted store.
+//! with its data. Only restores read it: no running node answers queries about a deleted store.
 //!
 //! ```text
 //! D                 the store, its floors, and the deletion

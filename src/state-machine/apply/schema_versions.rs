@@ -51,6 +51,20 @@ pub(super) fn change<S: StateStore>(
             releases.retired.retain(|retired| retired.id != *version);
             false
         }
+        ReleaseChange::Restore { written_at, text, is_active } => {
+            if !store.store(id)?.is_some_and(|record| record.is_incomplete()) {
+                return Ok(Outcome::Refused(Refusal::ValidationOutdated));
+            }
+            let version = SchemaVersionId::new(*written_at, text);
+            if *is_active {
+                batch.enforce_schema(id, at, *written_at, text)?;
+            } else if releases.kept(version).is_none()
+                && let Some(refusal) = keep(batch, id, &mut releases, context, version, text, false)?
+            {
+                return Ok(Outcome::Refused(refusal));
+            }
+            *is_active
+        }
         ReleaseChange::Retire { version } => {
             if let Some(rollout) = releases.rollout.filter(|rollout| rollout.version == *version) {
                 return Ok(Outcome::Refused(Refusal::RolloutUnderWay { version: rollout.version }));

@@ -15,7 +15,7 @@ use super::enforcement_points::{self, PointTable};
 use super::floors::{self, FloorTable};
 use super::shadows::{self, ShadowTable};
 use super::sources::{self, SourceTable};
-use super::{DeletedStore, store_sizes, suspensions};
+use super::{DeletedCopy, DeletedStore, RestoredStore, store_sizes, suspensions};
 use crate::{AlterStore, CreateStore, DeleteStore, FeatureLevel, Outcome, Refusal, StoreAlteration, codec};
 
 /// Counts of the stores other than the default one.
@@ -75,10 +75,11 @@ pub(super) fn create<S: StateStore>(
 pub(super) fn alter<S: StateStore>(
     state: &S,
     batch: &mut S::Batch<'_>,
+    context: CommandContext<'_>,
     AlterStore { store, change }: &AlterStore,
 ) -> Result<Outcome, StoreError> {
     match change {
-        StoreAlteration::Complete { name } => {
+        StoreAlteration::Complete { name } | StoreAlteration::CompleteCopy { name, .. } => {
             let Some(record) = state.store(*store)?.filter(StoreRecord::is_incomplete) else {
                 return Ok(Outcome::Refused(Refusal::ValidationOutdated));
             };
@@ -86,6 +87,9 @@ pub(super) fn alter<S: StateStore>(
                 return Ok(Outcome::Refused(Refusal::StoreExists));
             }
             batch.rename_store(&record, name)?;
+            if let StoreAlteration::CompleteCopy { origin, .. } = *change {
+                RestoredStore { origin, completed_at: context.at, time: context.now }.write(batch, *store)?;
+            }
         }
         StoreAlteration::SetLimit { relationships } => {
             store_sizes::update(batch, *store, |size| size.limit = *relationships)?
@@ -124,6 +128,7 @@ pub(super) fn delete<S: StateStore>(
         let floors = Arc::clone(floors.of(gone.id));
         DeletedStore { record: gone.clone(), floors, at: context.at, time: context.now }.keep(batch, suspended)?;
     }
+    DeletedCopy::keep(batch, &gone, suspended)?;
     floors::forget(batch, floors, gone.id)?;
     shadows::forget(batch, shadows, gone.id)?;
     sources::forget(batch, sources, gone.id)?;

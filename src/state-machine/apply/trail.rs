@@ -161,6 +161,12 @@ fn action(context: CommandContext<'_>, command: &AppliedCommand<'_>) -> Option<T
                     matches!(command.outcome, Outcome::SchemaKept { version } if version.written_at() == context.at);
                 is_new.then(|| TrailAction::KeepSchema(SchemaDigest::of(text)))
             }
+            ReleaseChange::Restore { text, is_active: true, .. } => {
+                Some(TrailAction::WriteSchema { text: SchemaDigest::of(text), model: None })
+            }
+            ReleaseChange::Restore { text, is_active: false, .. } => {
+                Some(TrailAction::KeepSchema(SchemaDigest::of(text)))
+            }
             ReleaseChange::Release { version, .. } => {
                 let change = ReleaseChange::Release { version: *version, text: None };
                 as_it_is(ChangeReleases { store: *store, change }.into())

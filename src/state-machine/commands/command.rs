@@ -287,8 +287,9 @@ impl CommandBody {
             Self::RepairTime(_) => FeatureLevel::TIME_REPAIR,
             Self::AnnounceMemberChange => FeatureLevel::TRAIL,
             Self::ChangeReadLeases(_) => FeatureLevel::LOCAL_READS,
+            Self::ChangeBackups(ChangeBackups::RecordFull { .. }) => FeatureLevel::FULL_BACKUP_AGE,
             Self::ChangeBackups(_) => FeatureLevel::CONTINUOUS_BACKUP,
-            Self::AlterStore(_) => FeatureLevel::STORE_SIZES,
+            Self::AlterStore(alter) => alter.change.level(),
             Self::ChangeReleases(change) => change.change.level(),
             Self::Ingest(ingest) if ingest.changes.iter().any(|change| change.state.is_partial()) => {
                 FeatureLevel::PARTIAL_ROWS

@@ -63,6 +63,15 @@ pub enum ReleaseChange {
         /// The idempotency key of the request.
         request: KeyedRequest,
     },
+    /// Add a version to an incomplete store, with the id that it had in the store that is restored.
+    Restore {
+        /// The entry that wrote the text there.
+        written_at: Revision,
+        /// The text of the schema.
+        text: String,
+        /// Whether it becomes the active schema, in SpiceDB's language; otherwise it is a candidate.
+        is_active: bool,
+    },
 }
 
 impl ReleaseChange {
@@ -73,7 +82,17 @@ impl ReleaseChange {
 
     /// The level that the state must have before this may be proposed.
     pub(crate) fn level(&self) -> FeatureLevel {
-        if let Self::KeepOnce { .. } = self { FeatureLevel::KEYED_MODELS } else { FeatureLevel::SCHEMA_VERSIONS }
+        match self {
+            Self::Keep { .. }
+            | Self::Release { .. }
+            | Self::Retire { .. }
+            | Self::StartRollout(_)
+            | Self::StepRollout { .. }
+            | Self::FinishRollout { .. }
+            | Self::StopRollout { .. } => FeatureLevel::SCHEMA_VERSIONS,
+            Self::KeepOnce { .. } => FeatureLevel::KEYED_MODELS,
+            Self::Restore { .. } => FeatureLevel::STORE_COPIES,
+        }
     }
 }
 

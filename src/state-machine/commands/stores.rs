@@ -1,7 +1,9 @@
 //! The log's entries that change a store, but not its content.
 
-use quorate_core::model::{StoreId, StoreName};
+use quorate_core::model::{StoreId, StoreName, StoreUlid};
 use serde::{Deserialize, Serialize};
+
+use crate::FeatureLevel;
 
 /// A change to a store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,4 +32,21 @@ pub enum StoreAlteration {
         /// The relationships that it had when the counting began.
         earlier: i64,
     },
+    /// Like `Complete`, and records the entry, so that queries about earlier states can be refused.
+    CompleteCopy {
+        /// The name, which is unique.
+        name: StoreName,
+        /// The store that this is a copy of, directly or through other copies.
+        origin: StoreUlid,
+    },
+}
+
+impl StoreAlteration {
+    /// The level that the state must have before this may be proposed.
+    pub(crate) fn level(&self) -> FeatureLevel {
+        match self {
+            Self::Complete { .. } | Self::SetLimit { .. } | Self::Count { .. } => FeatureLevel::STORE_SIZES,
+            Self::CompleteCopy { .. } => FeatureLevel::STORE_COPIES,
+        }
+    }
 }

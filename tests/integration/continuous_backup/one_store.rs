@@ -1,5 +1,7 @@
 //! One store comes back into the running cluster, and lets nobody in who was suspended then or is today.
 
+mod same_store;
+
 use std::fs;
 
 use serde_json::Value;
@@ -97,7 +99,7 @@ async fn from_a_continuous_backup() {
     let cluster = Cluster::form(1).await;
     let place = Place::folder();
     let shipper = place.ship(&cluster, &[]);
-    shipper.says("wrote the base").await;
+    shipper.says("wrote the full backup").await;
     let early = now().await;
     let noon = a_day(&cluster, &place, "spicedb").await;
     shipped(&cluster, 0, &write(&cluster, 0, TOM).await).await;
@@ -116,7 +118,7 @@ async fn with_its_last_suspensions_although_history_has_passed_its_deletion() {
     let cluster = Cluster::form_with(1, Settings { flags, ..Settings::default() }).await;
     let place = Place::folder();
     let shipper = place.ship(&cluster, &[]);
-    shipper.says("wrote the base").await;
+    shipper.says("wrote the full backup").await;
     let noon = a_day(&cluster, &place, "spicedb").await;
     // This one begins after the base, and ends before its log.
     done(&cluster, &format!("backup create --to {}", place.address)).await;
@@ -141,7 +143,7 @@ async fn its_deletion_in_an_earlier_cluster_does_not_stand_for_the_last_one() {
     let mut cluster = Cluster::form(1).await;
     let place = Place::folder();
     let shipper = place.ship(&cluster, &[]);
-    shipper.says("wrote the base").await;
+    shipper.says("wrote the full backup").await;
     let noon = a_day(&cluster, &place, "spicedb").await;
     write(&cluster, 0, TOM).await;
     let evening = now().await;

@@ -1,23 +1,25 @@
 //! `quorate store restore`: copies one store from a backup into the running cluster, as a new store.
 //!
-//! Invariant: the copy answers no check before it has all relationships, its floors, and the suspensions of then and of today.
+//! Invariant: the copy answers no check before it has all records of the original, its floors, and the suspensions of then and of today.
 
 use std::path::PathBuf;
 
+use quorate::service::StoreRecords;
 use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::interrupt::Interrupt;
-use quorate_cli_common::output::{counted, note, print_answer};
-use quorate_cli_migrate::{copy_content, copy_restrictions};
-use quorate_core::model::{StoreName, StoreRef};
+use quorate_cli_common::output::{counted, note, print_answer, progress};
+use quorate_cli_migrate::{StoreWriter, copy_restrictions};
+use quorate_core::model::{Error, ErrorCode, StoreName, StoreRef};
 use quorate_core::mutant;
+use quorate_wire::openfga::v1::ListStoresRequest;
 use quorate_wire::quorate::v1::{
-    CompleteStoreRequest, CreateStoreRequest, DeleteStoreRequest, GetStoreRequest, ListBackupsRequest,
-    ListSourcesRequest, Store,
+    CompleteStoreRequest, CreateStoreRequest, DeleteStoreRequest, DeletedStoreCopy, GetStoreRequest,
+    ListBackupsRequest, ListSourcesRequest, SetStoreLimitRequest, Store,
 };
 use serde_json::json;
 
-use crate::backup_folder::{Moment, OpenBackup};
+use crate::backup::{MISSING_KEY, Moment, OpenBackup};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -26,7 +28,7 @@ Examples:
 
 The state comes from a continuous backup, or from the first backup after that time. It becomes a new store with a new id, which \
 answers only when it is complete. Whoever was suspended then, or is suspended today, is suspended in it. All other revocations \
-since that time are undone in it. The key needs the scopes `admin`, `read`, `write`, `schema` and `suspend`, and TMPDIR room \
+since that time are undone in it. The key needs the scopes `admin`, `read` and `suspend`, and TMPDIR room \
 for the whole backup.";
 
 #[derive(Debug, clap::Args)]
@@ -103,14 +105,26 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RestoreArgs) -> Resul
         require_free(&cluster, &args.name.as_ref().map_or_else(|| args.which.to_string(), ToString::to_string)).await?;
         let original = Original::open(connection, &args, args.which.clone(), args.at).await?;
         let name = args.name.as_ref().map_or_else(|| original.store.name.clone(), ToString::to_string);
-        require_free(&cluster, &name).await.map(|()| (original, name))
+        require_free(&cluster, &name).await?;
+        let display_name = display_name(&cluster, &original.store, &name).await?;
+        Ok::<_, Failure>((original, name, display_name))
     });
-    let (original, name) = prepared.await.unwrap_or_else(|| Err(stopped(interrupt.exit())))?;
+    let (original, name, display_name) = prepared.await.unwrap_or_else(|| Err(stopped(interrupt.exit())))?;
+    let language = original.store.language.clone();
     let request =
-        CreateStoreRequest { name: String::new(), language: original.store.language.clone(), incomplete: true };
+        CreateStoreRequest { name: String::new(), language, incomplete: true, display_name: display_name.clone() };
     let copy =
         cluster.write(async |node| node.stores().create_store(request.clone()).await).await?.store.unwrap_or_default();
-    let filled = interrupt.unless_interrupted(fill(connection, &args, &original, &copy)).await;
+    let filled = interrupt.unless_interrupted(async {
+        if copy.display_name != display_name {
+            return Err(Failure::new(
+                "nothing was restored: the node is older than this command, and drops the display name",
+            )
+            .hint("name an upgraded node with --endpoint"));
+        }
+        fill(connection, &args, &original, &copy).await
+    });
+    let filled = filled.await;
     let (relationships, unowned) = match filled.unwrap_or_else(|| Err(stopped(interrupt.exit()))) {
         Ok(filled) => filled,
         Err(failure) => {
@@ -121,7 +135,8 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RestoreArgs) -> Resul
             return Err(failure);
         }
     };
-    let request = CompleteStoreRequest { store: copy.id.clone(), name: name.clone() };
+    let request =
+        CompleteStoreRequest { store: copy.id.clone(), name: name.clone(), original: Some(original.store.clone()) };
     // It can be repeated like a read.
     let completed =
         cluster.read(async |node| node.stores().complete_store(request.clone()).await).await.map_err(|error| {
@@ -135,12 +150,20 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RestoreArgs) -> Resul
             unowned.join(", ")
         ));
     }
+    if !completed.refuses_earlier_states {
+        note(
+            "warning: below feature level 13, the new store answers queries about earlier times from a partial copy. Do not \
+             rely on those answers; see `quorate cluster upgrade`",
+        );
+    }
+    let deleted_copies = Vec::from_iter(completed.deleted_copies.iter().map(report_deleted_copy));
     let document = json!({
         "id": copy.id,
         "name": name,
         "original_id": original.store.id,
         "relationships": relationships,
         "relations_without_source": unowned,
+        "deleted_copies": deleted_copies,
         "zookie": completed.zookie,
     });
     let count = counted(relationships, "relationship", "relationships");
@@ -151,6 +174,70 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RestoreArgs) -> Resul
     )
 }
 
+/// The name by which OpenFGA's applications find the copy; empty for `name`. Beside an original that still exists, the copy
+/// must not be mistaken for it.
+async fn display_name(cluster: &Connection, original: &Store, name: &str) -> Result<String, Failure> {
+    let shown = &original.display_name;
+    if shown.is_empty() {
+        return Ok(String::new());
+    }
+    if find(cluster, &original.id).await?.is_some() {
+        note(format_args!("note: the store {shown:?} still exists, so OpenFGA's protocol lists the copy as {name}"));
+        return Ok(String::new());
+    }
+    let request = ListStoresRequest { name: shown.clone(), ..ListStoresRequest::default() };
+    let namesakes = cluster.read(async |node| node.openfga().list_stores(request.clone()).await).await;
+    for other in namesakes?.stores {
+        note(format_args!(
+            "warning: the store {} is also called {shown:?}, so an application that searches by name may find either; delete \
+             the one that it must not use",
+            other.id
+        ));
+    }
+    Ok(shown.clone())
+}
+
+/// Warns about the suspensions of a deleted copy, and returns the same as JSON.
+fn report_deleted_copy(DeletedStoreCopy { id, name, suspensions, subjects }: &DeletedStoreCopy) -> serde_json::Value {
+    let count = counted(*suspensions, "suspension", "suspensions");
+    let copy = format!("{name} ({id}), a deleted copy of this store, had {count}");
+    if subjects.is_empty() {
+        note(format_args!(
+            "warning: {copy} that the new store may lack. History no longer has the subjects: look them up in the audit log, or \
+             restore {id} from a backup, and suspend them again"
+        ));
+    } else {
+        let more = if *suspensions > subjects.len() as u64 { " and more" } else { "" };
+        note(format_args!(
+            "warning: {copy} that the new store lacks: {}{more}. Suspend them again with `quorate subject suspend`",
+            subjects.join(", ")
+        ));
+    }
+    json!({ "id": id, "name": name, "suspensions": suspensions, "subjects": subjects })
+}
+
+/// Copies the records of the original as they are. Returns the number of relationships that have not expired.
+async fn copy_records(cluster: &ConnectionArgs, original: &Original, copy: &Store) -> Result<u64, Failure> {
+    let reader = original.backup.server.copied.clone().expect("the backup was opened for this store");
+    let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
+    let reading = tokio::task::spawn_blocking(move || {
+        let ended = |_| Error::new(ErrorCode::Unavailable, "the restore has ended");
+        reader.read(&mut |records| sender.blocking_send(records).map_err(ended))
+    });
+    let (writer, bar, mut count) = (StoreWriter::open(cluster, copy)?, progress(None), 0);
+    while let Some(records) = receiver.recv().await {
+        writer.write(records.encode()).await?;
+        if let StoreRecords::Relationships(page) = records {
+            count += page.iter().filter(|(tuple, _)| !tuple.qualifiers.expired(original.backup.server.log_time)).count()
+                as u64;
+            bar.set_message(format!("{count} relationships copied"));
+        }
+    }
+    bar.finish_and_clear();
+    let read = reading.await.map_err(|error| error.to_string()).and_then(|read| read.map_err(|error| error.message));
+    read.map(|()| count).map_err(|why| Failure::new(format!("nothing was restored: the backup cannot be read: {why}")))
+}
+
 /// Returns the number of relationships, and the relations that belonged to sources.
 async fn fill(
     cluster: &ConnectionArgs,
@@ -159,14 +246,19 @@ async fn fill(
     copy: &Store,
 ) -> Result<(u64, Vec<String>), Failure> {
     let target = cluster.clone().in_store(reference(copy)?);
-    let relationships = copy_content(&original.connection, &original.store, &target, copy).await?;
+    // First, since a cluster below feature level 13 answers queries about the time of the copying.
+    copy_restrictions(&original.connection, &target, copy).await?;
+    let relationships = copy_records(cluster, original, copy).await?;
     let backup = original.connection.open(DEFAULT_TIMEOUT)?;
     let sources =
         backup.read(async |node| node.connectors().list_sources(ListSourcesRequest::default()).await).await?.sources;
     let relations = sources.iter().flat_map(|source| &source.relations);
     let unowned = relations.map(|relation| format!("{}#{}", relation.object_type, relation.relation)).collect();
-    copy_restrictions(&original.connection, &target, copy).await?;
     let running = cluster.open(DEFAULT_TIMEOUT)?;
+    if original.store.relationship_limit.is_some() {
+        let request = SetStoreLimitRequest { store: copy.id.clone(), relationships: original.store.relationship_limit };
+        running.read(async |node| node.stores().set_store_limit(request.clone()).await).await?;
+    }
     let today = find(&running, &original.store.id).await?;
     if today.is_none() {
         // It is deleted. A backup that has the deletion knows who was suspended then.
@@ -183,6 +275,9 @@ async fn fill(
                     (format!("{:016x}", last.backup.lineage) != own.lineage)
                         .then(|| "only a backup of another cluster has its deletion".to_owned())
                 }
+            }
+            Err(failure) if failure.reason() == Some(MISSING_KEY) && !args.without_later_suspensions => {
+                return Err(failure.at("nothing was restored"));
             }
             Err(failure) => Some(failure.message().to_owned()),
         };

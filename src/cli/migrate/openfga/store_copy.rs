@@ -72,7 +72,7 @@ pub(super) struct StoreCopy {
 
 impl StoreCopy {
     /// A copy that has not begun.
-    pub(super) fn new(
+    fn new(
         source: &OpenfgaEndpoint,
         destination: &OpenfgaEndpoint,
         store: Store,
@@ -157,7 +157,7 @@ impl StoreCopy {
         Ok(())
     }
 
-    pub(super) async fn copy_tuples(
+    async fn copy_tuples(
         &mut self,
         source: &OpenfgaEndpoint,
         destination: &OpenfgaEndpoint,

@@ -60,11 +60,6 @@ impl RocksStore {
         Arc::clone(&self.live.read())
     }
 
-    /// The stores that are deleted, and whose data is not yet removed.
-    pub fn deleted_stores(&self) -> Result<Vec<StoreId>, StoreError> {
-        store_catalog::deleted(&self.generation(), self.applied(), usize::MAX)
-    }
-
     /// Makes all that was committed before the call survive a power cut, and returns the revision that is now safe.
     /// Entries of the log above it must be kept: they may be needed again.
     pub fn sync(&self) -> Result<Revision, StoreError> {
@@ -119,6 +114,10 @@ impl StoreCatalog for RocksStore {
 
     fn list_stores_by_id(&self, after: Option<StoreUlid>, max_count: usize) -> Result<Vec<StoreRecord>, StoreError> {
         store_catalog::list_by_id(&self.generation(), after, max_count)
+    }
+
+    fn deleted_stores(&self) -> Result<Vec<StoreId>, StoreError> {
+        store_catalog::deleted(&self.generation(), self.applied(), usize::MAX)
     }
 }
 

@@ -1,0 +1,118 @@
+//! A store is read, and filled into another: every kind of record arrives, at both feature levels.
+
+use quorate_core::model::{CaveatUse, CounterName, ModelUlid, RolloutBy, TupleFilter};
+
+use super::*;
+use crate::testing::{SCHEMA, TestNode, call, key};
+use crate::{Services, StoreReader};
+
+const MODEL: &str = r#"{"schema_version":"1.1","type_definitions":[{"type":"user"}]}"#;
+
+async fn incomplete(services: &Services, language: Language) -> (StoreRecord, StoreRef) {
+    let store = services.stores.create_incomplete_store(call(), language, String::new()).await.expect("room").store;
+    let called = StoreRef::Ulid(store.ulid);
+    (store, called)
+}
+
+/// Fills a new store, with each call made twice, and returns the records that are read from it.
+async fn round_trip(level: FeatureLevel, language: Language, all: &[StoreRecords]) -> Result<Vec<StoreRecords>, Error> {
+    let (node, services) = TestNode::start();
+    node.raise(level);
+    let (store, called) = incomplete(&services, language).await;
+    for records in all.iter().flat_map(|records| [records, records]) {
+        services.stores.fill_store(call(), &called, records.encode()).await?;
+    }
+    let view = node.view(store.id, Requirement::FullyConsistent, call().deadline).await?;
+    let mut read = Vec::new();
+    StoreReader { store, view }.read(&mut |records| {
+        read.push(match records {
+            StoreRecords::Rollout(rollout) => StoreRecords::Rollout(Rollout { started_at: Revision::ZERO, ..rollout }),
+            other => other,
+        });
+        Ok(())
+    })?;
+    Ok(read)
+}
+
+/// Relationships that no schema here allows, in the order of a scan.
+fn pages(time: Option<TimestampMs>) -> [StoreRecords; 2] {
+    let mut tuples = ["document:a#viewer@user:a", "document:b#gone@user:b", "document:c#viewer@user:c"]
+        .map(|text| (Tuple::unqualified(key(text)), time));
+    tuples[0].0.key.subject.object = ObjectRef::kept("user", "ann@example.com").expect("storable");
+    tuples[1].0.qualifiers.caveat = Some(CaveatUse { name: "gone".into(), context_json: r#"{"a":1}"#.into() });
+    tuples[2].0.qualifiers.expires_at = Some(TimestampMs(5));
+    [&tuples[..2], &tuples[2..]].map(|page| StoreRecords::Relationships(page.to_vec()))
+}
+
+fn kept(index: u64, is_released: bool) -> StoreRecords {
+    StoreRecords::KeptSchema { written_at: Revision::new(index), text: format!("{SCHEMA} // {index}"), is_released }
+}
+
+fn spicedb_records() -> Vec<StoreRecords> {
+    let version = SchemaVersionId::new(Revision::new(902), &format!("{SCHEMA} // 902"));
+    let share = "10%".parse().expect("valid");
+    let filter = TupleFilter { relation: Some(key("document:a#gone@user:a").relation), ..TupleFilter::default() };
+    let mut all = vec![
+        StoreRecords::Schema { written_at: Revision::new(900), text: SCHEMA.to_owned() },
+        kept(901, true),
+        kept(902, false),
+        StoreRecords::Rollout(Rollout { version, by: RolloutBy::Subject, share, started_at: Revision::ZERO }),
+        StoreRecords::Counter(Counter { name: CounterName::new("all_gone").expect("valid"), filter }),
+    ];
+    all.extend(pages(None));
+    all
+}
+
+#[tokio::test]
+async fn every_record_arrives_as_it_is() {
+    let all = spicedb_records();
+    assert_eq!(round_trip(FeatureLevel::STORE_COPIES, Language::Spicedb, &all).await, Ok(all));
+    // The later model has the smaller id.
+    let [first, second] = [9, 3].map(|time| ModelUlid::new(TimestampMs(time), 0));
+    let mut all = vec![
+        StoreRecords::Model { id: first, text: MODEL.to_owned() },
+        StoreRecords::Assertions { model: first, bytes: vec![1, 2] },
+        StoreRecords::Model { id: second, text: MODEL.to_owned() },
+    ];
+    all.extend(pages(Some(TimestampMs(7))));
+    for level in [FeatureLevel::CONTINUOUS_BACKUP, FeatureLevel::STORE_COPIES] {
+        assert_eq!(round_trip(level, Language::Openfga, &all).await.as_ref(), Ok(&all));
+    }
+}
+
+#[tokio::test]
+async fn the_earlier_level_gives_new_ids_to_unreleased_versions_and_refuses_their_rollout() {
+    let mut all = spicedb_records();
+    let refused = round_trip(FeatureLevel::CONTINUOUS_BACKUP, Language::Spicedb, &all).await.expect_err("a rollout");
+    assert!(refused.message.contains("needs feature level 13"), "{refused}");
+    all.retain(|records| !matches!(records, StoreRecords::Rollout(_)));
+    let read = round_trip(FeatureLevel::CONTINUOUS_BACKUP, Language::Spicedb, &all).await.expect("no rollout");
+    assert_eq!(Vec::from_iter(all.iter().zip(&read).map(|(a, b)| a == b)), [false, true, false, true, true, true]);
+}
+
+#[tokio::test]
+async fn records_that_would_harm_a_node_are_refused_and_so_is_a_complete_store() {
+    let (node, services) = TestNode::start();
+    node.raise(FeatureLevel::STORE_COPIES);
+    let (_, called) = incomplete(&services, Language::Spicedb).await;
+    let fill = async |bytes: Vec<u8>| services.stores.fill_store(call(), &called, bytes).await.map_err(|it| it.code);
+    let schema = |text: &str| StoreRecords::Schema { written_at: Revision::new(1), text: text.to_owned() }.encode();
+    assert_eq!(fill(schema(SCHEMA)).await, Ok(()));
+    let plain = Tuple::unqualified(key("document:a#viewer@user:a"));
+    let mut long = plain.clone();
+    long.qualifiers.caveat = Some(CaveatUse { name: "x".repeat(1 << 16), context_json: String::new() });
+    let before = node.applied();
+    for bytes in [
+        vec![2, 99, 0, 0, 0],
+        schema("definition {"),
+        StoreRecords::Model { id: ModelUlid::new(TimestampMs(1), 0), text: MODEL.to_owned() }.encode(),
+        StoreRecords::Relationships(vec![(long, None)]).encode(),
+        StoreRecords::Relationships(vec![(plain, None); 2]).encode(),
+    ] {
+        assert!(fill(bytes).await.is_err());
+    }
+    assert_eq!(node.applied(), before);
+    let name = StoreName::new("acme").expect("valid");
+    services.stores.complete_store(call(), &called, name, None).await.expect("a free name");
+    assert_eq!(fill(schema(SCHEMA)).await, Err(ErrorCode::WrongState));
+}

@@ -1,0 +1,245 @@
+//! A restored store has the records of the original, no history, and a warning about what its deleted copies knew.
+
+use std::fs;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::super::{ANN, LIMIT, TOM, now, write};
+use super::{MODEL, done, ran, viewers};
+use crate::harness::wire::openfga::open_fga_service_client::OpenFgaServiceClient;
+use crate::harness::wire::openfga::{CreateStoreRequest, ListStoresRequest, ReadRequest};
+use crate::harness::{Cluster, KEY, Ran, SCHEMA, Settings, eventually, exactly, filter};
+
+/// A cluster of one node, and a directory for its backups and input files.
+struct Site {
+    cluster: Cluster,
+    home: TempDir,
+}
+
+impl Site {
+    fn of(cluster: Cluster) -> Self {
+        Self { cluster, home: tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory") }
+    }
+
+    async fn done(&self, line: &str) -> Ran {
+        done(&self.cluster, line).await
+    }
+
+    fn file(&self, name: &str, text: &str) -> String {
+        let path = self.home.path().join(name);
+        fs::write(&path, text).expect("writable");
+        path.display().to_string()
+    }
+
+    async fn write_schema(&self, store: &str, text: &str, flags: &str) -> Value {
+        let file = self.file(if text.starts_with("model") { "model.fga" } else { "schema.zed" }, text);
+        self.done(&format!("schema write {file} --store {store} --json{flags}")).await.json()
+    }
+
+    /// Creates the store `acme`, in which Ann and Tom view the plan.
+    async fn create_acme(&self) {
+        self.done("store create acme").await;
+        self.write_schema("acme", SCHEMA, "").await;
+        self.done(&format!("relationship touch {ANN} {TOM} --store acme")).await;
+    }
+
+    async fn back_up(&self) {
+        self.done(&format!("backup create --to {}", self.home.path().join("backups").display())).await;
+    }
+
+    fn restore_line(&self, store: &str, at: &str) -> String {
+        format!("store restore {store} --from {} --at {at} --json", self.home.path().join("backups").display())
+    }
+
+    /// Deletes a store, and restores it as it was just before. Returns that time too.
+    async fn delete_and_restore(&self, store: &str) -> (Ran, String) {
+        let then = now().await;
+        self.done(&format!("store delete {store}")).await;
+        self.back_up().await;
+        (self.done(&self.restore_line(store, &then)).await, then)
+    }
+
+    /// These fields of each line that a command prints as JSON.
+    async fn fields(&self, line: &str, names: &[&str]) -> Vec<Vec<Value>> {
+        let lines = self.done(&format!("{line} --json")).await.out;
+        let documents = lines.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+        documents.map(|document| names.iter().map(|name| document[name].clone()).collect()).collect()
+    }
+}
+
+fn with_key<T>(message: T) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    request.metadata_mut().insert("authorization", format!("Bearer {KEY}").parse().expect("valid"));
+    request
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_openfga_store_keeps_its_display_name_its_ids_and_its_times() {
+    for max_level in [None, Some(12)] {
+        let site = Site::of(Cluster::form_each(1, Settings::default(), |_, node| node.max_level = max_level).await);
+        let address = format!("http://{}", site.cluster.nodes[0].client_address);
+        let client = OpenFgaServiceClient::connect(address).await.expect("it listens");
+        let name = || "Acme Bank".to_owned();
+        let created = client.clone().create_store(with_key(CreateStoreRequest { name: name() })).await;
+        let id = created.expect("a valid name").into_inner().id;
+        site.write_schema(&id, MODEL, "").await;
+        // OpenFGA's `Write` refuses such long ids, but the store has other protocols too.
+        let long = "x".repeat(600);
+        site.done(&format!("relationship touch {ANN} document:{long}#viewer@user:{long} --store {id}")).await;
+        // The latest model allows none of the relationships.
+        site.write_schema(&id, &MODEL.replace("viewer", "reader"), "").await;
+        let found_by_name = async || {
+            let request = with_key(ListStoresRequest { name: name(), ..ListStoresRequest::default() });
+            let stores = client.clone().list_stores(request).await.expect("a list").into_inner().stores;
+            Vec::from_iter(stores.into_iter().map(|store| store.id))
+        };
+        let content = async |store: &str| {
+            let request = with_key(ReadRequest { store_id: store.to_owned(), ..ReadRequest::default() });
+            let tuples = client.clone().read(request).await.expect("a page").into_inner().tuples;
+            (tuples, site.fields(&format!("schema versions --store {store}"), &["model", "bytes"]).await)
+        };
+        let original = content(&id).await;
+        assert_eq!((original.0.len(), original.1.len()), (2, 2));
+
+        let then = now().await;
+        site.back_up().await;
+        site.done(&format!("{} --as beside", site.restore_line(&id, &then))).await;
+        assert_eq!(found_by_name().await, [id.as_str()], "a copy beside the original is not mistaken for it");
+
+        let (restored, _) = site.delete_and_restore(&id).await;
+        let copy = restored.json()["id"].as_str().expect("an id").to_owned();
+        assert_eq!(found_by_name().await, [copy.as_str()]);
+        assert_eq!(content(&copy).await, original);
+        assert_eq!(restored.err.contains("below feature level 13"), max_level.is_some(), "{restored:?}");
+
+        let again = site.done(&format!("{} --as again", site.restore_line(&id, &then))).await;
+        assert!(again.err.contains(&format!("the store {copy} is also called")), "{again:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unreadable_attributes_schema_versions_the_rollout_and_the_limit_come_back() {
+    const ATTRIBUTES: &str = "use attributes\ndefinition user { attribute level: int = 3; attribute unit: set<int> }";
+    let site = Site::of(Cluster::form(1).await);
+    site.done("store create acme").await;
+    let change = async |line: &str| site.done(&format!("{line} --store acme")).await;
+    site.write_schema("acme", ATTRIBUTES, "").await;
+    change("relationship touch user:ann#unit@int:1 user:ann#unit@int:2").await;
+    let single = ATTRIBUTES.replace("set<int>", "int");
+    site.write_schema("acme", &single, "").await;
+    let mapping = site.file("hr.toml", "source = \"hr\"\nrelations = [\"user#level\"]");
+    let rows =
+        site.file("rows.jsonl", "{\"key\":\"1\",\"version\":1,\"relationships\":[\"user:ann#level@int:high\"]}\n");
+    change(&format!("connect run {mapping} --source {rows} --once")).await;
+    let active = site.fields("schema versions --store acme", &["version"]).await;
+    change(&format!("schema release {}", active[0][0].as_str().expect("a version"))).await;
+    let candidate = site.write_schema("acme", &format!("{single}\ndefinition team {{}}"), " --candidate").await;
+    let candidate = candidate["version"].as_str().expect("a version");
+    change(&format!("schema rollout start {candidate} --by subject --share 10%")).await;
+    change("subject suspend user:max --reason theft").await;
+    site.done("store limit acme 2").await;
+    let content = async || {
+        let mut versions = site.fields("schema versions --store acme", &["version", "state"]).await;
+        // Earlier versions are history.
+        versions.retain(|version| version[0] == active[0][0] || version[0] == candidate);
+        (
+            change("relationship read --all").await.out,
+            versions,
+            site.fields("schema rollout status --store acme", &["version", "by", "share"]).await,
+            site.fields("subject list --store acme", &["subject", "reason", "until"]).await,
+            site.fields("store list", &["name", "relationships", "relationship_limit"]).await,
+        )
+    };
+    let original = content().await;
+    assert!(original.0.contains("level@int:=unknown") && original.0.lines().count() == 3, "{original:?}");
+    assert_eq!(original.1.len(), 2, "{original:?}");
+    let (restored, _) = site.delete_and_restore("acme").await;
+    assert_eq!(content().await, original);
+    assert_eq!(restored.json()["relations_without_source"], json!(["user#level"]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn queries_about_states_before_the_copy_was_complete_are_refused() {
+    let site = Site::of(Cluster::form(1).await);
+    site.create_acme().await;
+    site.done("subject suspend user:tom --reason fraud --store acme").await;
+    let (restored, then) = site.delete_and_restore("acme").await;
+    let copying = site.fields("relationship log document:plan --store acme", &["zookie"]).await;
+    let copying = copying[0][0].as_str().expect("a zookie");
+    site.back_up().await;
+    let id = restored.json()["id"].as_str().expect("an id").to_owned();
+    let mut lines = vec![
+        format!("relationship undo {copying} --yes --store acme"),
+        format!("{} --as early", site.restore_line(&id, copying)),
+    ];
+    for at in [then.as_str(), copying] {
+        for query in [
+            "relationship read --all",
+            "relationship log --subject user:ann",
+            "permission review --subject user:ann",
+            "permission check document:plan view user:tom",
+            "permission lookup-subjects document:plan view user",
+        ] {
+            lines.push(format!("{query} --at {at} --store acme"));
+        }
+    }
+    for line in lines {
+        let refused = ran(&site.cluster, &line).await;
+        assert!(refused.code == Some(1) && refused.err.contains("was restored from a backup"), "{line}: {refused:?}");
+    }
+    for at in [restored.json()["zookie"].as_str().expect("a zookie"), &now().await] {
+        let read = site.done(&format!("relationship read --all --at {at} --store acme")).await;
+        assert_eq!(read.out.lines().count(), 2, "{read:?}");
+        let tom =
+            ran(&site.cluster, &format!("permission check document:plan view user:tom --at {at} --store acme")).await;
+        assert_eq!(tom.code, Some(3), "{tom:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_suspensions_of_a_deleted_copy_are_named_if_the_restore_lacks_them() {
+    for max_level in [None, Some(12)] {
+        let site = Site::of(Cluster::form_each(1, Settings::default(), |_, node| node.max_level = max_level).await);
+        site.create_acme().await;
+        site.done("subject suspend user:max --reason theft --store acme").await;
+        let (_, then) = site.delete_and_restore("acme").await;
+        site.done("store delete acme").await;
+        let second = site.done(&site.restore_line("acme", &then)).await;
+        assert_eq!(second.json()["deleted_copies"], json!([]), "Max is suspended in every copy");
+        site.done("subject suspend user:tom --reason fraud --store acme").await;
+        site.done("store delete acme").await;
+        let third = site.done(&site.restore_line("acme", &then)).await;
+        assert!(third.err.contains("1 suspension that the new store lacks: user:tom."), "{third:?}");
+        let copy = json!({ "id": second.json()["id"], "name": "acme", "suspensions": 1, "subjects": ["user:tom"] });
+        assert_eq!(third.json()["deleted_copies"], json!([copy]));
+        assert_eq!(viewers(&site.cluster, "acme").await, ["tom", "ann"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deleted_copy_is_reported_under_any_name_and_after_its_history() {
+    let flags = ["--history-retain-ms=3000", "--history-retain-entries=1"].map(str::to_owned).to_vec();
+    let site = Site::of(Cluster::form_with(1, Settings { flags, ..Settings::default() }).await);
+    site.create_acme().await;
+    let then = now().await;
+    site.back_up().await;
+    let restore = async |name: &str| site.done(&format!("{} --as {name}", site.restore_line("acme", &then))).await;
+    restore("first").await;
+    site.done("subject suspend user:tom --reason fraud --store first").await;
+    site.done("store delete first").await;
+    let later = write(&site.cluster, 0, TOM).await;
+    eventually("the end of that history", LIMIT, async || {
+        write(&site.cluster, 0, ANN).await;
+        site.cluster.client(0).read(filter("document"), exactly(&later)).await.err().ok_or("it is kept")
+    })
+    .await;
+    eventually("the removal of the deleted store", LIMIT, async || {
+        let second = restore("second").await;
+        site.done("store delete second").await;
+        let copies = second.json()["deleted_copies"].clone();
+        assert_eq!((&copies[0]["name"], &copies[0]["suspensions"]), (&json!("first"), &json!(1)), "{second:?}");
+        if second.err.contains("History no longer has the subjects") { Ok(()) } else { Err(second.err) }
+    })
+    .await;
+}
