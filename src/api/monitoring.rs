@@ -15,10 +15,11 @@ use quorate_runtime::telemetry::{
     METRICS, MemberLabels, PartLabels, PositionLabels, ProblemLabels, RoleLabels, seconds,
 };
 use quorate_service::{ClusterAdmin, ClusterStatus, NodeState, SourceHealth, SourceSummary};
-use quorate_wire::quorate::v1::Problem;
+use quorate_wire::quorate::v1::{OverviewResponse, Problem};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::admin::Cluster;
+use crate::problems::voters_down;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -80,6 +81,7 @@ pub(crate) async fn observe(node: &dyn ClusterAdmin, is_ready: bool) {
     for known in ROLES {
         METRICS.role.get_or_create(&RoleLabels { role: known }).set(i64::from(known == role));
     }
+    METRICS.voters.set(count(status.members.iter().filter(|member| member.voter).count()));
     METRICS.term.set(gauge(status.term));
     METRICS.feature_level.set(status.feature_level.map_or(0, |level| i64::from(level.number())));
     METRICS.leader_known.set(i64::from(status.leader_id.is_some()));
@@ -95,7 +97,7 @@ pub(crate) async fn observe(node: &dyn ClusterAdmin, is_ready: bool) {
         }
     }
     observe_leases(&status);
-    METRICS.data.set_backups(status.backups.iter().map(|backup| (backup.place.as_str(), backup.lag)));
+    METRICS.data.set_backups(status.backups.iter().map(|backup| (backup.place.as_str(), backup.lag, backup.full)));
     let sizes = node.store_sizes().into_iter();
     METRICS.data.set_stores(sizes.filter_map(|(ulid, size)| Some((ulid, size.relationships()?, size.limit))).collect());
     // An unknown age must not appear as 0.
@@ -122,7 +124,8 @@ pub(crate) async fn observe(node: &dyn ClusterAdmin, is_ready: bool) {
 }
 
 async fn observe_problems(node: Arc<dyn ClusterAdmin>, _turn: OwnedSemaphorePermit) {
-    if let Ok(problems) = Cluster::problems(node.as_ref()).await {
+    if let Ok(OverviewResponse { asked, members, problems }) = Cluster::poll_members(node.as_ref()).await {
+        METRICS.voters_down.set(count(asked.map_or(0, |asked| voters_down(&asked, &members))));
         METRICS.problems.clear();
         for Problem { code, warning, runbook, .. } in problems {
             METRICS.problems.get_or_create(&ProblemLabels { code, warning, runbook }).inc();
@@ -143,6 +146,10 @@ fn observe_leases(status: &ClusterStatus) {
         let lag = status.committed.index().saturating_sub(applied.index());
         metrics.holder_lag.get_or_create(&MemberLabels { member: member.0 }).set(gauge(lag));
     }
+}
+
+fn count(value: usize) -> i64 {
+    i64::try_from(value).unwrap_or(i64::MAX)
 }
 
 fn gauge(value: u64) -> i64 {

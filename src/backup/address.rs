@@ -1,13 +1,13 @@
-//! The address of a place for backups: a folder, or a path in a bucket.
+//! The address of a backup location: a directory, or a path in a bucket.
 //!
 //! Invariant: whatever looks like the address of a server is a bucket or is refused. It never becomes a local folder.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use crate::ArchiveError;
+use crate::{BackupError, ErrorKind};
 
-const FORMS: &str = "write a folder, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH; AWS_ENDPOINT_URL names another \
+const FORMS: &str = "write a directory, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH; AWS_ENDPOINT_URL names another \
                      server that speaks S3's protocol";
 
 /// Whose protocol a bucket speaks.
@@ -38,7 +38,7 @@ pub struct Bucket {
     pub(crate) path: object_store::path::Path,
 }
 
-/// A place for backups.
+/// A backup location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Address {
     /// A folder of this machine.
@@ -49,8 +49,10 @@ pub enum Address {
 
 impl Address {
     /// Parses what a user has written. No error repeats it, since it may hold a secret.
-    pub fn parse(given: &Path) -> Result<Self, ArchiveError> {
-        let refuse = |why: &str| Err(ArchiveError::new(format!("the address of the backups {why}")).hint(FORMS));
+    pub fn parse(given: &Path) -> Result<Self, BackupError> {
+        let refuse = |why: &str| {
+            Err(BackupError::new(format!("the backup location {why}")).hint(FORMS).of_kind(ErrorKind::Usage))
+        };
         let text = given.to_string_lossy();
         let is_scheme = |word: &str| word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-".contains(&byte));
         // A value from a file may have white space or quotes around it.
@@ -80,6 +82,20 @@ impl Address {
     }
 }
 
+impl Address {
+    /// The name by which the cluster knows the location. Two servers can each have a bucket of the same name, so it includes
+    /// the server or account that the environment names: `s3://backups/quorate@minio.internal:9000`.
+    #[must_use]
+    pub fn status_name(&self) -> String {
+        match self {
+            Self::Bucket(bucket) => {
+                bucket.server().map_or_else(|| self.to_string(), |server| format!("{self}@{server}"))
+            }
+            Self::Folder(_) => self.to_string(),
+        }
+    }
+}
+
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -94,7 +110,7 @@ impl fmt::Display for Address {
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<Address, ArchiveError> {
+    fn parse(text: &str) -> Result<Address, BackupError> {
         Address::parse(Path::new(text))
     }
 

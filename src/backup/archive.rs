@@ -1,39 +1,55 @@
 //! An archive: backups that share no files, in a bucket or a folder.
 //!
 //! ```text
-//! quorate-backups                          marks the place, with the version of this layout
-//! encrypted                                exists once a backup was encrypted; none is written in clear after it
+//! quorate-backups                          marks the location, with the version of this layout
+//! encrypted                                exists once a backup was encrypted; no unencrypted one is written after it
 //! LINEAGE-INDEX-WRITER/files/NAME[.age]    a file of a backup; WRITER is random
-//! LINEAGE-INDEX-WRITER/manifest            the list of these objects, in clear
-//! LINEAGE-INDEX-WRITER/log/…               the entries after it, if it is the base of a continuous backup: see `log`
+//! LINEAGE-INDEX-WRITER/manifest            the list of these objects, unencrypted
+//! LINEAGE-INDEX-WRITER/log/…               the entries after it, if it is part of a continuous backup: see `log`
 //! ```
 //!
 //! Invariants: no object is changed or renamed, so a bucket can lock them. No two writers use one name, so they need neither
 //! locks nor conditional writes. A manifest is written after all of its files, and removed before them: a prefix without one
-//! is no backup.
+//! is no backup. The first two objects are the oldest, so a lifecycle rule removes them first: nothing depends on them.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _};
+use object_store::{ListResult, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutPayload};
+use tokio::time::{sleep, timeout};
 
-use crate::base::is_name;
-use crate::{Address, ArchiveError, Base, BaseState, BaseWriter, PublicKeys, bucket};
+use crate::manifest::is_name;
+use crate::mutant::Mutant;
+use crate::{
+    Address, BackupError, BackupWriter, Entry, ErrorKind, Listing, Manifest, Predecessors, PublicKeys, Segment,
+    StateInfo, bucket,
+};
 
-/// The name of the file that marks a place for backups, in every layout.
-pub const MARKER: &str = "quorate-backups";
+/// The name of the file that marks a backup location, in every layout.
+pub(crate) const MARKER: &str = "quorate-backups";
+const MARKER_START: &str = "backups of quorate, format ";
 const MARKER_TEXT: &str = "backups of quorate, format 2\n";
-const SHARED_FILES_TEXT: &str = "backups of quorate, format 1\n";
+pub(crate) const SHARED_FILES_TEXT: &str = "backups of quorate, format 1\n";
 const ENCRYPTED: &str = "encrypted";
-const ENCRYPTED_TEXT: &str = "backups here are encrypted; quorate writes none in clear while this exists\n";
-/// The largest object that is read into memory: the manifest of some 200,000 files.
-const MAX_TEXT_BYTES: u64 = 64 << 20;
-const CONCURRENT_MANIFESTS: usize = 8;
+const ENCRYPTED_TEXT: &str = "backups here are encrypted; quorate writes no unencrypted one while this exists\n";
+/// The largest object that is read into memory: the manifest of some 200,000 files, or the largest log entry.
+const MAX_OBJECT_BYTES: u64 = 64 << 20;
+const CONCURRENT_BACKUPS: usize = 8;
+/// A request is sent again if it has no answer after this long, and a second more for each megabyte.
+const DEADLINE: Duration = Duration::from_secs(2);
+/// What the list of a day's log counts as, for its deadline.
+const LIST_BYTES: u64 = 4_000_000;
+
+/// Whether a file system or a tool has put this name into a directory that is otherwise empty.
+pub(crate) fn is_of_empty_volume(name: &str) -> bool {
+    name == "lost+found" || name.starts_with('.')
+}
 
 /// An open archive. Clones share their connections.
 #[derive(Debug, Clone)]
@@ -48,64 +64,75 @@ impl Archive {
     pub fn is_at(address: &Address) -> bool {
         match address {
             Address::Bucket(_) => true,
-            Address::Folder(path) => fs::read(path.join(MARKER)).is_ok_and(|text| text == MARKER_TEXT.as_bytes()),
+            Address::Folder(path) => {
+                let mut names = fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.file_name());
+                fs::read(path.join(MARKER)).is_ok_and(|text| text == MARKER_TEXT.as_bytes())
+                    || names.any(|name| name.to_str().is_some_and(is_name))
+            }
         }
     }
 
     /// Opens an existing archive.
-    pub async fn open(address: &Address) -> Result<Self, ArchiveError> {
+    pub async fn open(address: &Address) -> Result<Self, BackupError> {
         let archive = Self::connect(address)?;
-        if archive.has_marker().await? {
+        if archive.has_marker().await? || !archive.names().await?.is_empty() {
             return Ok(archive);
         }
-        let absent = ArchiveError::new(format!("{address} is not a place for backups: it has no object {MARKER}"));
+        let absent =
+            BackupError::new(format!("{address} is not a backup location: it has no backup, and no object {MARKER}"));
         Err(absent.hint("check the bucket and the path; a single backup is named with --at"))
     }
 
-    /// Opens an archive for a new backup. Creates one in a place that is empty.
-    pub async fn open_or_create(address: &Address) -> Result<Self, ArchiveError> {
-        if let Address::Folder(path) = address {
-            fs::create_dir_all(path).map_err(|error| ArchiveError::cannot("create", address, error))?;
-        }
+    /// Opens an archive for a new backup. Creates one in a location that is empty.
+    pub async fn open_or_create(address: &Address) -> Result<Self, BackupError> {
+        create_folder(address)?;
         let archive = Self::connect(address)?;
-        // The list first: another writer may be creating the archive, and writes the marker before all else.
-        let found = archive.store.list_with_delimiter(None).await.map_err(archive.failed("list", ""))?;
-        if !archive.has_marker().await? {
-            // The consoles of clouds make an empty object for a folder.
-            if !found.common_prefixes.is_empty() || found.objects.iter().any(|object| object.size > 0) {
-                return Err(ArchiveError::new(format!(
-                    "{address} is not empty and holds no backups; name another place"
-                )));
-            }
-            archive.put(MARKER, MARKER_TEXT.into()).await?;
-        }
-        Ok(archive)
+        archive.create().await.map(|()| archive)
     }
 
-    fn connect(address: &Address) -> Result<Self, ArchiveError> {
+    /// Makes the location an archive, unless it has other content. Also repairs one that has lost its marker, or everything.
+    pub(crate) async fn create(&self) -> Result<(), BackupError> {
+        create_folder(&self.address)?;
+        // The list first: another writer may be creating the archive, and writes the marker before all else.
+        let found = self.top_level().await?;
+        if self.has_marker().await? {
+            return Ok(());
+        }
+        // The consoles of clouds make an empty object for a folder.
+        let objects = found.objects.iter().filter(|object| object.size > 0).map(|object| &object.location);
+        let names = Vec::from_iter(found.common_prefixes.iter().chain(objects).map(Path::as_ref));
+        let is_harmless = |name: &&str| is_of_empty_volume(name) || [MARKER, ENCRYPTED].contains(name);
+        if !names.iter().any(|name| is_name(name)) && !names.iter().all(is_harmless) {
+            let message = format!("{} is not empty and holds no backups; name another backup location", self.address);
+            return Err(BackupError::new(message));
+        }
+        self.put(MARKER, MARKER_TEXT.into()).await
+    }
+
+    fn connect(address: &Address) -> Result<Self, BackupError> {
         let store = match address {
             Address::Bucket(bucket) => bucket::connect(bucket)?,
             Address::Folder(path) => {
                 let folder = LocalFileSystem::new_with_prefix(path);
-                Arc::new(folder.map_err(|error| ArchiveError::cannot("open", address, error))?.with_fsync(true))
+                Arc::new(folder.map_err(|error| BackupError::cannot("open", address, error))?.with_fsync(true))
             }
         };
         Ok(Self { store, address: address.clone() })
     }
 
-    async fn has_marker(&self) -> Result<bool, ArchiveError> {
+    async fn has_marker(&self) -> Result<bool, BackupError> {
         let address = &self.address;
-        let Some(text) = self.get(MARKER).await? else { return Ok(false) };
-        match String::from_utf8_lossy(&text).as_ref() {
-            MARKER_TEXT => Ok(true),
-            SHARED_FILES_TEXT => Err(ArchiveError::new(format!(
-                "{address} has backups in clear that share their files"
-            ))
-            .hint("name another place for new backups; to read these from a bucket, copy them to a folder first")),
-            other => Err(ArchiveError::new(format!(
-                "{address} was written by another version: {:?}",
-                other.chars().take(80).collect::<String>().trim()
-            ))),
+        let Some(text) = self.get(MARKER, 0).await? else { return Ok(false) };
+        let text = String::from_utf8_lossy(&text);
+        match text.strip_prefix(MARKER_START).and_then(|format| format.trim_end().parse::<u32>().ok()) {
+            Some(2) => Ok(true),
+            Some(1) => Err(BackupError::new(format!("{address} has unencrypted backups that share their files")).hint(
+                "name another location for new backups; to read these from a bucket, copy them to a directory first",
+            )),
+            Some(format) => {
+                Err(BackupError::new(format!("{address} was written by another version, in format {format}")))
+            }
+            None => Ok(false),
         }
     }
 
@@ -115,68 +142,108 @@ impl Archive {
         &self.address
     }
 
-    /// Refuses backups in clear where encrypted ones are kept: a forgotten flag must not publish all data.
-    pub async fn admit(&self, keys: &PublicKeys) -> Result<(), ArchiveError> {
-        match (self.get(ENCRYPTED).await?.is_some(), keys.is_empty()) {
-            (true, true) => {
-                Err(ArchiveError::new(format!("{} holds encrypted backups, and takes none in clear", self.address))
-                    .hint("add --encrypt-to, or name another place"))
-            }
-            (false, false) => self.put(ENCRYPTED, ENCRYPTED_TEXT.into()).await,
-            (true, false) | (false, true) => Ok(()),
+    /// Refuses unencrypted backups where encrypted ones are kept: a forgotten flag must not publish all data.
+    pub async fn admit(&self, listing: &Listing, keys: &PublicKeys) -> Result<(), BackupError> {
+        let is_marked = self.get(ENCRYPTED, 0).await?.is_some();
+        if !keys.is_empty() {
+            return if is_marked { Ok(()) } else { self.put(ENCRYPTED, ENCRYPTED_TEXT.into()).await };
         }
+        if is_marked || listing.has_encrypted() {
+            return Err(BackupError::new(format!(
+                "{} holds encrypted backups, and takes no unencrypted ones",
+                self.address
+            ))
+            .hint("add --encrypt-to, or name another backup location"));
+        }
+        Ok(())
     }
 
-    /// Begins a backup of `state`, with keys that [`Archive::admit`] has accepted.
-    pub fn begin(&self, state: BaseState, keys: &PublicKeys) -> Result<BaseWriter, ArchiveError> {
-        let name = format!("{}{:016x}", crate::base::name_prefix(&state), rand::random::<u64>());
+    /// Begins a backup of `state`, with keys that [`Archive::admit`] has accepted. `writer` is a random number.
+    pub fn begin(
+        &self,
+        state: StateInfo,
+        predecessors: Option<Predecessors>,
+        keys: &PublicKeys,
+        writer: u64,
+    ) -> Result<BackupWriter, BackupError> {
+        let name = format!("{}-{writer:016x}", state.name());
         if let (Address::Folder(path), true) = (&self.address, keys.is_empty()) {
-            // Only its owner may read data in clear.
-            let base = path.join(&name);
-            let private = |part| fs::DirBuilder::new().mode(0o700).create(base.join(part));
-            let created = fs::create_dir(&base).and_then(|()| private("files"));
+            // Only its owner may read unencrypted data.
+            let folder = path.join(&name);
+            let private = |part| fs::DirBuilder::new().mode(0o700).create(folder.join(part));
+            let created = fs::create_dir(&folder).and_then(|()| private("files"));
             let created = created.and_then(|()| if state.sequence > 0 { private("log") } else { Ok(()) });
-            created.map_err(|error| ArchiveError::cannot("create", base.display(), error))?;
+            created.map_err(|error| BackupError::cannot("create", folder.display(), error))?;
         }
-        Ok(BaseWriter::new(
+        Ok(BackupWriter::new(
             self.clone(),
-            Base { name, state, encrypted_to: keys.texts(), files: Vec::new() },
+            Manifest { name, state, encrypted_to: keys.texts(), files: Vec::new(), predecessors },
             keys.clone(),
         ))
     }
 
-    /// All prefixes, in order of lineage and index, each with its backup: `None` if that is unfinished.
-    pub async fn bases(&self) -> Result<Vec<(String, Result<Option<Base>, ArchiveError>)>, ArchiveError> {
-        let found = self.store.list_with_delimiter(None).await.map_err(self.failed("list", ""))?;
-        let mut names: Vec<String> =
-            found.common_prefixes.iter().map(Path::to_string).filter(|name| is_name(name)).collect();
+    async fn top_level(&self) -> Result<ListResult, BackupError> {
+        self.insist(0, || self.store.list_with_delimiter(None)).await.map_err(self.failed("list", ""))
+    }
+
+    /// The prefixes that are named like backups, in order of lineage and index.
+    pub(crate) async fn names(&self) -> Result<Vec<String>, BackupError> {
+        let found = self.top_level().await?.common_prefixes;
+        let mut names = Vec::from_iter(found.iter().map(Path::to_string).filter(|name| is_name(name)));
         names.sort();
-        let read = async |name: String| {
-            let base = self.base(&name).await;
-            (name, base)
+        Ok(names)
+    }
+
+    /// Lists all objects, and reads the manifests.
+    pub async fn listing(&self) -> Result<Listing, BackupError> {
+        self.listing_with(Vec::new()).await
+    }
+
+    /// The same, but believes the `known` entries whose prefixes still exist.
+    pub(crate) async fn listing_with(&self, known: Vec<Entry>) -> Result<Listing, BackupError> {
+        let mut known = BTreeMap::from_iter(known.into_iter().map(|entry| (entry.name.clone(), entry)));
+        let names = self.names().await?.into_iter().map(|name| (known.remove(&name), name));
+        let read = async |(known, name): (Option<Entry>, String)| match known {
+            Some(entry) => Some(entry),
+            None => self.entry(&name).await.unwrap_or_else(|error| {
+                (!Mutant::UnreadableIsAbsent.is_on()).then(|| Entry::new(name, Err(error), Vec::new()))
+            }),
         };
-        Ok(stream::iter(names).map(read).buffered(CONCURRENT_MANIFESTS).collect().await)
+        let entries: Vec<Option<Entry>> = stream::iter(names).map(read).buffered(CONCURRENT_BACKUPS).collect().await;
+        Ok(Listing { location: self.address.to_string(), entries: entries.into_iter().flatten().collect() })
     }
 
-    /// The backup with this name; `None` if it is unfinished, or gone.
-    pub async fn base(&self, name: &str) -> Result<Option<Base>, ArchiveError> {
+    /// `None` for a prefix without objects, which a bucket with versions still lists after their removal.
+    async fn entry(&self, name: &str) -> Result<Option<Entry>, BackupError> {
+        // The manifest first: once it exists, the list has all of its files.
         let path = manifest_path(name);
-        let Some(bytes) = self.get(&path).await? else { return Ok(None) };
-        Base::decode(name, &bytes).map(Some).map_err(|what| self.damaged(&path, &what))
+        let decode = |bytes: Vec<u8>| Manifest::decode(name, &bytes).map_err(|what| self.damaged(&path, &what));
+        let manifest = match self.get(&path, 0).await {
+            Err(error) if error.kind != ErrorKind::Damaged => return Err(error),
+            read => read.and_then(|bytes| bytes.map(decode).transpose()),
+        };
+        let objects = self.objects(name).await?;
+        if objects.is_empty() && matches!(manifest, Ok(None)) {
+            return Ok(None);
+        }
+        let (backup, log) = (Arc::from(name), format!("{name}/log/"));
+        let segment = |it: &ObjectMeta| Segment::parse(&backup, it.location.as_ref().strip_prefix(&log)?, it.size);
+        let entry = Entry::new(name.to_owned(), manifest, objects.iter().filter_map(segment).collect());
+        let lost = entry.intact_manifest().and_then(|manifest| self.lost_file(manifest, &objects));
+        Ok(Some(Entry { damage: lost.map(|url| BackupError::damaged(url, "it is missing or truncated")), ..entry }))
     }
 
-    /// The address of a file of `base` that is missing or has another size, if there is one. Reads only the list of objects.
-    pub async fn lost_file(&self, base: &Base) -> Result<Option<String>, ArchiveError> {
-        let listed = self.objects(&format!("{}/files", base.name)).await?;
+    /// The address of a file of `manifest` that is not `listed` with its size, if there is one.
+    pub(crate) fn lost_file(&self, manifest: &Manifest, listed: &[ObjectMeta]) -> Option<String> {
         let sizes: BTreeMap<&str, u64> = listed.iter().map(|object| (object.location.as_ref(), object.size)).collect();
-        let mut files = base.files.iter().map(|file| (base.object(&file.name), file.stored.bytes));
-        Ok(files.find(|(path, bytes)| sizes.get(path.as_str()) != Some(bytes)).map(|(path, _)| self.place(&path)))
+        let mut files = manifest.files.iter().map(|file| (manifest.object(&file.name), file.stored.bytes));
+        files.find(|(path, bytes)| sizes.get(path.as_str()) != Some(bytes)).map(|(path, _)| self.url(&path))
     }
 
     /// Removes a backup, also a damaged or unfinished one, and returns the number of its files.
-    pub async fn remove(&self, name: &str) -> Result<usize, ArchiveError> {
+    pub async fn remove(&self, name: &str) -> Result<usize, BackupError> {
         if !is_name(name) {
-            return Err(ArchiveError::new(format!("{name:?} is not the name of a backup")));
+            return Err(BackupError::new(format!("{name:?} is not the name of a backup")));
         }
         let manifest = Path::from(manifest_path(name));
         let objects = self.objects(name).await?.into_iter().map(|object| object.location);
@@ -199,33 +266,68 @@ impl Archive {
             && path.join(name).exists()
         {
             fs::remove_dir_all(path.join(name))
-                .map_err(|error| ArchiveError::cannot("remove", self.place(name), error))?;
+                .map_err(|error| BackupError::cannot("remove", self.url(name), error))?;
         }
         Ok(count)
     }
 
-    pub(crate) async fn objects(&self, name: &str) -> Result<Vec<ObjectMeta>, ArchiveError> {
-        self.store.list(Some(&name.into())).try_collect().await.map_err(self.failed("list", name))
+    pub(crate) async fn objects(&self, name: &str) -> Result<Vec<ObjectMeta>, BackupError> {
+        let prefix = name.into();
+        self.insist(LIST_BYTES, || self.store.list(Some(&prefix)).try_collect())
+            .await
+            .map_err(self.failed("list", name))
     }
 
-    /// A small object, if it exists.
-    async fn get(&self, path: &str) -> Result<Option<Vec<u8>>, ArchiveError> {
-        let found = match self.store.get(&path.into()).await {
-            Err(object_store::Error::NotFound { .. }) => return Ok(None),
-            found => found.map_err(self.failed("read", path))?,
+    /// An object of about so many bytes, if it exists.
+    pub(crate) async fn get(&self, path: &str, bytes: u64) -> Result<Option<Vec<u8>>, BackupError> {
+        let location = path.into();
+        let read = || async {
+            let found = self.store.get(&location).await?;
+            let size = found.meta.size;
+            Ok::<_, object_store::Error>(if size > MAX_OBJECT_BYTES { Err(size) } else { Ok(found.bytes().await?) })
         };
-        if found.meta.size > MAX_TEXT_BYTES {
-            return Err(self.damaged(path, &format!("it has {} bytes", found.meta.size)));
+        match self.insist(bytes, read).await {
+            Ok(Ok(content)) => Ok(Some(content.into())),
+            Ok(Err(size)) => Err(self.damaged(path, &format!("it has {size} bytes"))),
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            Err(error) => Err(self.failed("read", path)(error)),
         }
-        Ok(Some(found.bytes().await.map_err(self.failed("read", path))?.to_vec()))
     }
 
-    pub(crate) async fn put(&self, path: &str, bytes: Vec<u8>) -> Result<(), ArchiveError> {
-        self.store.put(&path.into(), bytes.into()).await.map(drop).map_err(self.failed("write", path))
+    pub(crate) async fn put(&self, path: &str, bytes: Vec<u8>) -> Result<(), BackupError> {
+        let (location, size, payload) = (path.into(), bytes.len() as u64, PutPayload::from(bytes));
+        self.insist(size, || self.store.put(&location, payload.clone()))
+            .await
+            .map(drop)
+            .map_err(self.failed("write", path))
+    }
+
+    /// Sends a request that may be repeated and carries about so many bytes, and returns the first answer. One that misses its
+    /// deadline is sent again, on another connection. The first one stays open meanwhile, since it may only be slow.
+    pub(crate) async fn insist<F: Future>(&self, bytes: u64, request: impl Fn() -> F) -> F::Output {
+        if matches!(self.address, Address::Folder(_)) {
+            return request().await;
+        }
+        let deadline = DEADLINE + Duration::from_micros(bytes);
+        let repeats = async {
+            sleep(deadline).await;
+            let mut limit = deadline;
+            loop {
+                if let Ok(answer) = timeout(limit, request()).await {
+                    return answer;
+                }
+                limit = (limit + deadline / 2).min(3 * deadline);
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = request() => answer,
+            answer = repeats => answer,
+        }
     }
 
     /// The address of an object, for people.
-    pub(crate) fn place(&self, path: &str) -> String {
+    pub(crate) fn url(&self, path: &str) -> String {
         format!("{}/{path}", self.address.to_string().trim_end_matches('/'))
     }
 
@@ -233,20 +335,27 @@ impl Archive {
         &self,
         doing: &'static str,
         path: &str,
-    ) -> impl FnOnce(object_store::Error) -> ArchiveError + use<> {
-        let place = self.place(path);
+    ) -> impl FnOnce(object_store::Error) -> BackupError + use<> {
+        let url = self.url(path);
         let hint = match &self.address {
-            Address::Bucket(bucket) => Some(bucket.cloud.hint()),
+            Address::Bucket(bucket) => Some(bucket.cloud.hint().to_owned()),
             Address::Folder(_) => None,
         };
-        move |error| ArchiveError { hint, ..ArchiveError::cannot(doing, place, with_cause(&error)) }
+        move |error| BackupError {
+            hint,
+            kind: ErrorKind::Unavailable,
+            ..BackupError::cannot(doing, url, with_cause(&error))
+        }
     }
 
-    pub(crate) fn damaged(&self, path: &str, what: &str) -> ArchiveError {
-        ArchiveError::new(format!("{} is damaged: {what}", self.place(path))).hint(
-            "`quorate backup verify` shows which backups are whole, and `quorate restore --at` restores one of them",
-        )
+    pub(crate) fn damaged(&self, path: &str, what: &str) -> BackupError {
+        BackupError::damaged(self.url(path), what)
     }
+}
+
+fn create_folder(address: &Address) -> Result<(), BackupError> {
+    let Address::Folder(path) = address else { return Ok(()) };
+    fs::create_dir_all(path).map_err(|error| BackupError::cannot("create", address, error))
 }
 
 pub(crate) fn manifest_path(name: &str) -> String {

@@ -1,6 +1,7 @@
 //! The client of a bucket, set up by its cloud's usual variables. The library signs requests, follows the pages of lists, and
 //! repeats what was throttled or has failed.
 
+use std::env;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,9 +9,9 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::prefix::PrefixStore;
-use object_store::{BackoffConfig, ClientConfigKey, ObjectStore, RetryConfig};
+use object_store::{BackoffConfig, Certificate, ClientConfigKey, ClientOptions, ObjectStore, RetryConfig};
 
-use crate::ArchiveError;
+use crate::BackupError;
 use crate::address::{Bucket, Cloud};
 
 /// The time limit of a request, which carries one part of a file at most.
@@ -26,7 +27,7 @@ impl Cloud {
         match self {
             Self::Amazon => {
                 "the bucket must exist; see AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and, for another server than \
-                 Amazon's, AWS_ENDPOINT_URL"
+                 Amazon's, AWS_ENDPOINT_URL, AWS_CA_BUNDLE and AWS_REQUEST_CHECKSUM_CALCULATION=when_required"
             }
             Self::Google => "the bucket must exist; see GOOGLE_APPLICATION_CREDENTIALS",
             Self::Azure => "the container must exist; see AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY",
@@ -34,14 +35,59 @@ impl Cloud {
     }
 }
 
+impl Bucket {
+    /// The server or account that the environment names, unless the name of the bucket is unique without it.
+    pub(crate) fn server(&self) -> Option<String> {
+        let (endpoint, account) = match self.cloud {
+            Cloud::Amazon => (amazon_endpoint(&AmazonS3Builder::from_env()), None),
+            Cloud::Google => (GoogleCloudStorageBuilder::from_env().get_config_value(&GoogleConfigKey::BaseUrl), None),
+            Cloud::Azure => {
+                let builder = MicrosoftAzureBuilder::from_env();
+                let account =
+                    builder.get_config_value(&AzureConfigKey::AccountName).filter(|_| !self.url.contains('@'));
+                (builder.get_config_value(&AzureConfigKey::Endpoint), account)
+            }
+        };
+        endpoint.as_deref().and_then(server_of).or(account)
+    }
+}
+
+/// Host, port and path of an endpoint, without credentials. `None` for the clouds whose buckets have global names.
+fn server_of(endpoint: &str) -> Option<String> {
+    let url = endpoint.parse::<reqwest::Url>().ok()?;
+    let host = url.host_str().filter(|host| !host.ends_with(".amazonaws.com") && !host.ends_with(".googleapis.com"))?;
+    let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
+    Some(format!("{host}{port}{}", url.path().trim_end_matches('/')))
+}
+
+fn amazon_endpoint(builder: &AmazonS3Builder) -> Option<String> {
+    let value = |key| builder.get_config_value(&key);
+    value(AmazonS3ConfigKey::S3Endpoint).or_else(|| value(AmazonS3ConfigKey::Endpoint))
+}
+
+/// The options of a client that also trusts the CAs in `AWS_CA_BUNDLE`.
+fn amazon_client() -> Result<ClientOptions, String> {
+    let Some(path) = env::var_os("AWS_CA_BUNDLE").filter(|path| !path.is_empty()) else {
+        return Ok(ClientOptions::new());
+    };
+    let unusable = |cause: String| format!("AWS_CA_BUNDLE names {}: {cause}", path.display());
+    let pem =
+        quorate_core::text_encoding::bytes_from_file(path.as_ref()).map_err(|error| unusable(error.to_string()))?;
+    let certificates = Certificate::from_pem_bundle(&pem).map_err(|error| unusable(error.to_string()))?;
+    if certificates.is_empty() {
+        return Err(unusable("it has no certificate in PEM format".to_owned()));
+    }
+    Ok(certificates.into_iter().fold(ClientOptions::new(), ClientOptions::with_root_certificate))
+}
+
 /// A client whose paths begin at that of `bucket`. Sends nothing yet.
-pub(crate) fn connect(bucket: &Bucket) -> Result<Arc<dyn ObjectStore>, ArchiveError> {
+pub(crate) fn connect(bucket: &Bucket) -> Result<Arc<dyn ObjectStore>, BackupError> {
     // The library's HTTP client takes the default of the process. An error says that it has one already.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let backoff = BackoffConfig { max_backoff: MAX_PAUSE, ..BackoffConfig::default() };
     let retry = RetryConfig { backoff, max_retries: RETRIES, retry_timeout: RETRY_TIMEOUT };
-    let timeout = |variable| std::env::var(variable).unwrap_or_else(|_| TIMEOUT.to_owned());
-    let failed = |cause: String| ArchiveError::cannot("use", &bucket.url, cause).hint(bucket.cloud.hint());
+    let timeout = |variable| env::var(variable).unwrap_or_else(|_| TIMEOUT.to_owned());
+    let failed = |cause: String| BackupError::cannot("use", &bucket.url, cause).hint(bucket.cloud.hint());
     let url = bucket.url.as_str();
     let client = match bucket.cloud {
         Cloud::Amazon => amazon()
@@ -74,35 +120,62 @@ fn within(bucket: &Bucket, client: impl ObjectStore) -> Arc<dyn ObjectStore> {
 /// The settings for S3, where the library's defaults differ from those of Amazon's own tools.
 fn amazon() -> Result<AmazonS3Builder, String> {
     use AmazonS3ConfigKey as Key;
-    let mut builder = AmazonS3Builder::from_env();
+    // Like `from_env`, which can neither keep the options of the client nor leave out a checksum that it does not know.
+    let mut builder = AmazonS3Builder::new().with_client_options(amazon_client()?);
+    let mut checksum = None;
+    for (name, value) in env::vars_os() {
+        let (Some(name), Some(value)) = (name.to_str().filter(|name| name.starts_with("AWS_")), value.to_str()) else {
+            continue;
+        };
+        match name.to_ascii_lowercase().parse() {
+            Ok(Key::Checksum) => checksum = Some(value.to_owned()),
+            Ok(key) => builder = builder.with_config(key, value),
+            Err(_) => {}
+        }
+    }
     let sources = [
         Key::AccessKeyId,
         Key::WebIdentityTokenFile,
         Key::ContainerCredentialsRelativeUri,
         Key::ContainerCredentialsFullUri,
     ];
-    let is_metadata_off =
-        std::env::var("AWS_EC2_METADATA_DISABLED").is_ok_and(|value| value.eq_ignore_ascii_case("true"));
+    let is_metadata_off = env::var("AWS_EC2_METADATA_DISABLED").is_ok_and(|value| value.eq_ignore_ascii_case("true"));
     if is_metadata_off && sources.iter().all(|key| builder.get_config_value(key).is_none()) {
         return Err(
             "no credentials are set, and AWS_EC2_METADATA_DISABLED forbids asking the machine for some".to_owned()
         );
     }
-    if let Some(endpoint) =
-        builder.get_config_value(&Key::S3Endpoint).or_else(|| builder.get_config_value(&Key::Endpoint))
-    {
+    if let Some(endpoint) = amazon_endpoint(&builder) {
         // The library panics at its first request to what is no URL.
         let url = endpoint.parse::<reqwest::Url>().ok().filter(|_| !endpoint.contains(char::is_whitespace));
         match url.as_ref().map(reqwest::Url::scheme) {
             Some("https") => {}
-            Some("http") if std::env::var_os("AWS_ALLOW_HTTP").is_none() => builder = builder.with_allow_http(true),
+            Some("http") if env::var_os("AWS_ALLOW_HTTP").is_none() => builder = builder.with_allow_http(true),
             Some("http") => {}
             Some(_) | None => return Err("its endpoint must be written as https://HOST or http://HOST:PORT".to_owned()),
         }
     }
-    // A bucket with Object Lock refuses uploads without a checksum.
-    if builder.get_config_value(&Key::Checksum).is_none() {
-        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    let is_on_request =
+        env::var("AWS_REQUEST_CHECKSUM_CALCULATION").is_ok_and(|it| it.eq_ignore_ascii_case("when_required"));
+    Ok(match checksum {
+        Some(name) if name.is_empty() || name.eq_ignore_ascii_case("none") => builder,
+        Some(name) => builder.with_config(Key::Checksum, name),
+        None if is_on_request => builder,
+        // A bucket with Object Lock refuses uploads without a checksum.
+        None => builder.with_checksum_algorithm(Checksum::SHA256),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_has_one_name_without_credentials() {
+        for endpoint in ["https://MinIO.internal", "https://id:secret@minio.internal:443/", "http://minio.internal"] {
+            assert_eq!(server_of(endpoint).as_deref(), Some("minio.internal"));
+        }
+        assert_eq!(server_of("http://127.0.0.1:10000/account/").as_deref(), Some("127.0.0.1:10000/account"));
+        assert_eq!(server_of("https://s3.eu-west-1.amazonaws.com"), None);
     }
-    Ok(builder)
 }

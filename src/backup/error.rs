@@ -2,26 +2,68 @@
 
 use std::fmt::Display;
 
+use crate::ClusterId;
+
+/// What callers must tell apart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ErrorKind {
+    /// An object is missing, or does not match its hash. Other objects may replace it.
+    Damaged,
+    /// A request has failed, so nothing is known about what it asked for.
+    Unavailable,
+    /// No private key was given that decrypts the backup.
+    MissingKey,
+    /// No log has the requested state.
+    NotCovered,
+    /// The backup location belongs to another cluster.
+    OtherCluster,
+    /// The command line is wrong.
+    Usage,
+    /// Anything else.
+    Other,
+}
+
 /// Why a backup cannot be written, read or removed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct ArchiveError {
+pub struct BackupError {
+    /// Its kind.
+    pub kind: ErrorKind,
     /// What is wrong, and where.
     pub message: String,
     /// What to do.
-    pub hint: Option<&'static str>,
+    pub hint: Option<String>,
+    /// The cluster's code for programs, if the error is the cluster's.
+    pub reason: Option<Box<str>>,
+    /// The states that can be restored instead, each as cluster and index. They complete the hint.
+    pub alternatives: Vec<(ClusterId, u64)>,
 }
 
-impl ArchiveError {
-    pub(crate) fn new(message: impl Into<String>) -> Self {
-        Self { message: message.into(), hint: None }
+impl BackupError {
+    /// An error of no particular kind.
+    pub fn new(message: impl Into<String>) -> Self {
+        Self { kind: ErrorKind::Other, message: message.into(), hint: None, reason: None, alternatives: Vec::new() }
     }
 
     pub(crate) fn cannot(doing: &str, what: impl Display, cause: impl Display) -> Self {
         Self::new(format!("cannot {doing} {what}: {cause}"))
     }
 
-    pub(crate) fn hint(self, hint: &'static str) -> Self {
-        Self { hint: Some(hint), ..self }
+    pub(crate) fn damaged(object: impl Display, what: impl Display) -> Self {
+        Self::new(format!("{object} is damaged: {what}")).of_kind(ErrorKind::Damaged).hint(
+            "`quorate backup verify` shows which backups are intact, and `quorate restore --at` restores one of them",
+        )
+    }
+
+    /// Says what to do.
+    #[must_use]
+    pub fn hint(self, hint: impl Into<String>) -> Self {
+        Self { hint: Some(hint.into()), ..self }
+    }
+
+    /// Changes the kind.
+    #[must_use]
+    pub fn of_kind(self, kind: ErrorKind) -> Self {
+        Self { kind, ..self }
     }
 }

@@ -8,28 +8,28 @@ use std::sync::Arc;
 use age::stream::{StreamReader, StreamWriter};
 use age::{DecryptError, Decryptor, Encryptor, Identity, IdentityFile, Recipient};
 
-use crate::ArchiveError;
+use crate::BackupError;
 
 const MAX_KEY_FILE_BYTES: u64 = 1 << 20;
 
-/// The keys that a backup is encrypted for, each with its text. Without any, it is written in clear.
+/// The keys that a backup is encrypted for, each with its text. Without any, it is unencrypted.
 #[derive(Clone, Default)]
 pub struct PublicKeys(Vec<(String, Arc<dyn Recipient + Send + Sync>)>);
 
 impl PublicKeys {
     /// Parses keys like `age1…` or `age1pq1…`. No error repeats one, since it may be a private key.
-    pub fn parse(texts: &[String]) -> Result<Self, ArchiveError> {
+    pub fn parse(texts: &[String]) -> Result<Self, BackupError> {
         let parse = |(at, text): (usize, &String)| {
             let key = public_key(text.trim()).ok_or_else(|| {
-                ArchiveError::new(format!("key {} of those to encrypt for is no public key of age", at + 1))
+                BackupError::new(format!("key {} of those to encrypt for is no public key of age", at + 1))
                     .hint("`age-keygen -o FILE` makes a private key and prints its public one, which begins with age1")
             })?;
             Ok((text.trim().to_owned(), key))
         };
-        let keys = Self(texts.iter().enumerate().map(parse).collect::<Result<_, ArchiveError>>()?);
+        let keys = Self(texts.iter().enumerate().map(parse).collect::<Result<_, BackupError>>()?);
         if !keys.is_empty() {
             keys.encrypt(io::sink()).map_err(|error| {
-                ArchiveError::cannot("encrypt for", "these keys together", error)
+                BackupError::cannot("encrypt for", "these keys together", error)
                     .hint("either all keys are post-quantum ones, which begin with age1pq1, or none")
             })?;
         }
@@ -69,12 +69,12 @@ pub struct PrivateKeys(Arc<Vec<Box<dyn Identity + Send + Sync>>>);
 
 impl PrivateKeys {
     /// Reads a file as `age-keygen` writes it, which may have several keys.
-    pub fn read(path: &Path) -> Result<Self, ArchiveError> {
+    pub fn read(path: &Path) -> Result<Self, BackupError> {
         const HINT: &str = "name a file that `age-keygen` wrote; decrypt one with a passphrase first, with `age -d`";
         if path.to_string_lossy().trim_start().starts_with("AGE-SECRET-KEY-") {
-            return Err(ArchiveError::new("a private key stands where the name of its file is expected").hint(HINT));
+            return Err(BackupError::new("a private key stands where the name of its file is expected").hint(HINT));
         }
-        let failed = |cause: String| ArchiveError::cannot("read private keys from", path.display(), cause).hint(HINT);
+        let failed = |cause: String| BackupError::cannot("read private keys from", path.display(), cause).hint(HINT);
         let file =
             File::open(path).and_then(|file| IdentityFile::from_buffer(BufReader::new(file.take(MAX_KEY_FILE_BYTES))));
         let keys = file.map_err(|error| failed(error.to_string()))?.into_identities();

@@ -1,24 +1,47 @@
-//! Where backups are kept: an *archive* in a bucket or a folder, whose objects are written once and may be encrypted.
+//! Backups: where they are kept, what can be restored from them, and the process that keeps a continuous backup current.
 //!
-//! Reads downward: `archive` (the layout) → `writer`, `download`, `log` → `base` (the list of a backup's objects), `keys`,
-//! `bucket` → `address`. Must not know what the files of a backup contain, nor any crate of a node.
+//! Reads downward: `continuous` (the process), `restore` → `plan` (what is restorable) → `listing` → `location` → `archive`
+//! (a bucket or a directory), `repository` (a directory whose backups share files) → `manifest`, `log`, `keys`.
+//! Must not know what the files and log entries contain, nor any crate of a node.
 
 mod address;
 mod archive;
-mod base;
 mod bucket;
+mod continuous;
 mod download;
 mod error;
 mod keys;
+mod listing;
+mod local_file;
+mod location;
 mod log;
+mod manifest;
+mod mutant;
+mod plan;
+mod repository;
+mod restore;
+#[cfg(test)]
+mod simulation;
+mod temporary_folder;
 #[cfg(test)]
 mod tests;
 mod writer;
 
 pub use address::{Address, Bucket};
-pub use archive::{Archive, MARKER};
-pub use base::{Base, BaseState, Content, Digest, StoredFile};
-pub use error::ArchiveError;
+pub use archive::Archive;
+pub use continuous::{
+    Cluster, FullBackupStatus, LocationStatus, LogPiece, LogRead, Overview, Progress, Report, Schedule,
+    run_continuously,
+};
+pub use error::{BackupError, ErrorKind};
 pub use keys::{PrivateKeys, PublicKeys};
-pub use log::{Log, Position, Segment};
-pub use writer::BaseWriter;
+pub use listing::{Entry, Listing};
+pub use local_file::IncomingFile;
+pub use location::Location;
+pub use log::{Position, Segment};
+pub use manifest::{ClusterId, Content, Digest, Manifest, Predecessors, StateInfo, StoredFile};
+pub use plan::{Plan, Planner, Range, Target};
+pub use repository::{Access, Repository};
+pub use restore::{RestoredState, restore};
+pub use temporary_folder::TemporaryFolder;
+pub use writer::BackupWriter;

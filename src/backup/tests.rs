@@ -8,6 +8,7 @@ use age::secrecy::ExposeSecret as _;
 use tempfile::TempDir;
 
 use super::*;
+use crate::archive::MARKER;
 use crate::writer::PART_BYTES;
 
 struct Place {
@@ -18,12 +19,17 @@ struct Place {
 impl Place {
     async fn new() -> Self {
         let home = tempfile::tempdir().unwrap();
+        fs::create_dir_all(home.path().join("backups/lost+found")).unwrap();
         let archive = Archive::open_or_create(&Address::Folder(home.path().join("backups"))).await.unwrap();
         Self { home, archive }
     }
 
     fn path(&self, object: &str) -> PathBuf {
         self.home.path().join("backups").join(object)
+    }
+
+    async fn listing(&self) -> Listing {
+        self.archive.listing().await.unwrap()
     }
 
     fn key(&self) -> (String, PrivateKeys) {
@@ -33,10 +39,10 @@ impl Place {
         (key.to_public().to_string(), PrivateKeys::read(&path).unwrap())
     }
 
-    async fn begin(&self, keys: &[String], files: &[(&str, &[u8])]) -> BaseWriter {
+    async fn begin(&self, keys: &[String], files: &[(&str, &[u8])]) -> BackupWriter {
         let keys = PublicKeys::parse(keys).unwrap();
-        self.archive.admit(&keys).await.unwrap();
-        let mut writer = self.archive.begin(state(), &keys).unwrap();
+        self.archive.admit(&self.listing().await, &keys).await.unwrap();
+        let mut writer = self.archive.begin(state(), None, &keys, rand::random()).unwrap();
         for (name, bytes) in files {
             writer.begin_file(name, bytes.len() as u64).unwrap();
             for piece in bytes.chunks(300_000) {
@@ -47,21 +53,21 @@ impl Place {
         writer
     }
 
-    async fn write(&self, keys: &[String], files: &[(&str, &[u8])]) -> Base {
+    async fn write(&self, keys: &[String], files: &[(&str, &[u8])]) -> Manifest {
         self.begin(keys, files).await.finish().await.unwrap()
     }
 
-    async fn read(&self, base: &Base, at: usize, keys: &PrivateKeys) -> Result<Vec<u8>, ArchiveError> {
+    async fn read(&self, manifest: &Manifest, at: usize, keys: &PrivateKeys) -> Result<Vec<u8>, BackupError> {
         let into = tempfile::tempdir().unwrap();
-        self.archive.download(base, &base.files[at], keys, into.path()).await?;
+        self.archive.download(manifest, &manifest.files[at], keys, into.path()).await?;
         assert_eq!(fs::read_dir(into.path()).unwrap().count(), 1, "nothing else is left");
-        Ok(fs::read(into.path().join(&base.files[at].name)).unwrap())
+        Ok(fs::read(into.path().join(&manifest.files[at].name)).unwrap())
     }
 }
 
-fn state() -> BaseState {
-    BaseState {
-        lineage: 0xab,
+pub(crate) fn state() -> StateInfo {
+    StateInfo {
+        lineage: ClusterId(0xab),
         index: 7,
         term: 3,
         state_hash: Digest([9; 32]),
@@ -83,12 +89,12 @@ async fn files_of_every_size_come_back() {
     let sizes = [("a", 0), ("b", 1), ("c", 64 << 10), ("d", PART_BYTES), ("e", bytes.len())];
     let files = sizes.map(|(name, size)| (name, &bytes[..size]));
     for keys in [Vec::new(), vec![public]] {
-        let base = place.write(&keys, &files).await;
+        let manifest = place.write(&keys, &files).await;
         for (at, (name, expected)) in files.iter().enumerate() {
-            place.archive.check(&base, &base.files[at]).await.unwrap();
-            assert!(place.read(&base, at, &private).await.unwrap() == *expected, "{name} for {keys:?}");
+            place.archive.check(&manifest, &manifest.files[at]).await.unwrap();
+            assert!(place.read(&manifest, at, &private).await.unwrap() == *expected, "{name} for {keys:?}");
         }
-        assert!(place.archive.bases().await.unwrap().contains(&(base.name.clone(), Ok(Some(base)))));
+        assert!(place.listing().await.manifests().any(|listed| *listed == manifest));
     }
 }
 
@@ -98,16 +104,22 @@ async fn only_the_owners_of_its_keys_read_a_backup() {
     let clear = place.write(&[], &[("a", b"user:tom")]).await;
     assert_eq!(fs::metadata(place.path(&format!("{}/files", clear.name))).unwrap().permissions().mode() & 0o777, 0o700);
     let [one, two, other] = [(); 3].map(|()| place.key());
-    let base = place.write(&[one.0.clone(), two.0], &[("a", b"user:tom")]).await;
-    assert!(!String::from_utf8_lossy(&fs::read(place.path(&base.object("a"))).unwrap()).contains("user:tom"));
+    let manifest = place.write(&[one.0.clone(), two.0], &[("a", b"user:tom")]).await;
+    assert!(!String::from_utf8_lossy(&fs::read(place.path(&manifest.object("a"))).unwrap()).contains("user:tom"));
     for keys in [one.1, two.1] {
-        assert_eq!(place.read(&base, 0, &keys).await.unwrap(), b"user:tom");
+        assert_eq!(place.read(&manifest, 0, &keys).await.unwrap(), b"user:tom");
     }
     for keys in [other.1, PrivateKeys::default()] {
-        let refused = place.read(&base, 0, &keys).await.unwrap_err().message;
+        let refused = place.read(&manifest, 0, &keys).await.unwrap_err().message;
         assert!(refused.contains(&one.0) && !refused.contains("damaged"), "{refused}");
     }
-    assert!(place.archive.admit(&PublicKeys::default()).await.unwrap_err().message.contains("none in clear"));
+    // A lifecycle rule removes the oldest objects.
+    [MARKER, "encrypted"].into_iter().try_for_each(|name| fs::remove_file(place.path(name))).unwrap();
+    let Location::Archive(archive) = Location::open(&place.path(""), Access::Shared).await.unwrap() else { panic!() };
+    let refused = archive.admit(&place.listing().await, &PublicKeys::default()).await.unwrap_err();
+    assert!(refused.message.contains("takes no unencrypted ones"));
+    Archive::open_or_create(archive.address()).await.unwrap();
+    assert!(place.path(MARKER).exists());
 }
 
 #[test]
@@ -124,15 +136,15 @@ async fn damage_is_found_without_a_key() {
     let place = Place::new().await;
     let (public, private) = place.key();
     for keys in [Vec::new(), vec![public]] {
-        let base = place.write(&keys, &[("a", b"what was sent")]).await;
-        let path = place.path(&base.object("a"));
+        let manifest = place.write(&keys, &[("a", b"what was sent")]).await;
+        let path = place.path(&manifest.object("a"));
         let whole = fs::read(&path).unwrap();
         let mut flipped = whole.clone();
         flipped[whole.len() - 1] ^= 1;
         for damaged in [Some(flipped), Some(whole[1..].to_vec()), Some([&whole[..], b"!"].concat()), None] {
             damaged.map_or_else(|| fs::remove_file(&path), |bytes| fs::write(&path, bytes)).unwrap();
-            assert!(place.archive.check(&base, &base.files[0]).await.unwrap_err().message.contains("damaged"));
-            assert!(place.read(&base, 0, &private).await.unwrap_err().message.contains("damaged"));
+            assert!(place.archive.check(&manifest, &manifest.files[0]).await.unwrap_err().message.contains("damaged"));
+            assert!(place.read(&manifest, 0, &private).await.unwrap_err().message.contains("damaged"));
         }
     }
 }
@@ -141,16 +153,23 @@ async fn damage_is_found_without_a_key() {
 async fn what_is_unfinished_is_no_backup_and_writers_share_nothing() {
     let place = Place::new().await;
     let slow = place.begin(&[], &[("a", b"one")]).await;
-    let [(name, Ok(None))] = &place.archive.bases().await.unwrap()[..] else { panic!("it has no manifest") };
-    let base = place.write(&[], &[("a", b"two")]).await;
+    let [Entry { name, manifest: Ok(None), .. }] = &place.listing().await.entries[..] else {
+        panic!("it has no manifest")
+    };
+    let manifest = place.write(&[], &[("a", b"two")]).await;
     assert_eq!(place.archive.remove(name).await, Ok(1));
     assert!(slow.finish().await.unwrap_err().message.contains("no backup was created"));
     let mut stopped = place.begin(&[], &[("a", b"three")]).await;
     stopped.begin_file("b", 0).unwrap();
     stopped.write(&vec![0; PART_BYTES + 1]).await.unwrap();
     stopped.abandon().await;
-    assert_eq!(place.archive.bases().await.unwrap(), [(base.name.clone(), Ok(Some(base.clone())))]);
-    assert_eq!(place.read(&base, 0, &PrivateKeys::default()).await.unwrap(), b"two");
+    // A bucket with versions still lists the prefix of a removed backup.
+    fs::create_dir(place.path(name)).unwrap();
+    assert_eq!(
+        place.listing().await.entries,
+        [Entry::new(manifest.name.clone(), Ok(Some(manifest.clone())), Vec::new())]
+    );
+    assert_eq!(place.read(&manifest, 0, &PrivateKeys::default()).await.unwrap(), b"two");
     place.archive.remove("").await.unwrap_err();
 }
 
@@ -179,16 +198,34 @@ fn a_manifest_is_read_as_it_was_first_written_and_only_whole() {
         "files":[{{"name":"a","clear":{{"bytes":5,"blake3":"{hash}"}},"stored":{{"bytes":5,"blake3":"{hash}"}}}}]}}"#
     );
     let text = format!("quorate backup 2 blake3 {}\n{body}", blake3::hash(body.as_bytes())).into_bytes();
-    let mut base = Base::decode(NAME, &text).unwrap();
-    assert_eq!((&base.state, base.files[0].stored.bytes), (&state(), 5));
+    let mut manifest = Manifest::decode(NAME, &text).unwrap();
+    assert_eq!((&manifest.state, manifest.files[0].stored.bytes), (&state(), 5));
     for at in 0..text.len() {
         let mut flipped = text.clone();
         flipped[at] ^= 1;
-        assert!(Base::decode(NAME, &flipped).is_err() && Base::decode(NAME, &text[..at]).is_err(), "byte {at}");
+        assert!(Manifest::decode(NAME, &flipped).is_err() && Manifest::decode(NAME, &text[..at]).is_err(), "byte {at}");
     }
-    Base::decode(&NAME.replace("01", "02"), &text).unwrap_err();
+    Manifest::decode(&NAME.replace("01", "02"), &text).unwrap_err();
     for name in ["../x", "a/b", "", ".hidden"] {
-        base.files[0].name = name.to_owned();
-        assert!(Base::decode(NAME, base.encode().as_bytes()).unwrap_err().contains("not a valid file name"));
+        manifest.files[0].name = name.to_owned();
+        assert!(Manifest::decode(NAME, manifest.encode().as_bytes()).unwrap_err().contains("not a valid file name"));
     }
+}
+
+#[test]
+fn a_manifest_of_shared_files_comes_back_only_whole() {
+    let files = vec![StoredFile::unencrypted("000001.sst".to_owned(), 5, Digest([1; 32]))];
+    let mut manifest =
+        Manifest { name: state().name(), state: state(), encrypted_to: Vec::new(), files, predecessors: None };
+    assert_eq!(manifest.name, "00000000000000ab-00000000000000000007");
+    let decode = |bytes: &[u8]| Manifest::decode_shared(&state().name(), bytes, false);
+    let text = manifest.encode_shared().into_bytes();
+    assert_eq!(decode(&text), Ok(manifest.clone()));
+    for at in 0..text.len() {
+        let mut flipped = text.clone();
+        flipped[at] ^= 1;
+        assert!(decode(&flipped).is_err() && decode(&text[..at]).is_err(), "byte {at}");
+    }
+    manifest.files[0].name = "a\0b".to_owned();
+    assert!(decode(manifest.encode_shared().as_bytes()).unwrap_err().contains("not a valid file name"));
 }

@@ -2,25 +2,28 @@
 
 use std::io::{self, Write};
 use std::sync::Arc;
+use std::time::Duration;
 
 use age::stream::StreamWriter;
 use object_store::{ObjectStoreExt as _, WriteMultipart};
 use parking_lot::Mutex;
 
 use crate::archive::manifest_path;
-use crate::base::is_plain;
-use crate::{Archive, ArchiveError, Base, Content, PublicKeys, StoredFile};
+use crate::manifest::is_plain;
+use crate::{Archive, BackupError, Content, Manifest, PublicKeys, StoredFile};
 
 /// The size of the parts of a large object. S3 takes none below 5 MiB but the last, and some servers only equal ones.
 pub(crate) const PART_BYTES: usize = 8 << 20;
 /// S3 takes 10,000 parts, and encryption adds a little to a file.
 const MAX_PARTS: u64 = 9_000;
 const CONCURRENT_PARTS: usize = 4;
+/// How long the removal of an incomplete backup may take.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A backup that is being written. It is none until [`BaseWriter::finish`].
-pub struct BaseWriter {
+/// A backup that is being written. It is none until [`BackupWriter::finish`].
+pub struct BackupWriter {
     archive: Archive,
-    base: Base,
+    manifest: Manifest,
     keys: PublicKeys,
     upload: Option<Upload>,
 }
@@ -60,30 +63,30 @@ impl Upload {
     }
 }
 
-impl BaseWriter {
-    pub(crate) fn new(archive: Archive, base: Base, keys: PublicKeys) -> Self {
-        Self { archive, base, keys, upload: None }
+impl BackupWriter {
+    pub(crate) fn new(archive: Archive, manifest: Manifest, keys: PublicKeys) -> Self {
+        Self { archive, manifest, keys, upload: None }
     }
 
     /// The name of the backup.
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.base.name
+        &self.manifest.name
     }
 
     /// Begins a file of about so many bytes. The one before must have ended.
-    pub fn begin_file(&mut self, name: &str, bytes: u64) -> Result<(), ArchiveError> {
+    pub fn begin_file(&mut self, name: &str, bytes: u64) -> Result<(), BackupError> {
         assert!(self.upload.is_none(), "the file before has not ended");
-        if !is_plain(name) || self.base.files.iter().any(|file| file.name == name) {
-            return Err(ArchiveError::new(format!("{name:?} is not a valid file name, or comes twice")));
+        if !is_plain(name) || self.manifest.files.iter().any(|file| file.name == name) {
+            return Err(BackupError::new(format!("{name:?} is not a valid file name, or comes twice")));
         }
         let unsent = Unsent::default();
         let cipher = (!self.keys.is_empty()).then(|| self.keys.encrypt(unsent.clone())).transpose();
         self.upload = Some(Upload {
             name: name.to_owned(),
-            path: self.base.object(name),
+            path: self.manifest.object(name),
             part_bytes: PART_BYTES.max(usize::try_from(bytes / MAX_PARTS).unwrap_or(usize::MAX)),
-            cipher: cipher.map_err(|error| ArchiveError::cannot("encrypt", name, error))?,
+            cipher: cipher.map_err(|error| BackupError::cannot("encrypt", name, error))?,
             unsent,
             parts: None,
             clear: blake3::Hasher::new(),
@@ -93,14 +96,14 @@ impl BaseWriter {
     }
 
     /// Adds bytes to the file that was begun. Waits while too many parts are on their way.
-    pub async fn write(&mut self, bytes: &[u8]) -> Result<(), ArchiveError> {
+    pub async fn write(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
         let upload = self.upload.as_mut().expect("a file was begun");
         upload.clear.update(bytes);
         let written = match &mut upload.cipher {
             Some(cipher) => cipher.write_all(bytes),
             None => upload.unsent.write_all(bytes),
         };
-        written.map_err(|error| ArchiveError::cannot("encrypt", &upload.name, error))?;
+        written.map_err(|error| BackupError::cannot("encrypt", &upload.name, error))?;
         if upload.parts.is_none() && upload.unsent.0.lock().len() <= upload.part_bytes {
             return Ok(());
         }
@@ -119,10 +122,10 @@ impl BaseWriter {
     }
 
     /// Completes the object of the file that was begun.
-    pub async fn end_file(&mut self) -> Result<(), ArchiveError> {
+    pub async fn end_file(&mut self) -> Result<(), BackupError> {
         let mut upload = self.upload.take().expect("a file was begun");
         if let Some(cipher) = upload.cipher.take() {
-            cipher.finish().map_err(|error| ArchiveError::cannot("encrypt", &upload.name, error))?;
+            cipher.finish().map_err(|error| BackupError::cannot("encrypt", &upload.name, error))?;
         }
         let rest = upload.take_unsent();
         match upload.parts {
@@ -133,29 +136,32 @@ impl BaseWriter {
             }
         }
         let (clear, stored) = (Content::of(&upload.clear), Content::of(&upload.stored));
-        self.base.files.push(StoredFile { name: upload.name, clear, stored });
+        self.manifest.files.push(StoredFile { name: upload.name, clear, stored });
         Ok(())
     }
 
     /// Makes the files a backup, if the archive lists each of them with its size: somebody may have removed the unfinished
     /// prefix meanwhile.
-    pub async fn finish(self) -> Result<Base, ArchiveError> {
-        let Self { archive, base, upload, .. } = self;
+    pub async fn finish(self) -> Result<Manifest, BackupError> {
+        let Self { archive, manifest, upload, .. } = self;
         assert!(upload.is_none(), "the last file has not ended");
-        if let Some(place) = archive.lost_file(&base).await? {
-            return Err(ArchiveError::new(format!("{place} is not listed as it was written; no backup was created")));
+        if let Some(url) = archive.lost_file(&manifest, &archive.objects(&format!("{}/files", manifest.name)).await?) {
+            return Err(BackupError::new(format!("{url} is not listed as it was written; no backup was created")));
         }
-        let written = archive.put(&manifest_path(&base.name), base.encode().into()).await;
+        let written = archive.put(&manifest_path(&manifest.name), manifest.encode().into()).await;
         written
             .map_err(|error| error.hint("the backup may be complete all the same: `quorate backup list` shows it"))?;
-        Ok(base)
+        Ok(manifest)
     }
 
     /// Removes what was written, as far as the archive allows. What stays is listed as unfinished.
     pub async fn abandon(self) {
-        if let Some(parts) = self.upload.and_then(|upload| upload.parts) {
-            let _ = parts.abort().await;
-        }
-        let _ = self.archive.remove(&self.base.name).await;
+        let removal = async {
+            if let Some(parts) = self.upload.and_then(|upload| upload.parts) {
+                let _ = parts.abort().await;
+            }
+            self.archive.remove(&self.manifest.name).await
+        };
+        let _ = tokio::time::timeout(CLEANUP_TIMEOUT, removal).await;
     }
 }

@@ -1,12 +1,12 @@
 //! Backups as a use case: what a node provides of its state.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use futures::stream::BoxStream;
 use quorate_core::model::{Error, Revision, TimestampMs};
 
-use crate::{BackupTable, Lineage, NodeId};
+use crate::{BackupTable, FullBackup, Lineage, NodeId};
 
 /// The request for a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,12 +57,12 @@ pub struct BackupStream {
     pub chunks: BoxStream<'static, Result<Vec<u8>, Error>>,
 }
 
-/// How far the continuous backup to a place is.
+/// How far the continuous backup to a location is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContinuousBackup {
-    /// The address of the place.
+    /// The name of the location.
     pub place: String,
-    /// The last entry that can be restored from it; `None` until its first base is complete.
+    /// The last entry that can be restored from it; `None` while it has no usable full backup.
     pub through: Option<Revision>,
     /// For how long it may lack writes.
     pub lag: Duration,
@@ -70,21 +70,29 @@ pub struct ContinuousBackup {
     pub reported_at: Revision,
     /// Whether its process has ended in order.
     pub is_stopped: bool,
+    /// The age of its last full backup, and the time between two by the schedule, if the cluster knows them.
+    pub full: Option<(Duration, Duration)>,
 }
 
 impl ContinuousBackup {
     /// Those of `table`, at the time `now`.
     #[must_use]
-    pub fn all(table: BackupTable, now: TimestampMs) -> Vec<Self> {
-        let each = table.into_iter().map(|(place, record)| Self {
-            place,
-            through: record.progress.map(|progress| progress.through),
-            // A report from the future, by a clock that was wrong, must not look current.
-            lag: Duration::from_millis(
-                now.0.abs_diff(record.progress.map_or(record.since, |progress| progress.until).0),
-            ),
-            reported_at: record.reported_at,
-            is_stopped: record.process.is_none(),
+    pub fn all(table: BackupTable, fulls: &BTreeMap<String, FullBackup>, now: TimestampMs) -> Vec<Self> {
+        let each = table.into_iter().map(|(place, record)| {
+            // Index 0 is the report that nothing can be restored any more.
+            let progress = record.progress.filter(|progress| progress.through > Revision::ZERO);
+            let full = fulls.get(&place).filter(|_| progress.is_some());
+            Self {
+                full: full.map(|it| {
+                    (Duration::from_millis(now.0.abs_diff(it.taken.0)), Duration::from_millis(it.interval_ms))
+                }),
+                place,
+                through: progress.map(|progress| progress.through),
+                // A report from the future, by a clock that was wrong, must not look current.
+                lag: Duration::from_millis(now.0.abs_diff(progress.map_or(record.since, |progress| progress.until).0)),
+                reported_at: record.reported_at,
+                is_stopped: record.process.is_none(),
+            }
         });
         each.collect()
     }

@@ -1,5 +1,6 @@
 //! `quorate backup run`: the log follows the base, and any moment comes back, of the cluster or of one store.
 
+mod bad_days;
 mod bucket;
 mod one_store;
 
@@ -119,7 +120,7 @@ impl Shipper {
     }
 
     async fn writes_bases(&self, count: usize) {
-        let written = || self.said().matches("wrote the base").count();
+        let written = || self.said().matches("wrote the full backup").count();
         eventually("more bases", LIMIT, async || (written() >= count).then_some(()).ok_or_else(|| self.said())).await;
     }
 
@@ -173,7 +174,7 @@ async fn every_state_comes_back_although_the_backup_and_the_leader_were_killed()
     let mut cluster = Cluster::form_with(3, settings).await;
     let place = Place::folder();
     let first = place.ship(&cluster, &[]);
-    first.says("wrote the base").await;
+    first.says("wrote the full backup").await;
     let second = place.ship(&cluster, &[]);
     second.says("this one waits").await;
 
@@ -223,7 +224,7 @@ async fn every_state_comes_back_although_the_backup_and_the_leader_were_killed()
 
     // The restored cluster goes on in the same place, and an empty one must not.
     let again = place.ship(&cluster, &[]);
-    again.says("wrote the base").await;
+    again.says("wrote the full backup").await;
     let last = write(&cluster, 0, "document:new#viewer@user:max").await;
     again.stop().await;
     let empty = Cluster::form_beside(&cluster, 1).await;
@@ -249,10 +250,18 @@ async fn a_log_that_has_moved_on_or_back_gets_a_new_base() {
             .await;
     let place = Place::folder();
     let shipper = place.ship(&cluster, &[]);
-    shipper.says("wrote the base").await;
+    shipper.says("wrote the full backup").await;
     shipped(&cluster, 0, &write(&cluster, 0, TOM).await).await;
     let lag = metric(&cluster.nodes[0], &format!("quorate_backup_lag_seconds{{place=\"{}\"}}", place.address)).await;
     assert!(lag < 120.0, "{lag}");
+    eventually("the age of the full backup", LIMIT, async || {
+        cluster.status(0).await.backups[0].full_backup_age_ms.ok_or(())
+    })
+    .await;
+    for (name, range) in [("age", 0.0..600.0), ("interval", 86_400.0..86_401.0)] {
+        let name = format!("quorate_backup_full_{name}_seconds{{place=\"{}\"}}", place.address);
+        assert!(range.contains(&metric(&cluster.nodes[0], &name).await), "{name}");
+    }
 
     // A node keeps the log for a backup that is held up.
     Fault::Pause.inflict(shipper.child.id());
@@ -273,7 +282,7 @@ async fn a_log_that_has_moved_on_or_back_gets_a_new_base() {
     cluster.client(0).snapshot().await.unwrap();
     let shipper = place.ship(&cluster, &[]);
     shipper.says("no longer has the next one").await;
-    shipper.says("wrote the base").await;
+    shipper.says("wrote the full backup").await;
     shipper.stop().await;
     let listed = place.backup("list", &[]).await;
     assert!(place.bases().await[1]["log"]["gap_before"].is_object() && listed.out.contains("\ngap "), "{listed:?}");
@@ -288,7 +297,7 @@ async fn a_log_that_has_moved_on_or_back_gets_a_new_base() {
     cluster.client(0).write([delete(TOM)]).await.unwrap();
     let shipper = place.ship(&cluster, &[]);
     shipper.says("has another history").await;
-    shipper.says("wrote the base").await;
+    shipper.says("wrote the full backup").await;
     shipper.stop().await;
     assert_eq!(place.restore(&mut cluster, &[]).await.0, set(&["document:other#viewer@user:tom"]));
 }
@@ -298,7 +307,7 @@ async fn old_bases_go_and_the_rest_has_no_gap() {
     let mut cluster = Cluster::form(1).await;
     let place = Place::folder();
     let shipper = place.ship(&cluster, &["--keep", "4s", "--base-every", "2s"]);
-    shipper.says("wrote the base").await;
+    shipper.says("wrote the full backup").await;
     write(&cluster, 0, TOM).await;
     shipper.says("removed ").await;
     shipper.stop().await;
@@ -322,7 +331,7 @@ async fn no_base_is_removed_in_favour_of_a_damaged_one() {
         fs::write(place.file(base), bytes).unwrap();
     }
     let shipper = place.ship(&cluster, &["--keep", "1s"]);
-    shipper.says("an older base stays").await;
+    shipper.says("an older full backup stays").await;
     shipped(&cluster, 0, &write(&cluster, 0, TOM).await).await;
     shipper.stop().await;
     assert_eq!(place.bases().await[0]["name"], bases[0]["name"]);
@@ -333,15 +342,15 @@ async fn a_base_that_has_lost_a_file_is_followed_by_a_new_one() {
     let mut cluster = Cluster::form(1).await;
     let place = Place::folder();
     let shipper = place.ship(&cluster, &[]);
-    shipper.says("wrote the base").await;
+    shipper.says("wrote the full backup").await;
     shipper.stop().await;
     let lost = place.file(&place.bases().await[0]);
     fs::remove_file(&lost).unwrap();
     assert!(place.backup("list", &[]).await.err.contains("cannot be restored"));
     write(&cluster, 0, TOM).await;
     let shipper = place.ship(&cluster, &[]);
-    shipper.says("is lost or cut").await;
-    shipper.says("wrote the base").await;
+    shipper.says("is missing or truncated").await;
+    shipper.says("wrote the full backup").await;
     shipper.stop().await;
 
     fs::write(lost.parent().unwrap().with_file_name("manifest"), "damaged").unwrap();
@@ -358,7 +367,7 @@ async fn a_log_that_lacks_something_is_not_taken_for_whole() {
     let mut cluster = Cluster::form(1).await;
     let place = Place::folder();
     let shipper = place.ship(&cluster, &[]);
-    shipper.says("wrote the base").await;
+    shipper.says("wrote the full backup").await;
     for tuple in [TOM, ANN] {
         shipped(&cluster, 0, &write(&cluster, 0, tuple).await).await;
     }

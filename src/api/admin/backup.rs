@@ -10,7 +10,7 @@ use quorate_core::model::{Error, ErrorCode, Revision, TimestampMs, limits};
 use quorate_runtime::request_attributes::note_what;
 use quorate_service::{
     BackupFile, BackupManifest, BackupProgress, BackupRequest, BackupStream, ChangeBackups, ClusterAdmin,
-    ContinuousBackup, HistoryPosition, Lineage, LogPiece, LogRead,
+    ContinuousBackup, FullBackup, HistoryPosition, Lineage, LogPiece, LogRead,
 };
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::backup_part::Part;
@@ -84,7 +84,10 @@ impl BackupService for Backup {
             lineage: lineage_text(overview.lineage),
             ancestors: overview.ancestors.into_iter().map(lineage_text).collect(),
             now_ms: overview.now.0,
-            backups: ContinuousBackup::all(overview.places, overview.now).into_iter().map(from_backup).collect(),
+            backups: ContinuousBackup::all(overview.places, &overview.full_backups, overview.now)
+                .into_iter()
+                .map(from_backup)
+                .collect(),
         }))
     }
 
@@ -92,7 +95,8 @@ impl BackupService for Backup {
         &self,
         request: Request<wire::ReportBackupRequest>,
     ) -> Result<Response<wire::ReportBackupResponse>, Status> {
-        let wire::ReportBackupRequest { place, process, replaces, progress, is_last, lineage } = request.into_inner();
+        let wire::ReportBackupRequest { place, process, replaces, progress, is_last, lineage, full_backup } =
+            request.into_inner();
         let progress =
             progress.map(|it| BackupProgress { through: Revision::new(it.index), until: TimestampMs(it.until_ms) });
         let report = async {
@@ -101,7 +105,12 @@ impl BackupService for Backup {
                 return Ok(false);
             }
             let (place, replaces) = (to_place(place)?, Revision::new(replaces));
-            export.change(ChangeBackups::Report { place, process, replaces, progress, is_last }, deadline()).await
+            let report = ChangeBackups::Report { place: place.clone(), process, replaces, progress, is_last };
+            let is_active = export.change(report, deadline()).await?;
+            if let Some(wire::FullBackup { taken_ms, interval_ms }) = full_backup.filter(|_| is_active) {
+                export.record_full(place, FullBackup { taken: TimestampMs(taken_ms), interval_ms }, deadline()).await?;
+            }
+            Ok::<_, Error>(is_active)
         };
         Ok(Response::new(wire::ReportBackupResponse { active: report.await.map_err(to_status)? }))
     }

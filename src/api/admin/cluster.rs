@@ -47,9 +47,9 @@ impl Cluster {
         Self { admin, readiness }
     }
 
-    /// The problems of the cluster, as a node sees them.
-    pub(crate) async fn problems(admin: &dyn ClusterAdmin) -> Result<Vec<wire::Problem>, Error> {
-        Ok(overview(admin).await?.problems)
+    /// The members and the problems of the cluster, as a node sees them.
+    pub(crate) async fn poll_members(admin: &dyn ClusterAdmin) -> Result<wire::OverviewResponse, Error> {
+        overview(admin).await
     }
 
     /// Changes a member, and returns whether anything had to be done.
@@ -377,6 +377,7 @@ pub(super) fn from_backup(backup: quorate_service::ContinuousBackup) -> wire::Co
         lag_ms: millis(backup.lag),
         reported_index: backup.reported_at.index(),
         stopped: backup.is_stopped,
+        full_backup_age_ms: backup.full.map(|(age, _)| millis(age)),
     }
 }
 
@@ -470,6 +471,7 @@ mod tests {
                 lag: Duration::from_millis(35),
                 reported_at: Revision::new(36),
                 is_stopped: true,
+                full: Some((Duration::from_millis(37), Duration::ZERO)),
             }],
             confirmed: Some(Duration::from_millis(19)),
             warnings: vec![WarningKind::ClockWrong.says("look")],
@@ -506,7 +508,14 @@ mod tests {
         let place = "s3://bucket".to_owned();
         assert_eq!(
             found.backups,
-            [wire::ContinuousBackup { place, index: 34, lag_ms: 35, reported_index: 36, stopped: true }]
+            [wire::ContinuousBackup {
+                place,
+                index: 34,
+                lag_ms: 35,
+                reported_index: 36,
+                stopped: true,
+                full_backup_age_ms: Some(37)
+            }]
         );
         assert_eq!(found.warning_codes, ["CLOCK_WRONG"]);
         assert_eq!(found.state(), wire::status_response::State::Leader);

@@ -5,7 +5,6 @@
 
 mod audit;
 mod backup;
-mod backup_folder;
 pub mod cluster;
 mod health;
 mod key;
@@ -14,8 +13,7 @@ mod restore;
 mod store;
 
 pub use audit::AuditArgs;
-pub use backup::BackupArgs;
-pub use backup_folder::open_backup;
+pub use backup::{BackupArgs, open_backup};
 pub use cluster::ClusterArgs;
 pub use health::HealthArgs;
 pub use key::KeyArgs;

@@ -6,6 +6,7 @@
 //!
 //! Invariant: a reader gets entries only if it proves, by the hash at its index, that it has followed this very history.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Instant;
@@ -23,8 +24,8 @@ use crate::openraft_types::{record_of, to_apply};
 use crate::read_index::ReadIndex;
 use crate::state_machine::AppliedTables;
 use crate::{
-    BackupTable, ChangeBackups, CommandBody, FeatureLevel, Fence, Founding, Lineage, Propose as _, Proposer, Refusal,
-    blocking, read_backups,
+    BackupTable, ChangeBackups, CommandBody, FeatureLevel, Fence, Founding, FullBackup, Lineage, Propose as _,
+    Proposer, Refusal, blocking, read_backups, read_full_backups,
 };
 
 /// The bytes of entries in one answer, unless the first alone has more.
@@ -54,7 +55,8 @@ pub struct LogPiece {
     pub records: Vec<u8>,
     /// The position after them.
     pub end: HistoryPosition,
-    /// All writes that were acknowledged before this time are at or before `end`.
+    /// All writes that were acknowledged before this time are at or before `end`. It is the log's time there, and not this node's
+    /// clock, which may be wrong. The reports of a backup advance it every few seconds.
     pub until: TimestampMs,
     /// Whether more is committed already.
     pub has_more: bool,
@@ -84,6 +86,8 @@ pub struct BackupOverview {
     pub now: TimestampMs,
     /// The continuous backups.
     pub places: BackupTable,
+    /// Their last full backups.
+    pub full_backups: BTreeMap<String, FullBackup>,
 }
 
 /// The part of a replica that serves continuous backups.
@@ -131,7 +135,17 @@ impl LogExport {
     pub async fn overview(&self, deadline: Instant) -> Result<BackupOverview, Error> {
         let now = self.confirm(deadline).await?;
         let ancestors = Founding::read_all(&*self.store)?.iter().map(|founding| founding.from).collect();
-        Ok(BackupOverview { lineage: self.lineage, ancestors, now, places: read_backups(&*self.store)? })
+        let (places, full_backups) = (read_backups(&*self.store)?, read_full_backups(&*self.store)?);
+        Ok(BackupOverview { lineage: self.lineage, ancestors, now, places, full_backups })
+    }
+
+    /// Records the last full backup of a location, unless the cluster knows it already, or is below the feature level.
+    pub async fn record_full(&self, place: String, full: FullBackup, deadline: Instant) -> Result<(), Error> {
+        let is_known = read_full_backups(&*self.store)?.get(&place) == Some(&full);
+        if !is_known && self.tables.settings().level >= FeatureLevel::FULL_BACKUP_AGE {
+            self.change(ChangeBackups::RecordFull { place, full }, deadline).await?;
+        }
+        Ok(())
     }
 
     /// Proposes `change`, and returns `false` if it is a report about a place that another process serves.
@@ -144,7 +158,7 @@ impl LogExport {
             Some(_) => {
                 let limit = limits::BACKUP_PLACES;
                 let message =
-                    format!("the cluster is backed up to {limit} places already; see `quorate backup forget`");
+                    format!("the cluster is backed up to {limit} locations already; see `quorate backup forget`");
                 Err(Error::new(ErrorCode::WrongState, message).with_effect(Effect::None))
             }
         }
@@ -159,7 +173,7 @@ impl LogExport {
         after: Option<HistoryPosition>,
         deadline: Instant,
     ) -> Result<LogRead, Error> {
-        let now = self.confirm(deadline).await?;
+        self.confirm(deadline).await?;
         let applied = *self.tables.applied.borrow();
         let after = after.unwrap_or_else(|| HistoryPosition::new(applied.revision, &applied.chain));
         if lineage != self.lineage || after.index > applied.revision {
@@ -167,18 +181,19 @@ impl LogExport {
         }
         self.kept_log.keep_for(reader, after.index.index());
         let export = self.clone();
-        let read = blocking::run_blocking(move || export.piece(after, applied.revision, now)).await;
+        let read = blocking::run_blocking(move || export.piece(after, applied.revision, applied.cluster_time)).await;
         read.map_err(|error| Error::new(ErrorCode::Unavailable, format!("the log cannot be read: {error}")))
     }
 
-    fn piece(&self, after: HistoryPosition, applied: Revision, now: TimestampMs) -> io::Result<LogRead> {
+    fn piece(&self, after: HistoryPosition, applied: Revision, log_time: TimestampMs) -> io::Result<LogRead> {
         match self.hash_at(after.index)? {
             None => return Ok(LogRead::Purged),
             Some(hash) if hash != after.hash => return Ok(LogRead::Diverged),
             Some(_) => {}
         }
         let first = after.index.index() + 1;
-        let mut piece = LogPiece { records: Vec::new(), end: after, until: now, has_more: false, has_changes: false };
+        let mut piece =
+            LogPiece { records: Vec::new(), end: after, until: log_time, has_more: false, has_changes: false };
         if after.index == applied {
             return Ok(LogRead::Piece(piece));
         }
@@ -204,7 +219,7 @@ impl LogExport {
             last_time = command.map_or(last_time, |command| command.proposed_at);
         }
         if piece.end.index < applied {
-            (piece.has_more, piece.until) = (true, last_time.min(now));
+            (piece.has_more, piece.until) = (true, last_time.min(log_time));
         }
         Ok(LogRead::Piece(piece))
     }

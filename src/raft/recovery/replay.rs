@@ -1,4 +1,4 @@
-//! Applies the log of a continuous backup to the state of its base.
+//! Applies the log of a continuous backup to the state of a full backup.
 //!
 //! Invariant: after each batch, the hash chain is compared with the one that the cluster had there.
 
@@ -87,21 +87,37 @@ impl Replay {
         HistoryPosition::new(self.applier.state().revision(), &self.applier.state().chain)
     }
 
+    /// The log's time in the state.
+    #[must_use]
+    pub fn log_time(&self) -> TimestampMs {
+        self.applier.state().cluster_time
+    }
+
     /// The time of the last change in the state.
     pub fn last_write(&self) -> Result<TimestampMs, RestoreError> {
         let newest = TrailHead::read(&*self.state)?.map(|head| head.newest_time).filter(|time| time.0 > 0);
         Ok(newest.unwrap_or(self.applier.state().cluster_time))
     }
 
-    /// Applies the entries in `records` up to `point`, and returns whether that was all of them.
+    /// Applies the entries in `records` up to `point`, and returns whether that was all of them. Those that the state has already
+    /// are skipped, since the logs of two full backups overlap; the last of them must have the state's hash.
     pub fn apply(&mut self, mut records: &[u8], point: RestorePoint) -> Result<bool, RestoreError> {
         let (mut batch, mut size, mut expected) = (Vec::new(), 0, 0);
-        let mut is_whole = true;
+        let (mut is_whole, start) = (true, self.position());
         while is_whole && !records.is_empty() {
             let (hash, record) =
                 split_record(&mut records).ok_or_else(|| damaged("it ends within an entry".to_owned()))?;
             let entry: Entry =
                 codec::decode(record).map_err(|error| damaged(format!("{error}; a later version may read it")))?;
+            if entry.position.index == start.index.index() && hash != start.hash {
+                return Err(damaged(format!(
+                    "at entry {}, it has another history than the log before it",
+                    start.index
+                )));
+            }
+            if entry.position.index <= start.index.index() {
+                continue;
+            }
             let time = entry.command().map(|command| command.proposed_at).unwrap_or_default();
             if point.is_before(Revision::new(entry.position.index), time) {
                 is_whole = false;

@@ -27,6 +27,8 @@ pub struct DataMetrics {
     relationships: Family<StoreLabels, Gauge>,
     limits: Family<StoreLabels, Gauge>,
     backup_lag: Family<PlaceLabels, Gauge>,
+    full_backup_age: Family<PlaceLabels, Gauge>,
+    full_backup_interval: Family<PlaceLabels, Gauge>,
 }
 
 fn gauge(value: u64) -> i64 {
@@ -49,13 +51,18 @@ impl DataMetrics {
         }
     }
 
-    /// Shows these places, each with the time that its backup lacks.
-    pub fn set_backups<'a>(&self, places: impl Iterator<Item = (&'a str, Duration)>) {
-        self.backup_lag.clear();
-        for (place, lag) in places {
+    /// Shows these backup locations, each with its lag, and with the age and the interval of its full backups.
+    pub fn set_backups<'a>(&self, places: impl Iterator<Item = (&'a str, Duration, Option<(Duration, Duration)>)>) {
+        [&self.backup_lag, &self.full_backup_age, &self.full_backup_interval].into_iter().for_each(Family::clear);
+        for (place, lag, full) in places {
             // The library does not escape the values of labels.
             let place = place.replace(|c: char| c.is_control() || c == '"' || c == '\\', "_");
-            self.backup_lag.get_or_create(&PlaceLabels { place }).set(gauge(lag.as_secs()));
+            let labels = PlaceLabels { place };
+            self.backup_lag.get_or_create(&labels).set(gauge(lag.as_secs()));
+            if let Some((age, interval)) = full {
+                self.full_backup_age.get_or_create(&labels).set(gauge(age.as_secs()));
+                self.full_backup_interval.get_or_create(&labels).set(gauge(interval.as_secs()));
+            }
         }
     }
 
@@ -64,5 +71,8 @@ impl DataMetrics {
         registry.register("store_relationship_limit", "The limit of a store, if it has one", self.limits.clone());
         let lag = "The time for which a continuous backup may lack writes";
         registry.register_with_unit("backup_lag", lag, Unit::Seconds, self.backup_lag.clone());
+        let (age, interval) = ("The age of the last full backup", "The time between two full backups, by the schedule");
+        registry.register_with_unit("backup_full_age", age, Unit::Seconds, self.full_backup_age.clone());
+        registry.register_with_unit("backup_full_interval", interval, Unit::Seconds, self.full_backup_interval.clone());
     }
 }

@@ -201,6 +201,10 @@ pub struct Metrics {
     pub members_differing: Gauge,
     /// The problems of the cluster, as this node last saw them.
     pub problems: Family<ProblemLabels, Gauge>,
+    /// The voters in the membership that this node knows.
+    pub voters: Gauge,
+    /// Those of them that could not vote when this node last polled the members.
+    pub voters_down: Gauge,
     /// 1 for the current role of the node.
     pub role: Family<RoleLabels, Gauge>,
     /// 1 while the node is ready for requests.
@@ -291,6 +295,8 @@ impl Metrics {
             hash_comparisons: Counter::default(),
             members_differing: Gauge::default(),
             problems: Family::default(),
+            voters: Gauge::default(),
+            voters_down: Gauge::default(),
             role: Family::default(),
             ready: Gauge::default(),
             term: Gauge::default(),
@@ -358,6 +364,8 @@ impl Metrics {
         let differing = "Members whose hash differed from this node's when last compared";
         r.register("members_differing", differing, self.members_differing.clone());
         r.register("problems", "Problems of the cluster, as this node last saw them", self.problems.clone());
+        r.register("voters", "Voters in the membership that this node knows", self.voters.clone());
+        r.register("voters_down", "Voters that were down at the last poll of the members", self.voters_down.clone());
         r.register("role", "1 for the current role of the node", self.role.clone());
         r.register("ready", "1 while the node accepts requests, as /readyz reports", self.ready.clone());
         r.register("term", "The Raft term", self.term.clone());
@@ -687,7 +695,7 @@ mod tests {
         drop(METRICS.member_lag.get_or_create(&MemberLabels { member: 1 }));
         drop(METRICS.local_reads.holder_lag.get_or_create(&MemberLabels { member: 1 }));
         METRICS.data.set_stores(vec![(quorate_core::model::StoreUlid::DEFAULT, 1, Some(2))]);
-        METRICS.data.set_backups([("s3://bucket", std::time::Duration::ZERO)].into_iter());
+        METRICS.data.set_backups([("s3://bucket", std::time::Duration::ZERO, Some(Default::default()))].into_iter());
         drop(METRICS.member_lateness.get_or_create(&MemberLabels { member: 1 }));
         drop(METRICS.certificate_not_after.get_or_create(&CertificateLabels { listener: "peer", kind: "own" }));
         drop(METRICS.issuer_contact.get_or_create(&IssuerLabels { issuer: "idp".to_owned() }));

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use quorate_core::model::{Effect, Error, ErrorCode, PlaceName, Revision, StoreRecord, StoreUlid, limits};
 use quorate_raft::{
     FeatureLevel, Fence, LogExport, Replica, ReplicaStatus, Role, SourceSummary, StoreSize, SupportedLevels,
-    disk_warning_bytes, read_backups, spawn_for_call,
+    disk_warning_bytes, read_backups, read_full_backups, spawn_for_call,
 };
 use quorate_runtime::telemetry::{CertificateLabels, DiskSpace, METRICS, PartLabels, Warning, WarningKind};
 use quorate_service::{
@@ -379,8 +379,9 @@ pub(super) fn own_status(node: &Node) -> ClusterStatus {
     let mut status = match node.membership_state() {
         MembershipState::Member(member) => {
             let replica = &member.replica;
+            let (table, fulls) = (read_backups(&**replica.store()), read_full_backups(&**replica.store()));
             let backups =
-                ContinuousBackup::all(read_backups(&**replica.store()).unwrap_or_default(), replica.clock().now());
+                ContinuousBackup::all(table.unwrap_or_default(), &fulls.unwrap_or_default(), replica.clock().now());
             ClusterStatus { backups, ..cluster_status(replica.status(), member.state_age()) }
         }
         MembershipState::Waiting => ClusterStatus::waiting(work(), SupportedLevels::supported_here().highest),
@@ -415,7 +416,7 @@ fn backup_warning(ContinuousBackup { place, through, lag, .. }: &ContinuousBacku
             Some(_) => {
                 format!("the backup to {place} lacks the last {minutes} minutes: see the log of `quorate backup run`")
             }
-            None => format!("the backup to {place} has no complete base after {minutes} minutes"),
+            None => format!("the backup to {place} has no usable full backup, {minutes} minutes after it began"),
         })
     })
 }
@@ -550,12 +551,13 @@ mod tests {
     fn a_backup_is_warned_of_after_two_minutes() {
         let said = |through: Option<u64>, seconds| {
             let (place, through, lag) = ("gs://b".to_owned(), through.map(Revision::new), Duration::from_secs(seconds));
-            let backup = ContinuousBackup { place, through, lag, reported_at: Revision::ZERO, is_stopped: false };
+            let backup =
+                ContinuousBackup { place, through, lag, reported_at: Revision::ZERO, is_stopped: false, full: None };
             backup_warning(&backup).map(|warning| warning.text)
         };
         assert_eq!(said(Some(5), 119), None);
         assert!(said(Some(5), 180).unwrap().contains("gs://b lacks the last 3 minutes"));
-        assert!(said(None, 180).unwrap().contains("no complete base"));
+        assert!(said(None, 180).unwrap().contains("no usable full backup"));
     }
 
     #[test]

@@ -12,6 +12,15 @@ pub struct BackupProgress {
     pub until: TimestampMs,
 }
 
+/// The last full backup in a backup location.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FullBackup {
+    /// Its time.
+    pub taken: TimestampMs,
+    /// The time between two full backups, by the schedule.
+    pub interval_ms: u64,
+}
+
 /// A change to the table of continuous backups. Variants are appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeBackups {
@@ -32,5 +41,12 @@ pub enum ChangeBackups {
     Forget {
         /// Its address.
         place: String,
+    },
+    /// Records the last full backup of a location that is in the table.
+    RecordFull {
+        /// The name of the location.
+        place: String,
+        /// The full backup.
+        full: FullBackup,
     },
 }

@@ -4,19 +4,16 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use indicatif::DecimalBytes;
-use quorate::raft::BackupInfo;
-use quorate::store::FileEntry;
-use quorate_backup::{Address, Archive, PublicKeys};
+use quorate_backup::{Address, Archive, Digest, Manifest, PublicKeys, Repository, StateInfo, StoredFile};
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::{note, print_line, progress};
 use serde_json::json;
 
-use super::file_stream::{ATTEMPTS, BackupProgress, FileStream, TIMEOUT, note_old_version, stopped};
-use super::upload;
-use crate::backup_folder::manifest::Manifest;
-use crate::backup_folder::{Backup, Repository, failure};
+use super::file_stream::{ATTEMPTS, BackupProgress, Before, FileStream, TIMEOUT, note_old_version, stopped};
+use super::state::{check_blocks, zookie};
+use super::{failure, upload};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -25,14 +22,14 @@ Examples:
   quorate backup create --to /backup/quorate --json       for scripts: index, zookie, copied files
 
 The key needs the scope `admin`. A backup contains all stores, and any member can provide it. A bucket takes the usual \
-variables of its cloud, such as AWS_ACCESS_KEY_ID. In a bucket, and if it is encrypted, each backup is a whole copy.
+variables of its cloud, such as AWS_ACCESS_KEY_ID. In a bucket, and if it is encrypted, each backup is a complete copy.
 
-In a folder without encryption, files that an earlier \
+In a directory without encryption, files that an earlier \
 backup contains are not copied again. This saves most if both backups are of the same node, since \
 the files of each node differ. An interrupted backup is not listed; the next one reuses the files that it copied.
 
-Every file of the backup is verified in the folder, and fetched again if it is damaged there. A node that cannot confirm its \
-state with a majority, or that has a damaged file, refuses: name several with --endpoint, and the next one is asked.";
+Every file of the backup is verified in the directory, and fetched again if it is damaged there. A node that cannot confirm its \
+state with a quorum, or that has a damaged file, refuses: name several with --endpoint, and the next one is asked.";
 
 /// The number of hashes that fit into one request.
 const MAX_HASHES: usize = 400_000;
@@ -43,25 +40,25 @@ const REUSE_HINT: &str = "repeat the command to create it; the files that were f
 pub(super) struct CreateArgs {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// Folder for backups, created if it is missing; or s3://BUCKET/PATH, gs://BUCKET/PATH, az://CONTAINER/PATH
-    #[arg(long, value_name = "PLACE")]
+    /// Backup location: a directory, created if it is missing; or s3://BUCKET/PATH, gs://BUCKET/PATH, az://CONTAINER/PATH
+    #[arg(long, value_name = "LOCATION")]
     to: PathBuf,
     /// Public key of age to encrypt for; repeat the flag, or separate several with commas
     #[arg(long, env = "QUORATE_ENCRYPT_TO", hide_env_values = true, value_name = "KEY", value_delimiter = ',')]
     encrypt_to: Vec<String>,
-    /// Accept a state that the node cannot confirm, as when no majority is left; such a backup is never restored by default
+    /// Accept a state that the node cannot confirm, as when the quorum is lost; such a backup is never restored by default
     #[arg(long)]
     stale: bool,
 }
 
 pub(super) async fn run(args: CreateArgs) -> Result<Exit, Failure> {
-    let address = Address::parse(&args.to).map_err(|error| failure(error).exiting(Exit::Usage))?;
+    let address = Address::parse(&args.to).map_err(failure)?;
     let keys = PublicKeys::parse(&args.encrypt_to).map_err(|error| failure(error).exiting(Exit::Usage))?;
     args.connection.note_all_stores("a backup");
     let mut fetched = BackupProgress::default();
     let backup = match &address {
         Address::Folder(path) if keys.is_empty() && !Archive::is_at(&address) => {
-            let repository = Repository::open_or_create(path)?;
+            let repository = Repository::open_or_create(path).map_err(failure)?;
             let mut interrupt = Interrupt::listen()?;
             let created = interrupt.unless_interrupted(create_backup(&args, &repository, &mut fetched)).await;
             created.unwrap_or_else(|| Err(stopped(&fetched, interrupt.exit()).hint(REUSE_HINT)))?
@@ -79,13 +76,16 @@ async fn create_backup(
     args: &CreateArgs,
     repository: &Repository,
     fetched: &mut BackupProgress,
-) -> Result<Backup, Failure> {
-    let mut known = repository.objects(MAX_HASHES)?;
+) -> Result<Manifest, Failure> {
+    let mut known = repository.objects(MAX_HASHES).map_err(failure)?;
     let mut verified = BTreeSet::new();
     let cluster = args.connection.open(TIMEOUT)?;
+    let before = Before::ask(&args.connection, repository.listing().map_err(failure)?).await?;
     for attempt in 1..=ATTEMPTS {
-        let (manifest, confirmed, mut stream) = FileStream::open(&cluster, &known, args.stale).await?;
-        let wanted: Vec<&FileEntry> = manifest.files.iter().filter(|file| !known.contains(&file.blake3)).collect();
+        let (mut manifest, confirmed, mut stream) = FileStream::open(&cluster, &known, args.stale).await?;
+        before.complete(&mut manifest, confirmed);
+        let wanted: Vec<&StoredFile> =
+            manifest.files.iter().filter(|file| !known.contains(&file.clear.blake3)).collect();
         match fetch(repository, &mut stream, &wanted, fetched).await {
             // The node stops, or has just found a damaged file: it refuses now, and the next one is asked.
             Err(failure) if failure.reason() == Some("UNAVAILABLE") && attempt < ATTEMPTS => {
@@ -102,33 +102,35 @@ async fn create_backup(
         known.retain(|hash| !damaged.contains(hash));
     }
     Err(Failure::new(format!("files in {} keep getting damaged; no backup was created", args.to.display()))
-        .hint("test that disk, and name another folder with --to"))
+        .hint("test that disk, and name another directory with --to"))
 }
 
 /// Reads the objects of a backup that are not `verified` yet, and returns those that must be fetched again.
 async fn damaged_objects(
     repository: &Repository,
     manifest: &Manifest,
-    verified: &mut BTreeSet<[u8; 32]>,
-) -> Result<BTreeSet<[u8; 32]>, Failure> {
+    verified: &mut BTreeSet<Digest>,
+) -> Result<BTreeSet<Digest>, Failure> {
     let mut damaged = BTreeSet::new();
     let bar = progress(Some(manifest.bytes()));
     bar.set_message("verifying");
     for file in &manifest.files {
-        bar.inc(file.bytes);
-        if verified.contains(&file.blake3) {
+        bar.inc(file.clear.bytes);
+        if verified.contains(&file.clear.blake3) {
             continue;
         }
-        if repository.object_bytes(&file.blake3) != Some(file.bytes) || repository.check(file).is_err() {
+        if repository.check(file).is_err() {
             note(format_args!("{} is damaged in the folder, and is fetched again; test that disk", file.name));
-            damaged.insert(file.blake3);
+            damaged.insert(file.clear.blake3);
             continue;
         }
         // It is what the node has, so fetching it again would not help.
-        repository.check_blocks(file, &repository.temporary()).map_err(|failure| {
-            failure.at(format_args!("no backup was created of node {}", manifest.node_id)).hint("ask another node")
+        check_blocks(&repository.object(&file.clear.blake3), file, &repository.temporary()).map_err(|failure| {
+            failure
+                .at(format_args!("no backup was created of node {}", manifest.state.node_id))
+                .hint("ask another node")
         })?;
-        verified.insert(file.blake3);
+        verified.insert(file.clear.blake3);
         // For a request to stop.
         tokio::task::yield_now().await;
     }
@@ -137,71 +139,70 @@ async fn damaged_objects(
 }
 
 /// Adds a backup whose objects are whole. `confirmed` is what its node says of the state.
-fn add(repository: &Repository, manifest: Manifest, confirmed: Option<bool>) -> Result<Backup, Failure> {
-    let node_id = manifest.node_id;
+fn add(repository: &Repository, mut manifest: Manifest, confirmed: Option<bool>) -> Result<Manifest, Failure> {
+    let node_id = manifest.state.node_id;
     if confirmed == Some(false) {
-        let is_stale = repository.add_stale(&manifest)?;
+        let is_stale = repository.add_stale(&manifest).map_err(failure)?;
         let fate = if is_stale { "is stale, and restored only with --at" } else { "repeats an earlier one" };
         note(format_args!("node {node_id} could not confirm its state: this backup {fate}"));
-        return Ok(Backup::in_repository(manifest, is_stale));
+    } else {
+        repository.add(&manifest).map_err(failure)?;
+        match confirmed {
+            Some(_) => repository.remove_stale_mark(&manifest.name).map_err(failure)?,
+            None => note_old_version(node_id),
+        }
     }
-    repository.add(&manifest)?;
-    match confirmed {
-        Some(_) => repository.remove_stale_mark(&manifest.name())?,
-        None => note_old_version(node_id),
-    }
-    let is_stale = repository.is_stale(&manifest.name());
-    Ok(Backup::in_repository(manifest, is_stale))
+    manifest.state.stale = repository.is_stale(&manifest.name);
+    Ok(manifest)
 }
 
 /// Receives the content of these files, which the node sends one after another.
 async fn fetch(
     repository: &Repository,
     stream: &mut FileStream,
-    wanted: &[&FileEntry],
+    wanted: &[&StoredFile],
     fetched: &mut BackupProgress,
 ) -> Result<(), Failure> {
     fetched.wanted += wanted.len();
-    let bar = progress(Some(wanted.iter().map(|file| file.bytes).sum()));
+    let bar = progress(Some(wanted.iter().map(|file| file.clear.bytes).sum()));
     for file in wanted {
-        let mut object = repository.receive((*file).clone())?;
+        let mut object = repository.receive((*file).clone()).map_err(failure)?;
         while object.left() > 0 {
             let piece = stream.piece(object.left()).await?;
-            object.write(piece)?;
+            object.write(piece).map_err(failure)?;
             bar.inc(piece.len() as u64);
         }
-        repository.keep(object, &file.blake3)?;
+        repository.keep(object, &file.clear.blake3).map_err(failure)?;
         fetched.files += 1;
-        fetched.bytes += file.bytes;
+        fetched.bytes += file.clear.bytes;
     }
     bar.finish_and_clear();
     stream.end().await
 }
 
-fn report(connection: &ConnectionArgs, backup: &Backup, fetched: &BackupProgress) -> Result<(), Failure> {
-    let Backup { name, manifest, is_stale, .. } = backup;
-    let BackupInfo { lineage, revision, .. } = manifest.backed_up;
+fn report(connection: &ConnectionArgs, manifest: &Manifest, fetched: &BackupProgress) -> Result<(), Failure> {
+    let StateInfo { lineage, index, oldest_index, stale, .. } = manifest.state;
     if connection.json {
         return print_line(json!({
-            "name": name,
-            "lineage": format!("{lineage:016x}"),
-            "index": revision.index(),
-            "oldest_index": manifest.oldest.index(),
-            "zookie": manifest.zookie(),
-            "node_id": manifest.node_id,
+            "name": manifest.name,
+            "lineage": lineage.to_string(),
+            "index": index,
+            "oldest_index": oldest_index,
+            "zookie": zookie(lineage, index),
+            "node_id": manifest.state.node_id,
             "files": manifest.files.len(),
             "bytes": manifest.bytes(),
             "fetched_files": fetched.files,
             "fetched_bytes": fetched.bytes,
-            "stale": is_stale,
-            "encrypted": backup.is_encrypted(),
+            "stale": stale,
+            "encrypted": manifest.is_encrypted(),
         }));
     }
     print_line(format_args!(
-        "backed up cluster {lineage:016x} at index {revision}, from node {}: {}{}",
-        manifest.node_id,
+        "backed up cluster {lineage} at index {index}, from node {}: {}{}",
+        manifest.state.node_id,
         amounts(manifest.files.len(), manifest.bytes(), fetched.files, fetched.bytes),
-        if backup.is_encrypted() { ", encrypted" } else { "" },
+        if manifest.is_encrypted() { ", encrypted" } else { "" },
     ))
 }
 

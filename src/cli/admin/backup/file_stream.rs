@@ -4,23 +4,23 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use indicatif::DecimalBytes;
-use quorate::raft::{BackupInfo, Lineage};
-use quorate::store::FileEntry;
+use quorate_backup::{Cluster as _, Digest, Listing, Manifest, Overview, Predecessors, StateInfo, StoredFile};
 use quorate_cli_common::call_error::CallError;
-use quorate_cli_common::connection::Connection;
+use quorate_cli_common::connection::{Connection, ConnectionArgs};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::note;
-use quorate_core::model::Revision;
 use quorate_wire::quorate::v1::backup_part::Part;
 use quorate_wire::quorate::v1::{BackupManifest, BackupPart, CreateBackupRequest};
 use tonic::Streaming;
 
-use crate::backup_folder::manifest::{self, Manifest};
+use super::cluster::Nodes;
 
 /// Long, since the node reads the data written since its last snapshot before it answers.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3600);
 /// How often the node is asked at most, if files of the backup turn out to be damaged, there or in the folder.
 pub(super) const ATTEMPTS: usize = 3;
+/// Enough for an election. After it, the backup is taken without the ancestry of the cluster.
+const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node that sends nothing for this long is gone.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -35,6 +35,33 @@ pub(super) struct BackupProgress {
 
 pub(super) fn note_old_version(node_id: u64) {
     note(format_args!("node {node_id} runs a version that does not confirm its state: the backup may be behind"));
+}
+
+/// What is known just before a single backup is taken.
+pub(super) struct Before {
+    pub(super) listing: Listing,
+    /// `None` without a quorum, and below the feature level of continuous backups.
+    pub(super) overview: Option<Overview>,
+}
+
+impl Before {
+    /// Whatever keeps the cluster from answering is reported by the request for the backup, if it matters there.
+    pub(super) async fn ask(connection: &ConnectionArgs, listing: Listing) -> Result<Self, Failure> {
+        let nodes = Nodes::open(connection)?;
+        let overview = tokio::time::timeout(OVERVIEW_TIMEOUT, nodes.overview()).await.ok().and_then(Result::ok);
+        Ok(Self { listing, overview })
+    }
+
+    /// Completes the manifest that a node has sent. Its time is the cluster's, since this machine's clock may be wrong.
+    pub(super) fn complete(&self, manifest: &mut Manifest, confirmed: Option<bool>) {
+        let overview = self.overview.as_ref().filter(|overview| overview.cluster == manifest.state.lineage);
+        if let Some(now_ms) = overview.and_then(|overview| i64::try_from(overview.now_ms).ok()) {
+            manifest.state.created_ms = now_ms;
+        }
+        let ancestors = overview.map(|overview| overview.ancestors.clone());
+        manifest.predecessors =
+            (confirmed == Some(true)).then(|| Predecessors::new(&self.listing, &manifest.state, ancestors));
+    }
 }
 
 /// The failure after a request to stop, with what is done.
@@ -59,10 +86,10 @@ impl FileStream {
     /// Asks for a backup without the files that are `known`. Also returns whether the node has confirmed its state, if it says.
     pub(super) async fn open(
         cluster: &Connection,
-        known: &BTreeSet<[u8; 32]>,
+        known: &BTreeSet<Digest>,
         allow_stale: bool,
     ) -> Result<(Manifest, Option<bool>, Self), Failure> {
-        let request = CreateBackupRequest { have: known.iter().map(|hash| hash.to_vec()).collect(), allow_stale };
+        let request = CreateBackupRequest { have: known.iter().map(|hash| hash.0.to_vec()).collect(), allow_stale };
         let mut stream = cluster.read(async |node| node.backups().create_backup(request.clone()).await).await?;
         let Some(Part::Manifest(said)) = next(&mut stream).await? else {
             return Err(Failure::new("the node did not begin with the list of files"));
@@ -110,18 +137,21 @@ fn manifest(said: BackupManifest) -> Result<Manifest, Failure> {
     let odd = |what: &str| Failure::new(format!("the node's list of files has {what}"));
     let file = |file: quorate_wire::quorate::v1::BackupFile| {
         let blake3 = file.blake3.try_into().map_err(|_| odd("a hash of the wrong length"))?;
-        let entry = FileEntry { name: file.name, bytes: file.bytes, blake3 };
-        if entry.has_plain_name() { Ok(entry) } else { Err(odd("an invalid file name")) }
+        let file = StoredFile::unencrypted(file.name, file.bytes, Digest(blake3));
+        if file.has_plain_name() { Ok(file) } else { Err(odd("an invalid file name")) }
     };
-    let lineage = u64::from_str_radix(&said.lineage, 16).map_err(|_| odd("an invalid lineage"))?;
-    let chain = manifest::hash(&said.state_hash).map_err(|_| odd("an invalid hash"))?;
-    let revision = Revision::new(said.index);
-    Ok(Manifest {
-        backed_up: BackupInfo { lineage: Lineage(lineage), revision, term: said.term, chain },
+    let state = StateInfo {
+        lineage: said.lineage.parse().map_err(|_| odd("an invalid lineage"))?,
+        index: said.index,
+        term: said.term,
+        state_hash: Digest::try_from(said.state_hash).map_err(|_| odd("an invalid hash"))?,
         node_id: said.node_id,
-        oldest: Revision::new(said.oldest_index),
+        oldest_index: said.oldest_index,
         version: said.version,
         created_ms: jiff::Timestamp::now().as_millisecond(),
-        files: said.files.into_iter().map(file).collect::<Result<_, Failure>>()?,
-    })
+        stale: said.confirmed == Some(false),
+        sequence: 0,
+    };
+    let files = said.files.into_iter().map(file).collect::<Result<_, Failure>>()?;
+    Ok(Manifest { name: state.name(), state, encrypted_to: Vec::new(), files, predecessors: None })
 }

@@ -2,11 +2,13 @@
 
 use std::path::PathBuf;
 
+use quorate_backup::{Manifest, Plan, Planner, Range, Target};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note, table};
 use serde_json::json;
 
-use crate::backup_folder::{Access, Backup, Place, Span, failure, time_text};
+use super::state::{taken, time_text, zookie};
+use super::{Source, failure};
 
 const LIST_EXAMPLES: &str = "\
 Examples:
@@ -14,15 +16,15 @@ Examples:
   quorate backup list s3://bucket/quorate
   quorate backup list /backup/quorate --json              one document per line
 
-OLDEST is the oldest index that exact reads can use after a restore. TAKEN is the time by the clock of the machine that \
-created the backup. A backup that is marked `stale` may lack writes from long before that time. For a continuous \
-backup, the last lines say which times `quorate restore --at` can bring back.";
+OLDEST is the oldest index that exact reads can use after a restore. TAKEN is the time of the backup. A backup that is \
+marked `stale` may lack writes from long before that time. For a continuous backup, the last lines say which times \
+`quorate restore --at` can recover.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = LIST_EXAMPLES)]
 pub(super) struct ListArgs {
-    /// Folder or bucket with backups
-    #[arg(value_name = "PLACE")]
+    /// Backup location: a directory or a bucket
+    #[arg(value_name = "LOCATION")]
     dir: PathBuf,
     /// Print JSON
     #[arg(long)]
@@ -30,99 +32,91 @@ pub(super) struct ListArgs {
 }
 
 pub(super) async fn list(args: &ListArgs) -> Result<Exit, Failure> {
-    let place = Place::open(&args.dir, Access::Shared).await?;
-    let catalog = place.catalog().await?;
-    for name in &catalog.unfinished {
-        note(format_args!(
-            "{name} is unfinished; unless it is still being written, remove it with `quorate backup remove`"
-        ));
+    let Source { listing, .. } = Source::open(&args.dir, None).await?;
+    let planner = Planner::new(&listing);
+    let ranges = planner.ranges();
+    let (mut output, mut rows) =
+        (Output::new(), table(&["CLUSTER", "INDEX", "OLDEST", "NODE", "TAKEN", "FILES", "BYTES", "NOTE"]));
+    for entry in &listing.entries {
+        let name = &entry.name;
+        if entry.is_unfinished() {
+            note(format_args!(
+                "{name} has no manifest: it is unfinished, or partly removed; if it is neither being written nor part of a \
+                 restorable time, remove it with `quorate backup remove`"
+            ));
+        }
+        let Some(plan) = Plan::with_own_log(entry) else { continue };
+        if let Some(damage) = &entry.damage {
+            note(format_args!("warning: {name} cannot be restored: {damage}"));
+        }
+        plan.refuse_hole(entry).unwrap_or_else(|hole| note(format_args!("warning: {hole}")));
+        let full @ Manifest { state, .. } = &plan.full;
+        if args.json {
+            output.json(&document(&plan, ranges.iter().find(|range| range.first == *name)))?;
+        }
+        let notes = [(state.stale, "stale"), (full.is_encrypted(), "encrypted"), (full.is_continuous(), "with log")];
+        rows.add_row([
+            state.lineage.to_string(),
+            state.index.to_string(),
+            state.oldest_index.to_string(),
+            state.node_id.to_string(),
+            taken(full),
+            full.files.len().to_string(),
+            full.bytes().to_string(),
+            Vec::from_iter(notes.into_iter().filter_map(|(applies, note)| applies.then_some(note))).join(", "),
+        ]);
     }
-    let mut spans = Vec::new();
-    for backup in catalog.whole().cloned() {
-        let span = Span::read(&place, backup).await?;
-        span.refuse_hole().unwrap_or_else(|hole| note(format_args!("warning: {}", hole.message())));
-        if let (Place::Archive(archive), Some(base)) = (&place, &span.backup.base)
-            && let Some(file) = archive.lost_file(base).await.map_err(failure)?
-        {
-            note(format_args!("warning: {} cannot be restored: {file} is lost or cut", base.name));
-        }
-        spans.push(span);
-    }
-    let mut output = Output::new();
-    if args.json {
-        for span @ Span { backup: backup @ Backup { name, manifest, is_stale, .. }, log } in &spans {
-            let log = json!({
-                "from": time_text(span.start_ms()),
-                "until": time_text(span.until_ms()),
-                "index": span.end_index(),
-                "zookie": span.end_zookie(),
-                "segments": log.segments.len(),
-                "bytes": log.segments.iter().map(|segment| segment.bytes).sum::<u64>(),
-                "gap_before": gap_before(span, &spans).map(|(after, before)| json!({ "after": after, "before": before })),
-            });
-            output.json(&json!({
-                "name": name,
-                "lineage": format!("{:016x}", manifest.backed_up.lineage),
-                "index": manifest.backed_up.revision.index(),
-                "oldest_index": manifest.oldest.index(),
-                "zookie": manifest.zookie(),
-                "node_id": manifest.node_id,
-                "taken": manifest.created(),
-                "version": manifest.version,
-                "files": manifest.files.len(),
-                "bytes": manifest.bytes(),
-                "stale": is_stale,
-                "encrypted": backup.is_encrypted(),
-                "log": (backup.sequence() > 0).then_some(log),
-            }))?;
-        }
-    } else {
-        let mut rows = table(&["CLUSTER", "INDEX", "OLDEST", "NODE", "TAKEN", "FILES", "BYTES", "NOTE"]);
-        for Span { backup: backup @ Backup { manifest, is_stale, .. }, .. } in &spans {
-            let notes = [
-                is_stale.then_some("stale"),
-                backup.is_encrypted().then_some("encrypted"),
-                (backup.sequence() > 0).then_some("with log"),
-            ];
-            rows.add_row([
-                format!("{:016x}", manifest.backed_up.lineage),
-                manifest.backed_up.revision.to_string(),
-                manifest.oldest.to_string(),
-                manifest.node_id.to_string(),
-                manifest.created(),
-                manifest.files.len().to_string(),
-                manifest.bytes().to_string(),
-                Vec::from_iter(notes.into_iter().flatten()).join(", "),
-            ]);
-        }
+    if !args.json {
         output.table(&rows)?;
-        print_times(&mut output, &spans)?;
+        for Range { from_ms, until_ms, index, gap_after_ms, .. } in ranges {
+            if let Some(after) = gap_after_ms {
+                output.line(format_args!("gap         {} to {}", time_text(after), time_text(from_ms)))?;
+            }
+            output.line(format_args!(
+                "restorable  {} to {}, index {index}",
+                time_text(from_ms),
+                time_text(until_ms)
+            ))?;
+        }
     }
     output.flush()?;
-    let mut damaged = catalog.damaged();
-    let first = damaged.next();
-    damaged.for_each(|failure| note(format_args!("warning: {}", failure.message())));
-    first.map_or(Ok(Exit::Done), Err)
-}
-
-/// The time before a base that no earlier one can bring back, if there is such a time.
-fn gap_before(span: &Span, all: &[Span]) -> Option<(String, String)> {
-    let earlier = all.iter().filter(|other| (1..span.backup.sequence()).contains(&other.backup.sequence()));
-    let reached = earlier.map(Span::until_ms).max().filter(|reached| *reached < span.start_ms())?;
-    Some((time_text(reached), time_text(span.start_ms())))
-}
-
-/// Says which times can be restored, and which cannot.
-fn print_times(output: &mut Output, spans: &[Span]) -> Result<(), Failure> {
-    let mut bases: Vec<&Span> = spans.iter().filter(|span| span.backup.sequence() > 0).collect();
-    bases.sort_by_key(|span| span.backup.sequence());
-    for run in bases.chunk_by(|_, later| gap_before(later, spans).is_none()) {
-        if let Some((after, before)) = gap_before(run[0], spans) {
-            output.line(format_args!("gap         {after} to {before}"))?;
-        }
-        let last = run.iter().max_by_key(|span| span.until_ms()).unwrap_or(&run[0]);
-        let (from, until) = (time_text(run[0].start_ms()), time_text(last.until_ms()));
-        output.line(format_args!("restorable  {from} to {until}, index {}", last.end_index()))?;
+    if let (Err(refusal), true) = (planner.plan(Target::Latest), listing.manifests().next().is_some()) {
+        note(format_args!("warning: a restore without --at would be refused: {refusal}"));
     }
-    Ok(())
+    let mut errors = listing.entries.iter().filter_map(|entry| entry.manifest.as_ref().err());
+    let first = errors.next().cloned();
+    errors.for_each(|error| note(format_args!("warning: {error}")));
+    first.map_or(Ok(Exit::Done), |error| Err(failure(error)))
+}
+
+/// A backup with its own log. `range` is the one that it begins, if any.
+fn document(plan: &Plan, range: Option<&Range>) -> serde_json::Value {
+    let full @ Manifest { name, state, .. } = &plan.full;
+    let from = time_text(state.created_ms());
+    let gap_before =
+        range.and_then(|range| range.gap_after_ms).map(|after| json!({ "after": time_text(after), "before": from }));
+    let log = json!({
+        "from": from,
+        "until": time_text(plan.until_ms),
+        "index": plan.end.index,
+        "zookie": zookie(state.lineage, plan.end.index),
+        "segments": plan.segments.len(),
+        "bytes": plan.segments.iter().map(|segment| segment.bytes).sum::<u64>(),
+        "gap_before": gap_before,
+    });
+    json!({
+        "name": name,
+        "lineage": state.lineage.to_string(),
+        "index": state.index,
+        "oldest_index": state.oldest_index,
+        "zookie": zookie(state.lineage, state.index),
+        "node_id": state.node_id,
+        "taken": taken(full),
+        "version": state.version,
+        "files": full.files.len(),
+        "bytes": full.bytes(),
+        "stale": state.stale,
+        "encrypted": full.is_encrypted(),
+        "log": full.is_continuous().then_some(log),
+    })
 }

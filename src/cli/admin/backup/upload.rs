@@ -4,23 +4,16 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
-use quorate_backup::{Address, Archive, BaseWriter, PublicKeys};
+use quorate_backup::{Address, Archive, BackupWriter, IncomingFile, Manifest, Planner, PublicKeys, TemporaryFolder};
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::{note, progress};
 
-use super::bases::overview;
-use super::file_stream::{ATTEMPTS, BackupProgress, FileStream, TIMEOUT, note_old_version, stopped};
-use super::run::admit;
-use crate::backup_folder::manifest::Manifest;
-use crate::backup_folder::object::{IncomingFile, check_blocks, failed};
-use crate::backup_folder::{Backup, Place, TemporaryFolder, failure};
-
-/// How long the removal of an incomplete backup may take.
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
+use super::failure;
+use super::file_stream::{ATTEMPTS, BackupProgress, Before, FileStream, TIMEOUT, note_old_version, stopped};
+use super::state::check_blocks;
 
 /// Creates a backup at `address`, and keeps the progress in `fetched`.
 pub(super) async fn create_backup(
@@ -29,7 +22,7 @@ pub(super) async fn create_backup(
     address: &Address,
     keys: &PublicKeys,
     fetched: &mut BackupProgress,
-) -> Result<Backup, Failure> {
+) -> Result<Manifest, Failure> {
     let mut interrupt = Interrupt::listen()?;
     let mut writer = None;
     let sent =
@@ -45,7 +38,7 @@ pub(super) async fn create_backup(
         Failure::with_exit(interrupt.exit(), "stopped while the backup was being completed")
             .hint("`quorate backup list` shows whether it exists")
     })?;
-    finished.map(Backup::in_archive).map_err(failure)
+    finished.map_err(failure)
 }
 
 /// Leaves a writer that has all files of a node in `writer`; after a failure, maybe one that has some.
@@ -54,29 +47,34 @@ async fn send_files(
     allow_stale: bool,
     address: &Address,
     keys: &PublicKeys,
-    writer: &mut Option<BaseWriter>,
+    writer: &mut Option<BackupWriter>,
     fetched: &mut BackupProgress,
 ) -> Result<(), Failure> {
     let cluster = connection.open(TIMEOUT)?;
-    let temporary = TemporaryFolder::create()?;
+    let temporary = TemporaryFolder::create().map_err(failure)?;
     let archive = Archive::open_or_create(address).await.map_err(failure)?;
-    let catalog = Place::Archive(archive.clone()).catalog().await?;
-    let last_base = catalog.whole().filter(|backup| backup.sequence() > 0).max_by_key(|base| base.sequence());
+    let before = Before::ask(connection, archive.listing().await.map_err(failure)?).await?;
+    let Before { listing, overview } = &before;
     let mut attempt = 1;
     loop {
-        let (manifest, confirmed, mut stream) = FileStream::open(&cluster, &BTreeSet::new(), allow_stale).await?;
-        // The place of a continuous backup has one cluster. A node without a majority can say only which one it is.
-        if last_base.is_some_and(|base| base.manifest.backed_up.lineage != manifest.backed_up.lineage) {
-            admit(&archive, keys, &overview(&cluster).await?).await?;
+        let (mut manifest, confirmed, mut stream) = FileStream::open(&cluster, &BTreeSet::new(), allow_stale).await?;
+        before.complete(&mut manifest, confirmed);
+        // The location of a continuous backup has one cluster. A node without a quorum can say only which one it is.
+        let own = manifest.state.lineage;
+        if listing.manifests().any(Manifest::is_continuous) && Planner::new(listing).current_cluster() != Ok(own) {
+            listing.require_readable().map_err(failure)?;
+            listing.admit(own, overview.as_ref().map_or(&[][..], |overview| &overview.ancestors)).map_err(failure)?;
         }
-        archive.admit(keys).await.map_err(failure)?;
-        let begun = archive.begin(manifest.base_state(confirmed == Some(false)), keys).map_err(failure)?;
+        archive.admit(listing, keys).await.map_err(failure)?;
+        let begun = archive
+            .begin(manifest.state.clone(), manifest.predecessors.clone(), keys, rand::random())
+            .map_err(failure)?;
         match copy(&manifest, &mut stream, writer.insert(begun), temporary.path(), fetched).await {
             // The node stops, or has just found a damaged file: it refuses now, and the next one is asked.
             Err(failure) if failure.reason() == Some("UNAVAILABLE") && attempt < ATTEMPTS => note(failure.message()),
             Err(failure) => return Err(failure),
             Ok(()) => {
-                let node_id = manifest.node_id;
+                let node_id = manifest.state.node_id;
                 match confirmed {
                     Some(true) => {}
                     Some(false) => note(format_args!(
@@ -96,7 +94,7 @@ async fn send_files(
 pub(super) async fn copy(
     manifest: &Manifest,
     stream: &mut FileStream,
-    writer: &mut BaseWriter,
+    writer: &mut BackupWriter,
     temporary: &Path,
     fetched: &mut BackupProgress,
 ) -> Result<(), Failure> {
@@ -104,30 +102,31 @@ pub(super) async fn copy(
     let bar = progress(Some(manifest.bytes()));
     let whole = temporary.join("whole");
     for file in &manifest.files {
-        let mut incoming = IncomingFile::begin(temporary.join("incoming"), file.clone())?;
-        writer.begin_file(&file.name, file.bytes).map_err(failure)?;
+        let mut incoming = IncomingFile::begin(temporary.join("incoming"), file.clone()).map_err(failure)?;
+        writer.begin_file(&file.name, file.clear.bytes).map_err(failure)?;
         while incoming.left() > 0 {
             let piece = stream.piece(incoming.left()).await?;
-            incoming.write(piece)?;
+            incoming.write(piece).map_err(failure)?;
             writer.write(piece).await.map_err(failure)?;
             bar.inc(piece.len() as u64);
         }
-        incoming.finish(&whole)?;
+        incoming.finish(&whole).map_err(failure)?;
         check_blocks(&whole, file, temporary).map_err(|failure| {
-            failure.at(format_args!("no backup was created of node {}", manifest.node_id)).hint("ask another node")
+            failure
+                .at(format_args!("no backup was created of node {}", manifest.state.node_id))
+                .hint("ask another node")
         })?;
-        fs::remove_file(&whole).map_err(failed("remove", &whole))?;
+        fs::remove_file(&whole).map_err(|error| Failure::new(format!("cannot remove {}: {error}", whole.display())))?;
         writer.end_file().await.map_err(failure)?;
         fetched.files += 1;
-        fetched.bytes += file.bytes;
+        fetched.bytes += file.clear.bytes;
     }
     bar.finish_and_clear();
     stream.end().await
 }
 
-pub(super) async fn abandon(writer: Option<BaseWriter>) {
+async fn abandon(writer: Option<BackupWriter>) {
     if let Some(writer) = writer {
-        // What stays is listed as unfinished.
-        let _ = tokio::time::timeout(CLEANUP_TIMEOUT, writer.abandon()).await;
+        writer.abandon().await;
     }
 }

@@ -5,31 +5,28 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use quorate::node::{Restoration, RestorationError};
-use quorate::raft::{RestorePoint, inspect_backup};
+use quorate::raft::inspect_backup;
 use quorate::store::Inspection;
-use quorate_backup::PrivateKeys;
+use quorate_backup::{Digest, Entry, Location, Manifest, Plan, Planner, Target};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, counted, note, print_answer, progress};
-use quorate_core::model::Revision;
 use serde_json::json;
 
-use crate::backup_folder::manifest::Manifest;
-use crate::backup_folder::object::check_blocks;
-use crate::backup_folder::{Access, Backup, Place, Span, failure, private_keys, time_text};
+use super::state::{check_blocks, expected, time_text};
+use super::{Replayed, Source, failure};
 
 const CONCURRENT_SEGMENTS: usize = 16;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate backup verify /backup/quorate                   every backup in the folder
+  quorate backup verify /backup/quorate                   every backup there
   quorate backup verify /backup/quorate --at 1234         the one at this index
   quorate backup verify s3://bucket/quorate --decrypt-with backup.key
   quorate backup verify s3://bucket/quorate --restore     for a weekly job
 
 Compares each file with its hash and each block with its checksum, decodes every record, compares the two indexes of the \
 relationships with each other, and compares index, cluster and hash chain with the manifest. Nothing is written to the \
-folder or bucket. The exit code is 1 if anything differs.
+backup location. The exit code is 1 if anything differs.
 
 A backup that is encrypted or in a bucket is copied to TMPDIR for this. Without a private key, an encrypted backup is only \
 compared with its hashes.";
@@ -37,8 +34,8 @@ compared with its hashes.";
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct VerifyArgs {
-    /// Folder or bucket with backups
-    #[arg(value_name = "PLACE")]
+    /// Backup location: a directory or a bucket
+    #[arg(value_name = "LOCATION")]
     dir: PathBuf,
     /// File with the private key of encrypted backups
     #[arg(long, env = "QUORATE_DECRYPT_WITH", hide_env_values = true, value_name = "FILE")]
@@ -55,54 +52,39 @@ pub(super) struct VerifyArgs {
 }
 
 pub(super) async fn run(args: &VerifyArgs) -> Result<Exit, Failure> {
-    let keys = args.decrypt_with.as_deref().map(PrivateKeys::read).transpose().map_err(failure)?.unwrap_or_default();
-    let place = Place::open(&args.dir, Access::Shared).await?;
-    let catalog = place.catalog().await?;
+    let source = Source::open(&args.dir, args.decrypt_with.as_deref()).await?;
     if args.restore {
-        let span = match &args.at {
-            Some(at) => Span::read(&place, catalog.pick(Some(at))?).await?,
-            None => Span::latest(&place, &catalog).await?,
-        };
-        return restore(&place, &span, args).await;
+        return restore(&source, args).await;
     }
-    let backups = catalog.into_matches(args.at.as_deref())?;
     let mut output = Output::new();
     let mut known = BTreeSet::new();
     let mut last_failure: Option<Failure> = None;
-    for (name, backup) in backups {
-        // The others are verified all the same: whoever has a damaged backup needs to know which are whole.
-        match async {
-            let span = Span::read(&place, backup?).await?;
-            let finding = verify(&place, &span.backup, &keys, &mut known).await?;
-            check_log(&place, &span).await.map(|()| finding)
-        }
-        .await
-        {
-            Ok(finding) => report(&mut output, args.json, &name, finding)?,
+    // After a failure, the others are verified all the same: whoever has a damaged backup needs to know which are intact.
+    for entry in source.listing.matches(args.at.as_deref()).map_err(failure)? {
+        match verify_with_log(&source, entry, &mut known).await {
+            Ok(finding) => report(&mut output, args.json, &entry.name, finding)?,
             Err(failure) => {
-                if let Some(earlier) = last_failure.replace(failure.at(name)) {
+                if let Some(earlier) = last_failure.replace(failure.at(&entry.name)) {
                     note(earlier.message());
                 }
             }
         }
     }
+    // Each backup may be intact, and yet the latest state is lost or cannot be told.
+    let has_log = source.listing.manifests().any(Manifest::is_continuous);
+    if last_failure.is_none() && args.at.is_none() && has_log {
+        Planner::new(&source.listing).plan(Target::Latest).map_err(failure)?;
+    }
     last_failure.map_or(Ok(Exit::Done), Err)
 }
 
-/// Restores into a temporary folder. That compares the hash chain of each state with the one that the cluster had.
-async fn restore(place: &Place, span: &Span, args: &VerifyArgs) -> Result<Exit, Failure> {
-    let Backup { name, manifest, .. } = &span.backup;
-    let keys = private_keys(args.decrypt_with.as_deref(), &span.backup)?;
-    let failed = |error: RestorationError| Failure::new(error.to_string()).at(name);
-    let temporary = place.temporary_folder()?;
-    let restoration = Restoration::begin(&temporary.path().join("node")).map_err(failed)?;
-    let bar = progress(Some(manifest.bytes()));
-    place.copy(&span.backup, &keys, restoration.files(), &bar).await?;
-    bar.finish_and_clear();
-    let mut state = restoration.replay(manifest.backed_up).map_err(failed)?;
-    span.replay(place, &keys, &mut state, RestorePoint::Latest).await?;
-    let (index, until) = (state.position().index, time_text(span.until_ms()));
-    restoration.perform(state, false, None).await.map_err(failed)?;
+/// Restores into a temporary directory. That compares the hash chain of each state with the one that the cluster had.
+async fn restore(source: &Source, args: &VerifyArgs) -> Result<Exit, Failure> {
+    let temporary = source.location.temporary_folder().map_err(failure)?;
+    let target = args.at.as_deref().map_or(Target::Latest, Target::BackupWithLog);
+    let (plan, Replayed { state, holder, .. }) = source.restore_node(target, &temporary.path().join("node")).await?;
+    let (name, index, until) = (&plan.full.name, state.position().index, time_text(plan.until_ms));
+    holder.perform(state, false, None).await.map_err(|error| Failure::new(error.to_string()).at(name))?;
     let document = json!({ "name": name, "index": index.index(), "until": until, "restored": true });
     print_answer(
         args.json,
@@ -111,13 +93,15 @@ async fn restore(place: &Place, span: &Span, args: &VerifyArgs) -> Result<Exit, 
     )
 }
 
-/// Compares the segments of a log with their hashes.
-async fn check_log(place: &Place, span: &Span) -> Result<(), Failure> {
-    if let (Place::Archive(archive), Some(base)) = (place, &span.backup.base) {
-        let checks = stream::iter(&span.log.segments).map(|segment| archive.check_segment(base, segment));
+async fn verify_with_log(source: &Source, entry: &Entry, known: &mut BTreeSet<Digest>) -> Result<Finding, Failure> {
+    entry.manifest.as_ref().map_err(|error| failure(error.clone()))?;
+    let plan = Plan::with_own_log(entry).expect("it has a manifest");
+    let finding = verify(source, &plan.full, known).await?;
+    if let Location::Archive(archive) = &source.location {
+        let checks = stream::iter(&plan.segments).map(|segment| archive.check_segment(segment));
         checks.buffered(CONCURRENT_SEGMENTS).try_collect::<()>().await.map_err(failure)?;
     }
-    span.refuse_hole()
+    plan.refuse_hole(entry).map(|()| finding).map_err(failure)
 }
 
 /// How far a backup without faults was verified.
@@ -125,7 +109,7 @@ enum Finding {
     /// All its records were read.
     Records(Inspection),
     /// It is encrypted, and there is no key: its objects match their hashes.
-    Hashes(Revision),
+    Hashes(u64),
 }
 
 fn report(output: &mut Output, as_json: bool, name: &str, finding: Finding) -> Result<(), Failure> {
@@ -145,8 +129,8 @@ fn report(output: &mut Output, as_json: bool, name: &str, finding: Finding) -> R
             let schemas = counted(schemas, "schema version", "schema versions");
             output.line(format_args!("{name} is complete: {relationships} and {schemas}"))?;
         }
-        Finding::Hashes(revision) if as_json => {
-            output.json(&json!({ "name": name, "index": revision.index(), "hashes_only": true }))?;
+        Finding::Hashes(index) if as_json => {
+            output.json(&json!({ "name": name, "index": index, "hashes_only": true }))?;
         }
         Finding::Hashes(_) => {
             output
@@ -157,44 +141,33 @@ fn report(output: &mut Output, as_json: bool, name: &str, finding: Finding) -> R
 }
 
 /// Verifies a backup. Skips the hashes of shared files in `known`, which were checked before.
-async fn verify(
-    place: &Place,
-    backup: &Backup,
-    keys: &PrivateKeys,
-    known: &mut BTreeSet<[u8; 32]>,
-) -> Result<Finding, Failure> {
-    let manifest = &backup.manifest;
+async fn verify(source: &Source, manifest: &Manifest, known: &mut BTreeSet<Digest>) -> Result<Finding, Failure> {
+    let Source { location, keys, .. } = source;
     let bar = progress(Some(manifest.bytes()));
     bar.set_message("checking hashes");
-    if let (Place::Archive(archive), Some(base)) = (place, &backup.base)
-        && base.is_encrypted()
-        && keys.is_empty()
-    {
-        for file in &base.files {
-            archive.check(base, file).await.map_err(failure)?;
+    if let (Location::Archive(archive), true) = (location, manifest.is_encrypted() && keys.is_empty()) {
+        for file in &manifest.files {
+            archive.check(manifest, file).await.map_err(failure)?;
             bar.inc(file.clear.bytes);
         }
         bar.finish_and_clear();
-        return Ok(Finding::Hashes(manifest.backed_up.revision));
+        return Ok(Finding::Hashes(manifest.state.index));
     }
-    let temporary = place.temporary_folder()?;
+    let temporary = location.temporary_folder().map_err(failure)?;
     let folder = temporary.path();
-    match place {
-        Place::Repository(repository) => {
-            for file in &manifest.files {
-                if !known.contains(&file.blake3) {
-                    repository.check(file)?;
-                    repository.check_blocks(file, folder)?;
-                    known.insert(file.blake3);
-                }
-                bar.inc(file.bytes);
+    if let Location::Repository(repository) = location {
+        for file in &manifest.files {
+            if !known.contains(&file.clear.blake3) {
+                repository.check(file).map_err(failure)?;
+                check_blocks(&repository.object(&file.clear.blake3), file, folder)?;
+                known.insert(file.clear.blake3);
             }
-            place.show(backup, keys, folder, &bar).await?;
+            bar.inc(file.clear.bytes);
         }
-        Place::Archive(_) => {
-            place.copy(backup, keys, folder, &bar).await?;
-            manifest.files.iter().try_for_each(|file| check_blocks(&folder.join(&file.name), file, folder))?;
-        }
+    }
+    location.show(manifest, keys, folder, &|bytes| bar.inc(bytes)).await.map_err(failure)?;
+    if let Location::Archive(_) = location {
+        manifest.files.iter().try_for_each(|file| check_blocks(&folder.join(&file.name), file, folder))?;
     }
     bar.finish_and_clear();
     inspect(folder, manifest).map(Finding::Records)
@@ -211,8 +184,8 @@ fn inspect(folder: &Path, manifest: &Manifest) -> Result<Inspection, Failure> {
     let inspected = inspect_backup(folder, &advance).map_err(|error| Failure::new(error.to_string()));
     bar.finish_and_clear();
     let (found, inspection) = inspected?;
-    if found != manifest.backed_up || inspection.oldest != manifest.oldest {
-        let message = format!("the files contain {found:?}, but the manifest says {:?}", manifest.backed_up);
+    if found != expected(manifest) || inspection.oldest.index() != manifest.state.oldest_index {
+        let message = format!("the files contain {found:?}, but the manifest says {:?}", expected(manifest));
         return Err(Failure::new(message));
     }
     Ok(inspection)

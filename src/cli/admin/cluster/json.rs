@@ -58,7 +58,7 @@ fn status_json(said: &StatusResponse) -> Value {
         "home_region": said.home_region,
         "local_reads": said.local_reads.as_ref().map(local_reads_json),
         "backups": Vec::from_iter(said.backups.iter().map(|backup| {
-            json!({ "place": backup.place, "index": backup.index, "lag_ms": backup.lag_ms, "stopped": backup.stopped })
+            json!({ "place": backup.place, "index": backup.index, "lag_ms": backup.lag_ms, "stopped": backup.stopped, "full_backup_age_ms": backup.full_backup_age_ms })
         })),
         "confirmed_ms": said.confirmed_ms,
         "warnings": said.warnings,

@@ -178,9 +178,16 @@ impl ClusterOverview {
         output.line(self.settings())?;
         for backup in &asked.backups {
             let (place, seconds) = (&backup.place, backup.lag_ms / 1_000);
+            let full = backup.full_backup_age_ms.map(|age| match age / 60_000 {
+                minutes @ 0..120 => format!("; last full backup {minutes} min ago"),
+                minutes => format!("; last full backup {} h ago", minutes / 60),
+            });
+            let full = full.unwrap_or_default();
             match backup.index {
-                0 => output.line(format_args!("backup to {place}: no base yet"))?,
-                index => output.line(format_args!("backup to {place}: up to index {index}, {seconds} s behind"))?,
+                0 => output.line(format_args!("backup to {place}: no usable full backup"))?,
+                index => {
+                    output.line(format_args!("backup to {place}: up to index {index}, {seconds} s behind{full}"))?
+                }
             }
         }
         let mut columns =

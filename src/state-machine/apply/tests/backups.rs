@@ -1,7 +1,7 @@
 //! Which process serves the place of a continuous backup.
 
 use super::*;
-use crate::{BackupProgress, ChangeBackups, read_backups};
+use crate::{BackupProgress, ChangeBackups, FullBackup, read_backups, read_full_backups};
 
 fn report(place: &str, process: u64, replaces: u64, through: Option<u64>, is_last: bool) -> CommandBody {
     let progress = through.map(|index| BackupProgress { through: Revision::new(index), until: TimestampMs(index) });
@@ -25,6 +25,11 @@ fn another_process_takes_over_only_from_the_last_report_or_after_an_end() {
     assert_eq!(read_backups(&*store).unwrap()["a"].progress.unwrap().through, Revision::new(3));
     let others = (0..limits::BACKUP_PLACES).filter(|number| is_taken(report(&number.to_string(), 7, 0, None, false)));
     assert_eq!(others.count(), limits::BACKUP_PLACES - 1);
+    let full = FullBackup { taken: TimestampMs(5), interval_ms: 6 };
+    let record = |place: &str| ChangeBackups::RecordFull { place: place.to_owned(), full }.into();
+    assert!(!is_taken(record("a")), "below its level");
+    assert!(is_taken(raise(13, &[])) && is_taken(record("a")) && is_taken(record("unknown")));
+    assert_eq!(read_full_backups(&*store).unwrap(), [("a".to_owned(), full)].into());
     assert!(is_taken(ChangeBackups::Forget { place: "a".to_owned() }.into()));
-    assert!(!read_backups(&*store).unwrap().contains_key("a"));
+    assert!(!read_backups(&*store).unwrap().contains_key("a") && read_full_backups(&*store).unwrap().is_empty());
 }

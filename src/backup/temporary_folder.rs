@@ -6,9 +6,8 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_cli_common::failure::Failure;
-
-use super::object::failed;
+use crate::BackupError;
+use crate::local_file::failed;
 
 const PREFIX: &str = "quorate-scratch-";
 /// A younger folder may be about to be locked.
@@ -22,13 +21,13 @@ pub struct TemporaryFolder {
 }
 
 impl TemporaryFolder {
-    /// Creates one in the system's place for them.
-    pub fn create() -> Result<Self, Failure> {
-        Self::create_in(&std::env::temp_dir()).map_err(|failure| failure.hint("name a writable folder in TMPDIR"))
+    /// Creates one in the system's temporary directory.
+    pub fn create() -> Result<Self, BackupError> {
+        Self::create_in(&std::env::temp_dir()).map_err(|error| error.hint("name a writable directory in TMPDIR"))
     }
 
     /// Creates one in `parent`.
-    pub fn create_in(parent: &Path) -> Result<Self, Failure> {
+    pub fn create_in(parent: &Path) -> Result<Self, BackupError> {
         let path = parent.join(format!("{PREFIX}{:016x}", rand::random::<u64>()));
         fs::DirBuilder::new().mode(0o700).create(&path).map_err(failed("create", &path))?;
         let lock = File::open(&path).map_err(failed("open", &path))?;

@@ -1,0 +1,389 @@
+//! The work of the active process: a full backup by the schedule, the log after it, and a check of the location every minute.
+//!
+//! While a full backup is written, the log goes to both the last one and the new one. So each is complete by itself, and the last
+//! writes are never without a full backup.
+//!
+//! Invariant: the reported progress is the end of the planner's plan at the last check, plus the uploads that were acknowledged
+//! since. Without a recent check, it stands still.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::future::pending;
+use std::time::Duration;
+
+use quorate_core::model::Backoff;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::shipping::{DIVERGED, LogCursor};
+use super::{Cluster, Complaints, FullBackupStatus, LogRead, Progress, Route, Schedule};
+use crate::mutant::Mutant;
+use crate::restore::MAX_SKEW_MS;
+use crate::{
+    BackupError, ClusterId, Entry, ErrorKind, Listing, Manifest, Plan, Planner, Position, Predecessors, StateInfo,
+    Target,
+};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const PAUSE_AFTER_FAILED_CHECK: Duration = Duration::from_secs(10);
+/// How long uploads count as progress after a check.
+const CHECK_LIFETIME: Duration = Duration::from_secs(150);
+/// How long shipped entries keep the lease.
+const MAX_STALL: Duration = Duration::from_secs(5);
+/// How long a new full backup waits for the end of the old one's log.
+const DRAIN_LIMIT: Duration = Duration::from_secs(5);
+const READ_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
+const WRITE_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
+
+/// What a check of the location has found.
+enum Finding {
+    /// The log of this full backup, taken at that time, can go on from that position.
+    Sound(String, u64, Position),
+    /// Everything can be restored, but a new full backup is needed: for this reason, or by the schedule.
+    Degraded(Option<String>),
+    /// Shipping more of this log would be of no use: for this reason, or since there is no log yet.
+    Broken(Option<String>),
+}
+
+/// The active process.
+pub(super) struct Keeper<'a, C> {
+    route: Route<'a, C>,
+    ancestors: Vec<ClusterId>,
+    schedule: Schedule,
+    grace: Duration,
+    /// The name under which nodes keep the log for a backup that this process continues.
+    reader: u64,
+    /// The name for reads that must not move what nodes keep for a log that is being shipped.
+    spare_reader: u64,
+    /// What can be restored by now.
+    pub(super) progress: Cell<Option<Progress>>,
+    pub(super) full_backup: Cell<Option<FullBackupStatus>>,
+    checked_at: Cell<Instant>,
+    working_until: Cell<Instant>,
+    has_shipped: Cell<bool>,
+}
+
+impl<'a, C: Cluster> Keeper<'a, C> {
+    /// A process that counts as working for `grace` whenever it begins something without a log to ship.
+    pub(super) fn new(route: Route<'a, C>, ancestors: Vec<ClusterId>, schedule: Schedule, grace: Duration) -> Self {
+        Self {
+            reader: route.cluster.random(),
+            spare_reader: route.cluster.random(),
+            route,
+            ancestors,
+            schedule,
+            grace,
+            progress: Cell::new(None),
+            full_backup: Cell::new(None),
+            checked_at: Cell::new(Instant::now()),
+            working_until: Cell::new(Instant::now() + grace),
+            has_shipped: Cell::new(false),
+        }
+    }
+
+    /// Whether it deserves the lease.
+    pub(super) fn is_working(&self) -> bool {
+        Instant::now() < self.working_until.get()
+    }
+
+    pub(super) fn has_shipped(&self) -> bool {
+        self.has_shipped.get()
+    }
+
+    fn works_for(&self, time: Duration) {
+        self.working_until.set(Instant::now() + time);
+    }
+
+    fn shipped(&self, progress: Progress) {
+        self.works_for(MAX_STALL);
+        self.has_shipped.set(true);
+        if self.checked_at.get().elapsed() < CHECK_LIFETIME || Mutant::StatusIsNotChecked.is_on() {
+            self.progress.set(Some(progress));
+        }
+    }
+
+    fn note(&self, line: &str) {
+        self.route.cluster.note(line);
+    }
+
+    /// Ships the rest of the log, if there is one, and returns its last index.
+    pub(super) async fn drain(&self, cursor: Option<&LogCursor>) -> Result<Option<u64>, BackupError> {
+        let Some(cursor) = cursor else { return Ok(None) };
+        let progress = cursor.drain(&self.route).await?;
+        self.shipped(progress);
+        Ok(Some(progress.index))
+    }
+
+    /// Keeps the backup current, and in `cursor` the end of its log. Returns only if the location is another cluster's.
+    pub(super) async fn run(&self, cursor: &mut Option<LogCursor>) -> BackupError {
+        let Err(refusal) = self.run_until_refused(cursor).await;
+        refusal
+    }
+
+    async fn run_until_refused(&self, cursor: &mut Option<LogCursor>) -> Result<std::convert::Infallible, BackupError> {
+        let first_check = async |_| self.assess(&self.route.archive.listing().await?, None).await;
+        let mut finding = self.retried("read the backups", READ_BACKOFF, first_check).await?;
+        let (mut pauses, mut not_before) = (WRITE_BACKOFF, Instant::now());
+        loop {
+            let due = match finding {
+                Finding::Sound(name, taken_ms, end) => {
+                    self.note(&format!("going on after entry {}, in the log of {name}", end.index));
+                    self.works_for(MAX_STALL);
+                    *cursor = Some(LogCursor::new(name, self.reader, end));
+                    let now_ms = self.route.cluster.overview().await.map_or(taken_ms, |overview| overview.now_ms);
+                    let age = Duration::from_millis(now_ms.saturating_sub(taken_ms));
+                    Instant::now() + self.schedule.full_every.saturating_sub(age)
+                }
+                Finding::Degraded(why) => self.replace_full_backup(cursor, why, not_before).await?,
+                Finding::Broken(why) => {
+                    *cursor = None;
+                    self.replace_full_backup(cursor, why, not_before).await?
+                }
+            };
+            let (own, began) = (cursor.as_ref().expect("there is a log now"), Instant::now());
+            // The next full backup waits for retention, which would otherwise never end where it takes longer than a period.
+            let until_due = async {
+                if let Err(error) = self.schedule.remove_expired(&self.route).await {
+                    self.note(&format!("warning: old backups stay for now: {error}"));
+                }
+                sleep_until(due).await;
+            };
+            let found = tokio::select! {
+                biased;
+                finding = self.tend(own, false) => Some(finding?),
+                () = until_due => None,
+            };
+            // A location that loses each new full backup at once must not keep a node busy with snapshots.
+            if found.is_some() && began.elapsed() < 2 * CHECK_INTERVAL {
+                not_before = began + pauses.next_pause();
+            } else {
+                pauses.reset();
+            }
+            finding = found.unwrap_or(Finding::Degraded(None));
+        }
+    }
+
+    /// Ships the log and checks the location, until a check finds something else than this log in good order.
+    async fn tend(&self, cursor: &LogCursor, is_being_replaced: bool) -> Result<Finding, BackupError> {
+        let checks = async {
+            let (mut known, mut complaints) = (Vec::new(), Complaints::default());
+            let mut pause = if is_being_replaced { CHECK_INTERVAL } else { Duration::ZERO };
+            while !Mutant::StatusIsNotChecked.is_on() {
+                sleep(pause).await;
+                pause = CHECK_INTERVAL;
+                match self.check(cursor, &mut known).await {
+                    Ok(Finding::Sound(name, ..)) if name == cursor.backup || is_being_replaced => {}
+                    Ok(Finding::Degraded(_)) if is_being_replaced => {}
+                    Err(error) if error.kind != ErrorKind::OtherCluster => {
+                        complaints.failed(self.route.cluster, "check the backup location", &error);
+                        pause = PAUSE_AFTER_FAILED_CHECK;
+                    }
+                    found => return found,
+                }
+            }
+            pending().await
+        };
+        tokio::select! {
+            biased;
+            why = cursor.follow(&self.route, |progress| self.shipped(progress)) => Ok(Finding::Broken(Some(why))),
+            found = checks => found,
+        }
+    }
+
+    /// Earlier backups no longer change, and their logs are long: they are taken from `known`, unless the plan needs them.
+    async fn check(&self, cursor: &LogCursor, known: &mut Vec<Entry>) -> Result<Finding, BackupError> {
+        let shipped = cursor.end.get();
+        let mut listing = self.route.archive.listing_with(std::mem::take(known)).await?;
+        let is_own = |plan: Plan| {
+            let has_own_log = plan.segments.iter().all(|segment| *segment.backup == cursor.backup);
+            plan.full.name == cursor.backup && has_own_log && plan.end.index >= shipped.index
+        };
+        if !Planner::new(&listing).plan(Target::Latest).is_ok_and(is_own) {
+            listing = self.route.archive.listing().await?;
+        }
+        let finding = self.assess(&listing, Some((cursor, shipped))).await?;
+        self.forget_former_name(&listing).await;
+        known.extend(listing.entries.into_iter().filter(|it| it.name != cursor.backup && it.usable().is_some()));
+        Ok(finding)
+    }
+
+    /// Runs the planner, and corrects the progress. `shipped` is the log that this process ships, with its end before the listing.
+    async fn assess(&self, listing: &Listing, shipped: Option<(&LogCursor, Position)>) -> Result<Finding, BackupError> {
+        let Route { cluster, id, keys, .. } = self.route;
+        listing.admit(id, &self.ancestors)?;
+        listing.require_readable()?;
+        let planner = Planner::new(listing);
+        let own =
+            planner.ranked().iter().filter(|one| one.entry.cluster == id && !one.is_abandoned).map(|one| one.entry);
+        let last = own.clone().rfind(|entry| entry.is_continuous() && !entry.is_unfinished());
+        let broken = |plan: Option<&Plan>, why: Option<String>| {
+            self.progress.set(Some(plan.map_or_else(Progress::default, progress_of)));
+            Ok(Finding::Broken(why))
+        };
+        let plan = match planner.plan(Target::Latest) {
+            Ok(plan) if plan.cluster() == id => plan,
+            refused => {
+                let why = refused.err().filter(|_| last.is_some() || shipped.is_some()).map(|error| error.message);
+                return broken(planner.best_effort(id).as_ref(), why);
+            }
+        };
+        if shipped.is_none_or(|(cursor, _)| cursor.end.get() != plan.end) {
+            let reader = shipped.map_or(self.reader, |_| self.spare_reader);
+            if cluster.read_log(id, reader, Some(plan.end)).await? == LogRead::Diverged {
+                return broken(None, Some(format!("the backups end at entry {}: {DIVERGED}", plan.end.index)));
+            }
+        }
+        match shipped {
+            Some((cursor, end)) if plan.end.index < end.index => {
+                let why = format!("the log of {} has lost the entries after {}", cursor.backup, plan.end.index);
+                return broken(Some(&plan), Some(why));
+            }
+            Some(_) => {}
+            None => self.progress.set(Some(progress_of(&plan))),
+        }
+        self.checked_at.set(Instant::now());
+        let intact = own.filter_map(Entry::usable).rfind(|manifest| manifest.is_continuous());
+        self.has_full_backup(intact.unwrap_or(&plan.full));
+        let Some(last) = last else { return Ok(Finding::Degraded(None)) };
+        let log = match planner.plan(Target::BackupWithLog(&last.name)) {
+            Ok(log) => log,
+            Err(error) => return Ok(Finding::Degraded(Some(error.message))),
+        };
+        let went_back =
+            log.segments.windows(2).any(|pair| pair[1].until_ms.saturating_add(MAX_SKEW_MS) < pair[0].until_ms);
+        let lacks_end = |(cursor, end): (&LogCursor, Position)| cursor.backup == last.name && log.end.index < end.index;
+        let has_lost_manifest =
+            |(cursor, _): (&LogCursor, _)| listing.entry(&cursor.backup).is_none_or(Entry::is_unfinished);
+        let why = if shipped.is_some_and(|shipped| lacks_end(shipped) || has_lost_manifest(shipped)) {
+            "a part of the last full backup or of its log was removed"
+        } else if BTreeSet::from_iter(&log.full.encrypted_to) != BTreeSet::from_iter(&keys.texts()) {
+            "the last full backup was written with other keys"
+        } else if went_back {
+            "the log's time was set back"
+        } else {
+            return Ok(Finding::Sound(log.full.name.clone(), log.full.state.created_ms(), log.end));
+        };
+        Ok(Finding::Degraded(Some(why.to_owned())))
+    }
+
+    fn has_full_backup(&self, manifest: &Manifest) {
+        let status = FullBackupStatus { taken_ms: manifest.state.created_ms(), interval: self.schedule.full_every };
+        self.full_backup.set(Some(status));
+    }
+
+    /// Version 1.0 reported a bucket without its server. Nobody renews that status after an upgrade, so it would raise an alert.
+    async fn forget_former_name(&self, listing: &Listing) {
+        let Route { cluster, id, archive, .. } = self.route;
+        let former = archive.address().to_string();
+        let is_old = |it: &Manifest| it.state.lineage == id && it.is_continuous() && it.predecessors.is_none();
+        if former == archive.address().status_name() || !listing.manifests().any(is_old) {
+            return;
+        }
+        // A process that still runs makes its status again with its next report. The next check repeats what fails here.
+        if cluster.overview().await.is_ok_and(|overview| overview.locations.iter().any(|it| it.location == former)) {
+            let _ = cluster.forget(&former).await;
+        }
+    }
+
+    /// Writes a full backup while the log of `cursor` goes on, moves `cursor` to it, and returns when the next one is due.
+    async fn replace_full_backup(
+        &self,
+        cursor: &mut Option<LogCursor>,
+        why: Option<String>,
+        not_before: Instant,
+    ) -> Result<Instant, BackupError> {
+        if let Some(why) = why {
+            self.note(&format!("warning: {why}; a new full backup begins"));
+        }
+        if cursor.is_none() {
+            self.works_for(self.grace);
+        }
+        let go_on = async {
+            if let Some(old) = cursor.as_ref() {
+                if let Finding::Broken(Some(why)) = self.tend(old, true).await? {
+                    self.note(&format!("warning: {why}"));
+                }
+                *cursor = None;
+            }
+            pending().await
+        };
+        let write = async |is_first| Ok((Instant::now(), self.write_full_backup(is_first).await?));
+        let written = async {
+            sleep_until(not_before).await;
+            self.retried("write a full backup", WRITE_BACKOFF, write).await
+        };
+        let (began, new) = tokio::select! {
+            biased;
+            refused = go_on => return refused,
+            written = written => written?,
+        };
+        // Then the old log reaches the new full backup, and can stand in for it. `backup list` shows a failure as a gap.
+        let _ = timeout(DRAIN_LIMIT, self.drain(cursor.as_ref())).await;
+        *cursor = Some(new);
+        Ok(began + self.schedule.full_every)
+    }
+
+    /// Returns the end of its log. Only a first attempt keeps the lease: a standby may do better than a second one.
+    async fn write_full_backup(&self, is_first_attempt: bool) -> Result<LogCursor, BackupError> {
+        let Route { cluster, id, archive, keys } = self.route;
+        archive.create().await?;
+        let listing = archive.listing().await?;
+        listing.admit(id, &self.ancestors)?;
+        listing.require_readable()?;
+        archive.admit(&listing, keys).await?;
+        let reader = cluster.random();
+        cluster.read_log(id, reader, None).await?;
+        let (state, files) = cluster.snapshot().await?;
+        let (LogRead::Piece(now), true) = (cluster.read_log(id, self.spare_reader, None).await?, state.lineage == id)
+        else {
+            return Err(BackupError::new("another cluster answers at the endpoint now"));
+        };
+        let sequence = listing.manifests().map(|it| it.state.sequence).max().unwrap_or_default().saturating_add(1);
+        let state = StateInfo { sequence, created_ms: i64::try_from(now.until_ms).unwrap_or(i64::MAX), ..state };
+        let (start, predecessors) =
+            (state.position(), Predecessors::new(&listing, &state, Some(self.ancestors.clone())));
+        let mut writer = archive.begin(state, Some(predecessors), keys, cluster.random())?;
+        let cursor = LogCursor::new(writer.name().to_owned(), reader, start);
+        let shipped = |_| {
+            if is_first_attempt {
+                self.works_for(MAX_STALL);
+            }
+        };
+        let copied = tokio::select! {
+            biased;
+            copied = cluster.copy(files, &mut writer) => copied,
+            why = cursor.follow(&self.route, shipped) => Err(BackupError::new(why)),
+        };
+        if let Err(error) = copied {
+            writer.abandon().await;
+            return Err(error);
+        }
+        let manifest = writer.finish().await?;
+        self.note(&format!("wrote the full backup {}: {} bytes", manifest.name, manifest.bytes()));
+        self.has_full_backup(&manifest);
+        Ok(cursor)
+    }
+
+    /// Repeats `attempt`, which is told whether it is the first, until it succeeds or finds another cluster in the location.
+    async fn retried<T>(
+        &self,
+        doing: &str,
+        mut backoff: Backoff,
+        attempt: impl AsyncFn(bool) -> Result<T, BackupError>,
+    ) -> Result<T, BackupError> {
+        let mut complaints = Complaints::default();
+        loop {
+            match attempt(backoff.is_reset()).await {
+                Err(error) if error.kind != ErrorKind::OtherCluster => {
+                    complaints.failed(self.route.cluster, doing, &error)
+                }
+                ended => return ended,
+            }
+            self.working_until.set(self.working_until.get().min(Instant::now() + MAX_STALL));
+            sleep(backoff.next_pause()).await;
+        }
+    }
+}
+
+fn progress_of(plan: &Plan) -> Progress {
+    Progress { index: plan.end.index, until_ms: plan.until_ms }
+}

@@ -1,0 +1,181 @@
+//! What a backup location holds, as plain data: the input of the planner. Also finds a backup by its name or index.
+//!
+//! Invariant: unreadable is never absent. A backup whose manifest cannot be read has an entry with the error.
+
+use crate::{BackupError, ClusterId, ErrorKind, Manifest, Position, Segment};
+
+/// Why a full backup is of no use for a time that a restore is looking for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Miss {
+    /// Its log ends before that time.
+    TooEarly,
+    /// Its state is from after that time.
+    TooLate,
+}
+
+/// A backup, or what is left of one. Its name is `LINEAGE-INDEX`, and in an archive `LINEAGE-INDEX-WRITER`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
+    /// Its name.
+    pub name: String,
+    /// The cluster in its name.
+    pub cluster: ClusterId,
+    /// The index in its name.
+    pub index: u64,
+    /// `None` if it is unfinished, or has lost its manifest.
+    pub manifest: Result<Option<Manifest>, BackupError>,
+    /// Whether it is known to be stale, which a repository knows without the manifest.
+    pub is_stale: bool,
+    /// Why its files cannot be restored, as far as that is known.
+    pub damage: Option<BackupError>,
+    /// The segments of its log, in order of their beginnings.
+    pub segments: Vec<Segment>,
+    pub(crate) miss: Option<Miss>,
+}
+
+impl Entry {
+    pub(crate) fn new(
+        name: String,
+        manifest: Result<Option<Manifest>, BackupError>,
+        mut segments: Vec<Segment>,
+    ) -> Self {
+        let mut parts = name.split('-');
+        let cluster = parts.next().and_then(|part| part.parse().ok()).unwrap_or(ClusterId(0));
+        let index = parts.next().and_then(|part| part.parse().ok()).unwrap_or_default();
+        let is_stale = matches!(&manifest, Ok(Some(manifest)) if manifest.state.stale);
+        segments.sort_by_key(|segment| (segment.after, segment.until_ms, segment.end));
+        Self { name, cluster, index, manifest, is_stale, damage: None, segments, miss: None }
+    }
+
+    /// Its manifest, if that is there and intact.
+    #[must_use]
+    pub fn intact_manifest(&self) -> Option<&Manifest> {
+        self.manifest.as_ref().ok()?.as_ref()
+    }
+
+    /// Its manifest, if nothing is known that keeps its files from being restored.
+    pub(crate) fn usable(&self) -> Option<&Manifest> {
+        self.intact_manifest().filter(|_| self.damage.is_none())
+    }
+
+    /// Whether it has no manifest.
+    #[must_use]
+    pub fn is_unfinished(&self) -> bool {
+        matches!(self.manifest, Ok(None))
+    }
+
+    /// Whether `backup run` wrote it.
+    pub(crate) fn is_continuous(&self) -> bool {
+        self.intact_manifest().map_or(!self.segments.is_empty(), Manifest::is_continuous)
+    }
+
+    /// The furthest position that it shows, with its time, whether or not that can be restored.
+    pub(crate) fn tip(&self) -> Option<(Position, u64)> {
+        let start = self.intact_manifest().map(|manifest| (manifest.state.position(), manifest.state.created_ms()));
+        let ends = self.segments.iter().map(|segment| (segment.end, segment.until_ms));
+        start.into_iter().chain(ends).max_by_key(|(position, time)| (position.index, *time))
+    }
+
+    /// Whether `at` is the name, the index, or the name without its writer.
+    fn is_called(&self, at: &str) -> bool {
+        self.name == at || at.parse() == Ok(self.index) || at == format!("{}-{:020}", self.cluster, self.index)
+    }
+}
+
+/// The content of a backup location.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listing {
+    /// The address, for messages.
+    pub location: String,
+    /// In order of cluster and index.
+    pub entries: Vec<Entry>,
+}
+
+impl Listing {
+    /// The intact manifests.
+    pub fn manifests(&self) -> impl Iterator<Item = &Manifest> {
+        self.entries.iter().filter_map(Entry::intact_manifest)
+    }
+
+    /// Whether anything in it takes a private key.
+    #[must_use]
+    pub fn has_encrypted(&self) -> bool {
+        let has_encrypted_log = |entry: &Entry| entry.segments.first().is_some_and(|first| first.is_encrypted);
+        self.manifests().any(Manifest::is_encrypted) || self.entries.iter().any(has_encrypted_log)
+    }
+
+    pub(crate) fn entry(&self, name: &str) -> Option<&Entry> {
+        self.entries.iter().find(|entry| entry.name == name)
+    }
+
+    pub(crate) fn entry_mut(&mut self, name: &str) -> &mut Entry {
+        self.entries.iter_mut().find(|entry| entry.name == name).expect("the name is from this listing")
+    }
+
+    /// Records that a segment has turned out to be damaged.
+    pub(crate) fn mark_damaged(&mut self, segment: &Segment) {
+        let all = self.entry_mut(&segment.backup).segments.iter_mut();
+        all.filter(|own| *own == segment).for_each(|own| own.is_damaged = true);
+    }
+
+    /// Fails if a request for any backup has failed. Damage, in contrast, is something known.
+    pub fn require_readable(&self) -> Result<(), BackupError> {
+        let mut errors = self.entries.iter().filter_map(|entry| entry.manifest.as_ref().err());
+        errors.find(|error| error.kind != ErrorKind::Damaged).cloned().map_or(Ok(()), Err)
+    }
+
+    /// Refuses a cluster that was not restored from all others in the location: an empty one must not bury the real one.
+    pub fn admit(&self, cluster: ClusterId, ancestors: &[ClusterId]) -> Result<(), BackupError> {
+        let mut clusters = self.entries.iter().filter(|entry| !entry.is_unfinished()).map(|entry| entry.cluster);
+        let Some(other) = clusters.find(|other| *other != cluster && !ancestors.contains(other)) else { return Ok(()) };
+        let location = &self.location;
+        let message =
+            format!("{location} has backups of cluster {other}, and cluster {cluster} was not restored from it");
+        Err(BackupError::new(message).of_kind(ErrorKind::OtherCluster).hint(
+            "if that cluster has replaced this one, stop this one; if it is lost, bring it back with `quorate restore`; if it \
+             was abandoned, remove its backups with `quorate backup remove`; otherwise name another backup location",
+        ))
+    }
+
+    /// The finished backups with this index or name; by default all. Fails if there is none.
+    pub fn matches(&self, at: Option<&str>) -> Result<Vec<&Entry>, BackupError> {
+        let is_meant = |entry: &&Entry| !entry.is_unfinished() && at.is_none_or(|at| entry.is_called(at));
+        let meant = Vec::from_iter(self.entries.iter().filter(is_meant));
+        if meant.is_empty() { Err(self.none(at)) } else { Ok(meant) }
+    }
+
+    /// The name of the only backup with this index or name, which may be damaged or unfinished.
+    pub fn only_name(&self, at: &str) -> Result<&str, BackupError> {
+        match Vec::from_iter(self.entries.iter().filter(|entry| entry.is_called(at)))[..] {
+            [entry] => Ok(&entry.name),
+            [] => Err(self.none(Some(at))),
+            ref several => Err(ambiguous(at, several)),
+        }
+    }
+
+    /// The backup with this index or name. Of several backups of the same state, it is the most recent one, and a damaged or
+    /// stale one only if all are.
+    pub(crate) fn named(&self, at: &str) -> Result<&Entry, BackupError> {
+        let meant = self.matches(Some(at))?;
+        let state = |entry: &Entry| entry.intact_manifest().map(|it| (it.state.lineage, it.state.position()));
+        if meant[1..].iter().any(|entry| state(entry).is_none() || state(entry) != state(meant[0])) {
+            return Err(ambiguous(at, &meant));
+        }
+        let created = |entry: &Entry| entry.intact_manifest().map(|manifest| manifest.state.created_ms);
+        let best = meant.into_iter().max_by_key(|entry| (entry.damage.is_none(), !entry.is_stale, created(entry)));
+        Ok(best.expect("there is a match"))
+    }
+
+    pub(crate) fn none(&self, at: Option<&str>) -> BackupError {
+        match at {
+            None => BackupError::new(format!("{} holds no backup", self.location)),
+            Some(at) => BackupError::new(format!("{} holds no backup at {at}", self.location))
+                .hint("`quorate backup list` shows the existing ones"),
+        }
+    }
+}
+
+fn ambiguous(at: &str, entries: &[&Entry]) -> BackupError {
+    let names = Vec::from_iter(entries.iter().map(|entry| entry.name.as_str())).join(", ");
+    BackupError::new(format!("--at {at} matches several backups; name one of {names}")).of_kind(ErrorKind::Usage)
+}

@@ -1,0 +1,143 @@
+//! The running cluster, as the backup crate calls it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate_backup::{
+    BackupError, BackupWriter, Cluster, ClusterId, ErrorKind, LocationStatus, LogPiece, LogRead, Manifest, Overview,
+    Position, Report, StateInfo, TemporaryFolder,
+};
+use quorate_cli_common::call_error::CallError;
+use quorate_cli_common::connection::{Connection, ConnectionArgs};
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::output::note;
+use quorate_wire::quorate::v1::read_log_response::Outcome;
+use quorate_wire::quorate::v1::{
+    self as wire, ForgetBackupRequest, ListBackupsRequest, ReadLogRequest, ReportBackupRequest,
+};
+
+use super::file_stream::{BackupProgress, FileStream, TIMEOUT};
+use super::{backup_error, upload};
+
+/// The time limit of a call to one node, after which the next is asked.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The nodes of a cluster.
+pub(super) struct Nodes {
+    calls: Connection,
+    /// The same nodes, for calls that take long.
+    files: Connection,
+}
+
+impl Nodes {
+    pub(super) fn open(connection: &ConnectionArgs) -> Result<Self, Failure> {
+        let connection = connection.without_store();
+        Ok(Self { calls: connection.open(CALL_TIMEOUT)?, files: connection.open_for(TIMEOUT)? })
+    }
+}
+
+fn failed(error: CallError) -> BackupError {
+    let kind =
+        if error.is_transient() || error.reached_no_server() { ErrorKind::Unavailable } else { ErrorKind::Other };
+    backup_error(error.into()).of_kind(kind)
+}
+
+fn unreadable() -> BackupError {
+    BackupError::new("this version cannot read the node's answer")
+}
+
+impl Cluster for Nodes {
+    type Files = (Manifest, FileStream, TemporaryFolder);
+
+    async fn overview(&self) -> Result<Overview, BackupError> {
+        let said = self
+            .calls
+            .read(async |node| node.backups().list_backups(ListBackupsRequest {}).await)
+            .await
+            .map_err(failed)?;
+        let cluster = |text: &String| text.parse::<ClusterId>().map_err(|_| unreadable());
+        let status = |backup: wire::ContinuousBackup| LocationStatus {
+            location: backup.place,
+            index: backup.index,
+            reported_index: backup.reported_index,
+            is_stopped: backup.stopped,
+        };
+        Ok(Overview {
+            cluster: cluster(&said.lineage)?,
+            ancestors: said.ancestors.iter().map(cluster).collect::<Result<_, _>>()?,
+            now_ms: said.now_ms,
+            locations: said.backups.into_iter().map(status).collect(),
+        })
+    }
+
+    /// A report can be repeated like a read.
+    async fn report(&self, report: Report) -> Result<bool, BackupError> {
+        let Report { location: place, cluster, process, replaces, progress, is_last, full_backup } = report;
+        let full_backup = full_backup.map(|it| wire::FullBackup {
+            taken_ms: it.taken_ms,
+            interval_ms: u64::try_from(it.interval.as_millis()).unwrap_or(u64::MAX),
+        });
+        let progress = progress.map(|it| wire::BackupProgress { index: it.index, until_ms: it.until_ms });
+        let request = ReportBackupRequest {
+            place,
+            process,
+            replaces,
+            progress,
+            is_last,
+            full_backup,
+            lineage: cluster.to_string(),
+        };
+        Ok(self
+            .calls
+            .read(async |node| node.backups().report_backup(request.clone()).await)
+            .await
+            .map_err(failed)?
+            .active)
+    }
+
+    async fn forget(&self, location: &str) -> Result<(), BackupError> {
+        let request = ForgetBackupRequest { place: location.to_owned() };
+        self.calls
+            .write(async |node| node.backups().forget_backup(request.clone()).await)
+            .await
+            .map(drop)
+            .map_err(failed)
+    }
+
+    async fn read_log(&self, cluster: ClusterId, reader: u64, after: Option<Position>) -> Result<LogRead, BackupError> {
+        let after = after.map(|Position { index, hash }| wire::LogPosition { index, hash });
+        let request = ReadLogRequest { lineage: cluster.to_string(), after, reader };
+        let said =
+            self.calls.read(async |node| node.backups().read_log(request.clone()).await).await.map_err(failed)?;
+        match (said.outcome(), said.end) {
+            (Outcome::Read, Some(wire::LogPosition { index, hash })) => {
+                let wire::ReadLogResponse { records, until_ms, has_more, has_changes, .. } = said;
+                Ok(LogRead::Piece(LogPiece { records, end: Position { index, hash }, until_ms, has_more, has_changes }))
+            }
+            (Outcome::Purged, _) => Ok(LogRead::Purged),
+            (Outcome::Diverged, _) => Ok(LogRead::Diverged),
+            (Outcome::Read | Outcome::Unspecified, _) => Err(unreadable()),
+        }
+    }
+
+    async fn snapshot(&self) -> Result<(StateInfo, Self::Files), BackupError> {
+        let temporary = TemporaryFolder::create()?;
+        let (manifest, _, stream) =
+            FileStream::open(&self.files, &BTreeSet::new(), false).await.map_err(backup_error)?;
+        Ok((manifest.state.clone(), (manifest, stream, temporary)))
+    }
+
+    async fn copy(&self, files: Self::Files, writer: &mut BackupWriter) -> Result<(), BackupError> {
+        let (manifest, mut stream, temporary) = files;
+        let mut fetched = BackupProgress::default();
+        upload::copy(&manifest, &mut stream, writer, temporary.path(), &mut fetched).await.map_err(backup_error)
+    }
+
+    fn note(&self, line: &str) {
+        note(line);
+    }
+
+    fn random(&self) -> u64 {
+        rand::random()
+    }
+}

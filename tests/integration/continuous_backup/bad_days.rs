@@ -1,0 +1,89 @@
+//! A restore gives the latest state, or the cause, although objects are damaged, keys change and old sites come back.
+
+use std::fs;
+use std::path::Path;
+
+use super::bucket::{PRIVATE, PUBLIC};
+use super::{ANN, LIMIT, Place, TOM, now, set, shipped, write};
+use crate::harness::{Cluster, Fault, copy_folder, delete, eventually, run_at};
+
+/// The private key of this one is lost.
+const OTHER_PUBLIC: &str = "age17u6mtlkfek7cluv4vs0xmhrdprqsh47zl8ndf2sjhp796qnwmy0q25uqzr";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_previous_full_backup_and_both_logs_replace_a_damaged_one_on_a_new_volume_without_its_marker() {
+    let mut cluster = Cluster::form(1).await;
+    let place = Place::folder();
+    fs::create_dir_all(Path::new(&place.address).join("lost+found")).unwrap();
+    write(&cluster, 0, TOM).await;
+    let shipper = place.ship(&cluster, &["--base-every", "2s"]);
+    shipper.writes_bases(3).await;
+    shipper.stop().await;
+    fs::remove_file(Path::new(&place.address).join("quorate-backups")).unwrap();
+    assert_eq!(place.backup("verify", &["--restore"]).await.code, Some(0));
+    let shipper = place.ship(&cluster, &[]);
+    shipper.says("going on").await;
+    write(&cluster, 0, ANN).await;
+    let before = now().await;
+    cluster.client(0).write([delete(TOM)]).await.unwrap();
+    shipper.stop().await;
+    let file = place.file(place.bases().await.last().unwrap());
+    let mut bytes = fs::read(&file).unwrap();
+    bytes[20] ^= 1;
+    fs::write(file, bytes).unwrap();
+    assert_eq!(place.restore(&mut cluster, &[]).await.0, set(&[ANN]));
+    assert_eq!(place.restore(&mut cluster, &["--at", &before]).await.0, set(&[ANN, TOM]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_site_that_comes_back_does_not_bury_the_restored_one() {
+    let old = Cluster::form(1).await;
+    let mut new = Cluster::form_beside(&old, 1).await;
+    let (place, singles, aside) = (Place::folder(), Place::folder(), Place::folder());
+    write(&old, 0, TOM).await;
+    let mut old_shipper = place.ship(&old, &["--base-every", "3s"]);
+    old_shipper.says("wrote the full backup").await;
+    Fault::Pause.inflict(old_shipper.child.id());
+    place.restore(&mut new, &[]).await;
+    let shipper = place.ship(&new, &[]);
+    shipper.says("wrote the full backup").await;
+    shipped(&new, 0, &new.client(0).write([delete(TOM)]).await.unwrap()).await;
+    Fault::Resume.inflict(old_shipper.child.id());
+    let status = eventually("its end", LIMIT, async || old_shipper.child.try_wait().unwrap().ok_or("it runs")).await;
+    assert!(!status.success() && old_shipper.said().contains("was not restored from it"), "{}", old_shipper.said());
+
+    // A process that never looks again would have written this.
+    let later = aside.ship(&old, &[]);
+    later.says("wrote the full backup").await;
+    later.stop().await;
+    let name = aside.bases().await[0]["name"].as_str().unwrap().to_owned();
+    copy_folder(&Path::new(&aside.address).join(&name), &Path::new(&place.address).join(&name));
+    for cluster in [&new, &old] {
+        assert_eq!(run_at(cluster, 0, &["backup", "create", "--to", &singles.address]).await.code, Some(0));
+    }
+    shipper.stop().await;
+    for location in [place, singles] {
+        assert_eq!(location.restore(&mut new, &[]).await.0, set(&[]));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_restore_of_a_store_names_the_key_that_it_lacks() {
+    let cluster = Cluster::form(1).await;
+    let place = Place::folder();
+    let key = place.home.path().join("key").display().to_string();
+    fs::write(&key, PRIVATE).unwrap();
+    assert_eq!(run_at(&cluster, 0, &["store", "create", "acme"]).await.code, Some(0));
+    let shipper = place.ship(&cluster, &["--encrypt-to", PUBLIC]);
+    shipper.says("wrote the full backup").await;
+    let at = now().await;
+    shipper.stop().await;
+    let shipper = place.ship(&cluster, &["--encrypt-to", OTHER_PUBLIC]);
+    shipper.says("wrote the full backup").await;
+    assert_eq!(run_at(&cluster, 0, &["store", "delete", "acme"]).await.code, Some(0));
+    shipper.stop().await;
+    let restore = ["store", "restore", "acme", "--from", &place.address, "--at", &at, "--decrypt-with", &key];
+    let refused = run_at(&cluster, 0, &restore).await;
+    assert!(refused.code == Some(1) && refused.err.contains(OTHER_PUBLIC), "{refused:?}");
+    assert!(refused.err.contains("--decrypt-with") && !refused.err.contains("--without-later"), "{refused:?}");
+}
