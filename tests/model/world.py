@@ -11,6 +11,7 @@ from pathlib import Path
 
 from keys import ReaderKeys
 from model import FOREVER, QUESTIONS, Account, Model, Question, Row, slot, unqualified
+from permission_tables import PermissionTables
 from providers import CHANGES, CORE, Subject, user_document
 from questions import (
     Lists,
@@ -27,7 +28,6 @@ from questions import (
 from schema import OPEN_SCHEMA, PEOPLE, PERMISSIONS, ROWS_MAPPING, TABLES, TEAMS, schema_text, scim_mapping
 from sequences import Step
 from servers import KEY, SCIM_TOKEN, Cluster, Json, Postgres, Violation, eventually, request
-from tables import PermissionTables
 from undo_rules import Undo
 
 DAY_SECONDS = 86_400
@@ -343,7 +343,8 @@ class World:
         self.cluster.run("backup", "create", "--to=latest")
         self.cluster.run("store", "restore", "default", "--from=latest", f"--at={zookie}", "--as=then")
         restored = self.cluster.in_store("then")
-        if (early := restored.try_run("relationship", "read", "--all", f"--at={self.past[-1].time}")).returncode == 0:
+        early = self.cluster.try_run("relationship", "read", "--all", "--store=then", f"--at={self.past[-1].time}")
+        if "REVISION_EXPIRED" not in early.stderr:
             raise Violation("a time before a restore is answered", f"{early}")
         compare_versions(restored, then)
         self.delete_and_restore_copy(compare_state(restored, then), then, PEOPLE[age // 2 % len(PEOPLE)])
