@@ -1,5 +1,5 @@
 # After each change of the manifests: kubectl replace --force -f deploy/kubernetes/replace-pods.yaml. It replaces the pods one at a
-# time, each only while all others are well.
+# time, each only while all others are healthy.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -13,7 +13,7 @@ metadata:
   namespace: quorate
 rules:
   - { apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: [quorate] }
-  - { apiGroups: [""], resources: [pods], verbs: [get] }
+  - { apiGroups: [""], resources: [pods], verbs: [get, delete] }
   - { apiGroups: [""], resources: [pods/eviction], verbs: [create] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1

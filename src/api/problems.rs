@@ -176,6 +176,16 @@ pub fn find_problems(asked: &StatusResponse, reports: &[MemberReport], observer:
     found
 }
 
+/// How many voters of `asked` do not answer, or answer that they cannot vote.
+pub(crate) fn voters_down(asked: &StatusResponse, reports: &[MemberReport]) -> usize {
+    let is_up = |said: &StatusResponse| matches!(said.state(), State::Leader | State::Follower | State::Candidate);
+    asked
+        .members
+        .iter()
+        .filter(|member| member.voter && !Row::new(member, asked, reports).said.is_some_and(is_up))
+        .count()
+}
+
 /// Describes two members whose states differ at the same index.
 #[must_use]
 pub fn divergence(answers: &[&StatusResponse]) -> Option<String> {

@@ -1,4 +1,4 @@
-//! The three calls to the API of Kubernetes that replacing pods takes, with the service account of this pod.
+//! The calls to the API of Kubernetes that replacing pods takes, with the service account of this pod.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -13,9 +13,11 @@ use quorate_io::client_config;
 use rustls::ClientConfig;
 use serde_json::{Value, json};
 
-use super::order::{Health, PodState};
+use super::order::{Health, Membership, PodState, read_metrics};
 
 const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+/// The name of the node's container.
+const CONTAINER: &str = "quorate";
 const TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_ANSWER_BYTES: usize = 16 << 20;
 /// No cluster has more members.
@@ -64,7 +66,7 @@ impl Kubernetes {
     }
 
     pub(super) async fn stateful_set(&self, name: &str) -> Result<StatefulSet, ApiError> {
-        let Some(set) = self.call("apis/apps/v1", &format!("statefulsets/{name}"), None).await? else {
+        let Some(set) = self.call(Method::GET, "apis/apps/v1", &format!("statefulsets/{name}"), None).await? else {
             return Err(ApiError::Refused(format!("the namespace {} has no StatefulSet {name}", self.namespace)));
         };
         if set["spec"]["updateStrategy"]["type"] != "OnDelete" {
@@ -80,35 +82,54 @@ impl Kubernetes {
     }
 
     pub(super) async fn pod(&self, name: String, set: &StatefulSet) -> Result<PodState, ApiError> {
-        let pod = self.call("api/v1", &format!("pods/{name}"), None).await?;
+        let pod = self.call(Method::GET, "api/v1", &format!("pods/{name}"), None).await?;
         let Some(pod) = pod.filter(|pod| pod["metadata"]["deletionTimestamp"].is_null()) else {
-            return Ok(PodState { name, outdated: None, health: Health::Unwell("is being replaced") });
+            let health = Health::Unhealthy("is being replaced");
+            return Ok(PodState { name, outdated: None, health, membership: Membership::default() });
         };
         let is_old = pod["metadata"]["labels"]["controller-revision-hash"] != set.revision;
         let outdated = pod["metadata"]["uid"].as_str().filter(|_| is_old).map(str::to_owned);
-        Ok(PodState { name, outdated, health: health(&pod).await })
+        let (health, membership) = inspect(&pod).await;
+        Ok(PodState { name, outdated, health, membership })
     }
 
-    /// An eviction, unlike a deletion, is refused while a drain has used up the disruption budget.
-    pub(super) async fn evict(&self, name: &str, uid: &str) -> Result<(), ApiError> {
-        let eviction = json!({
-            "apiVersion": "policy/v1",
-            "kind": "Eviction",
-            "metadata": { "name": name },
-            "deleteOptions": { "preconditions": { "uid": uid } },
-        });
-        self.call("api/v1", &format!("pods/{name}/eviction"), Some(eviction)).await.map(drop)
+    /// Evicts a pod, which Kubernetes refuses while a drain has used up the disruption budget. Pods that crash use up the
+    /// budget too, so an inactive pod is then deleted.
+    pub(super) async fn stop(&self, name: &str, uid: &str, is_inactive: bool) -> Result<(), ApiError> {
+        let options = json!({ "preconditions": { "uid": uid } });
+        let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": name }, "deleteOptions": options });
+        match self.call(Method::POST, "api/v1", &format!("pods/{name}/eviction"), Some(eviction)).await {
+            Err(ApiError::Transient(_)) if is_inactive => {
+                self.call(Method::DELETE, "api/v1", &format!("pods/{name}"), Some(options)).await.map(drop)
+            }
+            evicted => evicted.map(drop),
+        }
     }
 
-    /// Gets an object, or posts `body` to it; `None` if it does not exist.
-    async fn call(&self, group: &str, object: &str, body: Option<Value>) -> Result<Option<Value>, ApiError> {
+    /// Writes the value of `cluster.form` that the nodes start with from now on.
+    pub(super) async fn record_formed(&self, config_map: &str) -> Result<(), ApiError> {
+        let patch = json!({ "data": { "form": "false" } });
+        let patched = self.call(Method::PATCH, "api/v1", &format!("configmaps/{config_map}"), Some(patch)).await?;
+        let missing = || ApiError::Refused(format!("the namespace {} has no ConfigMap {config_map}", self.namespace));
+        patched.map(drop).ok_or_else(missing)
+    }
+
+    /// The answer to a request; `None` if the object does not exist.
+    async fn call(
+        &self,
+        method: Method,
+        group: &str,
+        object: &str,
+        body: Option<Value>,
+    ) -> Result<Option<Value>, ApiError> {
         // Kubernetes renews the file.
         let token = std::fs::read_to_string(Path::new(ACCOUNT).join("token"))
             .map_err(|error| ApiError::Refused(format!("cannot read {ACCOUNT}/token: {error}")))?;
+        let kind = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
         let request = Request::builder()
-            .method(if body.is_some() { Method::POST } else { Method::GET })
+            .method(method)
             .header(AUTHORIZATION, format!("Bearer {}", token.trim()))
-            .header(CONTENT_TYPE, "application/json")
+            .header(CONTENT_TYPE, kind)
             .body(body.map(|body| body.to_string()).unwrap_or_default())
             .map_err(|_| ApiError::Refused(format!("{ACCOUNT}/token holds no token")))?;
         let url = format!("https://{}/{group}/namespaces/{}/{object}", self.server, self.namespace);
@@ -127,25 +148,33 @@ impl Kubernetes {
     }
 }
 
-async fn health(pod: &Value) -> Health {
+/// The health of a pod, and the membership that its node reports.
+async fn inspect(pod: &Value) -> (Health, Membership) {
     fn each(list: &Value) -> impl Iterator<Item = &Value> {
         list.as_array().into_iter().flatten()
     }
-    if !each(&pod["status"]["conditions"]).any(|is| is["type"] == "Ready" && is["status"] == "True") {
-        return Health::Unwell("is not ready");
-    }
-    let containers = each(&pod["spec"]["containers"]).filter(|container| container["name"] == "quorate");
-    let Some(port) = containers.flat_map(|container| each(&container["ports"])).find(|port| port["name"] == "metrics")
-    else {
-        return Health::Follower;
+    let status = &pod["status"];
+    let is_stopped = match each(&status["containerStatuses"]).find(|container| container["name"] == CONTAINER) {
+        Some(container) => container["state"]["waiting"].is_object() || container["state"]["terminated"].is_object(),
+        None => matches!(status["phase"].as_str(), Some("Pending" | "Failed" | "Succeeded")),
     };
-    let host = pod["status"]["podIP"].as_str().and_then(|host| host.parse::<IpAddr>().ok());
-    let port = port["containerPort"].as_u64().and_then(|port| u16::try_from(port).ok());
-    let Some(address) = host.zip(port).map(SocketAddr::from) else { return Health::Unwell("has no address") };
-    match exchange(&format!("http://{address}/metrics"), None, Request::default()).await {
-        Ok((StatusCode::OK, text)) => Health::of_metrics(&text),
-        _ => Health::Unwell("does not answer at its port for metrics"),
-    }
+    let containers = each(&pod["spec"]["containers"]).filter(|container| container["name"] == CONTAINER);
+    let port = containers.flat_map(|container| each(&container["ports"])).find(|port| port["name"] == "metrics");
+    let port = port.and_then(|port| u16::try_from(port["containerPort"].as_u64()?).ok());
+    let host = status["podIP"].as_str().and_then(|host| host.parse::<IpAddr>().ok());
+    let (health, membership) = match (host, port) {
+        _ if is_stopped => return (Health::Inactive("is not running"), Membership::default()),
+        (_, None) => (Health::Follower, Membership::default()),
+        (None, _) => (Health::Unhealthy("has no address"), Membership::default()),
+        (Some(host), Some(port)) => {
+            match exchange(&format!("http://{}/metrics", SocketAddr::new(host, port)), None, Request::default()).await {
+                Ok((StatusCode::OK, text)) => read_metrics(&text),
+                _ => (Health::Unhealthy("does not answer at its metrics port"), Membership::default()),
+            }
+        }
+    };
+    let is_ready = each(&status["conditions"]).any(|is| is["type"] == "Ready" && is["status"] == "True");
+    (if is_ready || health.problem().is_some() { health } else { Health::Unhealthy("is not ready") }, membership)
 }
 
 async fn exchange(
