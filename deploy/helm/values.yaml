@@ -7,6 +7,27 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
+# Settings of every pod, jobs included. `voters`, `jobs`, `backup`, and each entry of `learners`, `edges`, `connectors` and
+# `outputs` take the same keys. Their resources, annotations and labels are merged with these, and their other keys replace these.
+pod:
+  resources: {}
+  annotations: {}
+  labels: {}
+  nodeSelector: {}
+  tolerations: []
+  # Nodes have a podAntiAffinity that gives each its own machine. `podAntiAffinity: {}` turns that off, for a laptop.
+  affinity: {}
+  # Empty: nodes spread over zones, and the backup over machines.
+  topologySpreadConstraints: []
+  priorityClassName: ""
+  # Empty: user and group 65532, as the Pod Security Standard "restricted" allows. A value replaces the whole default.
+  securityContext: {}
+  # Empty: a read-only root file system, and no capabilities. A value replaces the whole default.
+  containerSecurityContext: {}
+
+# Listen on [::], which takes IPv6 and IPv4. Needed where pods have an IPv6 address first, or alone.
+ipv6: false
+
 voters:
   replicas: 3
   region: ""
@@ -18,7 +39,12 @@ voters:
   nodeSelector: {}
   tolerations: []
 
-# Learners by region, each with a Service of its own. An entry takes the settings of `voters`, and has their defaults:
+# Pod settings of the jobs, which have the nodeSelector and tolerations of `voters` by default. The job of a restore or a recovery
+# mounts a voter's volume: it takes annotations and labels from here, and all other pod settings from `voters`.
+jobs: {}
+
+# Learners by region, each with a Service of its own. An entry takes the settings of `voters`, and inherits their values, except for
+# nodeSelector and affinity:
 #   south: { replicas: 2, nodeSelector: { topology.kubernetes.io/region: south } }
 learners: {}
 
@@ -29,14 +55,13 @@ settings: {}
 membership:
   # Nodes join by themselves, and replace a voter that has lost its volume. Turn it off for an image that is older than the chart.
   automatic: true
-  # Whether `helm install` lets empty voters form a new cluster. Tools that render the chart, such as Argo CD, install it anew each
-  # time: turn it off once the cluster exists.
+  # Whether empty voters form a new cluster at the first install. They do so only once, however often the chart is applied.
   formOnInstall: true
 
 # Each restore and each recovery begins a generation, with pods and volumes of its own. Services reach only the current one.
 generation: 1
 restore:
-  # The place of the backup that this generation begins with. Its credentials are those of `backup.envFromSecret`.
+  # The backup location that this generation begins with. Its credentials are those of `backup.envFromSecret`.
   from: ""
   # A time or a zookie. Empty: all that the backup has.
   at: ""
@@ -52,9 +77,9 @@ recover:
 tls:
   # A Secret with tls.crt, tls.key and ca.crt. With neither this nor an issuer, the chart makes one that lasts ten years.
   secret: ""
-  # An issuer of cert-manager: { kind: Issuer, name: quorate }. Whoever has a certificate of its authority can be a node.
+  # An issuer of cert-manager: { kind: Issuer, name: quorate }. Whoever has a certificate of its CA can be a node.
   issuer: {}
-  # More names under which clients reach the nodes.
+  # More names under which clients reach the nodes: DNS names or IP addresses. With `secret`, put them in your certificate.
   names: []
 
 keys:
@@ -65,12 +90,12 @@ keys:
   # A Secret with keys.toml, from `quorate key create`. Nodes follow its changes without a restart.
   fileSecret: ""
 
-# After each change, a job replaces the voters' pods one at a time, and waits until all are well.
+# After each change, a job replaces the voters' pods one at a time, and waits until all are healthy.
 podReplacement:
   enabled: true
   # How long it waits for a pod.
   timeout: 10m
-  # Empty: the image of the nodes. Name a newer one when you go back to an image that is older than the chart.
+  # Empty: the image of the nodes. Name a newer one when you install, or roll back to, an image that is older than the chart.
   image: ""
 
 backup:
@@ -91,9 +116,9 @@ backup:
   resources: {}
 
 # Edges, connectors and outputs by name. Each needs `keySecret`, a Secret with its key as `key`, and can have `replicas`, `args`,
-# `envFromSecret`, `resources`, `nodeSelector` and `tolerations`.
+# `envFromSecret`, `image`, and the keys of `pod`.
 #
-# An edge needs a certificate that is not of the nodes' authority, or `plaintext: true`:
+# An edge needs a certificate that is not of the nodes' CA, or `plaintext: true`:
 #   documents: { keySecret: edge-key, questions: [document#view], tlsSecret: edge-tls }
 edges: {}
 # `file` is the text of the mapping (helm --set-file); the Secret has QUORATE_SOURCE and PGPASSWORD:

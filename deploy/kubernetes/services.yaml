@@ -7,7 +7,7 @@ metadata:
 spec:
   selector: { app.kubernetes.io/name: quorate }
   ports:
-    - { name: grpc, port: 50051, targetPort: grpc }
+    - { name: grpc, port: 50051, targetPort: grpc, appProtocol: tls }
     - { name: https, port: 8443, targetPort: https }
 ---
 # Names for the single nodes. Those that wait are not ready, and have to be found all the same: by each other and by who forms
@@ -22,5 +22,5 @@ spec:
   publishNotReadyAddresses: true
   selector: { app.kubernetes.io/name: quorate }
   ports:
-    - { name: grpc, port: 50051, targetPort: grpc }
+    - { name: grpc, port: 50051, targetPort: grpc, appProtocol: tls }
     - { name: peer, port: 50151, targetPort: peer }

@@ -185,6 +185,7 @@ def check_paths_agree(product):
 def check_variables_exist(product):
     known = set(re.findall(r"QUORATE_[A-Z_]+", "".join(map(product.help, ("serve", "cluster", "restore")))))
     known |= set(re.findall(r"QUORATE_[A-Z_]+", product.help("connect", "run") + product.help("connect", "out", "run")))
+    known |= set(re.findall(r"QUORATE_[A-Z_]+", product.help("cluster", "replace-pods")))
     assert "QUORATE_CONFIG" in known and "QUORATE_CA" in known, known
     # What building asks for.
     known |= set(re.findall(r"QUORATE_[A-Z_]+", Path("build/commit.rs").read_text()))
@@ -197,7 +198,7 @@ def commands(text):
     """The calls of `quorate` in the examples of a page, as words; also those by `docker compose run operator`."""
     for block in re.findall(r"^```\w*\n(.*?)^```", text, re.M | re.S):
         for line in block.replace("\\\n", " ").splitlines():
-            for found in re.finditer(r"(?:^|(?<!-\w)(?<!helm install)[ (])(?:quorate|operator) ([a-z][^|>#;)&]*)", line):
+            for found in re.finditer(r"(?:^|(?<!-\w)(?<!helm install)(?<!helm template)(?<!statefulset)[ (])(?:quorate|operator) ([a-z][^|>#;)&]*)", line):
                 yield found[1].split()
 
 
@@ -403,7 +404,7 @@ def check_chart_is_valid_and_like_the_kustomization(product):
     for (kind, _), manifest in rendered.items():
         kubernetes_validate.validate(manifest, "1.37", strict=True)
         for container in manifest["spec"]["template"]["spec"]["containers"] if kind in ("Deployment", "Job") else []:
-            words = container["args"]
+            words = container.get("args", ["health"])
             shown = product.help(*itertools.takewhile(lambda word: word[0] not in "-/" and word != "quorate", words))
             assert shown and all(word.split("=")[0] in shown for word in words if word.startswith("--")), words
     for setting, why in (("restore.from=s3://b/q", "new generation"), ("backups.to=s3://b/q", "backups"),

@@ -1,24 +1,31 @@
 """Runs all checks of deploy/ and counts them. A check is a function that raises AssertionError, or Skip where a tool is missing."""
 
+import contextlib
+import functools
 import sys
 import traceback
 
+import chart
+import chart_api
 import deploy_files
 import dist_package
 import live
 from tools import Skip
 
 
-def main():
+def main(stack):
     product = deploy_files.Product(sys.argv[1])
-    checks = [(name, check, (product,)) for module in (deploy_files, dist_package)
+    base = int(sys.argv[2])
+    api = functools.cache(lambda: chart_api.Api(sys.argv[1], base + 100, stack))
+    arguments = {deploy_files: lambda: (product,), dist_package: lambda: (product,), chart: lambda: (product,),
+                 live: lambda: (sys.argv[1], base), chart_api: lambda: (api(),)}
+    checks = [(name, check, given) for module, given in arguments.items()
               for name, check in vars(module).items() if name.startswith("check_")]
-    checks.append(("check_live", live.check_live, (sys.argv[1], int(sys.argv[2]))))
     passed = failed = 0
-    for name, check, arguments in checks:
+    for name, check, given in checks:
         name = name.removeprefix("check_").replace("_", " ")
         try:
-            check(*arguments)
+            check(*given())
             passed += 1
             print(f"ok       {name}")
         except Skip as why:
@@ -33,4 +40,5 @@ def main():
     sys.exit(1 if failed else 0)
 
 
-main()
+with contextlib.ExitStack() as cleanup:
+    main(cleanup)

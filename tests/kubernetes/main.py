@@ -1,16 +1,19 @@
-"""The life of a cluster on Kubernetes, by the steps of docs/operate/kubernetes.md. Usage: main.py FOLDER [install] [life]"""
+"""The life of a cluster on Kubernetes, by the steps of docs/operate/kubernetes.md. Usage: main.py FOLDER [PART...]"""
 
 import contextlib
 import os
 import signal
 import subprocess
 import sys
+import threading
 import time
+import traceback
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from load import SCHEMA, Load
-from release import Release, eventually, provide_volumes, run, say, succeed
+from release import SETTINGS, Release, eventually, provide_volumes, run, say, succeed
 
 STATE = Path(sys.argv[1]) / "state"
 VOTERS = ["quorate-0", "quorate-1", "quorate-2"]
@@ -38,7 +41,7 @@ def install(release: Release) -> None:
     release.lose_volumes(*VOTERS)
     eventually("all volumes are lost, and the nodes run again", lambda: all(
         release.within(pod, "quorate health --live").returncode == 0 for pod in VOTERS))
-    assert "QUORATE_CLUSTER_FORM" not in release.must("quorate-0", "env")
+    assert "QUORATE_CLUSTER_FORM=false" in release.must("quorate-0", "env")
     # Much longer than forming has taken.
     time.sleep(15)
     assert not release.ready(), "empty nodes have formed a cluster"
@@ -69,10 +72,68 @@ def install(release: Release) -> None:
     succeed("helm", "uninstall", "quorate", "--namespace", release.namespace)
 
 
+def rendered(release: Release) -> None:
+    """`helm template | kubectl apply`: an install, a change, and a recovery."""
+    names = ",".join(f"{pod}.quorate-peers.{release.namespace}.svc" for pod in (*VOTERS, "quorate-g2-0", "quorate-g2-1", "quorate-g2-2"))
+    succeed("deploy/make-certificates", str(STATE / "certificates"), f"nodes={names}")
+    files = {"tls.crt": "node.pem", "tls.key": "node.key", "ca.crt": "nodes-ca.pem"}
+    release.kubectl("create", "secret", "generic", "own-tls", *(f"--from-file={key}={STATE}/certificates/nodes/{file}"
+                                                                for key, file in files.items()))
+    release.kubectl("create", "secret", "generic", "own-key", "--from-literal=key=a-long-random-key")
+    release.apply(tls={"secret": "own-tls"}, keys={"operatorSecret": "own-key"})
+    assert len(voter_ids(release, "quorate-0")) == 3
+    say("the rendered chart forms a cluster")
+    release.must("quorate-0", "quorate schema write - && quorate relationship touch doc:1#viewer@user:ann", SCHEMA)
+
+    before = release.ready()
+    release.apply(pod={"labels": {"team": "a"}})
+    assert len(release.ready()) == 3 and not release.ready().items() & before.items()
+    assert "QUORATE_CLUSTER_FORM=false" in release.must("quorate-0", "env")
+    say("applied again, it replaces all pods, and permits no second cluster")
+
+    recovery = {"claim": "data-quorate-1", "abandonCluster": release.status("quorate-0")["lineage"]}
+    delete_nodes(release)
+    release.apply("--show-only", "templates/generation.yaml", generation=2, recover=recovery)
+    release.apply(recover={})
+    release.must("quorate-g2-2", "quorate permission check doc:1 view user:ann")
+    say("it recovers a cluster")
+    delete_nodes(release)
+
+
+def rollback(release: Release) -> None:
+    """Pods that never start; more voters, a rollback to fewer, a rollback of a setting; and fewer voters by the page's steps."""
+    image = release.values["image"]
+    failed = release.helm(voters={"replicas": 2}, image=image | {"tag": "misspelled", "pullPolicy": "Never"},
+                          podReplacement={"image": "localhost/quorate:new", "timeout": "5s"})
+    assert failed.returncode != 0 and len(release.pods()) == 2
+    release.change(image=image, podReplacement={})
+    say("pods that never started are replaced")
+    release.change(voters={"replicas": 3})
+    before = release.ready()
+    command = ("helm", "rollback", "--namespace", release.namespace, "quorate")
+    assert "check-voters" in (refused := run(*command, "2")).stderr and release.ready() == before, refused
+    # Helm leaves the refused revision pending.
+    succeed(*command, "3")
+    say("a rollback to fewer voters is refused")
+
+    assert release.helm(settings={"histroy": {"retain_ms": 1}}, podReplacement={"timeout": "20s"}).returncode != 0
+    succeed(*command, "3")
+    assert len(release.ready().items() & before.items()) == 2 and len(voter_ids(release, "quorate-0")) == 3
+    say("a rollback takes a mistake back")
+
+    members = release.status("quorate-0")["members"]
+    last = next(member["node_id"] for member in members if member["peer_address"].startswith("quorate-2."))
+    release.must("quorate-0", f"quorate cluster remove {last}")
+    eventually("a removed voter is not ready", lambda: "quorate-2" not in release.ready())
+    release.change(voters={"replicas": 2}, settings=SETTINGS, podReplacement={})
+    assert len(release.ready()) == 2
+    succeed("helm", "uninstall", "quorate", "--namespace", release.namespace)
+
+
 def upgrade_with_a_pod_killed(release: Release) -> None:
     before = release.ready()
     with ThreadPoolExecutor() as pool:
-        upgrade = pool.submit(release.change, image={"repository": "localhost/quorate", "tag": "new"}, membership={}, podReplacement={})
+        upgrade = pool.submit(release.change, image={"repository": "localhost/quorate", "tag": "new"})
         eventually("the first pod is being replaced", lambda: release.ready() != before or upgrade.done())
         eventually("it is back", lambda: any(uid not in before.values() for uid in release.ready().values()) or upgrade.done())
         killed = next(name for name, uid in release.ready().items() if uid not in before.values())
@@ -112,21 +173,16 @@ def life(release: Release) -> None:
     (STATE / "s3/backups").mkdir(parents=True)
     subprocess.Popen(["rclone", "serve", "s3", str(STATE / "s3"), "--addr", "10.25.0.254:9000", "--auth-key", "tester,secret", "--quiet"])
     release.kubectl("create", "secret", "generic", "bucket", *(f"--from-literal={name}={value}" for name, value in BUCKET.items()))
-    settings = release.values["settings"]
-    release.change(image={"repository": "localhost/quorate", "tag": "released"}, membership={"automatic": False},
-                   podReplacement={"enabled": False}, settings={})
-    release.values["settings"] = settings
-    eventually("the earlier release runs", lambda: release.within("quorate-0", "quorate health --live").returncode == 0)
-    release.must("quorate-0", "form-cluster " + " ".join(f"{pod}.quorate-peers.{release.namespace}.svc" for pod in VOTERS))
+    release.change(chart=str(STATE.parent / "released/deploy/helm"), image={"repository": "localhost/quorate", "tag": "released"})
+    say("the earlier release runs, with its own chart")
     release.must("quorate-0", "quorate schema write -", SCHEMA)
-    eventually("it is ready", lambda: len(release.ready()) == 3)
     load = Load(release, STATE / "hosts")
     load.thread.start()
 
     def back_up(release: Release) -> None:
         release.change(backup={"to": PLACE, "envFromSecret": "bucket", "replicas": 1})
         listing = " ".join(f"{name}={value}" for name, value in BUCKET.items()) + f" quorate backup list {PLACE} --json"
-        eventually("the bucket has a base", lambda: release.within("quorate-1", listing).stdout.strip())
+        eventually("the bucket has a full backup", lambda: release.within("quorate-1", listing).stdout.strip())
 
     for step in (upgrade_with_a_pod_killed, back_up, make_a_typo, lose_a_volume):
         count = len(load.acknowledged)
@@ -150,18 +206,27 @@ def life(release: Release) -> None:
     assert seconds <= 10
 
 
+def passes(part: Callable[[Release], None]) -> bool:
+    if sys.argv[2:] and part.__name__ not in sys.argv[2:]:
+        return True
+    threading.current_thread().name = part.__name__
+    release = Release(part.__name__)
+    try:
+        part(release)
+    except (AssertionError, subprocess.TimeoutExpired):
+        say(f"FAILED\n{traceback.format_exc()}{release.describe()}")
+        return False
+    say("ok")
+    return True
+
+
 def main() -> None:
     eventually("three machines are ready", lambda: run("kubectl", "get", "nodes").stdout.count(" Ready ") == 3, 600)
     provide_volumes(STATE)
-    for part in (install, life):
-        if part.__name__ in sys.argv[2:] or not sys.argv[2:]:
-            release = Release(part.__name__)
-            try:
-                part(release)
-            except Exception:
-                print(release.describe())
-                raise
-            say(f"{part.__name__}: ok")
+    # These mostly wait. The last part kills all nodes and empties all volumes, so it runs alone.
+    with ThreadPoolExecutor() as pool:
+        results = list(pool.map(passes, (install, rendered, rollback)))
+    sys.exit(0 if passes(life) and all(results) else 1)
 
 
 if __name__ == "__main__":

@@ -3,16 +3,18 @@
 import base64
 import json
 import subprocess
+import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 STARTED = time.monotonic()
+SETTINGS = {"store": {"disk_reserve_percent": 1}}
 
 
 def say(text: str) -> None:
-    print(f"{time.monotonic() - STARTED:5.0f} s  {text}", flush=True)
+    print(f"{time.monotonic() - STARTED:5.0f} s  {threading.current_thread().name}: {text}", flush=True)
 
 
 def run(*command: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
@@ -38,7 +40,7 @@ def provide_volumes(state: Path) -> None:
     default = {"name": "local", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}
     items: list[object] = [{"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": default,
                             "provisioner": "kubernetes.io/no-provisioner", "volumeBindingMode": "WaitForFirstConsumer"}]
-    for number in range(48):
+    for number in range(72):
         path = state / "volumes" / str(number)
         (path / "lost+found").mkdir(parents=True)
         machine = {"key": "kubernetes.io/hostname", "operator": "In", "values": [f"m{number % 3 + 1}"]}
@@ -51,23 +53,31 @@ def provide_volumes(state: Path) -> None:
 class Release:
     def __init__(self, namespace: str) -> None:
         self.namespace = namespace
-        self.values: dict[str, Any] = {"image": {"repository": "localhost/quorate", "tag": "new"},
-                                       "settings": {"store": {"disk_reserve_percent": 1}}}
+        self.values: dict[str, Any] = {"image": {"repository": "localhost/quorate", "tag": "new"}, "settings": SETTINGS}
         succeed("kubectl", "create", "namespace", namespace)
         succeed("kubectl", "label", "namespace", namespace, "pod-security.kubernetes.io/enforce=restricted")
 
     def kubectl(self, *words: str, stdin: str = "") -> str:
         return succeed("kubectl", "--namespace", self.namespace, *words, stdin=stdin)
 
-    def helm(self, **changes: object) -> subprocess.CompletedProcess[str]:
+    def helm(self, chart: str = "deploy/helm", **changes: object) -> subprocess.CompletedProcess[str]:
         """Installs or upgrades, with these values in place of the earlier ones."""
         self.values |= changes
-        return run("helm", "upgrade", "--install", "quorate", "deploy/helm", "--namespace", self.namespace, "--timeout", "10m",
+        return run("helm", "upgrade", "--install", "quorate", chart, "--namespace", self.namespace, "--timeout", "10m",
                    "--values", "-", stdin=json.dumps(self.values))
 
-    def change(self, **changes: object) -> None:
+    def change(self, **changes: Any) -> None:
         done = self.helm(**changes)
         assert done.returncode == 0, done.stderr
+
+    def apply(self, *flags: str, **changes: object) -> None:
+        """Renders the chart, applies it, and waits for its jobs."""
+        self.values |= changes
+        jobs = ("job", "--selector", "app.kubernetes.io/component=job")
+        self.kubectl("delete", *jobs)
+        self.kubectl("apply", "-f", "-", stdin=succeed("helm", "template", "quorate", "deploy/helm", "--namespace", self.namespace,
+                                                       *flags, "--values", "-", stdin=json.dumps(self.values)))
+        self.kubectl("wait", "--for=condition=complete", "--timeout=5m", *jobs)
 
     def secret(self, name: str, key: str) -> str:
         return base64.b64decode(json.loads(self.kubectl("get", "secret", name, "-o", "json"))["data"][key]).decode()

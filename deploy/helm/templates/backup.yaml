@@ -1,6 +1,6 @@
 {{- with $backup := .Values.backup }}
 {{- if $backup.to }}
-{{- if not (contains "://" $backup.to) }}{{ fail "backup.to must be a bucket, such as s3://BUCKET/PATH: a pod keeps no folder" }}{{ end }}
+{{- if not (contains "://" $backup.to) }}{{ fail "backup.to must be a bucket, such as s3://BUCKET/PATH: a pod keeps no files" }}{{ end }}
 {{- if not (or $backup.keySecret $.Values.keys.operator) }}{{ fail "without the operator's key, the backup needs backup.keySecret" }}{{ end }}
 {{- $labels := include "quorate.labels" (list $ "backup") }}
 apiVersion: apps/v1
@@ -14,19 +14,13 @@ spec:
     matchLabels: {{- $labels | nindent 6 }}
   template:
     metadata:
-      labels: {{- $labels | nindent 8 }}
+      {{- include "quorate.podMetadata" (list $ $backup $labels dict) | nindent 6 }}
     spec:
-      {{- include "quorate.pod" (list $ $backup) | nindent 6 }}
+      {{- include "quorate.pod" (list $ $backup (include "quorate.spread" (list "kubernetes.io/hostname" $labels) | fromYaml)) | nindent 6 }}
       automountServiceAccountToken: false
       {{- with $backup.serviceAccount }}
       serviceAccountName: {{ quote . }}
       {{- end }}
-      topologySpreadConstraints:
-        - topologyKey: kubernetes.io/hostname
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: {{- $labels | nindent 14 }}
       containers:
         - {{- include "quorate.container" (list $ $backup) | nindent 10 }}
           args:

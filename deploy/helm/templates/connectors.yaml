@@ -22,11 +22,9 @@ spec:
     matchLabels: {{- $labels | nindent 6 }}
   template:
     metadata:
-      labels: {{- $labels | nindent 8 }}
-      annotations:
-        checksum/file: {{ sha256sum $own.file | quote }}
+      {{- include "quorate.podMetadata" (list $ $own $labels (dict "checksum/file" (sha256sum $own.file))) | nindent 6 }}
     spec:
-      {{- include "quorate.pod" (list $ $own) | nindent 6 }}
+      {{- include "quorate.pod" (list $ $own dict) | nindent 6 }}
       automountServiceAccountToken: false
       containers:
         - {{- include "quorate.container" (list $ $own) | nindent 10 }}
@@ -37,7 +35,7 @@ spec:
             {{- end }}
             - run
             - /etc/quorate/file/{{ $key }}.toml
-            - --metrics=0.0.0.0:9464
+            - --metrics={{ include "quorate.anyAddress" $ }}:9464
             {{- range $own.args }}
             - {{ quote . }}
             {{- end }}

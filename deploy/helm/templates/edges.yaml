@@ -1,5 +1,5 @@
 {{- range $key, $edge := .Values.edges }}
-{{- $name := printf "%s-edge-%s" (include "quorate.name" $) $key }}
+{{- $name := printf "%s-edge-%s" (include "quorate.name" $) $key | include "quorate.setName" }}
 {{- $labels := include "quorate.labels" (list $ "edge" $key) }}
 {{- if not (or $edge.tlsSecret $edge.plaintext) }}{{ fail (printf "edges.%s needs tlsSecret, or plaintext: true" $key) }}{{ end }}
 {{- $scheme := $edge.tlsSecret | empty | ternary "HTTP" "HTTPS" }}
@@ -26,16 +26,16 @@ spec:
     matchLabels: {{- $labels | nindent 6 }}
   template:
     metadata:
-      labels: {{- $labels | nindent 8 }}
+      {{- include "quorate.podMetadata" (list $ $edge $labels dict) | nindent 6 }}
     spec:
-      {{- include "quorate.pod" (list $ $edge) | nindent 6 }}
+      {{- include "quorate.pod" (list $ $edge dict) | nindent 6 }}
       automountServiceAccountToken: false
       containers:
         - {{- include "quorate.container" (list $ $edge) | nindent 10 }}
           args:
             - edge
             - run
-            - --listen=0.0.0.0:50201
+            - --listen={{ include "quorate.anyAddress" $ }}:50201
             - --folder=/var/lib/quorate/edge
             {{- range $edge.questions }}
             - {{ print "--question=" . | quote }}

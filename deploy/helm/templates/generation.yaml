@@ -1,4 +1,9 @@
-{{- /* Fills the first volume of a new generation, before its pods exist; they join that node. */}}
+{{- /*
+Fills the first volume of a new generation, before its pods exist; they join that node.
+
+Helm orders only hooks, so for Helm the job is a hook, and so is the claim, once, while it does not exist. Other tools delete and
+repeat hooks by rules of their own. For them both are plain objects, which Argo CD applies together, in a wave before the nodes.
+*/}}
 {{- $voters := include "quorate.voters" . }}
 {{- $claim := printf "data-%s-0" $voters }}
 {{- $restore := .Values.restore }}
@@ -10,9 +15,6 @@
 {{- if lookup "v1" "ConfigMap" .Release.Namespace $abandoned }}
 {{- fail (printf "generation %d was given up for a later one, whose writes and revocations it lacks: keep `generation` in your values. To go back all the same, delete the later nodes and the ConfigMap %s" $generation $abandoned) }}
 {{- end }}
-{{- if and $running (gt (int $running.spec.replicas) (int .Values.voters.replicas)) }}
-{{- fail "fewer voters would stay members, and could cost the majority: first run `quorate cluster remove` for the pods with the highest numbers, and `kubectl scale` the StatefulSet" }}
-{{- end }}
 {{- $origin := include "quorate.origin" . }}
 {{- if and $origin (or (eq $generation 1) (and $running (ne $origin (dig "metadata" "annotations" "quorate-origin" "" $running)))) }}
 {{- fail (printf "a restore or a recovery begins a new generation: set `generation: %d`" (add1 $generation)) }}
@@ -23,16 +25,22 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ include "quorate.name" $ }}{{ if gt $earlier 1 }}-g{{ $earlier }}{{ end }}-abandoned
+  name: {{ include "quorate.nodeSet" (list $ $earlier "") }}-abandoned
   annotations:
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "1"
+    argocd.argoproj.io/hook: Sync
+    argocd.argoproj.io/sync-wave: "-1"
 data: { by: {{ quote $generation }} }
 {{- end }}
 {{- if and $origin (not $running) }}
 {{- if lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-1" $voters) }}
 {{- fail (printf "generation %d has had its nodes: raise it for another restore or recovery, or remove those settings" $generation) }}
 {{- end }}
+{{- $isHook := include "quorate.seesCluster" . }}
+{{- $own := merge (pick (.Values.jobs | default dict) "annotations" "labels") (omit .Values.voters "annotations" "labels") }}
+{{- $_ := set $own "envFromSecret" .Values.backup.envFromSecret }}
+{{- $purpose := $restore.from | empty | ternary "recover" "restore" }}
 {{- $pods := (lookup "v1" "Pod" .Release.Namespace "").items | default list }}
 {{- range $pods }}
 {{- $labels := .metadata.labels | default dict }}
@@ -48,38 +56,67 @@ metadata:
   name: {{ $claim }}
   labels: {{- include "quorate.labels" (list $ "node" $voters) | nindent 4 }}
   annotations:
+    {{- if $isHook }}
     helm.sh/hook: pre-install,pre-upgrade
     helm.sh/hook-weight: "-1"
     # In place of the default, which would delete a claim of this name.
     helm.sh/hook-delete-policy: hook-failed
+    {{- else }}
+    argocd.argoproj.io/sync-wave: "-2"
+    # The claim stays when `restore` or `recover` is taken out of the values.
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
+    kustomize.toolkit.fluxcd.io/prune: disabled
+    {{- end }}
+    helm.sh/resource-policy: keep
 spec: {{- include "quorate.claim" .Values.voters | nindent 2 }}
 {{- end }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $voters }}-{{ if $restore.from }}restore{{ else }}recover{{ end }}
-  annotations:
-    helm.sh/hook: pre-install,pre-upgrade
+  labels: {{- include "quorate.labels" (list $ "job") | nindent 4 }}
+  {{- if $isHook }}
+  name: {{ $voters }}-{{ $purpose }}
+  annotations: { helm.sh/hook: "pre-install,pre-upgrade" }
+  {{- else }}
+  name: {{ include "quorate.jobName" (list $ $purpose) }}
+  annotations: { argocd.argoproj.io/sync-wave: "-2" }
+  {{- end }}
 spec:
   backoffLimit: 0
+  {{- if $isHook }}
+  # While its pod exists, the claims that it has mounted cannot be deleted.
+  ttlSecondsAfterFinished: 3600
+  {{- end }}
   template:
-    metadata:
-      labels: {{- include "quorate.labels" (list $ "job") | nindent 8 }}
+    metadata: {{- include "quorate.podMetadata" (list $ $own (include "quorate.labels" (list $ "job")) dict) | nindent 6 }}
     spec:
-      {{- include "quorate.pod" (list $ .Values.voters) | nindent 6 }}
+      {{- include "quorate.pod" (list $ $own dict) | nindent 6 }}
       restartPolicy: Never
       automountServiceAccountToken: false
       {{- with .Values.backup.serviceAccount }}
       serviceAccountName: {{ quote . }}
       {{- end }}
       containers:
-        - {{- include "quorate.container" (list $ (dict "resources" .Values.voters.resources "envFromSecret" .Values.backup.envFromSecret)) | nindent 10 }}
-          # Tools that render the chart cannot look for pods, and repeat this job: so it looks for their names.
+        - {{- include "quorate.container" (list $ $own) | nindent 10 }}
+          env:
+            - name: FORM
+              valueFrom: { configMapKeyRef: { name: {{ $voters }}-formed, key: form, optional: true } }
+          # Tools that render the chart cannot look for pods, and may repeat this job: so it looks for their names.
           command:
             - sh
             - -ec
             - |
+              if [ -n "$FORM" ]; then
+                  echo "generation {{ $generation }} has its cluster: take {{ $purpose }} out of the values"
+                  exit 0
+              fi
+              # DNS remembers deleted pods for a while.
+              for _ in $(seq 30); do
+                  getent hosts {{ include "quorate.domain" . }} >/dev/null || break
+                  sleep 2
+              done
               if getent hosts {{ include "quorate.domain" . }}; then
                   echo "these nodes still exist: no second cluster is made beside them" >&2
                   exit 1

@@ -1,6 +1,17 @@
 {{- $name := include "quorate.name" . }}
 {{- $voters := include "quorate.voters" . }}
 {{- $domain := include "quorate.domain" . }}
+{{- /* A node that was removed is not ready. */}}
+{{- range (lookup "v1" "Pod" .Release.Namespace "").items }}
+{{- $ordinal := trimPrefix (print $voters "-") .metadata.name }}
+{{- if and (eq (dig "metadata" "labels" "quorate-group" "" .) $voters) (ge (atoi $ordinal) (int $.Values.voters.replicas)) }}
+{{- range dig "status" "conditions" list . }}
+{{- if and (eq .type "Ready") (eq .status "True") }}
+{{- fail (printf "%s-%s would lose its pod and stay a voter, which can cost the quorum: first run `quorate cluster remove` for it, and wait until the pod is not ready" $voters $ordinal) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- if not (or .Values.keys.operator .Values.keys.fileSecret) }}
 {{- fail "nodes need a key: set keys.fileSecret, or keys.operator" }}
 {{- end }}
@@ -14,16 +25,33 @@ spec:
   publishNotReadyAddresses: true
   selector: {{- include "quorate.labels" (list $ "node") | nindent 4 }}
   ports:
-    - { name: grpc, port: 50051, targetPort: grpc }
+    - { name: grpc, port: 50051, targetPort: grpc, appProtocol: tls }
     - { name: peer, port: 50151, targetPort: peer }
 
 {{- $groups := dict "" .Values.voters }}
 {{- range $region, $own := .Values.learners }}
-{{- $_ := set $groups (printf "-%s" $region) (mergeOverwrite (deepCopy (omit $.Values.voters "nodeSelector")) (dict "region" $region) ($own | default dict)) }}
+{{- if or (eq $region "peers") (and (hasPrefix "edge-" $region) (hasKey ($.Values.edges | default dict) (trimPrefix "edge-" $region))) }}
+{{- fail (printf "learners.%s would have the name of another Service: rename the entry, and set its `region`" $region) }}
+{{- end }}
+{{- $_ := set $groups (printf "-%s" $region) (mergeOverwrite (deepCopy (omit $.Values.voters "nodeSelector" "affinity")) (dict "region" $region) ($own | default dict)) }}
 {{- end }}
 {{- range $suffix, $group := $groups }}
-{{- $set := print $voters $suffix }}
+{{- $set := include "quorate.nodeSet" (list $ $.Values.generation $suffix) }}
 {{- $labels := include "quorate.labels" (list $ "node" $set) }}
+{{- range dig "spec" "volumeClaimTemplates" list (lookup "apps/v1" "StatefulSet" $.Release.Namespace $set) }}
+{{- $size := .spec.resources.requests.storage }}
+{{- if or (ne (include "quorate.bytes" $size) (include "quorate.bytes" $group.storage)) (ne (.spec.storageClassName | default "") ($group.storageClass | default "")) }}
+{{- fail (printf "Kubernetes cannot change the storage (%v) or the storageClass of the StatefulSet %s. Resize its claims, run `kubectl delete statefulset %s --cascade=orphan`, and upgrade again: see \"Grow the volumes\" in docs/operate/kubernetes.md" $size $set $set) }}
+{{- end }}
+{{- end }}
+{{- /* Two nodes on one machine fail together. */}}
+{{- $apart := list (dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (fromYaml $labels))) }}
+{{- $placement := include "quorate.spread" (list "topology.kubernetes.io/zone" $labels) | fromYaml }}
+{{- $_ := set $placement "affinity" (dict "podAntiAffinity" (dict "requiredDuringSchedulingIgnoredDuringExecution" $apart)) }}
+{{- $permission := dict }}
+{{- if and $.Values.membership.automatic (not $suffix) (eq (int $.Values.generation) 1) }}
+{{- $permission = dict "envFrom" (dict "configMapRef" (dict "name" (print $name "-may-form") "optional" true)) }}
+{{- end }}
 ---
 # For clients. It selects the pods of one generation, so it never has two clusters behind it.
 apiVersion: v1
@@ -33,7 +61,7 @@ metadata:
 spec:
   selector: {{- $labels | nindent 4 }}
   ports:
-    - { name: grpc, port: 50051, targetPort: grpc }
+    - { name: grpc, port: 50051, targetPort: grpc, appProtocol: tls }
     - { name: https, port: 8443, targetPort: https }
 ---
 # Drains take one node at a time. With three voters a second one would be the majority.
@@ -66,36 +94,27 @@ spec:
   persistentVolumeClaimRetentionPolicy: { whenDeleted: Retain, whenScaled: Retain }
   template:
     metadata:
-      labels: {{- $labels | nindent 8 }}
-      annotations:
-        # Here and not in a ConfigMap, so that a pod keeps its own until it is replaced.
-        configuration: |
-          {{- include "quorate.configuration" (list $ $group) | nindent 10 }}
+      # The configuration is here and not in a ConfigMap, so that a pod keeps its own until it is replaced.
+      {{- $configuration := dict "configuration" (include "quorate.configuration" (list $ $group)) }}
+      {{- include "quorate.podMetadata" (list $ $group $labels $configuration) | nindent 6 }}
     spec:
-      {{- include "quorate.pod" (list $ $group) | nindent 6 }}
+      {{- include "quorate.pod" (list $ $group $placement) | nindent 6 }}
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 30
-      affinity:
-        podAntiAffinity:
-          # Two nodes on one machine fail together.
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- $labels | nindent 18 }}
-      topologySpreadConstraints:
-        - topologyKey: topology.kubernetes.io/zone
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: {{- $labels | nindent 14 }}
       initContainers:
-        - {{- include "quorate.container" (list $ $group) | replace "name: quorate" "name: generation" | nindent 10 }}
-          command: [sh, -c, 'test -z "$BY" || { echo "generation $BY has replaced this one: run helm upgrade with it"; exit 1; }']
+        - {{- include "quorate.container" (list $ $group (dict "name" "generation")) | nindent 10 }}
+          command:
+            - sh
+            - -c
+            - |
+              test -z "$BY" || { echo "generation $BY has replaced this one: keep it in the values"; exit 1; }
+              test ! -e /var/lib/quorate/copying || { echo "the recovery of this volume is unfinished"; exit 1; }
           env:
             - name: BY
               valueFrom: { configMapKeyRef: { name: {{ $voters }}-abandoned, key: by, optional: true } }
+          volumeMounts: [{ name: data, mountPath: /var/lib/quorate }]
       containers:
-        - {{- include "quorate.container" (list $ $group) | nindent 10 }}
+        - {{- include "quorate.container" (list $ $group $permission) | nindent 10 }}
           args: [serve]
           env:
             - name: POD_NAME
@@ -107,10 +126,10 @@ spec:
             - name: QUORATE_KEYS
               valueFrom: { secretKeyRef: { name: {{ include "quorate.operatorSecret" $ }}, key: key } }
             {{- end }}
-            {{- if and $.Values.membership.automatic (not $suffix) }}
-            # It exists only during the first install: after a loss of all volumes, nodes wait for a restore.
+            {{- if $permission }}
+            # Once the cluster exists, this variable overrides that of envFrom.
             - name: QUORATE_CLUSTER_FORM
-              valueFrom: { configMapKeyRef: { name: {{ $name }}-first-install, key: form, optional: true } }
+              valueFrom: { configMapKeyRef: { name: {{ $voters }}-formed, key: form, optional: true } }
             {{- end }}
           ports:
             - { name: grpc, containerPort: 50051 }

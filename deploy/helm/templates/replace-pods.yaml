@@ -1,6 +1,8 @@
 {{- if .Values.podReplacement.enabled }}
 {{- $name := printf "%s-replace-pods" (include "quorate.name" .) }}
 {{- $voters := include "quorate.voters" . }}
+{{- $own := include "quorate.jobSettings" . | fromJson }}
+{{- $labels := include "quorate.labels" (list $ "job") }}
 {{- $pods := list }}
 {{- range until (int .Values.voters.replicas) }}{{ $pods = append $pods (printf "%s-%d" $voters .) }}{{ end }}
 apiVersion: v1
@@ -14,8 +16,9 @@ metadata:
   name: {{ $name }}
 rules:
   - { apiGroups: [apps], resources: [statefulsets], verbs: [get], resourceNames: [{{ $voters }}] }
-  - { apiGroups: [""], resources: [pods], verbs: [get], resourceNames: {{ toJson $pods }} }
+  - { apiGroups: [""], resources: [pods], verbs: [get, delete], resourceNames: {{ toJson $pods }} }
   - { apiGroups: [""], resources: [pods/eviction], verbs: [create], resourceNames: {{ toJson $pods }} }
+  - { apiGroups: [""], resources: [configmaps], verbs: [patch], resourceNames: [{{ $voters }}-formed] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -27,22 +30,68 @@ subjects: [{ kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Nam
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}
+  name: {{ include "quorate.jobName" (list $ "replace-pods") }}
+  labels: {{- $labels | nindent 4 }}
   annotations:
     helm.sh/hook: post-install,post-upgrade,post-rollback
+    # Not PostSync, which waits until all pods are ready: the job may have to replace one that never starts.
+    argocd.argoproj.io/hook: Sync
 spec:
   backoffLimit: 0
+  ttlSecondsAfterFinished: 3600
   # A drain of its machine is no failure.
   podFailurePolicy:
     rules: [{ action: Ignore, onPodConditions: [{ type: DisruptionTarget, status: "True" }] }]
   template:
-    metadata:
-      labels: {{- include "quorate.labels" (list $ "job") | nindent 8 }}
+    metadata: {{- include "quorate.podMetadata" (list $ $own $labels dict) | nindent 6 }}
     spec:
-      {{- include "quorate.pod" (list $ .Values.voters) | nindent 6 }}
+      {{- include "quorate.pod" (list $ $own dict) | nindent 6 }}
       restartPolicy: Never
       serviceAccountName: {{ $name }}
       containers:
-        - {{- include "quorate.container" (list $ .Values.podReplacement) | nindent 10 }}
+        - {{- include "quorate.container" (list $ $own) | nindent 10 }}
           args: [cluster, replace-pods, {{ $voters }}, --timeout, {{ .Values.podReplacement.timeout | quote }}]
+          # A variable and not a flag, so that an image of 1.0.0 still runs.
+          env: [{ name: QUORATE_FORMED_CONFIGMAP, value: {{ $voters }}-formed }]
+---
+# Refuses fewer voters where no template can: `helm rollback` renders nothing anew, and Argo CD renders without the cluster.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "quorate.jobName" (list $ "check-voters") }}
+  labels: {{- $labels | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-rollback
+    argocd.argoproj.io/hook: PreSync
+spec:
+  backoffLimit: 0
+  ttlSecondsAfterFinished: 3600
+  template:
+    metadata: {{- include "quorate.podMetadata" (list $ $own $labels dict) | nindent 6 }}
+    spec:
+      {{- include "quorate.pod" (list $ $own dict) | nindent 6 }}
+      restartPolicy: Never
+      automountServiceAccountToken: false
+      containers:
+        - {{- include "quorate.container" (list $ $own) | nindent 10 }}
+          command:
+            - sh
+            - -c
+            - |
+              for pod; do
+                  if quorate health --ca /etc/quorate/ca/ca.crt --endpoint "https://$pod.{{ include "quorate.domain" . }}:50051" >/dev/null 2>&1; then
+                      echo "$pod would lose its pod and stay a voter, which can cost the quorum: first run quorate cluster remove for it"
+                      echo "if helm history now shows pending-rollback, roll back to the deployed revision"
+                      exit 1
+                  fi
+              done
+            - sh
+            {{- range until 4 }}
+            - {{ $voters }}-{{ add $.Values.voters.replicas . }}
+            {{- end }}
+          volumeMounts: [{ name: ca, mountPath: /etc/quorate/ca, readOnly: true }]
+      volumes:
+        - {{- include "quorate.caVolume" $ | nindent 10 }}
+            # Before the first sync, there is neither a Secret nor a node.
+            optional: true
 {{- end }}

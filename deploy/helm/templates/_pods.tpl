@@ -1,0 +1,98 @@
+{{/* The parts that all pods share. A workload's own settings override those of `pod` in the values. */}}
+
+{{/* Takes the root, the workload's settings, the chart's labels as YAML, and the chart's annotations. */}}
+{{- define "quorate.podMetadata" -}}
+{{- $common := (first .).Values.pod | default dict }}
+{{- $own := index . 1 -}}
+labels: {{ merge (fromYaml (index . 2)) ($own.labels | default dict) ($common.labels | default dict) | toJson }}
+{{- with merge (last .) ($own.annotations | default dict) ($common.annotations | default dict) }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{/* Takes the root, the workload's settings, and the chart's defaults for `affinity` and `topologySpreadConstraints`. */}}
+{{- define "quorate.pod" -}}
+{{- $common := (first .).Values.pod | default dict }}
+{{- $own := index . 1 }}
+{{- $defaults := last . -}}
+# Kubernetes would set variables named after the services, which begin as those of the configuration do.
+enableServiceLinks: false
+{{- with $own.securityContext | default $common.securityContext }}
+securityContext: {{ toJson . }}
+{{- else }}
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+{{- end }}
+{{- with (first .).Values.image.pullSecrets }}
+imagePullSecrets: {{ toJson . }}
+{{- end }}
+{{- range $key := list "nodeSelector" "tolerations" "priorityClassName" "topologySpreadConstraints" }}
+{{- with coalesce (get $own $key) (get $common $key) (get $defaults $key) }}
+{{ $key }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- /* Kind by kind, so that a nodeAffinity does not allow two voters on one machine. */}}
+{{- $affinity := dict }}
+{{- range list $defaults $common $own }}
+{{- range $kind, $rules := .affinity }}{{ $_ := set $affinity $kind $rules }}{{ end }}
+{{- end }}
+{{- with $affinity }}
+affinity: {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* Takes the root and the workload's settings, and perhaps the container's name and one more entry of envFrom. */}}
+{{- define "quorate.container" -}}
+{{- $ := first . }}
+{{- $common := $.Values.pod | default dict }}
+{{- $own := index . 1 }}
+{{- $more := slice . 2 | first | default dict -}}
+name: {{ $more.name | default "quorate" }}
+image: {{ $own.image | default (printf "%s:%v" $.Values.image.repository ($.Values.image.tag | default $.Chart.AppVersion)) | quote }}
+imagePullPolicy: {{ $.Values.image.pullPolicy }}
+{{- with $own.containerSecurityContext | default $common.containerSecurityContext }}
+securityContext: {{ toJson . }}
+{{- else }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL] }
+{{- end }}
+{{- with mergeOverwrite (deepCopy ($common.resources | default dict)) ($own.resources | default dict) }}
+resources: {{ toJson . }}
+{{- end }}
+{{- $sources := compact (list $more.envFrom) }}
+{{- with $own.envFromSecret }}{{ $sources = append $sources (dict "secretRef" (dict "name" .)) }}{{ end }}
+{{- with $sources }}
+envFrom: {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* The settings of a job that mounts no data, as JSON. Such a job runs on the machines of the voters by default. */}}
+{{- define "quorate.jobSettings" -}}
+{{- $own := dict "image" .Values.podReplacement.image }}
+{{- range list (pick .Values.voters "nodeSelector" "tolerations") .Values.jobs }}
+{{- range $key, $value := . }}{{ if $value }}{{ $_ := set $own $key $value }}{{ end }}{{ end }}
+{{- end }}
+{{- toJson $own }}
+{{- end }}
+
+{{/* A default of "quorate.pod" that spreads pods, as YAML. Takes a topology key and the pods' labels. */}}
+{{- define "quorate.spread" -}}
+topologySpreadConstraints:
+  - topologyKey: {{ first . }}
+    maxSkew: 1
+    whenUnsatisfiable: ScheduleAnyway
+    labelSelector:
+      matchLabels: {{- last . | nindent 8 }}
+{{- end }}
+
+{{/* The host of every listener. */}}
+{{- define "quorate.anyAddress" -}}
+{{ if .Values.ipv6 }}[::]{{ else }}0.0.0.0{{ end }}
+{{- end }}

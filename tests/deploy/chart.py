@@ -1,0 +1,148 @@
+"""The Helm chart as tools see it that only render it: Argo CD, Kustomize, and `helm template | kubectl apply`."""
+
+import json
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import kubernetes_validate
+import yaml
+from deploy_files import CHART, DEPLOY, Product
+from tools import need, run, succeed
+
+Values = dict[str, Any]
+Objects = dict[tuple[str, str], Any]
+
+CLIENT = {"keySecret": "key", "replicas": 1, "args": ["--timeout=5s"], "envFromSecret": "more"}
+EVERYTHING: Values = {
+    "image": {"tag": "1.1", "pullSecrets": [{"name": "registry"}]},
+    "voters": {"replicas": 5, "region": "north", "storageClass": "fast"},
+    "learners": {"south": {"replicas": 1}, "west": None},
+    "settings": {"history": {"retain_ms": 604800000}},
+    "tls": {"issuer": {"kind": "Issuer", "name": "own"}, "names": ["quorate.example.com", "192.0.2.1"]},
+    "keys": {"operatorSecret": "key", "fileSecret": "keys"},
+    "backup": {"to": "s3://bucket/quorate", "encryptTo": ["age1"], "envFromSecret": "bucket", "serviceAccount": "backup"},
+    "edges": {"docs": CLIENT | {"questions": ["doc#view"], "tlsSecret": "edge"}, "plain": CLIENT | {"plaintext": True}},
+    "connectors": {"crm": CLIENT | {"file": "a"}},
+    "outputs": {"db": CLIENT | {"file": "a"}},
+    "metrics": {"podMonitor": True, "rules": True, "labels": {"release": "prometheus"}},
+}
+RESTORE: Values = {"generation": 2, "restore": {"from": "s3://bucket/quorate", "at": 12, "keepZookies": True, "identitySecret": "age"}}
+RECOVER: Values = {"generation": 12, "recover": {"claim": "data-quorate-0", "abandonCluster": "8c814030c2050771"}}
+
+
+def template(values: Values, release: str = "quorate") -> tuple[int, str, str]:
+    need("helm")
+    return run("helm", "template", release, str(CHART), "--namespace", "quorate", "--values", "-", stdin=json.dumps(values))
+
+
+def render(values: Values, release: str = "quorate") -> Objects:
+    code, text, said = template(values, release)
+    assert code == 0, said
+    objects = list(filter(None, yaml.safe_load_all(text)))
+    named = {(each["kind"], each["metadata"]["name"]): each for each in objects}
+    assert len(named) == len(objects), f"an object is rendered twice with {values}"
+    return named
+
+
+def pods(objects: Objects) -> Iterator[tuple[str, Any, list[Any]]]:
+    """The name, the pod template and the containers of each workload."""
+    for (_, name), each in objects.items():
+        if pod := each.get("spec", {}).get("template"):
+            yield name, pod, pod["spec"]["containers"] + pod["spec"].get("initContainers", [])
+
+
+def check_chart_is_valid_with_every_option(_: Product) -> None:
+    need("kubectl")
+    for values in ({}, EVERYTHING, EVERYTHING | RESTORE, EVERYTHING | RECOVER):
+        objects = render(values)
+        for each in objects.values():
+            if not each["apiVersion"].startswith(("cert-manager.io/", "monitoring.coreos.com/")):
+                kubernetes_validate.validate(each, "1.37", strict=True)
+        with tempfile.TemporaryDirectory() as folder:
+            Path(folder, "all.yaml").write_text(yaml.safe_dump_all(objects.values()))
+            Path(folder, "kustomization.yaml").write_text("resources: [all.yaml]")
+            succeed("kubectl", "kustomize", folder)
+    certificate = objects["Certificate", "quorate"]["spec"]
+    assert "quorate.example.com" in certificate["dnsNames"] and certificate["ipAddresses"] == ["192.0.2.1"], certificate
+
+
+def check_chart_has_the_alerts(_: Product) -> None:
+    alerts = DEPLOY / "prometheus/alerts.yml"
+    rendered = render(EVERYTHING)["PrometheusRule", "quorate"]["spec"]
+    assert rendered == yaml.safe_load(alerts.read_text()), f"a chart reads only its own files: cp {alerts} {CHART}"
+    links = [path for path in DEPLOY.rglob("*") if path.is_symlink()]
+    assert not links, f"not every checkout or archive keeps symbolic links: {links}"
+
+
+def check_every_pod_takes_the_common_settings(_: Product) -> None:
+    amounts = {"cpu": "2", "memory": "1Gi"}
+    machines = {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": []}}
+    same = {"nodeSelector": {"pool": "a"}, "tolerations": [{"operator": "Exists"}], "priorityClassName": "high",
+            "securityContext": {"runAsNonRoot": True}}
+    common = same | {"resources": {"requests": amounts, "limits": amounts}, "affinity": {"nodeAffinity": machines},
+                     "annotations": {"mesh": "off", "configuration": "mine"}, "containerSecurityContext": {"privileged": False},
+                     "labels": {"team": "a", "app.kubernetes.io/name": "mine"}}
+    found = list(pods(render(EVERYTHING | RESTORE | {"pod": common, "jobs": {"annotations": {"mesh": "job"}}})))
+    assert len(found) == 11, [name for name, *_ in found]
+    for name, pod, containers in found:
+        labels, annotations, spec = pod["metadata"]["labels"], pod["metadata"]["annotations"], pod["spec"]
+        component = labels["app.kubernetes.io/component"]
+        assert (labels["team"], labels["app.kubernetes.io/name"]) == ("a", "quorate"), name
+        assert annotations["mesh"] == ("job" if component == "job" else "off"), name
+        assert {key: spec[key] for key in same} == same and spec["affinity"]["nodeAffinity"] == machines, name
+        assert ("podAntiAffinity" in spec["affinity"]) == (annotations["configuration"] != "mine") == (component == "node"), name
+        for container in containers:
+            assert container["resources"]["requests"] and container["resources"]["limits"] == amounts, name
+            assert container["securityContext"] == {"privileged": False}, name
+    laptop = render({"voters": {"affinity": {"podAntiAffinity": {}}}})["StatefulSet", "quorate"]
+    assert laptop["spec"]["template"]["spec"]["affinity"] == {"podAntiAffinity": {}}
+
+
+def check_chart_listens_on_ipv6(product: Product) -> None:
+    objects = render(EVERYTHING | {"ipv6": True})
+    text = json.dumps([pod for _, pod, _ in pods(objects)])
+    assert "0.0.0.0" not in text and "--listen=[::]:50201" in text and "--metrics=[::]:9464" in text
+    configuration = objects["StatefulSet", "quorate"]["spec"]["template"]["metadata"]["annotations"]["configuration"]
+    config = product.config(configuration, {"QUORATE_CLIENT_ADVERTISE": "a:50051", "QUORATE_PEER_ADVERTISE": "a:50151"})
+    assert all(config[role]["listen"].startswith("[::]:") for role in ("client", "gateway", "peer", "metrics")), config
+
+
+def check_what_the_chart_installs_it_can_restore(_: Product) -> None:
+    longest = {"StatefulSet": 52, "Service": 63, "Job": 63}
+    for release, values in (("r" * 44, {}), ("r" * 38, {"learners": {"south": {}, "north": {}}})):
+        for generation in ({}, RESTORE, RECOVER):
+            for kind, name in render(values | generation, release):
+                assert len(name) <= longest.get(kind, 253), f"{kind} {name}"
+    for release, values in (("r" * 45, {}), ("1st", {}), ("r" * 39, {"learners": {"south": {}}}),
+                            ("r" * 35, {"edges": {"docs": CLIENT | {"plaintext": True}}})):
+        assert "at most 52" in template(values, release)[2], release
+    assert "another Service" in template({"learners": {"peers": {}}})[2]
+
+
+def check_no_rendered_claim_is_a_hook(_: Product) -> None:
+    for values in (RESTORE, RECOVER):
+        objects = render(values)
+        (claim,) = (each["metadata"] for (kind, _), each in objects.items() if kind == "PersistentVolumeClaim")
+        (job,) = (each["metadata"] for each in objects.values() if f'"claimName": "{claim["name"]}"' in json.dumps(each))
+        wave = "argocd.argoproj.io/sync-wave"
+        assert not any(key.endswith("/hook") for key in claim["annotations"] | job["annotations"]), (claim, job)
+        assert int(claim["annotations"][wave]) == int(job["annotations"][wave]) < 0, (claim, job)
+        assert "Prune=false" in claim["annotations"]["argocd.argoproj.io/sync-options"]
+
+
+def check_values_have_types(_: Product) -> None:
+    def leaves(values: Values) -> Iterator[Values]:
+        for key, value in values.items():
+            if isinstance(value, dict) and value:
+                yield from ({key: below} for below in leaves(value))
+            else:
+                yield {key: "false" if isinstance(value, bool) else True}
+
+    edge = {"edges": {"docs": CLIENT | {"plaintext": "false"}}}
+    for wrong in (*leaves(yaml.safe_load((CHART / "values.yaml").read_text())), edge, {"learners": {"south": {"replica": 1}}}):
+        assert "schema" in template(wrong)[2], f"{wrong} is accepted"
+    # What version 1.0.0 has taken.
+    render({"image": {"tag": 1.1}, "voters": {"replicas": "3", "storage": 20_000_000_000},
+            "edges": {"docs": CLIENT | {"plaintext": True, "image": "edge:1", "tolerations": None}}})
