@@ -85,6 +85,15 @@ async fn an_import_that_stops_at_the_limit_says_how_much_it_wrote_and_how_to_und
     assert!(!refused.message().contains("nothing was written"), "{refused:?}");
     undo(refused.message().rsplit('`').nth(1).expect("a command")).await;
 
+    // A migration makes many writes too.
+    let backup = folder.path().join("default.zedbackup").display().to_string();
+    for line in [&["migrate", "to-backup", &backup][..], &["store", "create", "full"], &["store", "limit", "full", "0"]]
+    {
+        assert_eq!(run_at(&cluster, 0, line).await.code, Some(0), "{line:?}");
+    }
+    let ran = run_at(&cluster, 0, &["migrate", "from-backup", &backup, "--store", "full"]).await;
+    assert!(ran.err.contains("limit of 0") && !ran.err.contains("nothing was written"), "the schema was: {ran:?}");
+
     // An import that succeeds has a zookie, also an empty one.
     assert_eq!(run_at(&cluster, 0, &["store", "limit", "default", "--none"]).await.code, Some(0));
     for lines in [vec![viewer("bob")], Vec::new()] {

@@ -68,6 +68,7 @@ pub(super) async fn copy(
                     Err(failure) => {
                         bar.finish_and_clear();
                         file.save(saved)?;
+                        let failure = failure.and(format_args!("at least {} relationships are copied", saved.copied));
                         return Err(failure.hint("repeat the command to continue"));
                     }
                 };

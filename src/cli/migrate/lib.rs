@@ -29,6 +29,7 @@ use clap::Subcommand;
 use quorate_cli_common::command::{CommandFuture, Run};
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};
+use quorate_cli_common::idempotency_key::NOTHING_WRITTEN;
 pub use store_restore::{StoreWriter, copy_restrictions};
 
 /// The arguments of `quorate migrate`.
@@ -72,14 +73,16 @@ impl MigrateArgs {
 
 async fn run(args: MigrateArgs) -> Result<Exit, Failure> {
     let connection = &args.connection;
-    match args.command {
+    let result = match args.command {
         MigrateCommand::FromSpicedb(args) => from_spicedb::run(connection, *args).await.map_err(failed_if_stopped),
         MigrateCommand::FromOpenfga(args) => openfga::run(connection, *args).await.map_err(failed_if_stopped),
         MigrateCommand::ToOpenfga(args) => openfga::run_back(connection, *args).await.map_err(failed_if_stopped),
         MigrateCommand::Verify(args) => verify::run(connection, args).await,
         MigrateCommand::FromBackup(args) => from_backup::run(connection, args).await,
         MigrateCommand::ToBackup(args) => to_backup::run(connection, args).await,
-    }
+    };
+    // A node's refusal speaks of one write, and a migration makes many.
+    result.map_err(|failure| failure.without(NOTHING_WRITTEN))
 }
 
 /// Changes the exit code of a stopped copy to 1, which scripts expect. The error's code still shows that it was
