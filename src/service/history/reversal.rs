@@ -1,6 +1,6 @@
 //! The reversal of one change of a write: of a tuple, or of the value of a single attribute, whichever tuple has it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::model::{Revision, TimestampMs, Tuple, TupleKey, TupleUpdate, UpdateKind};
 use quorate_storage::store::{ReadView, StoreError};
@@ -129,6 +129,27 @@ impl Reversal {
 
     pub(super) fn changes(&self) -> bool {
         self.target != self.current
+    }
+
+    /// The tuples that the undo writes.
+    pub(super) fn restored_keys(&self) -> impl Iterator<Item = &TupleKey> {
+        self.target.iter().map(|tuple| &tuple.key)
+    }
+
+    /// The tuples that the undo replaces or deletes.
+    pub(super) fn replaced_keys(&self) -> impl Iterator<Item = &TupleKey> {
+        self.written.iter().chain(&self.current).map(|tuple| &tuple.key)
+    }
+
+    /// The later write that speaks against the change: it deleted what is restored, or confirmed what is replaced.
+    pub(super) fn revocation(
+        &self,
+        deleted: &BTreeMap<TupleKey, Revision>,
+        touched: &BTreeMap<TupleKey, Revision>,
+    ) -> Option<Revision> {
+        let deletion = self.restored_keys().find_map(|key| deleted.get(key));
+        let touch = self.replaced_keys().find_map(|key| touched.get(key));
+        deletion.or(touch).copied().or(self.revoked_by)
     }
 
     /// Leaves what stands.

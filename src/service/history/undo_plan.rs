@@ -269,18 +269,11 @@ impl<'a> Planner<'a> {
             let effect = self.effect(reversal, &states, Precision::Tuples)?;
             giving.extend(effect.gives.then_some((position, effect)));
         }
-        let restored = |reversal: &Reversal| reversal.target.iter().map(|it| it.key.clone()).collect::<Vec<_>>();
-        let replaced =
-            |it: &Reversal| it.written.iter().chain(&it.current).map(|it| it.key.clone()).collect::<Vec<_>>();
-        let mut deletions: BTreeSet<_> = giving.iter().flat_map(|(position, _)| restored(&part[*position])).collect();
-        let mut touches: BTreeSet<_> = giving.iter().flat_map(|(position, _)| replaced(&part[*position])).collect();
+        let mut deletions: BTreeSet<_> = giving.iter().flat_map(|(at, _)| part[*at].restored_keys()).cloned().collect();
+        let mut touches: BTreeSet<_> = giving.iter().flat_map(|(at, _)| part[*at].replaced_keys()).cloned().collect();
         let deleted = self.later.traces(TraceKind::Deletion, &deletions, self.at)?;
         let touched = self.later.traces(TraceKind::Touch, &touches, self.at)?;
-        let revocation = |reversal: &Reversal| {
-            let deletion = restored(reversal).iter().find_map(|key| deleted.get(key));
-            let touch = replaced(reversal).iter().find_map(|key| touched.get(key));
-            deletion.or(touch).copied().or(reversal.revoked_by)
-        };
+        let revocation = |reversal: &Reversal| reversal.revocation(&deleted, &touched);
         let relation = |it: &Reversal| (it.key().resource.clone(), it.key().relation.clone());
         let unopposed = giving.iter().map(|(position, _)| &part[*position]).filter(|it| revocation(it).is_none());
         let refilled: HashSet<_> = unopposed.filter(|it| !it.target.is_empty()).map(relation).collect();
@@ -303,7 +296,7 @@ impl<'a> Planner<'a> {
                 suspects.push(Suspect { position, objection: None });
                 continue;
             };
-            for key in restored(reversal).iter().chain(&replaced(reversal)) {
+            for key in reversal.restored_keys().chain(reversal.replaced_keys()) {
                 deletions.remove(key);
                 touches.remove(key);
             }
@@ -451,9 +444,7 @@ impl<'a> Planner<'a> {
         let deleted = self.later.traces(TraceKind::Deletion, &keys, self.at)?;
         let touched = self.later.traces(TraceKind::Touch, &keys, self.at)?;
         for reversal in widened {
-            let key = reversal.key();
-            reversal.is_contested =
-                deleted.contains_key(key) || touched.contains_key(key) || reversal.revoked_by.is_some();
+            reversal.is_contested = reversal.revocation(&deleted, &touched).is_some();
         }
         Ok(())
     }

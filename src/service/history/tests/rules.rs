@@ -176,6 +176,12 @@ const STORIES: &[[&str; 3]] = &[
         "doc:a#banned@user:u doc:a#banned@user:v",
         "doc:a#banned@user:u",
     ],
+    // A later touch of what the undo restores is no revocation.
+    [
+        "doc:a#viewer@user:u, -doc:a#viewer@user:u, doc:a#viewer@user:u, doc:a#viewer@user:u, undo 2, undo 1",
+        "doc:a#viewer@user:u",
+        "",
+    ],
     // A step towards a ban is no access, but an excluded permission that also grants is.
     [
         "folder:f#barred@user:u, -folder:f#barred@user:u, folder:g#parent@folder:f, undo 1",
