@@ -253,6 +253,8 @@ async fn a_file_changes_the_suspensions_that_it_names_and_reports_those_that_it_
         &format!("subject suspend --reason fraud {}", file("#,subject,store\r\n1,user:tom,Oslo 2\r\n2,user:eve,\r\n")),
     )
     .await;
+    let staff = file(r#"{"subject":"user:eve","store":"oslo"}"#);
+    done(&cluster, &format!("subject suspend --reason fraud {staff}")).await;
     let fraud = listed("fraud").await;
     assert_eq!(fraud.len(), 2);
     for flags in ["user:tom --store portal", "user:eve --origin hr", "user:tom --all-stores"] {

@@ -212,15 +212,16 @@ pub(super) async fn run(args: SubjectArgs) -> Result<Exit, Failure> {
     }
 }
 
-/// The subjects to suspend. A flag counts before the file, since a list may be copied to another store. The columns `store` and
-/// `origin` of a table are ignored: in an export of staff they mean something else, and must not keep anybody in.
+/// The subjects to suspend. A flag counts before the file, since a list may be copied to another store. Only lines like those of
+/// `subject list --json` are obeyed: in an export of staff, `store` means something else, and must not keep anybody in.
 fn groups_to_suspend(connection: &ConnectionArgs, args: &TargetArgs) -> Result<Vec<Group>, Failure> {
     let flags = args.target(connection);
     let mut overruled = None;
     let groups = args.groups(&flags, |listed| {
+        let is_of_list = !listed.is_row && listed.store.is_some() && listed.origin.is_some();
         let obeyed = ListedSubject {
-            store: listed.store.clone().filter(|_| !listed.is_row && flags.stores == Stores::One(None)),
-            origin: listed.origin.clone().filter(|_| !listed.is_row && flags.origin.is_none()),
+            store: listed.store.clone().filter(|_| is_of_list && flags.stores == Stores::One(None)),
+            origin: listed.origin.clone().filter(|_| is_of_list && flags.origin.is_none()),
             ..listed.clone()
         };
         let target = flags.as_listed(&obeyed)?;
