@@ -1,6 +1,8 @@
 //! `quorate connect out`: a webhook that fails, is slow and goes away, a file, and a real PostgreSQL, while whoever writes
 //! there is killed. At the end, and now and then between, each has what the cluster says.
 
+mod closed_tables;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -668,4 +670,10 @@ async fn an_exclusion_keeps_sets_and_the_documented_query_finds_the_newest() {
     assert_eq!(newest("user:1"), (278..=297).rev().collect::<Vec<_>>());
     assert_eq!(newest("user:old"), [-900]);
     assert!(newest("user:nobody").is_empty());
+
+    let bounded = examples.next().expect("a query with a maximum staleness follows").replace("user:ada", "user:old");
+    sql("UPDATE quorate_pages.position SET current_at = now() + interval '1 hour'");
+    assert_eq!(sql(&bounded), "-900|-900");
+    sql("UPDATE quorate_pages.position SET current_at = now() - interval '61 seconds'");
+    assert_eq!(sql(&bounded), "");
 }

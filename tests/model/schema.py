@@ -68,6 +68,26 @@ definition document {{
 """
 
 
+# The permission `view` of the store for permission tables, and whether attributes have `DEFAULTS`.
+TABLE_VIEWS = [
+    ("viewer + owner", False),
+    ("owner + (viewer - banned)", False),
+    ("viewer - (banned - owner)", False),
+    ("viewer - has(region)", True),
+    *(
+        (view, has_defaults)
+        for view in ["viewer & cleared(2, level)", 'viewer - among(region, ["us"])', "(viewer + cleared(2, level)) - banned"]
+        for has_defaults in [False, True]
+    ),
+]
+UNFOLLOWABLE_VIEW = ("viewer - subject.blocked", False)
+
+
+def table_schema_text(view: str, has_defaults: bool) -> str:
+    relations = schema_text("defaulted" if has_defaults else "plain").partition("    permission view")[0]
+    return f"{relations}    permission view = {view}\n    permission read = (viewer + owner) - (banned + barred)\n}}"
+
+
 # That of the second store, where everybody may view `document:d1`.
 OPEN_SCHEMA = "definition user {}\ndefinition document { relation view: user:* }"
 

@@ -1,4 +1,4 @@
-"""The processes of the model test, all on loopback: PostgreSQL, nodes, an edge and two connectors."""
+"""The processes of the model test, all on loopback: PostgreSQL, nodes, an edge, two connectors and two outputs."""
 
 import copy
 import glob
@@ -81,6 +81,7 @@ class Postgres:
     def reset(self, tables: str) -> None:
         drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots"
         eventually("the last connector has left its slot", lambda: self.try_sql(drop).returncode == 0)
+        self.sql("DROP SCHEMA IF EXISTS quorate_default, quorate_mirror CASCADE")
         self.sql(f"DROP PUBLICATION IF EXISTS quorate_hr; DROP SCHEMA public CASCADE; CREATE SCHEMA public; {tables}")
 
     def stop(self) -> None:

@@ -20,7 +20,7 @@ use quorate_connect::out::{
     ChangeStreamError, MessageStream, Metrics, OutputConfig, OutputConnector, OutputContent, OutputTarget,
     RelationshipSelection, Secret, StoreApi, Url, index_of, reached,
 };
-use quorate_connect::postgres::{Address, schema_name, validate_statements};
+use quorate_connect::postgres::{Address, closed_message, schema_name, validate_statements};
 use quorate_core::schema::{AllowedSubject, Question, Schema};
 use quorate_io::Proxy;
 use quorate_io::variable;
@@ -212,7 +212,7 @@ Examples:
   quorate connect out status pages.toml --to postgresql://quorate@db.internal/app
 
 BEHIND is the number of log entries since then, whether they matter to the output or not. The exit code is 1 if nothing was \
-written yet.";
+written yet, or if permission tables are closed.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = STATUS_EXAMPLES)]
@@ -223,7 +223,13 @@ pub(crate) struct StatusArgs {
 
 pub(super) async fn status(connection: &ConnectionArgs, args: StatusArgs) -> Result<Exit, Failure> {
     let outline = args.target.outline()?;
-    let found = reached(outline.name(), &args.target.required()?).await.map_err(|trouble| failed(&trouble))?;
+    let target = args.target.required()?;
+    let found = reached(outline.name(), &target).await.map_err(|trouble| failed(&trouble))?;
+    if let OutputTarget::Postgres(address) = &target
+        && let Some(message) = closed_message(address, outline.name()).await.map_err(|error| failed(&error.into()))?
+    {
+        return Err(Failure::new(message));
+    }
     let Some(reached) = found else {
         return Err(Failure::new(format!("{} has not written anything there yet", outline.name())));
     };

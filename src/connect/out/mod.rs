@@ -19,7 +19,7 @@ mod statement_template;
 mod webhook;
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_core::model::Backoff;
 use quorate_io::Proxy;
@@ -43,6 +43,10 @@ use crate::postgres::{self, Address, OutputPosition};
 /// The pauses between attempts, and the same for failures that somebody has to correct.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 const SETUP_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(150));
+/// Applications wait for closed permission tables. So the pause is this long, plus a multiple of the time that the attempt
+/// took if it loaded all relationships in vain.
+const CLOSED_PAUSE: Duration = Duration::from_secs(1);
+const CLOSED_PAUSE_FACTOR: u32 = 4;
 /// The time limit for work in progress after a stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -94,13 +98,17 @@ impl OutputConnector {
         let mut has_worked = false;
         loop {
             let before = metrics.progress();
+            let snapshots = metrics.snapshots.get();
+            let begun = Instant::now();
             let ended = tokio::select! {
                 ended = self.attempt(store, &run) => ended,
                 // The next run continues at the last stored position.
                 () = shutdown_deadline(stop) => return Ok(()),
             };
             let Err(trouble) = ended else { return Ok(()) };
+            let mut cost = if metrics.snapshots.get() == snapshots { Duration::ZERO } else { begun.elapsed() };
             if metrics.progress() != before {
+                cost = Duration::ZERO;
                 backoff.reset();
                 setup_backoff.reset();
                 has_worked = true;
@@ -108,6 +116,9 @@ impl OutputConnector {
             metrics.failures.inc();
             let wait = match &trouble {
                 ConnectorError::Setup(_) if !has_worked => return Err(trouble),
+                ConnectorError::Setup(_) if matches!(self.outline.what(), OutputContent::Permissions { .. }) => {
+                    setup_backoff.next_pause().min(CLOSED_PAUSE + cost * CLOSED_PAUSE_FACTOR)
+                }
                 ConnectorError::Setup(_) => setup_backoff.next_pause(),
                 ConnectorError::Held { .. }
                 | ConnectorError::Lost(_)

@@ -8,6 +8,7 @@ use quorate_convert::Zookie;
 use super::address::Address;
 use super::connection::{Connection, Row};
 use super::error::PostgresError;
+use super::output_functions;
 use super::quoting::{identifier, literal};
 use super::replication_slot::slot_name;
 use super::statement::Values;
@@ -145,6 +146,15 @@ impl PositionTable {
         self.is_open = false;
         self.reached = Some(reached);
         Ok(())
+    }
+
+    /// Rolls back what is not committed, and makes the functions of permission tables fail with `reason`. Returns whether
+    /// there are any.
+    pub(crate) async fn close_functions(&mut self, reason: &str) -> Result<bool, PostgresError> {
+        if std::mem::take(&mut self.is_open) {
+            self.connection.query("ROLLBACK").await?;
+        }
+        output_functions::close(&mut self.connection, &self.schema, reason).await
     }
 
     /// Releases the schema, so that another process can continue at once.

@@ -3,6 +3,9 @@
 //! The relationships behind the permissions are kept in memory, as in an edge. At the start, and when the schema
 //! changes, all rows are computed and compared with the tables; after that, only the rows that a change can affect.
 //! Each transaction in the database brings the tables to the state of one index of the log.
+//!
+//! Invariant: an attempt that ends with an error closes the tables, unless the cluster is only unavailable. Applications
+//! then get an error in place of grants that may be revoked, until a later attempt has compared all rows.
 
 mod refresh;
 mod rows;
@@ -14,14 +17,16 @@ mod terms;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_convert::{to_stored_tuple, to_suspension_update};
-use quorate_core::model::{ObjectRef, Revision, SuspensionUpdateKind, TupleKey};
+use quorate_core::model::{ObjectRef, Revision, SuspensionUpdateKind, TimestampMs, TupleKey};
+use quorate_core::mutant;
 use quorate_core::schema::{Question, Schema};
 use quorate_edge::{PartialReplica, PartialReplicaState};
+use quorate_wire::authzed::v1::Relationship;
 use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::{FollowScope, PointQuestion};
 pub use table_plan::{TableKind, TablePlan};
@@ -40,7 +45,8 @@ use crate::postgres::{Address, OutputPosition, PositionTable};
 
 /// The most changed relationships collected before their rows are computed.
 const MAX_PENDING_CHANGES: usize = 5_000;
-/// The pause between two attempts to continue with the state in memory.
+/// The pauses before the first attempt to continue with the state in memory, and before further ones.
+const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(200);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The settings stored with the position.
 pub(super) const SETTINGS: &str = "permissions";
@@ -67,8 +73,9 @@ pub fn plan_tables(schema: &Schema, questions: &[Question]) -> Result<Vec<TableP
 
 /// Why the tables cannot be updated.
 enum RefreshError {
-    /// The stream from the cluster failed; the state in memory is still valid.
+    /// A call or the stream to the cluster failed; the state in memory is still valid.
     Stream(ConnectorError),
+    /// The output has received something that it cannot bring into the tables.
     Other(ConnectorError),
 }
 
@@ -88,6 +95,8 @@ impl From<ChangeStreamError> for RefreshError {
 #[derive(Default)]
 struct UnappliedChanges {
     touched: BTreeSet<TupleKey>,
+    /// The relationships that will expire. The cluster removes them only later, and no row says that a ban ends.
+    expiring: BTreeMap<TupleKey, TimestampMs>,
     /// The subjects that were suspended or resumed.
     subjects: BTreeSet<ObjectRef>,
     /// Whether all rows must be compared with the tables.
@@ -104,13 +113,22 @@ impl UnappliedChanges {
             Message::Following(following) => self.is_loading = !following.continues,
             Message::Schema(schema) => {
                 self.is_loading |= schema.reloads;
-                self.is_whole |= self.schema.replace(schema.written_at) != Some(schema.written_at);
+                if schema.reloads {
+                    self.expiring.clear();
+                }
+                let is_new = self.schema.replace(schema.written_at) != Some(schema.written_at);
+                self.is_whole |= is_new && mutant::chosen() != Some("tables-ignore-schema-changes");
+            }
+            Message::Relationships(page) => {
+                for relationship in page.relationships.iter().filter(|it| it.optional_expires_at.is_some()) {
+                    self.note_expiration(relationship.clone())?;
+                }
             }
             Message::Loaded(_) => self.is_whole |= std::mem::take(&mut self.is_loading),
             Message::Changes(changes) => {
                 for update in &changes.updates {
-                    let tuple = to_stored_tuple(update.relationship.clone().unwrap_or_default());
-                    self.touched.insert(tuple.map_err(|error| ConnectorError::Setup(error.message))?.key);
+                    let key = self.note_expiration(update.relationship.clone().unwrap_or_default())?;
+                    self.touched.insert(key);
                 }
             }
             Message::Suspensions(suspensions) => {
@@ -120,8 +138,9 @@ impl UnappliedChanges {
                     self.subjects.extend(update.subjects.into_iter().map(|(subject, _)| subject));
                 }
             }
-            Message::Relationships(_)
-            | Message::Progress(_)
+            // The store is deleted, or the state in memory is not part of the cluster's history.
+            Message::Fenced(fenced) if fenced.discard => return Err(ConnectorError::Later(fenced.reason.clone())),
+            Message::Progress(_)
             | Message::Modes(_)
             | Message::Floors(_)
             | Message::Registered(_)
@@ -129,6 +148,21 @@ impl UnappliedChanges {
             | Message::Fenced(_) => {}
         }
         Ok(())
+    }
+
+    /// Records when a relationship expires, if it does. Returns its key.
+    fn note_expiration(&mut self, relationship: Relationship) -> Result<TupleKey, ConnectorError> {
+        let tuple = to_stored_tuple(relationship).map_err(|error| ConnectorError::Setup(error.message))?;
+        match tuple.qualifiers.expires_at {
+            Some(expires_at) => self.expiring.insert(tuple.key.clone(), expires_at),
+            None => self.expiring.remove(&tuple.key),
+        };
+        Ok(tuple.key)
+    }
+
+    /// Counts the relationships that have expired by `now` as changed.
+    fn expire(&mut self, now: TimestampMs) {
+        self.touched.extend(self.expiring.extract_if(.., |_, expires_at| *expires_at <= now).map(|(key, _)| key));
     }
 }
 
@@ -141,8 +175,8 @@ struct TableUpdater<'f, S> {
     heard: UnappliedChanges,
     tables: Option<(Arc<TablePlans>, Tables)>,
     lag: LagMeter,
-    /// The state that the tables have, or will have with the next commit.
-    at: Option<(Revision, String)>,
+    /// The state that the tables have, or will have with the next commit; `None` until the current stream has sent one.
+    state: Option<Arc<PartialReplicaState>>,
 }
 
 /// Keeps the tables up to date with the cluster, until `run.stop`.
@@ -152,35 +186,68 @@ pub(super) async fn follow<S: StoreApi>(
     permissions: Permissions<'_>,
     run: &OutputRun<'_>,
 ) -> Result<(), ConnectorError> {
-    let until = if run.once { Some(index(&store.newest().await?)) } else { None };
     let position_table = PositionTable::lock(address, permissions.name).await?;
     position_table.is_for(|settings| settings == SETTINGS)?;
     let held = PartialReplica::default();
     let heard = UnappliedChanges::default();
     let lag = LagMeter::new();
-    let mut follower =
-        TableUpdater { store, run, permissions, position_table, held, heard, tables: None, lag, at: None };
-    let mut stream = store.follow(follower.scope()).await?;
-    loop {
-        match follower.listen(&mut stream, until).await {
-            Ok(()) => {
-                follower.position_table.release().await;
-                return Ok(());
-            }
-            Err(RefreshError::Stream(trouble)) if follower.tables.is_some() => {
-                (run.listener)(ConnectorEvent::Trouble(trouble.to_string()));
-                run.metrics.failures.inc();
-                match follower.reopen_stream().await? {
-                    Some(next) => stream = next,
-                    None => return Ok(()),
-                }
-            }
-            Err(RefreshError::Stream(trouble) | RefreshError::Other(trouble)) => return Err(trouble),
-        }
-    }
+    let mut updater =
+        TableUpdater { store, run, permissions, position_table, held, heard, tables: None, lag, state: None };
+    let ended = match updater.follow_streams().await {
+        Ok(()) => Ok(()),
+        Err(RefreshError::Stream(outage @ ConnectorError::Later(_))) => Err(outage),
+        Err(RefreshError::Stream(error) | RefreshError::Other(error)) => Err(updater.fail_closed(error).await),
+    };
+    updater.position_table.release().await;
+    ended
 }
 
 impl<S: StoreApi> TableUpdater<'_, S> {
+    /// Follows one stream after another, for as long as they can continue from the state in memory.
+    async fn follow_streams(&mut self) -> Result<(), RefreshError> {
+        let newest = if self.run.once { Some(self.store.newest().await) } else { None };
+        let until = newest.transpose().map_err(ChangeStreamError::Failed)?.as_deref().map(index);
+        let mut stream = self.store.follow(self.scope()).await?;
+        // One such error may come from a connection that broke. A second one in the same state will not pass by itself.
+        let mut refused_at = None;
+        loop {
+            let error = match self.listen(&mut stream, until).await {
+                Err(RefreshError::Stream(error)) => error,
+                ended => return ended,
+            };
+            let at = self.held.reached().map(|held| held.index);
+            if matches!(error, ConnectorError::Setup(_)) && refused_at.replace(at) == Some(at) {
+                return Err(RefreshError::Stream(error));
+            }
+            (self.run.listener)(ConnectorEvent::Trouble(error.to_string()));
+            self.run.metrics.failures.inc();
+            match self.reopen_stream().await? {
+                Some(next) => stream = next,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// Closes the tables because of `error`. Returns the error that ends the attempt.
+    async fn fail_closed(&mut self, error: ConnectorError) -> ConnectorError {
+        if mutant::chosen() == Some("tables-stay-open") {
+            return error;
+        }
+        match self.position_table.close_functions(&error.to_string()).await {
+            Ok(false) => error,
+            Ok(true) => {
+                const CLOSED: &str =
+                    "the permission tables are closed: their functions fail until all rows are compared";
+                (self.run.listener)(ConnectorEvent::Trouble(CLOSED.to_owned()));
+                error
+            }
+            Err(failure) => {
+                let message = format!("{error}; the permission tables could not be closed, and still grant: {failure}");
+                if failure.is_transient() { ConnectorError::Later(message) } else { ConnectorError::Setup(message) }
+            }
+        }
+    }
+
     fn scope(&self) -> FollowScope {
         let question = |question: &Question| PointQuestion {
             resource_type: question.definition.to_string(),
@@ -191,17 +258,19 @@ impl<S: StoreApi> TableUpdater<'_, S> {
     }
 
     /// Reopens the stream at any node, keeping the state in memory; `None` if it was stopped.
-    async fn reopen_stream(&mut self) -> Result<Option<S::Scope>, ConnectorError> {
+    async fn reopen_stream(&mut self) -> Result<Option<S::Scope>, ChangeStreamError> {
         self.lag = LagMeter::new();
+        self.state = None;
+        let mut pause = FIRST_RETRY_PAUSE;
         loop {
+            tokio::select! {
+                () = self.run.stop.cancelled() => return Ok(None),
+                () = tokio::time::sleep(std::mem::replace(&mut pause, RETRY_PAUSE)) => {}
+            }
             match self.store.follow(self.scope()).await {
                 Ok(stream) => return Ok(Some(stream)),
                 Err(ChangeStreamError::Failed(error)) if error.is_transient => {}
-                Err(ended) => return Err(ended.into()),
-            }
-            tokio::select! {
-                () = self.run.stop.cancelled() => return Ok(None),
-                () = tokio::time::sleep(RETRY_PAUSE) => {}
+                Err(ended) => return Err(ended),
             }
         }
     }
@@ -213,7 +282,7 @@ impl<S: StoreApi> TableUpdater<'_, S> {
                 biased;
                 () = self.run.stop.cancelled() => return Ok(()),
                 () = self.lag.tick() => {
-                    let at = self.at.as_ref().map(|(at, _)| *at).unwrap_or_default();
+                    let at = self.state.as_ref().map(|state| state.zookie().revision).unwrap_or_default();
                     self.lag.poll_newest_state(self.store, at).await.map_err(RefreshError::Stream)?;
                     is_due = true;
                 }
@@ -224,21 +293,30 @@ impl<S: StoreApi> TableUpdater<'_, S> {
                 let Ok(message) = tokio::time::timeout(Duration::ZERO, stream.next()).await else { break };
                 self.receive(message?)?;
             }
-            let state = if self.heard.is_loading { None } else { self.held.state() };
-            if let Some(state) = state {
-                let zookie = state.zookie();
-                self.at = Some((zookie.revision, zookie.encode()));
-                self.lag.reach(zookie.revision);
-                is_due |= self.write(state).await?;
+            if self.heard.is_loading {
+                self.state = None;
+            } else if let Some(state) = self.held.state() {
+                self.lag.reach(state.zookie().revision);
+                self.state = Some(Arc::new(state));
             }
-            let Some((at, zookie)) = self.at.clone().filter(|_| self.tables.is_some()) else { continue };
+            let Some(state) = self.state.clone() else { continue };
+            let zookie = state.zookie();
+            let at = zookie.revision;
+            if is_due {
+                self.heard.expire(state.now());
+            }
+            is_due |= self.write(state).await?;
             let is_done = until.is_some_and(|until| until <= at);
             if is_due || is_done {
                 let since = Instant::now();
                 let age = self.lag.age();
                 // No process continues from this position: each begins by comparing all rows.
-                let reached =
-                    OutputPosition { zookie, history_hash: String::new(), settings: SETTINGS.to_owned(), age };
+                let reached = OutputPosition {
+                    zookie: zookie.encode(),
+                    history_hash: String::new(),
+                    settings: SETTINGS.to_owned(),
+                    age,
+                };
                 self.position_table.commit(reached).await?;
                 self.lag.settled(since, at, self.run.metrics);
             }
@@ -255,7 +333,7 @@ impl<S: StoreApi> TableUpdater<'_, S> {
     }
 
     /// Writes the changes of `state` that the tables lack; returns false if there are none.
-    async fn write(&mut self, state: PartialReplicaState) -> Result<bool, ConnectorError> {
+    async fn write(&mut self, state: Arc<PartialReplicaState>) -> Result<bool, ConnectorError> {
         let is_whole = std::mem::take(&mut self.heard.is_whole) || self.tables.is_none();
         let touched = std::mem::take(&mut self.heard.touched);
         let subjects = std::mem::take(&mut self.heard.subjects);
@@ -273,7 +351,7 @@ impl<S: StoreApi> TableUpdater<'_, S> {
         let Some((table_plans, tables)) = &mut self.tables else { return Ok(false) };
         let wanted = if is_whole { RefreshScope::All } else { RefreshScope::Touched(touched, subjects) };
         const NO_THREAD: &str = "no thread could be started to compute the rows";
-        let parts = work(Arc::new(state), Arc::clone(table_plans), wanted);
+        let parts = work(state, Arc::clone(table_plans), wanted);
         let mut parts = parts.map_err(|error| ConnectorError::Later(format!("{NO_THREAD}: {error}")))?;
         let mut is_done = false;
         while let Some(part) = parts.recv().await {

@@ -8,7 +8,7 @@ use quorate_core::model::TimestampMs;
 use super::rows::{Grant, Membership, RowBatch, SUSPENDED};
 use super::table_plan::{TableKind, TablePlan};
 use crate::error::ConnectorError;
-use crate::postgres::{PositionTable, PostgresError, array};
+use crate::postgres::{FUNCTION_SIGNATURE, PositionTable, PostgresError, array};
 
 const MEMBERS: &str = "members";
 /// The longest name that PostgreSQL supports, less the suffixes added here.
@@ -214,7 +214,7 @@ impl Tables {
         let limit = self.max_rows;
         if u64::try_from(rows).is_ok_and(|rows| rows > limit) {
             return Err(ConnectorError::Setup(format!(
-                "{name} would have more than {limit} rows, and stays as it was; raise most_rows, or leave the permission out"
+                "{name} would have more than {limit} rows; raise most_rows, or leave the permission out"
             )));
         }
         Ok(())
@@ -288,8 +288,7 @@ fn function(name: &str, table: &str, members: &str, kind: &TableKind) -> String 
         ),
     };
     format!(
-        "CREATE OR REPLACE FUNCTION {name}(subject text, conditional bool DEFAULT false) RETURNS TABLE (object_id text) \
-         LANGUAGE sql STABLE PARALLEL SAFE AS $body$ {body} \
+        "CREATE OR REPLACE FUNCTION {name}{FUNCTION_SIGNATURE} LANGUAGE sql STABLE PARALLEL SAFE AS $body$ {body} \
          AND NOT EXISTS (SELECT FROM {members} s WHERE s.subject = $1 AND s.set = '{SUSPENDED}') $body$"
     )
 }

@@ -1,0 +1,116 @@
+"""Permission tables in PostgreSQL, compared with the cluster's checks after each step.
+
+One output follows the store of the model. Tables refuse that store's permissions, which read attributes of the subject, so
+it has two relations as tables. A second store gets the same relationships under schemas of its own, for a second output.
+"""
+
+import json
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from model import slot, unqualified
+from questions import EVERYBODY, FULL, check_item, compare, relationship_message, stored_relationships
+from schema import DOCUMENTS, TABLE_VIEWS, UNFOLLOWABLE_VIEW, table_schema_text
+from servers import Cluster, Postgres, Violation, eventually
+
+Grant = tuple[str, str, str]  # document, permission, person
+
+
+@dataclass
+class Output:
+    cluster: Cluster
+    postgres: Postgres
+    store: str
+    permissions: list[str]
+
+    def start(self) -> None:
+        permissions = json.dumps([f"document#{permission}" for permission in self.permissions])
+        file = self.cluster.write(f"{self.store}.toml", f'name = "{self.store}"\npermissions = {permissions}')
+        is_current = f"SELECT {self.is_current_sql()}"
+        flags = [f"--to={self.postgres.url}", f"--store={self.store}"]
+        self.cluster.spawn(f"out-{self.store}", "connect", "out", "run", file, *flags)
+        eventually("the output follows", lambda: self.postgres.try_sql(is_current).stdout.strip() == "t")
+
+    def is_current_sql(self) -> str:
+        """A condition that holds once the tables claim to include all that has happened until now."""
+        return f"(SELECT current_at > '{datetime.now(UTC)}' FROM quorate_{self.store}.position)"
+
+    def checks(self) -> dict[Grant, str]:
+        """Without a context, as the tables are."""
+        grants = [(document, name, person) for document in DOCUMENTS for name in self.permissions for person in EVERYBODY]
+        items = [check_item(*grant) | {"context": {}} for grant in grants]
+        [answer] = self.cluster.in_store(self.store).call("/v1/permissions/checkbulk", {"items": items, "consistency": FULL})
+        return {grant: pair["item"]["permissionship"] for grant, pair in zip(grants, answer["pairs"], strict=True)}
+
+    def query(self) -> str:
+        lists = " UNION ALL ".join(
+            f"SELECT object_id, '{name}', person, conditional FROM unnest(ARRAY{sorted(EVERYBODY)}) person, "
+            f"unnest(ARRAY[false, true]) conditional, quorate_{self.store}.document_{name}('user:' || person, conditional)"
+            for name in self.permissions
+        )
+        return f"SELECT {self.is_current_sql()}, string_agg(concat_ws(',', d, n, p, c), ' ') FROM ({lists}) lists (d, n, p, c)"
+
+    def compare(self, documents: list[str]) -> None:
+        """Waits until the tables equal the checks, or claim to be current. Only `documents` must be complete."""
+        checks = self.checks()
+        allowed = {(*grant, "f") for grant, answer in checks.items() if answer == "PERMISSIONSHIP_HAS_PERMISSION"}
+        allowed |= {(*grant, "t") for grant, answer in checks.items() if answer != "PERMISSIONSHIP_NO_PERMISSION"}
+        query = self.query()
+
+        def agree() -> bool:
+            result = self.postgres.try_sql(query)
+            if result.returncode:
+                return False
+            is_current, _, rows = result.stdout.partition("|")
+            listed = {tuple(row.split(",")) for row in rows.split()}
+            expected = {row for row in allowed if row[0] in documents or row in listed}
+            if is_current == "t":
+                compare("the permission tables", listed, expected)
+            return listed == expected
+
+        eventually("the permission tables are open and current", agree)
+
+    def expect_closed(self) -> None:
+        try:
+            eventually("the tables are closed", lambda: "are closed" in self.postgres.try_sql(self.query()).stderr)
+        except Violation as timeout:
+            raise Violation("permission tables stay open", str(timeout)) from timeout
+
+
+class PermissionTables:
+    def __init__(self, cluster: Cluster, postgres: Postgres) -> None:
+        self.mirror = cluster.in_store("mirror")
+        self.of_model = Output(cluster, postgres, "default", ["viewer", "banned"])
+        self.of_mirror = Output(cluster, postgres, "mirror", ["view", "read"])
+
+    def start(self) -> None:
+        self.write_schema(TABLE_VIEWS[0])
+        self.of_model.start()
+        self.of_mirror.start()
+
+    def write_schema(self, view: tuple[str, bool]) -> None:
+        self.mirror.call("/v1/schema/write", {"schema": table_schema_text(*view)})
+
+    def copy(self, relationships: set[str]) -> None:
+        wanted = {relationship for relationship in relationships if not relationship.startswith("user:")}
+        stored = stored_relationships(self.mirror)
+        slots = set(map(slot, wanted))
+        operations = [("TOUCH", it) for it in wanted - stored]
+        operations += [("DELETE", unqualified(it)) for it in stored if slot(it) not in slots]
+        updates = [{"operation": f"OPERATION_{kind}", "relationship": relationship_message(text)} for kind, text in operations]
+        if updates:
+            self.mirror.call("/v1/relationships/write", {"updates": updates})
+
+    def compare(self, relationships: set[str], choice: int) -> None:
+        """By `choice`, the second store gets another schema first. The relationships may change while its tables are closed."""
+        if choice % 29 == 0:
+            self.write_schema(UNFOLLOWABLE_VIEW)
+            self.of_mirror.expect_closed()
+        self.copy(relationships)
+        if choice % 29 == 0 or choice % 3 == 0:
+            self.write_schema(TABLE_VIEWS[choice // 3 % len(TABLE_VIEWS)])
+        self.of_model.compare(DOCUMENTS)
+        # An object that no relationship of these names has no rows, even where a default allows it.
+        names = ["viewer", "owner", "banned", "barred"]
+        known = [d for d in DOCUMENTS if any(it.startswith(f"document:{d}#{name}@") for it in relationships for name in names)]
+        self.of_mirror.compare(known)
