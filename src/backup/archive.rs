@@ -210,7 +210,9 @@ impl Archive {
             }),
         };
         let entries: Vec<Option<Entry>> = stream::iter(names).map(read).buffered(CONCURRENT_BACKUPS).collect().await;
-        Ok(Listing { location: self.address.to_string(), entries: entries.into_iter().flatten().collect() })
+        let mut entries = Vec::from_iter(entries.into_iter().flatten());
+        entries.sort_by_key(|entry| (entry.cluster, entry.index, entry.intact_manifest().map(|it| it.state.sequence)));
+        Ok(Listing { location: self.address.to_string(), entries })
     }
 
     /// `None` for a prefix without objects, which a bucket with versions still lists after their removal.

@@ -87,7 +87,7 @@ impl Entry {
 pub struct Listing {
     /// The address, for messages.
     pub location: String,
-    /// In order of cluster and index.
+    /// In order of cluster, index and sequence number.
     pub entries: Vec<Entry>,
 }
 

@@ -321,7 +321,7 @@ async fn no_base_is_removed_in_favour_of_a_damaged_one() {
     let cluster = Cluster::form(1).await;
     let place = Place::folder();
     let shipper = place.ship(&cluster, &["--base-every", "1s"]);
-    shipper.writes_bases(4).await;
+    shipper.writes_bases(6).await;
     shipper.stop().await;
     let bases = place.bases().await;
     // The last stays whole, so that the backup goes on behind it.

@@ -144,11 +144,14 @@ impl<'a> Planner<'a> {
         &self.ranked
     }
 
-    /// The names of the backups that are not stale, the latest first.
+    /// The names of the backups that are not stale, by the ends of their logs, the latest first.
     #[must_use]
     pub fn latest_first(&self) -> Vec<&'a str> {
-        let finished = self.ranked.iter().rev().filter(|one| !one.entry.is_unfinished());
-        finished.map(|one| one.entry.name.as_str()).collect()
+        let mut finished = Vec::from_iter(self.ranked.iter().filter(|one| !one.entry.is_unfinished()));
+        for of_cluster in finished.chunk_by_mut(|one, next| one.entry.cluster == next.entry.cluster) {
+            of_cluster.sort_by_key(|one| (!one.is_abandoned, one.end));
+        }
+        finished.iter().rev().map(|one| one.entry.name.as_str()).collect()
     }
 
     /// The plan for `target`. One for a time has the whole rest of the log, since only the entries show where that time is.

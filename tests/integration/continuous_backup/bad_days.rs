@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::bucket::{PRIVATE, PUBLIC};
 use super::{ANN, LIMIT, Place, TOM, now, set, shipped, write};
-use crate::harness::{Cluster, Fault, copy_folder, delete, eventually, run_at};
+use crate::harness::{Cluster, Fault, SCHEMA, copy_folder, delete, eventually, run_at};
 
 /// The private key of this one is lost.
 const OTHER_PUBLIC: &str = "age17u6mtlkfek7cluv4vs0xmhrdprqsh47zl8ndf2sjhp796qnwmy0q25uqzr";
@@ -74,6 +74,9 @@ async fn the_restore_of_a_store_names_the_key_that_it_lacks() {
     let key = place.home.path().join("key").display().to_string();
     fs::write(&key, PRIVATE).unwrap();
     assert_eq!(run_at(&cluster, 0, &["store", "create", "acme"]).await.code, Some(0));
+    let schema = place.home.path().join("schema.zed").display().to_string();
+    fs::write(&schema, SCHEMA).unwrap();
+    assert_eq!(run_at(&cluster, 0, &["schema", "write", &schema, "--store", "acme"]).await.code, Some(0));
     let shipper = place.ship(&cluster, &["--encrypt-to", PUBLIC]);
     shipper.says("wrote the full backup").await;
     let at = now().await;
