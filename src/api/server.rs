@@ -300,7 +300,7 @@ pub(crate) fn with_services(open: Routes, api: ApiServices, key: &RequireKey) ->
         .accept_compressed(CompressionEncoding::Gzip)
         .send_compressed(CompressionEncoding::Gzip);
     let stores = StoreServiceServer::new(Stores::new(Arc::clone(&api.services)))
-        .max_decoding_message_size(OPEN_MESSAGE_BYTES)
+        .max_decoding_message_size(limits::MESSAGE_BYTES)
         .accept_compressed(CompressionEncoding::Gzip);
     let keys = KeyServiceServer::new(Keys::new(Arc::clone(key.keyring()), Arc::clone(&api.cluster)))
         .max_decoding_message_size(OPEN_MESSAGE_BYTES)
@@ -333,7 +333,7 @@ pub(crate) fn with_services(open: Routes, api: ApiServices, key: &RequireKey) ->
         .add_service(guarded(edge, key, OPEN_MESSAGE_BYTES))
         .add_service(guarded(keys, key, OPEN_MESSAGE_BYTES))
         .add_service(guarded(suspensions, key, limits::MESSAGE_BYTES))
-        .add_service(guarded(stores, key, OPEN_MESSAGE_BYTES))
+        .add_service(guarded(stores, key, limits::MESSAGE_BYTES))
         .add_service(guarded(filters, key, limits::MESSAGE_BYTES))
         .add_service(guarded(history, key, OPEN_MESSAGE_BYTES))
         .add_service(guarded(connectors, key, limits::MESSAGE_BYTES))

@@ -74,7 +74,7 @@ impl NodeClient {
 
     /// A client for stores.
     pub fn stores(self) -> StoreServiceClient<NodeChannel> {
-        StoreServiceClient::new(self.0)
+        StoreServiceClient::new(self.0).max_decoding_message_size(limits::MESSAGE_BYTES)
     }
 
     /// A client for versions of the schema.

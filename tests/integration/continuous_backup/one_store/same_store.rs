@@ -160,6 +160,18 @@ async fn unreadable_attributes_schema_versions_the_rollout_and_the_limit_come_ba
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_schema_and_several_pages_of_relationships_come_back() {
+    let site = Site::of(Cluster::form(1).await);
+    site.done("store create acme").await;
+    site.write_schema("acme", &format!("{SCHEMA}\n// {}", "x".repeat(100_000)), "").await;
+    let lines = Vec::from_iter((0..3_000).map(|number| format!("document:{number:0>1000}#viewer@user:ann")));
+    site.done(&format!("relationship import {} --store acme", site.file("all.txt", &lines.join("\n")))).await;
+    assert_eq!(site.delete_and_restore("acme").await.0.json()["relationships"], 3_000);
+    let read = site.done("relationship read --all --store acme").await;
+    assert!(read.out.lines().eq(lines.iter().map(String::as_str)), "{} lines", read.out.lines().count());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn queries_about_states_before_the_copy_was_complete_are_refused() {
     let site = Site::of(Cluster::form(1).await);
     site.create_acme().await;
@@ -173,7 +185,7 @@ async fn queries_about_states_before_the_copy_was_complete_are_refused() {
         format!("relationship undo {copying} --yes --store acme"),
         format!("{} --as early", site.restore_line(&id, copying)),
     ];
-    for at in [then.as_str(), copying] {
+    for state in [format!("--at {then}"), format!("--consistency exact --zookie {copying}")] {
         for query in [
             "relationship read --all",
             "relationship log --subject user:ann",
@@ -181,18 +193,19 @@ async fn queries_about_states_before_the_copy_was_complete_are_refused() {
             "permission check document:plan view user:tom",
             "permission lookup-subjects document:plan view user",
         ] {
-            lines.push(format!("{query} --at {at} --store acme"));
+            lines.push(format!("{query} {state} --store acme"));
         }
     }
     for line in lines {
         let refused = ran(&site.cluster, &line).await;
         assert!(refused.code == Some(1) && refused.err.contains("was restored from a backup"), "{line}: {refused:?}");
     }
-    for at in [restored.json()["zookie"].as_str().expect("a zookie"), &now().await] {
-        let read = site.done(&format!("relationship read --all --at {at} --store acme")).await;
+    let complete = restored.json()["zookie"].as_str().expect("a zookie").to_owned();
+    for state in [format!("--at {}", now().await), format!("--consistency exact --zookie {complete}")] {
+        let read = site.done(&format!("relationship read --all {state} --store acme")).await;
         assert_eq!(read.out.lines().count(), 2, "{read:?}");
         let tom =
-            ran(&site.cluster, &format!("permission check document:plan view user:tom --at {at} --store acme")).await;
+            ran(&site.cluster, &format!("permission check document:plan view user:tom {state} --store acme")).await;
         assert_eq!(tom.code, Some(3), "{tom:?}");
     }
 }
