@@ -58,9 +58,9 @@ impl Metrics {
         *self.current.lock().expect("nobody panics with it") = at;
     }
 
-    /// A value that changes whenever the target stores something.
-    pub(super) fn progress(&self) -> (i64, u64) {
-        (self.index.get(), self.deliveries.get())
+    /// A value that changes whenever the target stores something, or is found to be up to date.
+    pub(super) fn progress(&self) -> (i64, u64, Instant) {
+        (self.index.get(), self.deliveries.get(), *self.current.lock().expect("nobody panics with it"))
     }
 
     fn text(&self) -> String {
