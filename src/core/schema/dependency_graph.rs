@@ -106,6 +106,7 @@ pub struct DependencyGraph {
     /// How a permission that accepts relationships follows them.
     written: HashMap<TypeMember, Sign>,
     effects: RefCell<HashMap<TypeMember, AccessEffect>>,
+    ban_steps: RefCell<HashMap<TypeMember, bool>>,
 }
 
 impl DependencyGraph {
@@ -268,13 +269,36 @@ impl DependencyGraph {
         }
     }
 
+    fn all_dependents(&self, member: &TypeMember) -> Vec<Dependent> {
+        let Ok(dependents) = self.dependents(member, None, |_| Ok::<_, Infallible>(None));
+        dependents
+    }
+
+    /// Whether a permission is only a step towards a ban, as `blocked` is in `blocked = banned` and `view = viewer - blocked`:
+    /// it counts against permissions that nothing excludes, and for none of them. To have it is no access.
+    #[must_use]
+    pub fn is_ban_step(&self, permission: &TypeMember) -> bool {
+        *self.ban_steps.borrow_mut().entry(permission.clone()).or_insert_with(|| {
+            let is_end = |member: &TypeMember| {
+                self.is_permission(member) && !self.all_dependents(member).iter().any(|it| it.is_negative)
+            };
+            let dependents = self.all_dependents(permission);
+            let ends: Vec<&Dependent> = dependents.iter().filter(|it| is_end(&it.member)).collect();
+            !ends.is_empty() && ends.iter().all(|it| it.is_negative)
+        })
+    }
+
     /// The effect on access of the relation of `key`, whatever else is stored. For an attribute, this is the effect of a
     /// greater value, or of one more element in a set that has some.
     #[must_use]
     pub fn effect(&self, key: &TupleKey) -> AccessEffect {
         let member = (key.resource.object_type.clone(), key.relation.clone());
         *self.effects.borrow_mut().entry(member).or_insert_with_key(|member| {
-            let Ok(dependents) = self.dependents(member, None, |_| Ok::<_, Infallible>(None));
+            let mut dependents = self.all_dependents(member);
+            if dependents.iter().any(|it| it.is_negative) {
+                dependents
+                    .retain(|it| it.is_negative || !self.is_permission(&it.member) || !self.is_ban_step(&it.member));
+            }
             self.effect_through(&dependents)
         })
     }

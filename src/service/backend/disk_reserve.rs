@@ -4,22 +4,16 @@
 //! A new relationship can also take access away, as a ban or an attribute does, so this takes the schema. In doubt a write
 //! goes on: a refused revocation is worse than a few more bytes.
 
-use std::sync::Arc;
-
 use quorate_consistency::Requirement;
-use quorate_core::model::{Effect, Error, ErrorCode, Language, Revision, Tuple, TupleUpdate, UpdateKind};
+use quorate_core::model::{Effect, Error, ErrorCode, Tuple, TupleUpdate, UpdateKind};
 use quorate_core::schema::{DependencyGraph, Schema};
 use quorate_raft::{
     Applied, CommandBody, DiskShortage, GuardedUndo, OpenfgaChange, PrescannedChange, StoreSize, TupleChange,
 };
 use quorate_runtime::mutants::Mutant;
 
-use super::{Backend, ReadContext, SchemaChoice};
+use super::{Backend, ReadContext};
 use crate::Call;
-use crate::schema_cache::ReadySchema;
-
-/// Clients can name any model of OpenFGA in a check. So many of the newest are taken to be in use.
-const MODELS_IN_USE: usize = 8;
 
 impl Backend {
     /// Refuses `body` if it only grants access. If it repeats a write that took effect, returns the outcome from then.
@@ -31,7 +25,7 @@ impl Backend {
     ) -> Result<Option<Applied>, Error> {
         let Some(tuples) = added_tuples(body) else { return Ok(None) };
         let read_context = self.read_context(call, Requirement::FullyConsistent).await?;
-        if !self.pool.run(call.deadline, move || only_grant(&read_context, call.language, &tuples)).await? {
+        if !self.pool.run(call.deadline, move || only_grant(&read_context, &tuples)).await? {
             return Ok(None);
         }
         let message = format!(
@@ -65,7 +59,7 @@ impl Backend {
             for tuple in &tuples {
                 new += u64::from(stored.lookup(&tuple.key)?.is_none());
             }
-            Ok(new > room && only_grant(&read_context, call.language, &tuples)?)
+            Ok(new > room && only_grant(&read_context, &tuples)?)
         };
         if !self.pool.run(call.deadline, exceeds).await? {
             return Ok(None);
@@ -109,8 +103,8 @@ fn added_tuples(body: &CommandBody) -> Option<Vec<Tuple>> {
 }
 
 /// Whether writing `tuples` takes access from nobody, under any version of the schema that is in use.
-fn only_grant(read_context: &ReadContext, language: Language, tuples: &[Tuple]) -> Result<bool, Error> {
-    for ready in versions_in_use(read_context, language)? {
+fn only_grant(read_context: &ReadContext, tuples: &[Tuple]) -> Result<bool, Error> {
+    for ready in read_context.versions_in_use()? {
         if may_revoke(ready.schema(), tuples) {
             return Ok(false);
         }
@@ -127,17 +121,6 @@ fn only_grant(read_context: &ReadContext, language: Language, tuples: &[Tuple]) 
     Ok(true)
 }
 
-fn versions_in_use(read_context: &ReadContext, language: Language) -> Result<Vec<Arc<ReadySchema>>, Error> {
-    let mut versions = vec![SchemaChoice::Active];
-    let kept = read_context.releases().into_iter().flat_map(|releases| &releases.kept);
-    versions.extend(kept.map(|kept| SchemaChoice::Kept(kept.kept_at)));
-    if language == Language::Openfga {
-        let models = read_context.view.metadata().models().list(Revision::new(u64::MAX), MODELS_IN_USE)?;
-        versions.extend(models.iter().map(|model| SchemaChoice::Model(model.schema.revision)));
-    }
-    versions.into_iter().map(|version| read_context.ready(version)).collect()
-}
-
 /// Whether one of `tuples` can take access away under `schema`.
 fn may_revoke(schema: &Schema, tuples: &[Tuple]) -> bool {
     let graph = DependencyGraph::of(schema);
@@ -146,7 +129,7 @@ fn may_revoke(schema: &Schema, tuples: &[Tuple]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::model::{IdempotencyKey, Qualifiers, TimestampMs, limits};
+    use quorate_core::model::{IdempotencyKey, Language, Qualifiers, TimestampMs, limits};
     use quorate_raft::{FeatureLevel, NodeId};
 
     use super::*;

@@ -60,6 +60,8 @@ pub(super) struct ActiveSchemas {
     pub(super) revision: Option<Revision>,
     /// Whether all nodes understand the mark of an unknown value.
     has_marks: bool,
+    /// All schemas that may evaluate a check, and their graphs.
+    in_use: Vec<Arc<ReadySchema>>,
     graphs: OnceCell<Vec<DependencyGraph>>,
 }
 
@@ -70,7 +72,13 @@ impl ActiveSchemas {
         let revision = read_context.validation_revision(active.revision);
         let next = read_context.rollout().map(|(_, version)| read_context.ready(version)).transpose()?;
         let schemas = std::iter::once(active).chain(next).collect();
-        Ok(Self { schemas, revision, has_marks: level >= FeatureLevel::ATTRIBUTE_DEFAULTS, graphs: OnceCell::new() })
+        Ok(Self {
+            schemas,
+            revision,
+            has_marks: level >= FeatureLevel::ATTRIBUTE_DEFAULTS,
+            in_use: read_context.versions_in_use()?,
+            graphs: OnceCell::new(),
+        })
     }
 
     /// Why they do not accept these relationships, if they do not.
@@ -189,10 +197,10 @@ impl ActiveSchemas {
         self.schemas.first()?.schema().attribute(key.resource.object_type.as_str(), key.relation.as_str())
     }
 
-    /// The effect of a relationship under any of the schemas.
+    /// The effect of a relationship under any schema in use.
     fn effect(&self, key: &TupleKey) -> AccessEffect {
         let graphs =
-            self.graphs.get_or_init(|| self.schemas.iter().map(|it| DependencyGraph::of(it.schema())).collect());
+            self.graphs.get_or_init(|| self.in_use.iter().map(|it| DependencyGraph::of(it.schema())).collect());
         AccessEffect {
             grants: graphs.iter().any(|graph| graph.effect(key).grants),
             restricts: graphs.iter().any(|graph| graph.effect(key).restricts),

@@ -56,9 +56,10 @@ fn compare(case: &RawCase, choices: &[usize]) -> Result<(), String> {
         }
         let effect = graph.effect(key);
         for ((item, before), after) in items.iter().zip(allows(&others)).zip(&with) {
+            let is_ban_step = || graph.is_ban_step(&(item.resource.object_type.clone(), item.permission.clone()));
             let is_foreseen = match (before, *after) {
                 (true, false) => graph.may_restrict(key) && (effect.restricts || !is_signed),
-                (false, true) => effect.grants || !is_signed,
+                (false, true) => effect.grants || !is_signed || is_ban_step(),
                 (true, true) | (false, false) => true,
             };
             if !is_foreseen {
@@ -94,18 +95,20 @@ fn the_graph_is_no_more_cautious_than_it_must_be() {
             relation team: team#member
             relation signer: team
             relation unused: user
+            relation barred: user
             attribute markets: set<string>
             attribute embargoes: set<string>
             attribute sanctions: set<string>
             attribute tags: set<string>
             permission view = (viewer & among(subject.country, markets)) - (banned - pardoned) - team->banned
             permission read = (viewer & outside(subject.country, embargoes) & few(tags)) - among(subject.country, sanctions)
-            permission sign = signer.all(banned)
+            permission blocked = barred
+            permission sign = signer.all(banned) - blocked
         }";
     let graph = DependencyGraph::of(&spicedb::parse(SCHEMA).expect("valid"));
     for (relations, grants, restricts) in [
         (&["doc:a#viewer", "doc:a#pardoned", "doc:a#markets"][..], true, false),
-        (&["doc:a#banned", "doc:a#team", "doc:a#embargoes", "doc:a#sanctions"], false, true),
+        (&["doc:a#banned", "doc:a#barred", "doc:a#team", "doc:a#embargoes", "doc:a#sanctions"], false, true),
         (&["doc:a#signer", "doc:a#tags", "team:a#banned"], true, true),
         (&["doc:a#unused", "team:a#member"], false, false),
     ] {

@@ -195,3 +195,21 @@ async fn a_failed_row_keeps_a_ban_in_a_set_however_the_rule_is_spelled() {
         assert!(!photos.is_visible().await, "{rule} with {condition}");
     }
 }
+
+#[tokio::test]
+async fn a_failed_row_keeps_a_ban_behind_a_permission_or_in_a_released_version() {
+    const BAN: &str = "banned@user:ann";
+    let with_rule = |rule: &str| without_defaults().replace("(viewer & low(level)) - banned - hidden(labels)", rule);
+    let behind_permission = with_rule("viewer - blocked\npermission blocked = banned");
+    let mut photos = Photos::begin(FeatureLevel::ATTRIBUTE_DEFAULTS, &behind_permission).await;
+    let uncertain = RowRemainder { uncertain: tuples(BAN), ..marking("") };
+    assert_eq!(photos.send(fails(), Some(uncertain)).await.expect("stored"), BAN);
+    assert!(!photos.is_visible().await);
+
+    let mut photos = Photos::begin(FeatureLevel::ATTRIBUTE_DEFAULTS, &with_rule("viewer")).await;
+    let made = || Some(RowRemainder { made: tuples(BAN), ..marking("") });
+    assert_eq!(photos.send(fails(), made()).await.expect("stored"), "", "no permission reads the ban");
+    let kept = photos.services.releases.keep_schema(call(), with_rule("viewer - banned")).await.expect("valid").version;
+    photos.services.releases.release_schema(call(), kept).await.expect("kept");
+    assert_eq!(photos.send(fails(), made()).await.expect("stored"), BAN);
+}
