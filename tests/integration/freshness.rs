@@ -72,7 +72,7 @@ fn node_reads(store: &str, model: &str) -> Vec<Read> {
     let subject = json!({ "object": { "objectType": "user", "objectId": "tom" } });
     let check = json!({ "resource": resource, "permission": "view", "subject": subject });
     let resources = json!({ "resourceObjectType": "document", "permission": "view", "subject": subject });
-    let filter = json!({ "resourceType": "document" });
+    let filter = json!({ "resourceType": "document", "optionalResourceId": "plan" });
     let with_mode = [
         ("/v1/permissions/check", check.clone()),
         ("/v1/permissions/checkbulk", json!({ "items": [check] })),
@@ -241,8 +241,8 @@ struct Servers {
 }
 
 impl Servers {
-    /// Sends every read with each kind of freshness, and returns those whose outcome is not right.
-    async fn wrong(&self, kinds: &[Freshness<'_>], is_right: impl Fn(&Outcome) -> bool) -> Vec<String> {
+    /// Sends every read with each kind of freshness, and fails with all outcomes that are not right.
+    async fn expect(&self, kinds: &[Freshness<'_>], is_right: impl Fn(&Outcome) -> bool) {
         let (authzen, edge) = (authzen_reads(), Client::new(&self.edge.address));
         let mut wrong = Vec::new();
         for &kind in kinds {
@@ -252,7 +252,7 @@ impl Servers {
             let outcomes = over_http.into_iter().flatten().chain(over_grpc).filter(|(_, outcome)| !is_right(outcome));
             wrong.extend(outcomes.map(|(name, outcome)| format!("{name} with {kind:?}: {outcome:?}")));
         }
-        wrong
+        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     }
 }
 
@@ -324,14 +324,14 @@ async fn no_read_drops_a_part_of_the_freshness_that_it_asks_for() {
             None => outcome.is_ok(),
             Some(cause) => outcome.as_ref().is_err_and(|error| error.contains(cause)),
         };
-        assert_eq!(servers.wrong(&kinds, is_right).await.join("\n"), "");
+        servers.expect(&kinds, is_right).await;
     }
     let exact: [Freshness<'_>; 3] = [
         (Mode::Exact(&newer), &[(ZOOKIE, &lost)]),
         (Mode::Exact(&kept), &[(ZOOKIE, &newer)]),
         (Mode::Exact(&kept), &[FULL, (ZOOKIE, &newer)]),
     ];
-    assert_eq!(servers.wrong(&exact, Result::is_err).await.join("\n"), "");
+    servers.expect(&exact, Result::is_err).await;
 
     // Without the second voter, the node can confirm nothing.
     cluster.nodes[1].inflict(Fault::Pause);
@@ -354,5 +354,5 @@ async fn no_read_drops_a_part_of_the_freshness_that_it_asks_for() {
         (Mode::None, &[SOON, ("quorate-max-staleness", "1ms"), ("quorate-local-only", "true")]),
         (Mode::None, &[SOON, ("quorate-max-lag", "0")]),
     ];
-    assert_eq!(servers.wrong(&unmet, Result::is_err).await.join("\n"), "");
+    servers.expect(&unmet, Result::is_err).await;
 }

@@ -123,14 +123,9 @@ impl GrpcBackend {
         let Admission { called, permit } = admitted?;
         let mut request = Request::new(message);
         *request.metadata_mut() = metadata(&self.headers);
-        // Messages of SpiceDB's protocol have the consistency already, and further pages that of the first.
-        if path.starts_with("/authzed.") {
-            let required = RequiredFreshness::of_metadata(request.metadata()).map_err(crate::to_status)?;
-            request.metadata_mut().remove("quorate-zookie");
-            if required.is_full {
-                required.add_to(request.metadata_mut());
-            }
-        }
+        // A list of zookies becomes its newest, which a further page can name beside its exact state.
+        let required = RequiredFreshness::of_metadata(request.metadata()).map_err(crate::to_status)?;
+        required.add_to(request.metadata_mut());
         request.extensions_mut().insert(called);
         request.extensions_mut().insert(permit);
         // The services cannot see the client's connection.
