@@ -272,6 +272,8 @@ async fn a_file_changes_the_suspensions_that_it_names_and_reports_those_that_it_
     }
     let unclear = command(&cluster, &format!("subject resume {}", file("subject,store\nuser:tom,\n"))).await;
     assert!(unclear.code == Some(2) && unclear.err.contains("line 2: the store is empty"), "{unclear:?}");
+    let unclear = command(&cluster, &format!("subject resume {}", file("subject,origin\nuser:eve,hr\n"))).await;
+    assert!(unclear.code == Some(2) && unclear.err.contains("give both, or rename it"), "{unclear:?}");
 
     let on_leave = format!("subject suspend --reason leave --until 30d {}", file("user:ada\nuser:tom\n"));
     let ran = command(&cluster, &on_leave).await;

@@ -31,7 +31,7 @@ Examples:
   quorate subject suspend user:tom --reason 'on leave' --until 30d
   quorate subject suspend --file leavers.csv --reason left
 
-Every question about a suspended subject is denied, whatever relationships say; they stay as they are. To change the \
+Every query about a suspended subject is denied, whatever relationships say; they stay as they are. To change the \
 reason or the end, repeat the command; it names the suspensions that become shorter. The key needs the scope `suspend`.
 
 A file has one subject a line, or is a table with the column `subject`, or with `subject_type` and `subject_id`. If a \
@@ -216,7 +216,7 @@ pub(super) async fn run(args: SubjectArgs) -> Result<Exit, Failure> {
 /// `subject list --json` are obeyed: in an export of staff, `store` means something else, and must not keep anybody in.
 fn groups_to_suspend(connection: &ConnectionArgs, args: &TargetArgs) -> Result<Vec<Group>, Failure> {
     let flags = args.target(connection);
-    let mut overruled = None;
+    let (mut overruled, mut elsewhere) = (None, None);
     let groups = args.groups(&flags, |listed| {
         let is_of_list = !listed.is_row && listed.store.is_some() && listed.origin.is_some();
         let obeyed = ListedSubject {
@@ -228,8 +228,16 @@ fn groups_to_suspend(connection: &ConnectionArgs, args: &TargetArgs) -> Result<V
         if !flags.as_listed(listed).is_ok_and(|named| named == target) {
             overruled.get_or_insert(listed.line);
         }
+        if target != flags {
+            elsewhere.get_or_insert(listed.line);
+        }
         Ok(target)
     })?;
+    if let Some(line) = elsewhere {
+        note(format_args!(
+            "note: line {line} names its own store or origin, and is suspended there; --store overrules it"
+        ));
+    }
     if let Some(line) = overruled {
         note(format_args!("warning: line {line} names another store or origin; those of the command are used instead"));
     }
@@ -332,7 +340,12 @@ fn warn_of_shortened(Suspension { subject, reason, until, .. }: &Suspension) {
 
 async fn resume(connection: &ConnectionArgs, args: &TargetArgs) -> Result<Exit, Failure> {
     let flags = args.target(connection);
-    let groups = args.groups(&flags, |listed| flags.as_listed(listed))?;
+    let groups = args.groups(&flags, |listed| {
+        const AMBIGUOUS: &str = "a column `store` or `origin` alone may mean something else; give both, or rename it";
+        let target = flags.as_listed(listed)?;
+        let is_ambiguous = listed.is_row && listed.store.is_some() != listed.origin.is_some();
+        if is_ambiguous && target != flags { Err(AMBIGUOUS.to_owned()) } else { Ok(target) }
+    })?;
     let mut answer = ResumeResponse::default();
     let writes = send_parts(connection, args.awaits, &groups, async |cluster, target, subjects| {
         let request = ResumeRequest { subjects, all_stores: target.is_in_all_stores(), origin: target.origin_name() };

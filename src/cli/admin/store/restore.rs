@@ -37,8 +37,8 @@ pub(super) struct RestoreArgs {
     /// Name or id that the store had at that time
     #[arg(value_name = "STORE")]
     which: StoreRef,
-    /// Folder or bucket with backups
-    #[arg(long, value_name = "PLACE")]
+    /// Backup location: a directory or a bucket
+    #[arg(long, value_name = "LOCATION")]
     from: PathBuf,
     /// A time, in UTC if it has no zone; or a zookie
     #[arg(long, value_name = "STATE", value_parser = Moment::parse)]
