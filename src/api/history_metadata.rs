@@ -28,8 +28,8 @@ impl HistoryMetadata<'_> {
         if past.is_declared {
             self.0.require(headers, called, Scope::Audit)?;
         }
-        if method.also_reads() {
-            self.0.require(headers, called, Scope::Read)?;
+        for scope in method.further_scopes() {
+            self.0.require(headers, called, *scope)?;
         }
         let author = method.changes().then(|| author(headers, called.key.as_deref()));
         Ok((past, author.transpose().map_err(to_status)?))

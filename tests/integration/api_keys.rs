@@ -7,6 +7,8 @@ use serde_json::json;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
+use crate::harness::wire::cluster::FillStoreRequest;
+use crate::harness::wire::cluster::store_service_client::StoreServiceClient;
 use crate::harness::{Client, Cluster, Fault, SCHEMA, Settings, eventually, fully, run, touch};
 
 const LIMIT: Duration = Duration::from_secs(20);
@@ -118,4 +120,23 @@ async fn keys_are_listed_and_removed_and_never_shown() {
         made.json()["key"].as_str().is_some_and(|key| key.starts_with("quorate_")) && made.err.is_empty(),
         "{made:?}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_scope_admin_alone_writes_no_records_into_a_store() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("keys.toml");
+    let mut keys = Vec::new();
+    for (scopes, is_refused) in [("admin", true), ("admin,write", true), ("admin,write,schema", false)] {
+        keys.push((create(&file, &scopes.replace(',', "-"), scopes).await, is_refused));
+    }
+    let flags = vec!["--key-file".to_owned(), file.display().to_string()];
+    let cluster = Cluster::form_with(1, Settings { flags, ..Settings::default() }).await;
+    let mut stores = StoreServiceClient::connect(format!("http://{}", cluster.nodes[0].client_address)).await.unwrap();
+    for (key, is_refused) in keys {
+        let mut request = tonic::Request::new(FillStoreRequest { store: "absent".to_owned(), ..Default::default() });
+        request.metadata_mut().insert("authorization", format!("Bearer {key}").parse().unwrap());
+        let failed = stores.fill_store(request).await.expect_err("there is no such store");
+        assert_eq!(failed.code() == Code::PermissionDenied, is_refused, "{failed:?}");
+    }
 }

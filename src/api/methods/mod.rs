@@ -95,9 +95,14 @@ impl Method {
         method.map_or(Scope::Admin, |method| method.scope)
     }
 
-    /// Whether the key needs the scope `read` besides.
-    pub(crate) fn also_reads(&self) -> bool {
-        self.properties.contains(&Property::AlsoReads)
+    /// The scopes that the key needs besides the one in the call's row.
+    pub(crate) fn further_scopes(&self) -> &'static [Scope] {
+        match (self.has(Property::AlsoReads), self.has(Property::AlsoWrites)) {
+            (false, false) => &[],
+            (true, false) => &[Scope::Read],
+            (false, true) => &[Scope::Write, Scope::Schema],
+            (true, true) => &[Scope::Read, Scope::Write, Scope::Schema],
+        }
     }
 
     /// The scopes that do as well as the one that the call needs.

@@ -9,8 +9,8 @@ use quorate_runtime::security::Scope::{self, Admin, Connect, Edge, Read, Schema,
 use self::CallKind::{Evaluated, Follow, Import, Reports, Watch};
 use self::Extent::{Cluster, Store};
 use self::Property::{
-    AlsoReads, AnyWriter, Await, Contextual, DecidesNothing, Idempotency, Kind, ManyChecks, NewId, NoSchema,
-    NoSnapshot, OneCheck, Past, ReadOnly, Unlogged, Unsampled, Version, WriteTimes,
+    AlsoReads, AlsoWrites, AnyWriter, Await, Contextual, DecidesNothing, Idempotency, Kind, ManyChecks, NewId,
+    NoSchema, NoSnapshot, OneCheck, Past, ReadOnly, Unlogged, Unsampled, Version, WriteTimes,
 };
 use self::TypeRule::{AllTypes, NoObjects, Obeys};
 
@@ -69,6 +69,8 @@ pub(crate) enum Property {
     ReadOnly,
     /// The answer of a write shows relationships, so the key needs the scope `read` too.
     AlsoReads,
+    /// The call writes relationships and schemas, so the key needs the scopes `write` and `schema` too.
+    AlsoWrites,
     /// The call tells what `quorate-await` tells about a write, so any key that can await a write may make it.
     AnyWriter,
     /// The audit log counts the call as a change, but the call writes nothing to the Raft log.
@@ -215,7 +217,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("ListStores", Read, Cluster, NoObjects, &[]),
         ("CreateStore", Admin, Cluster, AllTypes, &[DecidesNothing]),
         ("DeleteStore", Admin, Cluster, AllTypes, &[]),
-        ("FillStore", Admin, Cluster, AllTypes, &[DecidesNothing]),
+        ("FillStore", Admin, Cluster, AllTypes, &[AlsoWrites, DecidesNothing]),
         ("CompleteStore", Admin, Cluster, AllTypes, &[]),
         ("SetStoreLimit", Admin, Cluster, AllTypes, &[DecidesNothing]),
     ]),
