@@ -67,7 +67,17 @@ pub async fn restore<S: RestoredState>(
             replay(location, &listing, &plan, target, keys, &mut state).await.map(|()| state)
         };
         match attempt.await {
-            Ok(state) => return Ok((plan, state)),
+            Ok(state) => {
+                let successor = Planner::new(&listing).current_cluster().ok().filter(|it| *it != plan.cluster());
+                if let (Target::Time(_), Some(successor)) = (target, successor) {
+                    note(&format!(
+                        "warning: this is the state of cluster {}, which cluster {successor} has replaced. If {successor} \
+                         was already serving at that time, its changes are missing: restore its first full backup instead",
+                        plan.cluster()
+                    ));
+                }
+                return Ok((plan, state));
+            }
             Err(Setback::Missed(miss)) => listing.entry_mut(&plan.full.name).miss = Some(miss),
             Err(Setback::DamagedFull(error)) => {
                 listing.entry_mut(&plan.full.name).damage = Some(error.clone());
@@ -135,5 +145,5 @@ fn refuse_repeated(time: u64, segments: &[Segment]) -> Result<(), BackupError> {
         return Ok(());
     }
     let message = format!("the cluster's clocks went back, and showed {} twice", TimestampMs(time).to_rfc3339());
-    Err(BackupError::new(message).hint("name a zookie instead; the trail of changes has them"))
+    Err(BackupError::new(message).hint("name a zookie instead; the change log has them"))
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::bucket::{PRIVATE, PUBLIC};
 use super::{ANN, LIMIT, Place, TOM, now, set, shipped, write};
-use crate::harness::{Cluster, Fault, SCHEMA, copy_folder, delete, eventually, run_at};
+use crate::harness::{Cluster, Fault, SCHEMA, copy_folder, delete, eventually, run_at, touch};
 
 /// The private key of this one is lost.
 const OTHER_PUBLIC: &str = "age17u6mtlkfek7cluv4vs0xmhrdprqsh47zl8ndf2sjhp796qnwmy0q25uqzr";
@@ -43,6 +43,8 @@ async fn an_old_site_that_comes_back_does_not_bury_the_restored_one() {
     write(&old, 0, TOM).await;
     let mut old_shipper = place.ship(&old, &["--base-every", "3s"]);
     old_shipper.says("wrote the full backup").await;
+    let before_the_restore = now().await;
+    shipped(&old, 0, &old.client(0).write([touch(TOM)]).await.unwrap()).await;
     Fault::Pause.inflict(old_shipper.child.id());
     place.restore(&mut new, &[]).await;
     let shipper = place.ship(&new, &[]);
@@ -62,6 +64,8 @@ async fn an_old_site_that_comes_back_does_not_bury_the_restored_one() {
         assert_eq!(run_at(cluster, 0, &["backup", "create", "--to", &singles.address]).await.code, Some(0));
     }
     shipper.stop().await;
+    let earlier = place.restore_to(&aside.home.path().join("earlier"), &["--at", &before_the_restore]).await;
+    assert!(earlier.code == Some(0) && earlier.err.contains("has replaced"), "{earlier:?}");
     for location in [place, singles] {
         assert_eq!(location.restore(&mut new, &[]).await.0, set(&[]));
     }
