@@ -1,6 +1,7 @@
 """The Helm chart as tools see it that only render it: Argo CD, Kustomize, and `helm template | kubectl apply`."""
 
 import json
+import os
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -32,9 +33,9 @@ RESTORE: Values = {"generation": 2, "restore": {"from": "s3://bucket/quorate", "
 RECOVER: Values = {"generation": 12, "recover": {"claim": "data-quorate-0", "abandonCluster": "8c814030c2050771"}}
 
 
-def template(values: Values, release: str = "quorate") -> tuple[int, str, str]:
+def template(values: Values, release: str = "quorate", *flags: str) -> tuple[int, str, str]:
     need("helm")
-    return run("helm", "template", release, str(CHART), "--namespace", "quorate", "--values", "-", stdin=json.dumps(values))
+    return run("helm", "template", release, str(CHART), "--namespace", "quorate", *flags, "--values", "-", stdin=json.dumps(values))
 
 
 def render(values: Values, release: str = "quorate") -> Objects:
@@ -54,18 +55,19 @@ def pods(objects: Objects) -> Iterator[tuple[str, Any, list[Any]]]:
 
 
 def check_chart_is_valid_with_every_option(_: Product) -> None:
-    need("kubectl")
-    for values in ({}, EVERYTHING, EVERYTHING | RESTORE, EVERYTHING | RECOVER):
-        objects = render(values)
+    variants = [render(values) for values in ({}, EVERYTHING, EVERYTHING | RESTORE, EVERYTHING | RECOVER)]
+    for objects in variants:
         for each in objects.values():
             if not each["apiVersion"].startswith(("cert-manager.io/", "monitoring.coreos.com/")):
                 kubernetes_validate.validate(each, "1.37", strict=True)
+    certificate = objects["Certificate", "quorate"]["spec"]
+    assert "quorate.example.com" in certificate["dnsNames"] and certificate["ipAddresses"] == ["192.0.2.1"], certificate
+    need("kubectl")
+    for objects in variants:
         with tempfile.TemporaryDirectory() as folder:
             Path(folder, "all.yaml").write_text(yaml.safe_dump_all(objects.values()))
             Path(folder, "kustomization.yaml").write_text("resources: [all.yaml]")
             succeed("kubectl", "kustomize", folder)
-    certificate = objects["Certificate", "quorate"]["spec"]
-    assert "quorate.example.com" in certificate["dnsNames"] and certificate["ipAddresses"] == ["192.0.2.1"], certificate
 
 
 def check_chart_has_the_alerts(_: Product) -> None:
@@ -132,6 +134,28 @@ def check_no_rendered_claim_is_a_hook(_: Product) -> None:
         assert "Prune=false" in claim["annotations"]["argocd.argoproj.io/sync-options"]
 
 
+def check_failed_restore_does_not_abandon_the_old_cluster(_: Product) -> None:
+    first = template(RESTORE, "quorate", "--show-only", "templates/generation.yaml")[1]
+    assert [each["kind"] for each in yaml.safe_load_all(first) if each] == ["PersistentVolumeClaim", "Job"], first
+    assert render({"generation": 2})["ConfigMap", "quorate-abandoned"]["data"] == {"by": "2"}
+
+
+def check_hook_lets_only_removed_voters_go(_: Product) -> None:
+    (job,) = (each["spec"] for (_, name), each in render({}).items() if "check-voters" in name)
+    assert job["activeDeadlineSeconds"] > 0
+    command = job["template"]["spec"]["containers"][0]["command"]
+    # The number of members, or 0 if the status fails; whether the pod quorate-3 has an address; the hook's exit code.
+    for count, has_address, expected in ((4, True, 1), (4, False, 1), (3, True, 0), (0, True, 1), (0, False, 0)):
+        members = [{"peer_address": f"quorate-{number}.quorate-peers.quorate.svc:50151"} for number in range(count)]
+        status = json.dumps({"members": members}, separators=(",", ":"))
+        with tempfile.TemporaryDirectory() as folder:
+            for name, script in (("quorate", f"echo '{status}'" if count else "exit 2"), ("getent", f"exit {0 if has_address else 2}")):
+                Path(folder, name).write_text(f"#!/bin/sh\n{script}\n")
+                Path(folder, name).chmod(0o755)
+            code, said, error = run(*command, env={"PATH": f"{folder}:{os.environ['PATH']}"})
+        assert code == expected, (count, has_address, said, error)
+
+
 def check_values_have_types(_: Product) -> None:
     def leaves(values: Values) -> Iterator[Values]:
         for key, value in values.items():
@@ -141,8 +165,16 @@ def check_values_have_types(_: Product) -> None:
                 yield {key: "false" if isinstance(value, bool) else True}
 
     edge = {"edges": {"docs": CLIENT | {"plaintext": "false"}}}
-    for wrong in (*leaves(yaml.safe_load((CHART / "values.yaml").read_text())), edge, {"learners": {"south": {"replica": 1}}}):
+    for wrong in (*leaves(yaml.safe_load((CHART / "values.yaml").read_text())), edge, {"learners": {"south": {"replicas": "a"}}}):
         assert "schema" in template(wrong)[2], f"{wrong} is accepted"
     # What version 1.0.0 has taken.
     render({"image": {"tag": 1.1}, "voters": {"replicas": "3", "storage": 20_000_000_000},
             "edges": {"docs": CLIENT | {"plaintext": True, "image": "edge:1", "tolerations": None}}})
+    empty: object
+    for empty in (None, [], {}):
+        render(dict.fromkeys(("learners", "edges", "connectors", "outputs", "settings", "backup"), empty))
+    for empty in (None, "", False, [], {}):
+        unset = dict.fromkeys(("replicas", "image", "envFromSecret", "resources", "nodeSelector", "tolerations"), empty) | {"enabled": True}
+        render({"voters": {"tolerations": empty, "nodeSelector": empty, "region": empty}, "tls": {"issuer": empty, "secret": "own"},
+                "learners": {"south": unset, "west": empty}, "edges": {"docs": CLIENT | unset | {"tlsSecret": "edge", "plaintext": empty}},
+                "connectors": {"crm": CLIENT | unset | {"file": "a"}}, "outputs": {"db": CLIENT | unset | {"file": "a"}}})

@@ -215,9 +215,19 @@ def check_certificate_follows_its_names_and_can_be_switched(api: Api) -> None:
 def check_voters_and_volumes_can_be_resized(api: Api) -> None:
     release = Release(api, "sizes")
     release.upgrade({"voters": {"replicas": 5}})
-    release.add_pod(4, ready(api))
+    for ordinal in (3, 4):
+        claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": f"data-quorate-{ordinal}"},
+                 "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "20Gi"}}}}
+        release.kubectl("create", "-f", "-", stdin=json.dumps(claim))
+    down = {"conditions": [{"type": "Ready", "status": "False"}]}
+    release.add_pod(4, down)
+    assert "quorate-3 would lose its pod" in release.refusal({}), "a voter without a pod is not removed"
+    release.kubectl("delete", "pvc", "data-quorate-3", "--wait=false")
+    assert "quorate-4 would lose its pod" in release.refusal({}), "a voter that is down is not removed"
+    release.kubectl("delete", "pvc", "data-quorate-4", "--wait=false")
+    release.patch("pod", "quorate-4", {"status": ready(api)})
     assert "cluster remove" in release.refusal({})
-    release.patch("pod", "quorate-4", {"status": {"conditions": [{"type": "Ready", "status": "False"}]}})
+    release.patch("pod", "quorate-4", {"status": down})
     release.upgrade({})
     release.upgrade({"voters": {"replicas": 5}})
     larger = {"voters": {"replicas": 5, "storage": "40Gi"}}

@@ -125,6 +125,7 @@ def rollback(release: Release) -> None:
     last = next(member["node_id"] for member in members if member["peer_address"].startswith("quorate-2."))
     release.must("quorate-0", f"quorate cluster remove {last}")
     eventually("a removed voter is not ready", lambda: "quorate-2" not in release.ready())
+    release.kubectl("delete", "pvc", "data-quorate-2", "--wait=false")
     release.change(voters={"replicas": 2}, settings=SETTINGS, podReplacement={})
     assert len(release.ready()) == 2
     succeed("helm", "uninstall", "quorate", "--namespace", release.namespace)

@@ -19,20 +19,6 @@ repeat hooks by rules of their own. For them both are plain objects, which Argo 
 {{- if and $origin (or (eq $generation 1) (and $running (ne $origin (dig "metadata" "annotations" "quorate-origin" "" $running)))) }}
 {{- fail (printf "a restore or a recovery begins a new generation: set `generation: %d`" (add1 $generation)) }}
 {{- end }}
-{{- range $earlier := untilStep 1 $generation 1 }}
----
-# Keeps the pods of that generation from starting. As a hook, it outlasts `helm rollback`.
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ include "quorate.nodeSet" (list $ $earlier "") }}-abandoned
-  annotations:
-    helm.sh/hook: pre-install,pre-upgrade
-    helm.sh/hook-weight: "1"
-    argocd.argoproj.io/hook: Sync
-    argocd.argoproj.io/sync-wave: "-1"
-data: { by: {{ quote $generation }} }
-{{- end }}
 {{- if and $origin (not $running) }}
 {{- if lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-1" $voters) }}
 {{- fail (printf "generation %d has had its nodes: raise it for another restore or recovery, or remove those settings" $generation) }}

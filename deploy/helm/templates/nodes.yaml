@@ -1,14 +1,26 @@
 {{- $name := include "quorate.name" . }}
 {{- $voters := include "quorate.voters" . }}
 {{- $domain := include "quorate.domain" . }}
-{{- /* A node that was removed is not ready. */}}
-{{- range (lookup "v1" "Pod" .Release.Namespace "").items }}
-{{- $ordinal := trimPrefix (print $voters "-") .metadata.name }}
-{{- if and (eq (dig "metadata" "labels" "quorate-group" "" .) $voters) (ge (atoi $ordinal) (int $.Values.voters.replicas)) }}
-{{- range dig "status" "conditions" list . }}
-{{- if and (eq .type "Ready") (eq .status "True") }}
-{{- fail (printf "%s-%s would lose its pod and stay a voter, which can cost the quorum: first run `quorate cluster remove` for it, and wait until the pod is not ready" $voters $ordinal) }}
+{{- /*
+A removed node is not ready, but neither is a voter that is down. So the operator confirms the removal by deleting the claim.
+After `kubectl delete statefulset --cascade=orphan`, only the pods tell how many voters there are.
+*/}}
+{{- $pods := dict }}
+{{- range until (dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace $voters) | int) }}
+{{- $_ := set $pods (printf "%s-%d" $voters .) dict }}
 {{- end }}
+{{- range (lookup "v1" "Pod" .Release.Namespace "").items }}
+{{- if eq (dig "metadata" "labels" "quorate-group" "" .) $voters }}{{ $_ := set $pods .metadata.name . }}{{ end }}
+{{- end }}
+{{- range $podName, $pod := $pods }}
+{{- if ge (trimPrefix (print $voters "-") $podName | atoi) (int $.Values.voters.replicas) }}
+{{- $claim := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (print "data-" $podName) }}
+{{- $mayVote := and $claim (not $claim.metadata.deletionTimestamp) }}
+{{- range dig "status" "conditions" list $pod }}
+{{- if and (eq .type "Ready") (eq .status "True") }}{{ $mayVote = true }}{{ end }}
+{{- end }}
+{{- if $mayVote }}
+{{- fail (printf "%s would lose its pod and may stay a voter, which can cost the quorum. First run `quorate cluster remove` for it. Only when `quorate cluster status` no longer lists it and the pod is not ready, delete its volume claim: see \"Scale up or down\" in docs/operate/kubernetes.md" $podName) }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -65,6 +65,8 @@ metadata:
     argocd.argoproj.io/hook: PreSync
 spec:
   backoffLimit: 0
+  # A pod whose image cannot be pulled never fails, and Argo CD would wait for ever.
+  activeDeadlineSeconds: 300
   ttlSecondsAfterFinished: 3600
   template:
     metadata: {{- include "quorate.podMetadata" (list $ $own $labels dict) | nindent 6 }}
@@ -74,16 +76,27 @@ spec:
       automountServiceAccountToken: false
       containers:
         - {{- include "quorate.container" (list $ $own) | nindent 10 }}
+          env:
+            - { name: QUORATE_ENDPOINT, value: {{ include "quorate.addresses" (list $ "https://" 50051) | quote }} }
+            - { name: QUORATE_CA, value: /etc/quorate/ca/ca.crt }
+            - name: QUORATE_KEY
+              valueFrom: { secretKeyRef: { name: {{ include "quorate.operatorSecret" $ | quote }}, key: key, optional: true } }
+          # If the membership cannot be read, as before the first sync, every pod that has an address counts as a voter.
           command:
             - sh
             - -c
             - |
+              status=$(quorate cluster status --json) || status=
               for pod; do
-                  if quorate health --ca /etc/quorate/ca/ca.crt --endpoint "https://$pod.{{ include "quorate.domain" . }}:50051" >/dev/null 2>&1; then
-                      echo "$pod would lose its pod and stay a voter, which can cost the quorum: first run quorate cluster remove for it"
-                      echo "if helm history now shows pending-rollback, roll back to the deployed revision"
-                      exit 1
-                  fi
+                  host=$pod.{{ include "quorate.domain" . }}
+                  case $status in
+                      *"\"peer_address\":\"$host:"*) echo "$pod would lose its pod and stay a voter, which can cost the quorum" ;;
+                      "") getent hosts "$host" || continue; echo "the membership cannot be read, so $pod may still be a voter" ;;
+                      *) continue ;;
+                  esac
+                  echo "first run quorate cluster remove for it: see Scale up or down in docs/operate/kubernetes.md"
+                  echo "if helm history now shows pending-rollback, roll back to the deployed revision"
+                  exit 1
               done
             - sh
             {{- range until 4 }}
