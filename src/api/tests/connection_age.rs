@@ -15,6 +15,18 @@ const AGE: Duration = Duration::from_millis(150);
 /// How many connections the test waits for, one after another.
 const CONNECTIONS: usize = 8;
 
+/// Whether the server's GOAWAY has said that it did not process the call (RFC 9113, section 6.8). A client that is short of CPU
+/// time sends calls before it reads that frame.
+fn was_not_processed(status: &tonic::Status) -> bool {
+    let mut causes = std::iter::successors(std::error::Error::source(status), |&error| error.source());
+    causes.any(|error| {
+        let error = error.downcast_ref::<h2::Error>();
+        error.is_some_and(|error| {
+            error.is_go_away() && error.is_remote() && error.reason() == Some(h2::Reason::NO_ERROR)
+        })
+    })
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_connect_again_without_a_lost_call_and_watches_go_on() {
     let (_, services) = TestNode::start();
@@ -41,7 +53,7 @@ async fn clients_connect_again_without_a_lost_call_and_watches_go_on() {
             while connected.load(Ordering::Relaxed) < CONNECTIONS {
                 match client.check_permission(check("document:1", "view", "user:a")).await {
                     Ok(_) => calls += 1,
-                    Err(error) if error.code() == Code::Cancelled => {}
+                    Err(error) if error.code() == Code::Cancelled || was_not_processed(&error) => {}
                     Err(error) => panic!("call {calls} of client {number}: {error:?}"),
                 }
             }
