@@ -240,3 +240,16 @@ async fn rows_for_each_subject_follow_bans_and_pardons_that_expire() {
     tenant.lists("ann", "1 2").await;
     tenant.lists("tom", "").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_relationship_of_an_object_brings_what_a_default_allows() {
+    let Some(tenant) = Tenant::new().await else { return };
+    let rule = "view = (viewer + public) - banned\nattribute public: bool = true";
+    tenant.tables.bench.write("schema.zed", &format!("use attributes\n{}", VIEWERS.replace("view = viewer", rule)));
+    tenant.must(&["schema", "write", &tenant.tables.bench.path("schema.zed").display().to_string()]).await;
+    tenant.tables.bench.write("pages.toml", &OUTPUT.replace("most_rows = 3", ""));
+    let _output = tenant.start().await;
+    tenant.must(&["relationship", "touch", "doc:2#banned@user:tom"]).await;
+    tenant.lists("ann", "1 2").await;
+    tenant.lists("tom", "1").await;
+}

@@ -219,8 +219,16 @@ impl<'w> Worker<'w> {
         for (subject, nodes) in by_subject {
             for (of, objects) in self.above(nodes)? {
                 let is_new = |id: &ObjectId| known.get(&of).is_none_or(|known| !known.contains(id));
-                let left = objects.into_iter().filter(is_new).map(|id| (id, subject.clone()));
-                pairs.entry(of).or_default().extend(left);
+                let mut affected = vec![subject.clone()];
+                // This may be the object's first relationship, and the default of an attribute may allow everybody.
+                if let TableKind::Each { subjects, everyone: true, .. } = &self.table_plans.all[of].kind {
+                    affected.extend(
+                        subjects.iter().filter_map(|of| SubjectRef::kept(of.as_str(), ObjectId::WILDCARD, "").ok()),
+                    );
+                }
+                for id in objects.into_iter().filter(is_new) {
+                    pairs.entry(of).or_default().extend(affected.iter().map(|subject| (id.clone(), subject.clone())));
+                }
             }
         }
         Ok(pairs)

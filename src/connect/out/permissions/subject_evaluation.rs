@@ -98,7 +98,7 @@ impl SubjectEvaluator<'_> {
             let row = self.row(table_plan, &object, subject_type, id, &decision)?;
             grants.extend(row.map(|(grant_kind, until)| grant(grant_kind, until)));
             // A subject that has less than everyone needs a row of its own.
-            if *everyone && decision != Decision::Allowed {
+            if *everyone && decision != Decision::Allowed && !id.is_wildcard() {
                 let everyone = self.decide(table_plan, &object, subject_type, &self.nobody, self.now)?.0;
                 grants.extend((everyone != Decision::Denied).then(|| grant(GrantKind::Excluded, None)));
             }
