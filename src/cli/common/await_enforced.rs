@@ -47,7 +47,7 @@ pub async fn run(connection: &ConnectionArgs, args: WaitArgs) -> Result<Exit, Fa
 
 /// The message after every point has applied the write.
 fn enforced(found: &WaitEnforcedResponse) -> String {
-    const ENFORCED: &str = "every enforcement point uses this change";
+    const ENFORCED: &str = "this change is enforced on all nodes and edges";
     let count = found.unawaited_count;
     let names = found.unawaited.join(", ");
     match count {
@@ -219,7 +219,7 @@ fn exit_status(found: &WaitEnforcedResponse, connection: &ConnectionArgs, zookie
             let ids: Vec<String> = found.missing_nodes.iter().map(u64::to_string).collect();
             format!("the change was written, but these nodes may not use it yet: {}", ids.join(", "))
         }
-        [] => "the change was written, but it is unknown whether every enforcement point uses it".to_owned(),
+        [] => "the change was written, but it is unknown whether it is enforced on all nodes and edges".to_owned(),
         names => format!(
             "the change was written, but {} of the enforcement points may not use it yet: {}",
             found.missing_count,

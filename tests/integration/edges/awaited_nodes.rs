@@ -72,7 +72,7 @@ async fn a_key_that_may_only_write_can_await_its_writes() {
     let connection = ["--endpoint", &cluster.nodes[0].client_address, "--key", created.out.trim()];
     let words = [&["relationship", "touch", TUPLE, "--await-enforced"][..], &connection[..]].concat();
     let written = run(&words, SETTLE_LIMIT).await;
-    assert!(written.code == Some(0) && written.out.contains("every enforcement point uses"), "{written:?}");
+    assert!(written.code == Some(0) && written.out.contains("is enforced on all nodes and edges"), "{written:?}");
     let lines = eventually("the write is in the audit log", SETTLE_LIMIT, async || {
         let lines = std::fs::read_to_string(&audit).unwrap_or_default();
         if lines.contains("WriteRelationships") { Ok(lines) } else { Err(lines) }
