@@ -130,7 +130,7 @@ def main() -> int:
         [f"restore of {arguments.size:,} relationships and {entries:,} entries", f"{seconds:.0f} s", f"at most {MAX_RESTORE_S} s"],
     ]
     setting = (
-        f"Measured on {platform.system()} {platform.machine()}, {os.cpu_count()} processors, which the nodes, 64 writers and the "
+        f"Measured on {platform.system()} {platform.machine()}, {os.cpu_count()} CPUs, which the nodes, 64 writers and the "
         f"backup share. A ratio is the median of {arguments.rounds} rounds of {ROUND_S} s, with the range of their middle half."
     )
     found = f"{textwrap.fill(setting, tables.WIDTH)}\n\n{tables.lines(['measured', 'goal'], rows)}"

@@ -155,7 +155,7 @@ def measure(nodes: Nodes, kept: Path, size: int, seconds: int) -> Costs:
 
 
 def text(size: int, mib: int, loading: str, small: Costs, large: Costs) -> str:
-    machine = f"{platform.system()} {platform.machine()}, {os.cpu_count()} processors"
+    machine = f"{platform.system()} {platform.machine()}, {os.cpu_count()} CPUs"
     setting = f"Measured on {machine}, with {size:,} relationships, and 64 clients unless a row says otherwise. {loading}"
     names = (f"{mib} MiB", "in memory")
     levels = [(*row, own, other) for row, own, other in zip(ROWS, small.levels, large.levels, strict=True)]

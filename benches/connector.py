@@ -391,7 +391,7 @@ def verdict(found: Found) -> list[tuple[bool, str]]:
 def text(found: Found) -> str:
     setting = found.setting
     parts = [
-        f"Measured on {setting['machine']}, {setting['processors']} processors, voters: {setting['voters']}, "
+        f"Measured on {setting['machine']}, {setting['processors']} CPUs, voters: {setting['voters']}, "
         f"{setting['rows']} rows, transactions of {setting['each']}. All share the machine."
     ]
     names = sorted({name for one in found.samples for name in one.memory})

@@ -145,7 +145,7 @@ def text(results):
     """What stands in the documentation."""
     setting = results["setting"]
     parts = [
-        f"Measured on {setting['machine']}, {setting['processors']} processors, which three nodes, the points and the client share; "
+        f"Measured on {setting['machine']}, {setting['processors']} CPUs, which three nodes, the points and the client share; "
         f"{setting['seconds']} s for each row."
     ]
     if rows := results.get("writes"):

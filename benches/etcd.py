@@ -117,7 +117,7 @@ def main() -> None:
         rows = measure(binary, peer, Path(name), arguments)
     version = etcd_version(peer)
     setting = (
-        f"Measured on {platform.system()} {platform.machine()}, {os.cpu_count()} processors, with an fsync of {fsync:.2f} ms, "
+        f"Measured on {platform.system()} {platform.machine()}, {os.cpu_count()} CPUs, with an fsync of {fsync:.2f} ms, "
         f"beside etcd {version}; {TUPLES} relationships and {ETCD_KEYS} keys. Of {arguments.rounds} rounds of {arguments.seconds} "
         "s, a row is the one with the median ratio. *At a follower*: all connections go to a node that does not lead."
     )

@@ -419,7 +419,7 @@ def verdict(found: Found) -> Iterator[tuple[bool, str]]:
 def text(found: Found) -> str:
     setting = found.setting
     parts = [
-        f"Measured on {setting['machine']}, {setting['processors']} processors, voters: {setting['voters']}. "
+        f"Measured on {setting['machine']}, {setting['processors']} CPUs, voters: {setting['voters']}. "
         f"{found.relationships} relationships that expire within {setting['span']} s, removed after {setting['grace']} s; "
         f"meanwhile {setting['writes']:g} writes and {setting['checks']:g} fully consistent checks a second. All share it."
     ]

@@ -471,7 +471,7 @@ def text(results, arguments, etcd):
         silence = f"{arguments.election_ms} to {2 * arguments.election_ms} ms"
         timing = f"heartbeats of {HEARTBEAT_MS} ms, elections after a silence of {silence}"
     setting = (
-        f"Measured on {platform.system()} {platform.machine()}, {os.cpu_count()} processors, three nodes each, "
+        f"Measured on {platform.system()} {platform.machine()}, {os.cpu_count()} CPUs, three nodes each, "
         f"{f'beside etcd {etcd_version(etcd)}, ' if etcd else ''}{arguments.times} times each, {timing}."
     )
     found = f"{textwrap.fill(setting, WIDTH)}\n\n{table(results)}"

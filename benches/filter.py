@@ -191,7 +191,7 @@ def measure(node: Voters, database: Postgres, folder: Path, documents: int, time
     finally:
         client.end()
     setting = (
-        f"{documents:,} documents in PostgreSQL {version} and on one node, which share {os.cpu_count()} processors "
+        f"{documents:,} documents in PostgreSQL {version} and on one node, which share {os.cpu_count()} CPUs "
         f"({platform.machine()}). One client, medians of up to {times}."
     )
     heads = ["filter alone", "filter, then query", "lookup, then query", "query, then check"]

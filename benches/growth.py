@@ -131,7 +131,7 @@ def measure(cluster: Voters, size: int) -> dict[str, Cost]:
 
 
 def text(sizes: list[int], results: list[dict[str, Cost]]) -> str:
-    machine = f"{platform.system()} {platform.machine()}, {os.cpu_count()} processors"
+    machine = f"{platform.system()} {platform.machine()}, {os.cpu_count()} CPUs"
     setting = f"Measured on {machine}, with three nodes. A cell has the time, then the worst check and the worst write of others."
     rows = []
     for title in results[0]:

@@ -501,7 +501,7 @@ def title_of(kind, found):
 def text(results):
     setting = results["setting"]
     parts = [
-        f"Measured on {setting['machine']}, {setting['processors']} processors, {TUPLES} relationships, {setting['seconds']} s "
+        f"Measured on {setting['machine']}, {setting['processors']} CPUs, {TUPLES} relationships, {setting['seconds']} s "
         "for each row. All nodes, the generator and the other clients share the machine. p50 and p99 are those of answered "
         "operations, from when they were sent. *Not sent* counts the operations that the generator could not send."
     ]

@@ -123,7 +123,7 @@ def main() -> None:
     arguments = parser.parse_args()
     end_on_signals()
     binary = os.path.abspath(arguments.quorate)
-    machine = f"{platform.system()} {platform.machine()}, {os.cpu_count()} processors"
+    machine = f"{platform.system()} {platform.machine()}, {os.cpu_count()} CPUs"
     setting = f"Measured on {machine}, with one node and 64 clients unless it says otherwise."
     with tempfile.TemporaryDirectory(dir=os.path.dirname(binary)) as folder:
         nodes = [Voters(Path(folder) / str(size), binary, 1, 86_400_000) for size in arguments.sizes]

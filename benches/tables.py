@@ -149,7 +149,7 @@ def text(results):
     setting, floors = results["setting"], results["floors"]
     fsync, round_trip = floors["fsync"], floors["round_trip"]
     machine = (
-        f"Measured on {setting['machine']}, {setting['processors']} processors, beside {setting['peers']}, with "
+        f"Measured on {setting['machine']}, {setting['processors']} CPUs, beside {setting['peers']}, with "
         f"{setting['tuples']} relationships{pace(setting)}. All servers and the generator share the machine. CPU/op adds "
         "up all processes of a system, its database and background work included."
     )

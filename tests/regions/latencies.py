@@ -234,7 +234,7 @@ def measure(lab: Any, say: Say) -> tuple[str, list[str]]:
     version = subprocess.run([os.environ["ETCD"], "--version"], check=True, capture_output=True, text=True).stdout.split()[2]
     rows = voters_apart(lab, say) + voters_together(lab, say)
     setting = (
-        f"Measured on {platform.system()} {platform.machine()}, {os.cpu_count()} processors, under {WRITES} writes and {READS} "
+        f"Measured on {platform.system()} {platform.machine()}, {os.cpu_count()} CPUs, under {WRITES} writes and {READS} "
         f"linearizable reads a second, {SECONDS} s for each row. A cell has p50 / p99 in milliseconds."
     )
     heads = [f"| | Quorate | etcd {version} | the round trip | limit |", "|---|---|---|---|---|"]
