@@ -39,7 +39,6 @@ impl ConnectionAuth {
 }
 
 /// Creates the layer for connections from nodes without certificates.
-#[must_use]
 pub fn proving_nodes() -> MiddlewareLayer<ConnectionAuth> {
     MiddlewareLayer(ConnectionAuth { proof: Credential::Answer })
 }

@@ -36,7 +36,6 @@ pub struct ServedCall {
 }
 
 /// All calls that need a key, in order of their names.
-#[must_use]
 pub fn served_calls() -> Vec<ServedCall> {
     let describe = |method: &'static Method| ServedCall {
         full_name: &method.full_name,

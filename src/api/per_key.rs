@@ -41,7 +41,6 @@ pub struct KeyServices {
 
 impl KeyServices {
     /// Creates the services of a key from these use cases and this administration.
-    #[must_use]
     pub fn new(services: Arc<Services>, cluster: Arc<dyn ClusterAdmin>) -> Self {
         Self { services, cluster, routes: OnceLock::new() }
     }

@@ -65,7 +65,6 @@ pub enum ProblemKind {
 
 impl ProblemKind {
     /// The code for programs.
-    #[must_use]
     pub fn code(self) -> &'static str {
         self.facts().0
     }
@@ -143,7 +142,6 @@ impl<'a> Row<'a> {
 }
 
 /// The problems of the members of `asked`, those of the whole cluster first. `reports` need not have one of `asked` itself.
-#[must_use]
 pub fn find_problems(asked: &StatusResponse, reports: &[MemberReport], observer: Observer) -> Vec<Problem> {
     match asked.state() {
         State::Waiting => {
@@ -187,7 +185,6 @@ pub(crate) fn voters_down(asked: &StatusResponse, reports: &[MemberReport]) -> u
 }
 
 /// Describes two members whose states differ at the same index.
-#[must_use]
 pub fn divergence(answers: &[&StatusResponse]) -> Option<String> {
     answers.iter().enumerate().find_map(|(at, one)| {
         let mut later = answers[at + 1..].iter();
@@ -201,7 +198,6 @@ pub fn divergence(answers: &[&StatusResponse]) -> Option<String> {
 }
 
 /// The problem of endpoints that belong to different clusters, from the status at each of them.
-#[must_use]
 pub fn mixed_clusters(endpoints: &[StatusResponse]) -> Option<Problem> {
     let mut clusters: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for said in endpoints.iter().filter(|said| !matches!(said.state(), State::Waiting | State::Removed)) {

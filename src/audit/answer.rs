@@ -1,6 +1,5 @@
 //! The field `answer` of a line, as writers record it and as the search reads it. As in `request`, the JSON has no tag,
 //! so a variant must stand before those whose fields it includes.
-#![allow(missing_docs, reason = "the fields are the keys of the JSON, and are described with their variants")]
 
 use std::borrow::Cow;
 
@@ -94,13 +93,11 @@ impl CheckAnswer {
     pub const UNAVAILABLE: Self = Self(Cow::Borrowed("unavailable"));
 
     /// The name in the line.
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.0
     }
 
     /// Whether the answer gives access.
-    #[must_use]
     pub fn is_allowed(&self) -> bool {
         [Self::ALLOWED, Self::OPEN, Self::OFF].contains(self)
     }

@@ -153,25 +153,21 @@ impl Decisions {
     }
 
     /// Whether nothing was noted.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
     /// Whether the call is in the sample.
-    #[must_use]
     pub fn is_sampled(&self) -> bool {
         self.is_sampled
     }
 
     /// Whether the call may get a line.
-    #[must_use]
     pub fn is_wanted(&self) -> bool {
         self.is_sampled || !self.recorded.is_empty() || self.denied.texts.size().count > 0
     }
 
     /// Whether the call must not be answered before its lines are written.
-    #[must_use]
     pub fn is_required(&self) -> bool {
         self.policy.checks_required && !self.recorded.is_empty()
     }

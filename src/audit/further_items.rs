@@ -22,7 +22,6 @@ impl FurtherItems {
     pub const NONE: Self = Self { parts: Vec::new(), bytes: 0, is_cut: false };
 
     /// Whether it takes no more items.
-    #[must_use]
     pub fn is_cut(&self) -> bool {
         self.is_cut
     }
@@ -44,7 +43,6 @@ impl FurtherItems {
     }
 
     /// The lines that continue the list of `first`, which learns their number. A call without effect gets none.
-    #[must_use]
     pub fn into_lines(self, first: &mut Line) -> Vec<Line> {
         if first.outcome == Outcome::Refused || self.parts.is_empty() {
             return Vec::new();

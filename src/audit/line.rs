@@ -37,7 +37,6 @@ impl Kind {
     pub(crate) const ALL: [Self; 3] = [Self::Change, Self::Read, Self::Refused];
 
     /// The name in the line.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Change => "change",
@@ -97,20 +96,17 @@ pub struct PathStep {
 }
 
 /// The actor that this metadata names.
-#[must_use]
 pub fn actor(value: &HeaderValue) -> String {
     let bytes = value.as_bytes();
     String::from_utf8_lossy(bytes.get(..ACTOR_BYTES).unwrap_or(bytes)).into_owned()
 }
 
 /// Whether a client's `x-request-id` is harmless enough to be kept.
-#[must_use]
 pub fn is_request_id(value: &HeaderValue) -> bool {
     !value.is_empty() && value.len() <= REQUEST_ID_BYTES && value.as_bytes().iter().all(u8::is_ascii_graphic)
 }
 
 /// The name of a code in gRPC.
-#[must_use]
 pub fn code_name(code: Code) -> &'static str {
     match code {
         Code::Ok => "OK",
@@ -289,7 +285,6 @@ impl Gap {
 
 impl Line {
     /// The line of a call that has just succeeded, without any details.
-    #[must_use]
     pub fn new(kind: Kind, caller: Caller) -> Self {
         Self {
             time: Timestamp::now(),
@@ -321,7 +316,6 @@ impl Line {
     }
 
     /// Encodes the line, with its line break.
-    #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let write = |line: &Self| serde_json::to_vec(line).expect("a line is plain data with string keys");
         let mut bytes = write(self);

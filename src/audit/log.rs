@@ -43,7 +43,6 @@ pub struct AuditOptions {
 
 impl AuditOptions {
     /// The options of a log in one file that grows.
-    #[must_use]
     pub fn of_file(path: PathBuf) -> Self {
         Self { target: Some(AuditTarget::File { path, most_bytes: 0, keep: 0 }), ..Self::default() }
     }
@@ -133,13 +132,11 @@ impl AuditLog {
     }
 
     /// Which reads are recorded.
-    #[must_use]
     pub fn policy(&self) -> &Arc<AuditPolicy> {
         &self.policy
     }
 
     /// The metrics of this log.
-    #[must_use]
     pub fn metrics(&self) -> &AuditMetrics {
         &self.metrics
     }
@@ -149,13 +146,11 @@ impl AuditLog {
     }
 
     /// Whether a read is in the sample.
-    #[must_use]
     pub fn takes_this_read(&self) -> bool {
         self.policy.reads_sampled > 0 && rand::random_range(0..self.policy.reads_sampled) == 0
     }
 
     /// Whether the rate allows one more line about a denial. If not, the denial is counted.
-    #[must_use]
     pub fn admits_denial(&self) -> bool {
         let is_admitted = self.denials.admit().is_some();
         if !is_admitted {
@@ -168,19 +163,16 @@ impl AuditLog {
     }
 
     /// Begins to note the decisions of a call with one check, or with many.
-    #[must_use]
     pub fn begin_decisions(&self, is_bulk: bool) -> Decisions {
         Decisions::new(Arc::clone(&self.policy), self.takes_this_read(), is_bulk)
     }
 
     /// The same for a call that gets a line whatever its decisions are.
-    #[must_use]
     pub fn begin_listed_decisions(&self, is_bulk: bool) -> Decisions {
         Decisions::new(Arc::clone(&self.policy), true, is_bulk)
     }
 
     /// The lines that these decisions get, if any. Each is made from that of the `call`.
-    #[must_use]
     pub fn lines_of(&self, decisions: Decisions, call: impl FnOnce() -> Line) -> Vec<Line> {
         decisions.into_lines(|| self.admits_denial(), call)
     }

@@ -45,7 +45,6 @@ impl AuditMetrics {
     }
 
     /// Whether the file or the collector takes no lines.
-    #[must_use]
     pub fn is_failing(&self) -> bool {
         self.file.failing.get() > 0 || self.collector.failing.get() > 0
     }

@@ -32,13 +32,11 @@ impl NameSet {
     }
 
     /// Whether it has no name.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Whether it has this name.
-    #[must_use]
     pub fn contains(&self, name: &str) -> bool {
         self.0.contains(name) || self.0.contains(Self::ALL)
     }

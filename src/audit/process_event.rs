@@ -25,7 +25,6 @@ pub struct Credential {
 
 impl Credential {
     /// A credential. Details that are too long for a line are replaced by their fingerprint.
-    #[must_use]
     pub fn new(r#type: &'static str, name: &str, details: Value) -> Self {
         let text = details.to_string();
         let too_long = || serde_json::json!({ "left_out": fingerprint(text.as_bytes()) });
@@ -34,7 +33,6 @@ impl Credential {
 }
 
 /// A short digest, by which a reader sees that something has changed.
-#[must_use]
 pub fn fingerprint(bytes: &[u8]) -> String {
     blake3::hash(bytes).to_hex()[..16].to_owned()
 }

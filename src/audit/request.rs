@@ -2,7 +2,6 @@
 //!
 //! The JSON has no tag, so a reader takes the first variant whose fields are there, and ignores further fields. A
 //! variant must therefore stand before those whose fields it includes. Names of fields never change.
-#![allow(missing_docs, reason = "the fields are the keys of the JSON, and are described with their variants")]
 
 use quorate_core::engine::{ResourceQuestion, SubjectQuestion};
 use quorate_core::model::{SubjectRelationFilter, TupleFilter};
@@ -345,32 +344,27 @@ pub struct SchemaDigest {
 
 impl RequestSummary {
     /// A check of this question.
-    #[must_use]
     pub fn check(check: String) -> Self {
         Self::Check { check, context: None, brought: None, gateway: None }
     }
 
     /// A bulk check of these questions.
-    #[must_use]
     pub fn checks(questions: &TruncatedList) -> Self {
         Self::Checks { checks: questions.shown().to_vec(), size: questions.size(), brought: None }
     }
 
     /// A write of these updates, without conditions.
-    #[must_use]
     pub fn write(updates: &TruncatedList) -> Self {
         let relationships = updates.shown().to_vec();
         Self::Write { relationships, size: updates.size(), preconditions: 0, idempotency_key: None }
     }
 
     /// What stands for the parts of a change beyond the last line that it may have.
-    #[must_use]
     pub fn parts_left_out() -> Self {
         Self::PartsLeftOut { left_out: "the call changed more than its lines can hold".to_owned() }
     }
 
     /// A call about this source.
-    #[must_use]
     pub fn source(source: &str, request: impl Into<Option<SourceRequest>>) -> Self {
         Self::Source { source: source.to_owned(), request: request.into(), rows: None }
     }
@@ -386,7 +380,6 @@ impl RequestSummary {
     }
 
     /// Adds contextual relationships to a question.
-    #[must_use]
     pub fn with_contextual(mut self, relationships: &TruncatedList) -> Self {
         if let Self::Check { brought, .. } | Self::Checks { brought, .. } | Self::Lookup { brought, .. } = &mut self {
             *brought = ContextualRelationships::from_list(relationships);
@@ -395,7 +388,6 @@ impl RequestSummary {
     }
 
     /// The request of a gateway's client, if a gateway asks.
-    #[must_use]
     pub fn gateway(&self) -> Option<&GatewayRequest> {
         match self {
             Self::Check { gateway, .. } => gateway.as_deref(),
@@ -445,14 +437,12 @@ impl From<&TupleFilter> for FilterSummary {
 }
 
 /// A lookup of resources.
-#[must_use]
 pub fn resource_lookup(question: &ResourceQuestion) -> RequestSummary {
     let ResourceQuestion { resource_type, permission, subject } = question;
     Lookup::Resources { lookup_resources: format!("{resource_type}#{permission}@{subject}") }.into()
 }
 
 /// A lookup of subjects.
-#[must_use]
 pub fn subject_lookup(question: &SubjectQuestion) -> RequestSummary {
     let SubjectQuestion { resource, permission, subject_type, subject_relation } = question;
     let relation = subject_relation.as_ref().map(|relation| format!("#{relation}")).unwrap_or_default();

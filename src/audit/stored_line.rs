@@ -21,19 +21,16 @@ pub struct LineHead<'a> {
 
 impl<'a> LineHead<'a> {
     /// `None` if the text is not a line of an audit log.
-    #[must_use]
     pub fn parse(text: &'a str) -> Option<Self> {
         serde_json::from_str(text).ok()
     }
 
     /// The time of the line; `None` if it is damaged.
-    #[must_use]
     pub fn time(&self) -> Option<Timestamp> {
         self.time.parse().ok()
     }
 
     /// Whether the line counts missing ones.
-    #[must_use]
     pub fn is_gap(&self) -> bool {
         self.kind == GAP
     }
@@ -51,7 +48,6 @@ pub enum StoredLine {
 /// The fields of a [`Line`](crate::Line) that a search needs. Names are texts, since later versions may have further ones.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-#[allow(missing_docs, reason = "`Line` and `Caller` describe the fields")]
 pub struct StoredCall {
     pub time: String,
     pub kind: Option<String>,
@@ -83,7 +79,6 @@ pub struct StoredCall {
 
 impl StoredLine {
     /// `None` if the text is not a JSON object.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let json: Value = serde_json::from_str(text).ok().filter(Value::is_object)?;
         if json["kind"] == GAP {
@@ -106,7 +101,6 @@ impl From<Value> for StoredCall {
 
 impl StoredCall {
     /// Whether the kind, the request or the answer has parts that this version does not know.
-    #[must_use]
     pub fn has_unknown_parts(&self) -> bool {
         self.kind.as_deref().is_some_and(|name| name != PROCESS && Kind::ALL.iter().all(|kind| kind.name() != name))
             || json!(self.what) != self.json["what"]
@@ -114,7 +108,6 @@ impl StoredCall {
     }
 
     /// Whether the line omits checks, relationships or subjects that it should list.
-    #[must_use]
     pub fn is_cut(&self) -> bool {
         use RequestSummary as Request;
         match (&self.what, &self.answer) {

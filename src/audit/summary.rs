@@ -54,13 +54,11 @@ impl TruncatedList {
     }
 
     /// The items that are included.
-    #[must_use]
     pub fn shown(&self) -> &[String] {
         &self.shown
     }
 
     /// The number of all items, and of those that are not included.
-    #[must_use]
     pub fn size(&self) -> ListSize {
         ListSize::new(self.total, self.shown.len())
     }
@@ -104,7 +102,6 @@ pub(crate) fn values(context: &CaveatContext, allowed: &NameSet) -> Option<Value
 }
 
 /// A relationship with its qualifiers, and with those values of its caveat that are `allowed`.
-#[must_use]
 pub fn relationship_text(tuple: &Tuple, allowed: &NameSet) -> String {
     let mut text = tuple.key.to_string();
     if let Some(caveat) = &tuple.qualifiers.caveat {
@@ -120,7 +117,6 @@ pub fn relationship_text(tuple: &Tuple, allowed: &NameSet) -> String {
 }
 
 /// The question of a check.
-#[must_use]
 pub fn question_text(item: &CheckItem) -> String {
     format!("{}#{}@{}", item.resource, item.permission, item.subject)
 }

@@ -121,20 +121,17 @@ pub struct TrailLine {
 
 impl TrailLine {
     /// `None` if the text is not a line of a trail. The fields of the hash chain are ignored.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         serde_json::from_str::<Self>(text).ok().filter(|line| line.kind == TRAIL_KIND)
     }
 
     /// The position, at which all nodes have equal lines. A gap has none.
-    #[must_use]
     pub fn position(&self) -> Option<TrailPosition> {
         let position = TrailPosition { lineage: self.lineage.clone(), index: self.index, part: self.part };
         (self.event != TrailEvent::Gap).then_some(position)
     }
 
     /// For people, if this is a gap with the cause [`HISTORY_REPLACED`].
-    #[must_use]
     pub fn replaced_history(&self) -> Option<String> {
         let through = self
             .details
@@ -147,7 +144,6 @@ impl TrailLine {
     }
 
     /// Encodes the line, with its line break. Equal lines give equal bytes.
-    #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         self.write_to(&mut bytes);

@@ -85,7 +85,6 @@ impl Address {
 impl Address {
     /// The name by which the cluster knows the location. Two servers can each have a bucket of the same name, so it includes
     /// the server or account that the environment names: `s3://backups/quorate@minio.internal:9000`.
-    #[must_use]
     pub fn status_name(&self) -> String {
         match self {
             Self::Bucket(bucket) => {

@@ -60,7 +60,6 @@ pub struct Archive {
 
 impl Archive {
     /// Whether the backups at `address` are an archive. Other folders have backups that share files, or none.
-    #[must_use]
     pub fn is_at(address: &Address) -> bool {
         match address {
             Address::Bucket(_) => true,
@@ -137,7 +136,6 @@ impl Archive {
     }
 
     /// Where it is.
-    #[must_use]
     pub fn address(&self) -> &Address {
         &self.address
     }

@@ -37,13 +37,11 @@ impl PublicKeys {
     }
 
     /// Whether there is none.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// The keys as they were written.
-    #[must_use]
     pub fn texts(&self) -> Vec<String> {
         self.0.iter().map(|(text, _)| text.clone()).collect()
     }
@@ -83,7 +81,6 @@ impl PrivateKeys {
     }
 
     /// Whether there is none.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -48,7 +48,6 @@ impl Entry {
     }
 
     /// Its manifest, if that is there and intact.
-    #[must_use]
     pub fn intact_manifest(&self) -> Option<&Manifest> {
         self.manifest.as_ref().ok()?.as_ref()
     }
@@ -59,7 +58,6 @@ impl Entry {
     }
 
     /// Whether it has no manifest.
-    #[must_use]
     pub fn is_unfinished(&self) -> bool {
         matches!(self.manifest, Ok(None))
     }
@@ -98,7 +96,6 @@ impl Listing {
     }
 
     /// Whether anything in it takes a private key.
-    #[must_use]
     pub fn has_encrypted(&self) -> bool {
         let has_encrypted_log = |entry: &Entry| entry.segments.first().is_some_and(|first| first.is_encrypted);
         self.manifests().any(Manifest::is_encrypted) || self.entries.iter().any(has_encrypted_log)

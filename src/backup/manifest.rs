@@ -96,13 +96,11 @@ pub struct StoredFile {
 
 impl StoredFile {
     /// A file that is stored as it is.
-    #[must_use]
     pub fn unencrypted(name: String, bytes: u64, blake3: Digest) -> Self {
         Self { name, clear: Content { bytes, blake3 }, stored: Content { bytes, blake3 } }
     }
 
     /// Whether its name cannot form another path.
-    #[must_use]
     pub fn has_plain_name(&self) -> bool {
         is_plain(&self.name)
     }
@@ -136,20 +134,17 @@ pub struct StateInfo {
 
 impl StateInfo {
     /// Where its log begins.
-    #[must_use]
     pub fn position(&self) -> Position {
         let hash = u64::from_be_bytes(*self.state_hash.0.first_chunk().expect("it has 32 bytes"));
         Position { index: self.index, hash }
     }
 
     /// Its time, like that of a log.
-    #[must_use]
     pub fn created_ms(&self) -> u64 {
         u64::try_from(self.created_ms).unwrap_or_default()
     }
 
     /// Its name in a repository. In an archive, that is the beginning of its name.
-    #[must_use]
     pub fn name(&self) -> String {
         format!("{}-{:020}", self.lineage, self.index)
     }
@@ -193,19 +188,16 @@ pub struct Manifest {
 
 impl Manifest {
     /// Whether reading its files takes a private key.
-    #[must_use]
     pub fn is_encrypted(&self) -> bool {
         !self.encrypted_to.is_empty()
     }
 
     /// Whether a log follows it.
-    #[must_use]
     pub fn is_continuous(&self) -> bool {
         self.state.sequence > 0
     }
 
     /// The total size of its files.
-    #[must_use]
     pub fn bytes(&self) -> u64 {
         self.files.iter().map(|file| file.clear.bytes).fold(0, u64::saturating_add)
     }

@@ -69,7 +69,6 @@ impl BackupWriter {
     }
 
     /// The name of the backup.
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.manifest.name
     }

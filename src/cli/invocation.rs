@@ -61,7 +61,6 @@ impl Invocation {
     ///
     /// Not `async`: whoever awaited it in another crate would compile all commands once more.
     #[inline(never)]
-    #[must_use]
     pub fn run(self, runtime: &Runtime) -> ExitCode {
         runtime.block_on(self.perform())
     }

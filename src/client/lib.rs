@@ -12,6 +12,8 @@
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
+#![warn(missing_docs)] // Users import this crate.
+
 mod client;
 mod error;
 #[doc(hidden)]

@@ -113,31 +113,26 @@ impl PendingChanges {
     }
 
     /// How many rows changed.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
     /// The most bytes that they take: relationships as the cluster counts them, and stored content.
-    #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// The memory that their values take.
-    #[must_use]
     pub fn memory(&self) -> usize {
         self.memory
     }
 
     /// Whether no row changed.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
     /// The changes in the order in which they happened.
-    #[must_use]
     pub fn into_ordered(self) -> Vec<(TableName, RowKey, Change)> {
         let mut ordered: Vec<_> = self.rows.into_iter().map(|((table, key), change)| (table, key, change)).collect();
         ordered.sort_by(|(_, a_key, a), (_, b_key, b)| (a.version, a_key).cmp(&(b.version, b_key)));

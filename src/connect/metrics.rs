@@ -57,7 +57,6 @@ fn whole(count: u64) -> i64 {
 
 impl ConnectorMetrics {
     /// The metrics of a connector for this source.
-    #[must_use]
     pub fn new(source: &str) -> Self {
         let label = std::iter::once(("source".into(), source.to_owned().into()));
         let mut metrics = Self {

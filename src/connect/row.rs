@@ -64,7 +64,6 @@ pub struct Column {
 
 impl Column {
     /// The text of a value in this column, where there is one, without what does not count.
-    #[must_use]
     pub fn text<'v>(&self, value: &'v ColumnValue) -> Option<&'v str> {
         let text = value.text()?;
         Some(if self.kind == ColumnKind::Padded { text.trim_end_matches(' ') } else { text })
@@ -84,7 +83,6 @@ pub enum ColumnValue {
 
 impl ColumnValue {
     /// The text, where there is one.
-    #[must_use]
     pub fn text(&self) -> Option<&str> {
         match self {
             Self::Text(text) => Some(text),
@@ -102,7 +100,6 @@ impl RowKey {
     const MAX_BYTES: usize = 1_000;
 
     /// The key with these parts. Two keys are equal only if all parts are.
-    #[must_use]
     pub fn new<'a>(parts: impl IntoIterator<Item = &'a str>) -> Self {
         let mut key = String::new();
         for (at, part) in parts.into_iter().enumerate() {
@@ -132,7 +129,6 @@ impl RowKey {
     }
 
     /// The values that it was made of; `None` if it was cut.
-    #[must_use]
     pub fn parts(&self) -> Option<Vec<String>> {
         let mut parts = Vec::new();
         let mut part = String::new();
@@ -153,13 +149,11 @@ impl RowKey {
     }
 
     /// The key from its stored text.
-    #[must_use]
     pub fn stored(text: &str) -> Self {
         Self(text.to_owned())
     }
 
     /// The key as text; commas separate the parts, and a backslash escapes commas in them.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -119,7 +119,6 @@ fn targets(table: &BoundTable, values: &[ColumnValue]) -> Vec<(TableName, RowKey
 
 impl RowLookups {
     /// Lookups for a source that may send older states again, and changes of different rows in another order.
-    #[must_use]
     pub fn repeating() -> Self {
         Self { newest: Some(HashMap::new()), ..Self::default() }
     }

@@ -36,7 +36,6 @@ const MAX_CONTENT_BYTES: usize = 16 << 10;
 const TOO_LONG: Json = Json::Bool(false);
 
 /// The change that the cluster stores for a row.
-#[must_use]
 pub(crate) fn row_change(table: &TableName, key: &RowKey, change: &Change, lookups: &RowLookups) -> wire::RowChange {
     let (outcome, content) = match &change.state {
         State::Gone => (row_change::Change::Gone(wire::RowGone {}), Vec::new()),
@@ -131,7 +130,6 @@ fn content(table: &BoundTable, values: &[ColumnValue], all: bool) -> Vec<u8> {
 }
 
 /// Decodes the values that were stored with a row.
-#[must_use]
 pub fn kept(content: &[u8]) -> HashMap<String, ColumnValue> {
     let values: Map<String, Json> = serde_json::from_slice(content).unwrap_or_default();
     let value = |json: Json| match json {
@@ -143,7 +141,6 @@ pub fn kept(content: &[u8]) -> HashMap<String, ColumnValue> {
 }
 
 /// Restores the row that was stored as `row`, as far as its values were stored.
-#[must_use]
 pub(crate) fn stored(table: &Arc<BoundTable>, row: &wire::SourceRow) -> (TableName, RowKey, Change) {
     let kept = kept(&row.content);
     let unknown = if kept.is_empty() { ColumnValue::Unchanged } else { ColumnValue::Null };
@@ -155,7 +152,6 @@ pub(crate) fn stored(table: &Arc<BoundTable>, row: &wire::SourceRow) -> (TableNa
 }
 
 /// Divides changes into calls, in order.
-#[must_use]
 pub fn calls(changes: Vec<wire::RowChange>) -> Vec<Vec<wire::RowChange>> {
     let mut calls = vec![Vec::new()];
     let mut texts = 0;

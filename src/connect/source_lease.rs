@@ -110,31 +110,26 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
     }
 
     /// Distinguishes this opening of the source from all others.
-    #[must_use]
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
     /// Where the source continues, as it was stored.
-    #[must_use]
     pub fn position(&self) -> &[u8] {
         &self.position
     }
 
     /// What the source had stored at the cluster's last response.
-    #[must_use]
     pub fn counts(&self) -> &wire::SourceCounts {
         &self.counts
     }
 
     /// The time since the cluster last heard from this connector.
-    #[must_use]
     pub fn silence(&self) -> Duration {
         self.last_heard.elapsed()
     }
 
     /// The silence after which a call to the cluster is due.
-    #[must_use]
     pub fn heartbeat(&self) -> Duration {
         self.heartbeat
     }

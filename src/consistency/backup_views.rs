@@ -25,7 +25,6 @@ pub struct BackupViews {
 
 impl BackupViews {
     /// Views of the backup that was taken at this time, for questions about `point`: a name means the store that had it then.
-    #[must_use]
     pub fn new(mut state: BackupState, taken: TimestampMs, point: RestorePoint) -> Self {
         state.deleted.retain(|store| point == RestorePoint::Latest || point.is_before(store.at, store.time));
         Self { state, taken, has_floors: false }
@@ -66,13 +65,11 @@ impl BackupViews {
     }
 
     /// The newest state.
-    #[must_use]
     pub fn applied(&self) -> AppliedMark {
         self.state.applied
     }
 
     /// Whether the backup has the deletion of this store.
-    #[must_use]
     pub fn has_deletion_of(&self, called: &StoreRef) -> bool {
         self.state.deleted.iter().any(|gone| gone.record.is_called(called))
     }

@@ -74,14 +74,12 @@ pub struct ReplicaChanges {
 
 impl ReplicaChanges {
     /// The changelog of `replica`.
-    #[must_use]
     pub fn new(replica: &Replica) -> Self {
         let changes = Self::from_store(Arc::clone(replica.store()), replica.applied(), replica.removed());
         Self { retain: replica.history().retain, fence: replica.fencing().fence(), ..changes }
     }
 
     /// The changelog of `store`. `applied` reports how far it has come, `removed` that the node has left the cluster.
-    #[must_use]
     pub fn from_store(
         store: Arc<dyn StateStore>,
         applied: watch::Receiver<AppliedMark>,

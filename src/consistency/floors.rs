@@ -189,7 +189,6 @@ pub struct ViewRequirements {
 
 impl ViewRequirements {
     /// The requirements of a request that no floor concerns.
-    #[must_use]
     pub fn unraised(requirement: Requirement, beside: Option<Requirement>, ceiling: Duration) -> Self {
         Self { steps: Constraints::new(requirement, beside, ceiling).steps(), raised: None }
     }

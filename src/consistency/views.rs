@@ -65,7 +65,6 @@ pub struct StalenessOptions {
 
 impl ReplicaViews {
     /// Views of `replica`.
-    #[must_use]
     pub fn new(replica: &Replica, options: StalenessOptions) -> Self {
         Self {
             store: Arc::clone(replica.store()),
@@ -116,7 +115,6 @@ impl ReplicaViews {
     }
 
     /// Whether default reads are answered from this node's own state.
-    #[must_use]
     pub fn is_fresh(&self) -> bool {
         !*self.removed.borrow() && self.fence.borrow().is_none() && self.freshness.is_within(self.ceiling)
     }

@@ -74,7 +74,6 @@ fn to_check_item_like(
 }
 
 /// The form of a decision on the wire.
-#[must_use]
 pub fn from_decision(decision: &Decision) -> Permissionship {
     match decision {
         Decision::Allowed => Permissionship::HasPermission,
@@ -85,7 +84,6 @@ pub fn from_decision(decision: &Decision) -> Permissionship {
 
 /// Reads a decision, with the parameters that it lacks. Only a permission becomes an allow; `None` if the answer has no
 /// decision that this version knows.
-#[must_use]
 pub fn to_decision(found: Permissionship, missing: Option<&wire::PartialCaveatInfo>) -> Option<Decision> {
     match found {
         Permissionship::HasPermission => Some(Decision::Allowed),
@@ -99,7 +97,6 @@ pub fn to_decision(found: Permissionship, missing: Option<&wire::PartialCaveatIn
 }
 
 /// The parameters that a conditional decision lacks.
-#[must_use]
 pub fn from_missing(decision: &Decision) -> Option<wire::PartialCaveatInfo> {
     match decision {
         Decision::Allowed | Decision::Denied => None,

@@ -7,7 +7,6 @@ use prost_reflect::prost_types::FileDescriptorSet;
 use prost_reflect::{DescriptorPool, DynamicMessage, SerializeOptions};
 
 /// All messages of the public protocols, and those in the details of errors.
-#[must_use]
 pub fn descriptors() -> &'static DescriptorPool {
     static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
         const WHY: &str = "the descriptors were made when the program was built, and tests read them";

@@ -19,19 +19,16 @@ pub struct RelationshipDigest {
 impl RelationshipDigest {
     /// A digest with this sum, as [`RelationshipDigest::to_bytes`] returns it, and this number of relationships; `None` if the
     /// sum does not have 16 bytes.
-    #[must_use]
     pub fn new(sum: &[u8], relationships: u64) -> Option<Self> {
         Some(Self { sum: u128::from_be_bytes(sum.try_into().ok()?), relationships })
     }
 
     /// The sum.
-    #[must_use]
     pub fn to_bytes(&self) -> [u8; 16] {
         self.sum.to_be_bytes()
     }
 
     /// How many relationships were added.
-    #[must_use]
     pub fn relationships(&self) -> u64 {
         self.relationships
     }
@@ -72,7 +69,6 @@ fn as_on_the_wire(context_json: &str) -> String {
 // The questions that enforcement points answer.
 
 /// Converts questions to the wire format.
-#[must_use]
 pub fn from_questions(questions: &[Question]) -> Vec<PointQuestion> {
     let from = |Question { definition, member }: &Question| PointQuestion {
         resource_type: definition.to_string(),
@@ -94,7 +90,6 @@ pub fn to_questions(language: Language, questions: Vec<PointQuestion>) -> Result
 }
 
 /// The predecessor that a point names. Edges of earlier builds name only `successor_of`, also from a copied folder.
-#[must_use]
 pub fn to_predecessor(point: &RegisterPoint) -> Option<Predecessor> {
     let instance = if point.folder_of == 0 { point.successor_of } else { point.folder_of };
     let is_verified = point.successor_of == point.folder_of;

@@ -35,7 +35,6 @@ impl Reason {
 }
 
 /// The status of a failed call.
-#[must_use]
 pub fn to_status(error: Error) -> Status {
     let (code, reason) = code_and_reason(error.code);
     let error = match error.effect() {
@@ -61,13 +60,11 @@ pub fn to_status(error: Error) -> Status {
 }
 
 /// What the failed call has changed, if the details of `status` state that.
-#[must_use]
 pub fn stated_effect(status: &Status) -> Option<Effect> {
     status.get_details_error_info()?.metadata.get(Effect::DETAIL).map(|value| Effect::from_detail(value))
 }
 
 /// The status of one item inside a response.
-#[must_use]
 pub fn to_rpc_status(error: Error) -> rpc::Status {
     let status = to_status(error);
     // `to_status` put exactly this message into the details.

@@ -52,7 +52,6 @@ pub fn to_consistency(consistency: Option<wire::Consistency>) -> Result<Consiste
 }
 
 /// The consistency as a field of a message.
-#[must_use]
 pub fn from_consistency(consistency: Consistency) -> wire::Consistency {
     let requirement = match consistency {
         Consistency::MinimizeLatency => Requirement::MinimizeLatency(true),

@@ -21,7 +21,6 @@ pub fn to_context(object: Option<&Struct>) -> Result<CaveatContext, Error> {
 }
 
 /// The message of a caveat's context.
-#[must_use]
 pub fn from_context(context: &CaveatContext) -> Struct {
     Struct { fields: context.iter().map(|(name, value)| (name.to_owned(), value_from_json(value.clone()))).collect() }
 }
@@ -60,7 +59,6 @@ fn whole(number: f64) -> Option<serde_json::Number> {
 }
 
 /// Reads an object from text, as [`to_json_text`] writes it; `None` if the text is empty or not an object.
-#[must_use]
 pub fn from_json_text(text: &str) -> Option<Struct> {
     match serde_json::from_str(text).ok()? {
         serde_json::Value::Object(fields) => Some(object_from_json(fields)),

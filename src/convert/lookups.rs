@@ -42,7 +42,6 @@ pub fn to_subject_question(
 }
 
 /// One message of the answer to a lookup of resources. `zookie` is the token, which all messages share.
-#[must_use]
 pub fn from_found_resource(
     zookie: &str,
     id: &ObjectId,
@@ -61,7 +60,6 @@ pub fn from_found_resource(
 /// One message of the answer to a lookup of subjects, the fields of earlier versions included. `zookie` is the token,
 /// which all messages share.
 #[allow(deprecated, reason = "clients of earlier versions read these fields")]
-#[must_use]
 pub fn from_found_subject(zookie: &str, found: FoundSubject, cursor: Option<String>) -> wire::LookupSubjectsResponse {
     let excluded: Vec<wire::ResolvedSubject> = found.excluded.into_iter().map(to_excluded).collect();
     let subject = to_resolved(&found.id, &found.decision);
@@ -108,13 +106,11 @@ fn to_excluded(excluded: ExcludedSubject) -> wire::ResolvedSubject {
 const KNOWN_OBJECTS: &str = "quorate-known-objects";
 
 /// Whether the metadata of an answer says that its list has only known objects.
-#[must_use]
 pub fn is_of_known_objects(metadata: &MetadataMap) -> bool {
     metadata.contains_key(KNOWN_OBJECTS)
 }
 
 /// Says that in `answer`, if it is so.
-#[must_use]
 pub fn with_known_objects<T>(mut answer: Response<T>, is_of_known_objects: bool) -> Response<T> {
     if is_of_known_objects {
         answer.metadata_mut().insert(KNOWN_OBJECTS, MetadataValue::from_static("true"));

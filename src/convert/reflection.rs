@@ -11,7 +11,6 @@ use quorate_wire::authzed::v1::reflection_type_reference::Typeref;
 use quorate_wire::quorate::v1::PlannedChange;
 
 /// The message for a change to a schema in this language.
-#[must_use]
 pub fn from_planned(change: SchemaChange, language: Language) -> PlannedChange {
     let mut previous_expression = String::new();
     let mut expression = String::new();
@@ -51,7 +50,6 @@ pub fn from_planned(change: SchemaChange, language: Language) -> PlannedChange {
 }
 
 /// One change.
-#[must_use]
 pub fn from_schema_change(change: SchemaChange) -> wire::ReflectionSchemaDiff {
     let diff = match change {
         SchemaChange::DefinitionAdded(it) => Diff::DefinitionAdded(from_definition(it)),
@@ -90,7 +88,6 @@ fn subject_type_change(it: RelationShape, allowed: TypeRestriction) -> wire::Ref
 }
 
 /// A definition, with its relations and permissions.
-#[must_use]
 pub fn from_definition(it: DefinitionShape) -> wire::ReflectionDefinition {
     wire::ReflectionDefinition {
         name: it.name,
@@ -114,7 +111,6 @@ fn permission(it: PermissionShape) -> wire::ReflectionPermission {
 }
 
 /// A caveat, with its parameters.
-#[must_use]
 pub fn from_caveat(it: CaveatShape) -> wire::ReflectionCaveat {
     wire::ReflectionCaveat {
         name: it.name,

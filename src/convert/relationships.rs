@@ -157,13 +157,11 @@ pub fn to_timestamp(timestamp: Timestamp) -> Result<TimestampMs, Error> {
 }
 
 /// The message of an object.
-#[must_use]
 pub fn from_object(object: &ObjectRef) -> wire::ObjectReference {
     wire::ObjectReference { object_type: object.object_type.to_string(), object_id: object.object_id.to_string() }
 }
 
 /// The message of a subject.
-#[must_use]
 pub fn from_subject(subject: &SubjectRef) -> wire::SubjectReference {
     wire::SubjectReference {
         object: Some(from_object(&subject.object)),
@@ -181,7 +179,6 @@ fn from_caveat(caveat: &CaveatUse) -> wire::ContextualizedCaveat {
 ///
 /// # Panics
 /// Never.
-#[must_use]
 pub fn from_timestamp(TimestampMs(millis): TimestampMs) -> Timestamp {
     let nanos = (millis % 1000) * 1_000_000;
     Timestamp {
@@ -191,7 +188,6 @@ pub fn from_timestamp(TimestampMs(millis): TimestampMs) -> Timestamp {
 }
 
 /// The message of a relationship.
-#[must_use]
 pub fn from_tuple(tuple: &Tuple) -> wire::Relationship {
     wire::Relationship {
         resource: Some(from_object(&tuple.key.resource)),

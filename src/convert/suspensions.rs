@@ -10,7 +10,6 @@ use quorate_wire::quorate::v1::{PointSuspensions, SuspendedSubject};
 use crate::from_object;
 
 /// The message of an update.
-#[must_use]
 pub fn from_suspension_update(update: &SuspensionUpdate) -> PointSuspensions {
     let kind = match update.kind {
         SuspensionUpdateKind::Change => Kind::Change,

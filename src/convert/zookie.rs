@@ -77,13 +77,11 @@ impl From<ZookieError> for Error {
 
 impl Zookie {
     /// The version of its token.
-    #[must_use]
     pub fn version(&self) -> u8 {
         if self.store == StoreId::DEFAULT { VERSION } else { VERSION_WITH_STORE }
     }
 
     /// The token for a client.
-    #[must_use]
     pub fn encode(&self) -> String {
         let mut bytes = Vec::with_capacity(BYTES);
         bytes.push(self.version());
@@ -191,7 +189,6 @@ struct Named {
 
 impl ZedToken {
     /// Reads a token; `None` if SpiceDB does not make such tokens.
-    #[must_use]
     pub fn decode(token: &str) -> Option<Self> {
         let AnyZedToken { earlier, current } = read(token)?;
         match (earlier, current) {
@@ -203,7 +200,6 @@ impl ZedToken {
 }
 
 /// Whether SpiceDB makes such cursors or ZedTokens.
-#[must_use]
 pub fn is_of_spicedb(token: &str) -> bool {
     let cursor = read(token).and_then(|AnyCursor { current }| current);
     cursor.is_some_and(|named| is_revision(&named.revision)) || ZedToken::decode(token).is_some()

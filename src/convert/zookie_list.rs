@@ -62,26 +62,22 @@ impl ZookieList {
     }
 
     /// What both lists demand.
-    #[must_use]
     pub(crate) fn join(mut self, other: Self) -> Self {
         other.newest.into_iter().for_each(|zookie| self.add(zookie));
         Self { newest: self.newest, of_spicedb: self.of_spicedb.or(other.of_spicedb) }
     }
 
     /// The newest zookie of each log.
-    #[must_use]
     pub fn newest(&self) -> &[Zookie] {
         &self.newest
     }
 
     /// Whether one of the tokens is from SpiceDB.
-    #[must_use]
     pub fn has_token_of_spicedb(&self) -> bool {
         self.of_spicedb.is_some()
     }
 
     /// The zookie that demands as much as all of them, if there is one.
-    #[must_use]
     pub fn sole(&self) -> Option<Zookie> {
         match (self.newest.as_slice(), &self.of_spicedb) {
             ([sole], None) => Some(*sole),

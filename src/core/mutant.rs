@@ -1,7 +1,6 @@
 //! Which deliberate bug this process has, for tests that must be able to fail. `src/runtime/mutants.rs` lists those of a node.
 
 /// The name in `QUORATE_MUTANT`. Only a debug build with the feature `testing` reads that variable.
-#[must_use]
 pub fn chosen() -> Option<&'static str> {
     #[cfg(all(feature = "testing", debug_assertions))]
     {

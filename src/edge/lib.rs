@@ -9,6 +9,8 @@
 //!
 //! `quorate edge run` is the same as a separate process, with the protocols of [`serve`].
 
+#![warn(missing_docs)] // Users import this crate.
+
 mod answer;
 mod call_record;
 mod clock;

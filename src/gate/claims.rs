@@ -90,7 +90,6 @@ impl Tokens {
     }
 
     /// Uses these claims for every request, to try out rules.
-    #[must_use]
     pub fn given(claims: Map<String, Value>) -> Self {
         Self { settings: JwtSettings::default(), source: Source::Given(claims) }
     }

@@ -171,7 +171,6 @@ pub enum Freshness {
 
 impl Freshness {
     /// The consistency mode.
-    #[must_use]
     pub fn consistency(&self) -> Consistency {
         match self {
             Self::Fast => Consistency::MinimizeLatency,
@@ -291,7 +290,6 @@ impl From<Error> for DecisionError {
 
 impl Cause {
     /// The cause for an error's code.
-    #[must_use]
     pub fn from_code(code: ErrorCode) -> Self {
         match code {
             ErrorCode::UnknownDefinition
@@ -356,7 +354,6 @@ impl Cause {
 
     /// The cause for the status of a failed call: its code, and the reason in its details. The same as for the error that
     /// a node made the status from.
-    #[must_use]
     pub fn from_status(code: Code, reason: &str) -> Self {
         match reason.strip_prefix("ERROR_REASON_").unwrap_or(reason) {
             "UNKNOWN_DEFINITION"

@@ -156,7 +156,6 @@ pub struct Explained {
 }
 
 /// Applies `rules` to a request, without asking a decider.
-#[must_use]
 pub fn explain(rules: &Rules, tokens: &Tokens, original: &OriginalRequest<'_>) -> Explained {
     let find = || tokens.claims(original);
     let OriginalRequest { method, target, host, headers } = *original;

@@ -13,7 +13,6 @@ pub fn to_id(text: &str) -> Result<ObjectId, NameError> {
 }
 
 /// Converts an id of the store back to the original text.
-#[must_use]
 pub fn from_id(id: &ObjectId) -> String {
     let text = unescape(id.as_str());
     // An id that `to_id` cannot have produced was written by hand: it is returned unchanged.

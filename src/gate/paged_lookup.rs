@@ -34,7 +34,6 @@ pub struct PagedLookup<Q> {
 
 impl Page {
     /// The number of results on a full page.
-    #[must_use]
     pub fn max_results(&self) -> usize {
         self.limit.unwrap_or(MAX_PAGE_RESULTS).clamp(1, MAX_PAGE_RESULTS)
     }

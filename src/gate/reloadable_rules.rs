@@ -78,13 +78,11 @@ impl ReloadableRules {
     }
 
     /// The permissions that the current rules ask for, each with the type of its resources.
-    #[must_use]
     pub fn asked(&self) -> BTreeSet<(TypeName, RelationName)> {
         self.current.load().rules.asked()
     }
 
     /// The rules in force and the keys of their issuer, for the audit log.
-    #[must_use]
     pub fn credential(&self) -> Credential {
         let current = self.current.load();
         let signing_keys = current.tokens.key_material().filter(|keys| !keys.is_empty()).map(|keys| fingerprint(&keys));
@@ -94,7 +92,6 @@ impl ReloadableRules {
     }
 
     /// The rules in force.
-    #[must_use]
     pub fn rules(&self) -> Arc<Rules> {
         Arc::clone(&self.current.load().rules)
     }

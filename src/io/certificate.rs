@@ -40,7 +40,6 @@ impl TlsError {
     }
 
     /// The file, and what is wrong with it.
-    #[must_use]
     pub fn into_parts(self) -> (PathBuf, TlsFault) {
         (self.path, self.fault)
     }
@@ -142,19 +141,16 @@ impl Certificate {
     }
 
     /// What is in force.
-    #[must_use]
     pub fn current(&self) -> Arc<LoadedCertificate> {
         self.current.load_full()
     }
 
     /// The certificate itself, without those of its authorities.
-    #[must_use]
     pub fn own(&self) -> CertificateDer<'static> {
         self.current.load().chain[0].clone()
     }
 
     /// The files of the certificate.
-    #[must_use]
     pub fn files(&self) -> &TlsFiles {
         &self.files
     }

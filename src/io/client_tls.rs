@@ -69,13 +69,11 @@ pub(crate) fn config_without_trust() -> ClientConfig {
 }
 
 /// The hash that identifies a certificate.
-#[must_use]
 pub fn fingerprint(certificate: &CertificateDer<'_>) -> String {
     blake3::hash(certificate).to_hex().to_string()
 }
 
 /// TLS to the server whose certificate has this [`fingerprint`], whatever its names, its authority and its expiry are.
-#[must_use]
 pub fn pinned_client_config(fingerprint: &str) -> ClientConfig {
     let algorithms = ring::default_provider().signature_verification_algorithms;
     let verifier = Arc::new(PinnedCertificate { fingerprint: fingerprint.to_owned(), algorithms });

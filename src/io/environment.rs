@@ -3,7 +3,6 @@
 use std::ffi::OsString;
 
 /// The value of an environment variable; `None` if it is empty or not set.
-#[must_use]
 pub fn variable(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }

@@ -88,13 +88,11 @@ impl HttpListener {
     }
 
     /// Where clients reach the port, if not at the address that it listens on.
-    #[must_use]
     pub fn advertise(self, address: PublicAddress) -> Self {
         Self { advertised: Some(address), ..self }
     }
 
     /// Where clients reach the port; `None` if it listens on all addresses of the machine, and none is advertised.
-    #[must_use]
     pub fn public_address(&self) -> Option<PublicAddress> {
         let listening = || PublicAddress::of_listener(self.address().ok()?, self.listener.certificate().is_some());
         self.advertised.clone().or_else(listening)

@@ -51,19 +51,16 @@ impl FromStr for HttpUrl {
 
 impl HttpUrl {
     /// The whole address, with its query.
-    #[must_use]
     pub fn uri(&self) -> &Uri {
         &self.0
     }
 
     /// Whether the scheme is `https`.
-    #[must_use]
     pub fn is_encrypted(&self) -> bool {
         self.0.scheme() == Some(&Scheme::HTTPS)
     }
 
     /// The host; an address of IPv6 is in brackets.
-    #[must_use]
     pub fn host(&self) -> &str {
         self.0.host().expect("parsing has required a host")
     }
@@ -84,7 +81,6 @@ impl fmt::Debug for HttpUrl {
 }
 
 /// Whether a connection to `host` stays on this machine. An address of IPv6 may be in brackets.
-#[must_use]
 pub fn is_loopback(host: &str) -> bool {
     let host = host.trim_start_matches('[').trim_end_matches(']');
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())

@@ -51,7 +51,6 @@ pub enum HandshakeError {
 
 impl TlsListener {
     /// Listens on `socket`. Each connection uses the certificate that is in force when it is accepted.
-    #[must_use]
     pub fn new(socket: TcpListener, certificate: Option<Arc<Certificate>>) -> Self {
         Self { socket, certificate }
     }
@@ -62,7 +61,6 @@ impl TlsListener {
     }
 
     /// The certificate; `None` without TLS.
-    #[must_use]
     pub fn certificate(&self) -> Option<&Certificate> {
         self.certificate.as_deref()
     }

@@ -14,7 +14,6 @@ pub struct PublicAddress(String);
 impl PublicAddress {
     /// The address of a listener that clients reach directly; `None` if it accepts connections at all addresses of the
     /// machine.
-    #[must_use]
     pub fn of_listener(at: SocketAddr, has_tls: bool) -> Option<Self> {
         let scheme = if has_tls { "https" } else { "http" };
         (!at.ip().is_unspecified()).then(|| Self(format!("{scheme}://{at}")))

@@ -53,7 +53,6 @@ impl TimedStream {
     pub const READER_TIMEOUT: Duration = Duration::from_secs(120);
 
     /// Limits a new connection. Its server must set `has_request` when a request arrives, within `first_request_timeout`.
-    #[must_use]
     pub fn new(io: ServerStream, first_request_timeout: Duration, has_request: Arc<AtomicBool>) -> Self {
         let timer = Box::pin(sleep(Self::FIRST_BYTES_TIMEOUT));
         let deadline = Instant::now() + first_request_timeout;
@@ -62,7 +61,6 @@ impl TimedStream {
     }
 
     /// The time limit that has failed a read or a write, if any has.
-    #[must_use]
     pub fn timeout(&self) -> Option<StreamTimeout> {
         self.timeout
     }

@@ -7,7 +7,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use quorate_core::model::TimestampMs;
 
 /// The current time of the machine's clock.
-#[must_use]
 pub fn wall_clock() -> TimestampMs {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let ahead = if cfg!(debug_assertions) { ahead_of_test() } else { 0 };

@@ -32,13 +32,11 @@ impl Default for Budget {
 
 impl Budget {
     /// For the warnings about a schema, which nobody asked for.
-    #[must_use]
     pub fn for_warnings() -> Self {
         Self { steps: 3_000_000, steps_per_question: 100_000, ..Self::default() }
     }
 
     /// The same limits, for work on behalf of `cancel_token`.
-    #[must_use]
     pub fn on_behalf_of(self, cancel_token: CancelToken) -> Self {
         Self { cancel_token, ..self }
     }

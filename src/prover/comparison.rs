@@ -56,7 +56,6 @@ pub enum Presence {
 /// version does that is not active: in SpiceDB's language they grant nothing but still exclude, and OpenFGA ignores them.
 ///
 /// The subjects are the objects of every type, every userset that both schemas define, and every one that either accepts.
-#[must_use]
 pub fn compare(old: &Arc<Schema>, new: &Arc<Schema>, budget: &Budget) -> Comparison {
     let mut meter = Meter::new(budget);
     let definitions = old.definitions.values().chain(new.definitions.values());
@@ -90,7 +89,6 @@ pub fn compare(old: &Arc<Schema>, new: &Arc<Schema>, budget: &Budget) -> Compari
 
 /// Like [`compare`], and what is proved also holds once the relationships are deleted that only `old` accepts. A schema in
 /// SpiceDB's language cannot be written before, and deleting a ban lets somebody in.
-#[must_use]
 pub fn compare_for_write(old: &Arc<Schema>, new: &Arc<Schema>, budget: &Budget) -> Comparison {
     let Comparison { mut members, steps } = compare(old, new, budget);
     let Some(cleared) = after_deletions(old, new) else { return Comparison { members, steps } };

@@ -59,7 +59,6 @@ pub enum FindingKind {
 }
 
 /// Finds the parts of a valid schema that are probably mistakes, as far as the budget reaches.
-#[must_use]
 pub fn findings(schema: &Schema, budget: &Budget) -> Findings {
     let mut meter = Meter::new(budget);
     let Ok(prover) = Prover::of_schema(schema, &mut meter) else { return Findings::default() };

@@ -26,7 +26,6 @@ pub struct InvariantVerdicts {
 ///
 /// The subjects are the objects of every type, and every userset that a relation accepts. A proof is about each subject for
 /// which the assumptions hold on all objects. In an example, they hold for its subject and for all objects that it names.
-#[must_use]
 pub fn decide_invariants(
     schema: &Schema,
     invariants: &[Implication],
@@ -69,7 +68,6 @@ pub enum VacuityKind {
 /// Finds the claims that say nothing, as far as the budget reaches. An assumption is one if it contradicts itself or others.
 ///
 /// `A => nil` is meant to say that nobody has A, so it is none; but an invariant `A & B => nil` is one if nobody can have A.
-#[must_use]
 pub fn vacuities(
     schema: &Schema,
     invariants: &[Implication],
@@ -165,7 +163,6 @@ fn is_empty(
 }
 
 /// The names of the permissions for the two sides of a claim. No language allows a blank in a name.
-#[must_use]
 pub fn side_names(number: usize) -> [RelationName; 2] {
     ["premise", "conclusion"].map(|role| RelationName::kept(&format!("{role} {number}")).expect("the name is short"))
 }

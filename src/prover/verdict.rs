@@ -77,7 +77,6 @@ impl Example {
 
 impl Verdict {
     /// Whether it is [`Verdict::Proved`].
-    #[must_use]
     pub fn is_proved(&self) -> bool {
         *self == Self::Proved
     }

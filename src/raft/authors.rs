@@ -22,7 +22,6 @@ pub fn spawn_for_call<F: Future<Output: Send> + Send + 'static>(task: F) -> Join
 }
 
 /// The author of the call that this task serves.
-#[must_use]
 pub fn current_author() -> Option<Author> {
     AUTHOR.try_with(Option::clone).ok().flatten()
 }

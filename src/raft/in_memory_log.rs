@@ -49,25 +49,21 @@ impl<S: StateStore> InMemoryLog<S> {
     }
 
     /// Follows what is applied.
-    #[must_use]
     pub fn applied(&self) -> watch::Receiver<AppliedMark> {
         self.applied.subscribe()
     }
 
     /// The floors in force.
-    #[must_use]
     pub fn floors(&self) -> Arc<FloorTable> {
         Arc::clone(&self.floors.borrow())
     }
 
     /// The running shadows.
-    #[must_use]
     pub fn shadows(&self) -> &RunningShadows {
         &self.shadows
     }
 
     /// The suspensions.
-    #[must_use]
     pub fn suspensions(&self) -> Arc<SuspensionHistory> {
         Arc::clone(self.applier.lock().suspensions())
     }
@@ -81,7 +77,6 @@ impl<S: StateStore> InMemoryLog<S> {
     }
 
     /// The feature level of its store.
-    #[must_use]
     pub fn level(&self) -> FeatureLevel {
         self.applier.lock().settings().level
     }

@@ -290,128 +290,107 @@ impl Replica {
     }
 
     /// The cluster's lineage.
-    #[must_use]
     pub fn lineage(&self) -> Lineage {
         self.peers.me().lineage
     }
 
     /// This node's id in it.
-    #[must_use]
     pub fn node_id(&self) -> NodeId {
         self.peers.node_id()
     }
 
     /// The state store.
-    #[must_use]
     pub fn store(&self) -> &Arc<dyn StateStore> {
         &self.store
     }
 
     /// The graphs in memory in front of the state store.
-    #[must_use]
     pub fn graphs(&self) -> &Arc<Graphs> {
         &self.graphs
     }
 
     /// When the parts of the state last changed.
-    #[must_use]
     pub fn recent_changes(&self) -> &Arc<RecentChanges> {
         &self.recent_changes
     }
 
     /// How much history this node would keep as the leader.
-    #[must_use]
     pub fn history(&self) -> HistoryOptions {
         self.history
     }
 
     /// The proposer, for writes.
-    #[must_use]
     pub fn proposer(&self) -> &Arc<Proposer> {
         &self.proposer
     }
 
     /// The read index, for linearizable reads.
-    #[must_use]
     pub fn read_index(&self) -> &ReadIndex {
         &self.read_index
     }
 
     /// This node's wall clock, without the jumps that it doubts.
-    #[must_use]
     pub fn clock(&self) -> Arc<dyn WallClock> {
         Arc::clone(&self.clock_monitor.clock) as _
     }
 
     /// Follows what this node has applied.
-    #[must_use]
     pub fn applied(&self) -> watch::Receiver<AppliedMark> {
         self.tables.applied.clone()
     }
 
     /// Follows the tables that this node has applied.
-    #[must_use]
     pub fn tables(&self) -> &AppliedTables {
         &self.tables
     }
 
     /// For changes to the members, and of the leader.
-    #[must_use]
     pub fn members(&self) -> &Arc<MemberChanges> {
         &self.members
     }
 
     /// This node's fence.
-    #[must_use]
     pub fn fencing(&self) -> &Arc<Fencing> {
         &self.fencing
     }
 
     /// This node's snapshots.
-    #[must_use]
     pub fn snapshots(&self) -> &Snapshots {
         &self.snapshots
     }
 
     /// For continuous backups.
-    #[must_use]
     pub fn log_export(&self) -> &LogExport {
         &self.log_export
     }
 
     /// For wrong clocks.
-    #[must_use]
     pub fn time_repair(&self) -> &TimeRepair {
         &self.time_repair
     }
 
     /// The enforcement points.
-    #[must_use]
     pub fn points(&self) -> &Arc<EnforcementPoints> {
         &self.points
     }
 
     /// This node's read lease, and the stable index.
-    #[must_use]
     pub fn read_leases(&self) -> &Arc<ReadLeases> {
         &self.read_leases
     }
 
     /// The cluster's settings, as far as this node has applied.
-    #[must_use]
     pub fn settings(&self) -> Arc<ClusterSettings> {
         self.tables.settings()
     }
 
     /// Follows whether this node was removed from its cluster. Then it does not know later writes, and must not answer
     /// for the cluster.
-    #[must_use]
     pub fn removed(&self) -> watch::Receiver<bool> {
         self.peers.removed()
     }
 
     /// The status of this node and the cluster, as this node knows it.
-    #[must_use]
     pub fn status(&self) -> ReplicaStatus {
         let metrics = metrics_of(&self.raft);
         let entries = self.disk.log.entries.load(Ordering::Relaxed);
@@ -450,7 +429,6 @@ impl Replica {
     }
 
     /// The sources of all stores, as far as this node has applied.
-    #[must_use]
     pub fn source_summary(&self) -> SourceSummary {
         let now = self.clock().now().max(self.tables.applied.borrow().cluster_time);
         // A store that cannot be read stops the node by itself.

@@ -57,7 +57,6 @@ pub enum ReplicaError {
 
 impl ReplicaError {
     /// What is wrong with the replica's files, if that is the cause.
-    #[must_use]
     pub fn disk_fault(&self) -> Option<DiskFault> {
         match self {
             Self::Log(error) => DiskFault::of(error),

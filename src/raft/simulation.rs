@@ -52,13 +52,11 @@ impl<S: CheckpointStore> ReplicaDependencies<S> {
 }
 
 /// Whether a message asks for a vote: a node that grants a vote must remember it, whatever happens to its machine.
-#[must_use]
 pub fn asks_for_vote(envelope: &Envelope) -> bool {
     MessageKind::of(envelope).is_ok_and(|kind| kind == MessageKind::Vote)
 }
 
 /// Whether a message asks a member to send a snapshot to another member.
-#[must_use]
 pub fn delegates_snapshot(envelope: &Envelope) -> bool {
     MessageKind::of(envelope).is_ok_and(|kind| kind == MessageKind::DelegateSnapshot)
 }

@@ -61,7 +61,6 @@ pub struct ClockSurvey {
 
 impl ClockSurvey {
     /// The members that gave this answer.
-    #[must_use]
     pub fn members(&self, answer: Option<ClockAnswer>) -> Vec<NodeId> {
         self.answers.iter().filter(|(_, given)| **given == answer).map(|(id, _)| *id).collect()
     }

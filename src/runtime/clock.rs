@@ -29,7 +29,6 @@ impl WallClock for SystemClock {
 
 /// The monotonic clock of the current runtime. The runtime's timers use the same clock, so a deadline and its timer
 /// never disagree.
-#[must_use]
 pub fn monotonic() -> Instant {
     tokio::time::Instant::now().into_std()
 }
@@ -49,14 +48,12 @@ pub struct BootInstant {
 
 impl BootInstant {
     /// The current moment.
-    #[must_use]
     pub fn now() -> Self {
         let slept = slept();
         Self { at: monotonic(), slept }
     }
 
     /// The time since this moment.
-    #[must_use]
     pub fn age(self) -> Duration {
         self.age_after(slept())
     }

@@ -169,7 +169,6 @@ thread_local! {
 impl Mutant {
     /// Whether this process has the bug.
     #[cfg(not(feature = "testing"))]
-    #[must_use]
     pub const fn is_on(self) -> bool {
         false
     }
@@ -185,7 +184,6 @@ impl Mutant {
 
     /// Whether this process has the bug, or the test on this thread.
     #[cfg(feature = "testing")]
-    #[must_use]
     pub fn is_on(self) -> bool {
         static CHOSEN: std::sync::OnceLock<Option<Mutant>> = std::sync::OnceLock::new();
         let chosen = CHOSEN.get_or_init(|| quorate_core::mutant::chosen().map(Self::from_name));

@@ -70,7 +70,6 @@ impl RequestAttributes {
     };
 
     /// The log index that the call took effect at, or else the one that it was answered from.
-    #[must_use]
     pub fn index(&self) -> Option<u64> {
         self.effect.or(self.read_at)
     }
@@ -98,7 +97,6 @@ pub fn begin_record(policy: &Arc<AuditPolicy>) {
 }
 
 /// What may be recorded about the call; `None` if it is not recorded.
-#[must_use]
 pub fn recording_policy() -> Option<Arc<AuditPolicy>> {
     noted(|notes| notes.recording.clone()).flatten()
 }
@@ -143,7 +141,6 @@ pub fn note_unsampled(what: RequestSummary) {
 }
 
 /// Takes the notes to record about the call. The request and the answer are moved out, not copied.
-#[must_use]
 pub fn to_record() -> RequestAttributes {
     let taken = NOTES.try_with(|notes| {
         let mut notes = notes.borrow_mut();

@@ -76,7 +76,6 @@ pub struct ContinuousBackup {
 
 impl ContinuousBackup {
     /// Those of `table`, at the time `now`.
-    #[must_use]
     pub fn all(table: BackupTable, fulls: &BTreeMap<String, FullBackup>, now: TimestampMs) -> Vec<Self> {
         let each = table.into_iter().map(|(place, record)| {
             // Index 0 is the report that nothing can be restored any more.

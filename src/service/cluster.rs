@@ -180,7 +180,6 @@ pub struct ClusterStatus {
 
 impl ClusterStatus {
     /// The status of a node in no cluster, with its `work`, and a program that supports levels up to `highest_level`.
-    #[must_use]
     pub fn waiting(work: Work, highest_level: FeatureLevel) -> Self {
         Self {
             state: NodeState::Waiting,

@@ -60,7 +60,6 @@ pub struct Services {
 
 impl Services {
     /// The use cases of a node that is not a member yet.
-    #[must_use]
     pub fn new(limits: ServiceLimits) -> Self {
         Self::with_backend(Backend::new(limits))
     }
@@ -98,21 +97,18 @@ impl Services {
     }
 
     /// Sets how many stored rows apply reads at most for one filter, as if each took long.
-    #[must_use]
     pub fn with_near_rows(mut self, near_rows: usize) -> Self {
         self.tuples.near_rows = near_rows;
         self
     }
 
     /// Sets the limits of OpenFGA's protocol.
-    #[must_use]
     pub fn with_openfga_limits(mut self, limits: OpenfgaSection) -> Self {
         self.openfga.limits = limits;
         self
     }
 
     /// The use cases of another store in the same process, on the same threads.
-    #[must_use]
     pub fn beside(&self) -> Self {
         let mut other = Self::with_backend(Backend::with_pool(self.backend.limits, self.backend.pool.clone()));
         other.playground = self.playground.beside(&other.backend);
@@ -136,19 +132,16 @@ impl Services {
     }
 
     /// Whether the node is ready for requests, now and from now on.
-    #[must_use]
     pub fn readiness(&self) -> watch::Receiver<bool> {
         self.ready.subscribe()
     }
 
     /// The admission control, which can refuse requests for evaluations before they are read.
-    #[must_use]
     pub fn admission_control(&self) -> AdmissionControl {
         self.backend.pool.admission_control()
     }
 
     /// Time limit of a request if the client sets none.
-    #[must_use]
     pub fn request_timeout(&self) -> Duration {
         self.backend.limits.request_timeout
     }

@@ -23,7 +23,6 @@ pub struct LogPosition {
 
 impl LogPosition {
     /// Whether no log can hold both entries: terms never fall along a log.
-    #[must_use]
     pub fn excludes(self, other: Self) -> bool {
         (other.index <= self.index && other.term > self.term) || (other.index >= self.index && other.term < self.term)
     }
@@ -60,7 +59,6 @@ pub enum Payload {
 
 impl Entry {
     /// Its command, if it has one.
-    #[must_use]
     pub fn command(&self) -> Option<&Command> {
         if let Payload::Command(command) = &self.payload { Some(command) } else { None }
     }

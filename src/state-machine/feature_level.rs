@@ -95,13 +95,11 @@ impl FeatureLevel {
     pub const NEWEST: Self = Self(13);
 
     /// The level with this number.
-    #[must_use]
     pub fn new(number: u32) -> Self {
         Self(number)
     }
 
     /// Its number.
-    #[must_use]
     pub fn number(self) -> u32 {
         self.0
     }
@@ -130,14 +128,12 @@ impl SupportedLevels {
 
     /// The levels of this program. Builds with debug assertions lower the highest one to `QUORATE_MAX_FEATURE_LEVEL`,
     /// so that a test can run a cluster of mixed versions with one program; release builds ignore the variable.
-    #[must_use]
     pub fn supported_here() -> Self {
         let highest = if cfg!(debug_assertions) { max_of_test() } else { None };
         Self { highest: highest.unwrap_or(Self::OURS.highest), ..Self::OURS }
     }
 
     /// Whether a program that supports these can be a member at `level`.
-    #[must_use]
     pub fn include(self, level: FeatureLevel) -> bool {
         (self.lowest..=self.highest).contains(&level)
     }

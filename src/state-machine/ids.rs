@@ -16,7 +16,6 @@ impl NodeId {
     pub const FIRST: Self = Self(1);
 
     /// The id that is assigned after this one.
-    #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }

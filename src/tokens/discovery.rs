@@ -51,7 +51,6 @@ impl IssuerAddress {
     }
 
     /// Sets the proxy for addresses with TLS.
-    #[must_use]
     pub fn with_proxy(self, proxy: Option<Proxy>) -> Self {
         Self { proxy, ..self }
     }

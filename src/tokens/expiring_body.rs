@@ -37,7 +37,6 @@ pub struct ExpiringBody<T = ()> {
 
 impl ExpiringBody {
     /// The body of a request, which fails at `end_s`, in seconds since 1970.
-    #[must_use]
     pub fn request(body: Body, end_s: u64) -> Self {
         Self { is_answer: false, ..Self::answer(body, end_s, ()) }
     }
@@ -45,7 +44,6 @@ impl ExpiringBody {
 
 impl<T> ExpiringBody<T> {
     /// The body of an answer, which ends with UNAUTHENTICATED at `end_s`, and keeps `held` for as long as it lives.
-    #[must_use]
     pub fn answer(body: Body, end_s: u64, held: T) -> Self {
         let end = UNIX_EPOCH + Duration::from_secs(end_s.min(u32::MAX.into()));
         Self {
@@ -61,7 +59,6 @@ impl<T> ExpiringBody<T> {
     }
 
     /// The same body, which also ends once `is_admitted` says no. That is asked before each message.
-    #[must_use]
     pub fn while_admitted(self, is_admitted: AdmissionCheck) -> Self {
         Self { is_admitted: Some(is_admitted), ..self }
     }

@@ -72,7 +72,6 @@ impl Eq for IssuerKeys {}
 
 impl IssuerKeys {
     /// The keys at `address`, none of which is known yet.
-    #[must_use]
     pub fn new(address: IssuerAddress) -> Arc<Self> {
         let fetched = ArcSwapOption::empty();
         let is_fetching = watch::Sender::new(false);
@@ -99,14 +98,12 @@ impl IssuerKeys {
     }
 
     /// The keys that count at this time. The pointer stays the same for as long as the keys do.
-    #[must_use]
     pub fn current(&self, now_s: u64) -> Option<Arc<Keys>> {
         let fetched = self.fetched.load();
         fetched.as_ref().filter(|it| now_s < it.at_s + MAX_KEY_AGE_S).map(|fetched| Arc::clone(&fetched.keys))
     }
 
     /// When the issuer last answered, in seconds since 1970.
-    #[must_use]
     pub fn fetched_at_s(&self) -> Option<u64> {
         self.fetched.load().as_ref().map(|fetched| fetched.at_s)
     }

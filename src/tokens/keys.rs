@@ -67,7 +67,6 @@ impl Keys {
     }
 
     /// The public parts of all keys, whatever their order: other bytes mean other keys.
-    #[must_use]
     pub fn material(&self) -> Vec<u8> {
         let bytes = |key: &Key| match &key.material {
             Material::Rsa { n, e } => [n.as_slice(), e.as_slice()].concat(),

@@ -28,7 +28,6 @@ pub use verify::{ALGORITHMS, TokenFault, UnverifiedToken, claims, find_claim, ve
 const LOG_TARGET: &str = "quorate_gate::jwt::issuer_keys";
 
 /// The time in seconds since 1970.
-#[must_use]
 pub fn now_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }

@@ -43,14 +43,12 @@ impl Default for JwtSettings {
 
 impl JwtSettings {
     /// The values of `typ` that tokens for access have.
-    #[must_use]
     pub fn usual_types() -> Vec<String> {
         ["jwt", "at+jwt"].map(str::to_owned).to_vec()
     }
 }
 
 /// `typ` without the beginning that it may lack, in lower case (RFC 7515, section 4.1.9).
-#[must_use]
 pub fn token_type(text: &str) -> String {
     let text = text.to_ascii_lowercase();
     text.strip_prefix("application/").map_or_else(|| text.clone(), str::to_owned)

@@ -74,7 +74,6 @@ pub struct UnverifiedToken {
 
 impl UnverifiedToken {
     /// Reads a token; `None` if the text is none.
-    #[must_use]
     pub fn read(token: &str) -> Option<Self> {
         let (signed, _) = token.rsplit_once('.').filter(|_| token.len() <= MAX_TOKEN_BYTES)?;
         let (header, payload) = signed.split_once('.')?;
@@ -139,7 +138,6 @@ pub fn claims(
 }
 
 /// A claim by its name, or else by its path in nested objects, as in `realm_access.roles`. Names in a path may have dots.
-#[must_use]
 pub fn find_claim<'c>(claims: &'c Map<String, Value>, name: &str) -> Option<&'c Value> {
     let within = |at: usize| find_claim(claims.get(&name[..at])?.as_object()?, &name[at + 1..]);
     claims.get(name).or_else(|| name.match_indices('.').map(|(at, _)| at).find_map(within))

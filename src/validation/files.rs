@@ -45,7 +45,6 @@ impl From<io::Error> for TextFileError {
 
 impl TextFileError {
     /// Adds what to do instead, if the file is too long.
-    #[must_use]
     pub fn advise_if_too_long(self, advice: &str) -> Self {
         match self {
             Self::TooLong(_) => Self::Other(format!("{self}; {advice}")),
@@ -107,7 +106,6 @@ pub struct SentFiles(pub Vec<(String, String)>);
 
 impl SentFiles {
     /// The name and the text of the file that `path` means.
-    #[must_use]
     pub fn find(&self, path: &Path) -> Option<&(String, String)> {
         let named = |wanted: &Path| self.0.iter().find(|(name, _)| path_of(Path::new(""), name) == wanted);
         named(path).or_else(|| named(Path::new(path.file_name()?)))

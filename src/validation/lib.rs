@@ -78,7 +78,6 @@ pub struct Questions {
 
 impl Questions {
     /// The length of the texts.
-    #[must_use]
     pub fn bytes(&self) -> usize {
         self.check.iter().chain(&self.compare_with).map(String::len).sum()
     }
@@ -117,13 +116,11 @@ impl From<ValidationProblem> for Report {
 }
 
 /// Validates `text`, the content of the file at `path`.
-#[must_use]
 pub fn validate(environment: &Environment<'_>, path: &Path, text: &str) -> Report {
     validate_and_answer(environment, path, text, &Questions::default())
 }
 
 /// The same, with the answers to `questions`.
-#[must_use]
 pub fn validate_and_answer(environment: &Environment<'_>, path: &Path, text: &str, questions: &Questions) -> Report {
     let mut report = Report::default();
     let Evaluated { loaded, claims, tuples, counts } =

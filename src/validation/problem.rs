@@ -64,7 +64,6 @@ impl ValidationProblem {
     }
 
     /// Sets the file of the problem.
-    #[must_use]
     pub fn with_file(self, file: PathBuf) -> Self {
         Self { file: Some(file), ..self }
     }
@@ -74,7 +73,6 @@ impl ValidationProblem {
     }
 
     /// The lines that show its evidence, to be indented below it.
-    #[must_use]
     pub fn evidence_lines(&self) -> Vec<String> {
         let Some(Evidence { check: _, relationships, is_incomplete, test }) = self.evidence.as_deref() else {
             return Vec::new();
@@ -87,19 +85,16 @@ impl ValidationProblem {
     }
 
     /// Sets the file of the problem, unless it has one.
-    #[must_use]
     pub(crate) fn in_file(self, path: &Path) -> Self {
         if self.file.is_none() { self.with_file(path.to_owned()) } else { self }
     }
 
     /// The line and the message, for a context in which the file is known.
-    #[must_use]
     pub fn in_words(&self) -> String {
         self.line.map(|line| format!("line {line}: ")).unwrap_or_default() + &self.message
     }
 
     /// The problem as JSON; `path` is the validated file.
-    #[must_use]
     pub fn json(&self, path: &Path) -> Value {
         let path = self.file.as_deref().unwrap_or(path);
         let mut object = json!({ "file": path.display().to_string(), "line": self.line, "message": self.message });
@@ -112,7 +107,6 @@ impl ValidationProblem {
     }
 
     /// Formats the problem as compilers do: file, line, message. Always on one line, whatever the file contains.
-    #[must_use]
     pub fn at(&self, path: &Path) -> String {
         let message: String = self.message.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
         let file = self.file.as_deref().unwrap_or(path);
@@ -125,7 +119,6 @@ impl ValidationProblem {
 }
 
 /// The warning about a relationship that is written although it has expired at `now`, and about `more` like it.
-#[must_use]
 pub fn expired_already(tuple: &Tuple, now: TimestampMs, more: usize) -> Option<String> {
     let TimestampMs(millis) = tuple.qualifiers.expires_at.filter(|_| tuple.qualifiers.expired(now))?;
     let time = jiff::Timestamp::from_millisecond(i64::try_from(millis).ok()?).ok()?;

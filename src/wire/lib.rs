@@ -2,7 +2,7 @@
 //! ones use it, such as the front ends in `api`, the network of `raft` and the command line. No use case takes or
 //! returns a type of this module.
 
-#![allow(missing_docs, unreachable_pub, clippy::all)] // Generated; the documentation is the comments of `proto/`.
+#![allow(unreachable_pub, clippy::all)] // Generated; the documentation is the comments of `proto/`.
 
 mod codec;
 

@@ -166,7 +166,6 @@ fn chain_of(operation: &Operation) -> Option<u64> {
 impl Thresholds {
     /// Whether a run that goes on has too few operations, faults, or entries that its watchers got: `watched`. Packets,
     /// expirations and rows follow the clock, and are known only at the end.
-    #[must_use]
     pub fn needs_overtime(&self, so_far: &Record, watched: u64) -> bool {
         let known = Self { removals: 0, of_source: 0, late_packets: 0, ..self.clone() };
         let mut counts = counts(so_far);
@@ -175,7 +174,6 @@ impl Thresholds {
     }
 
     /// The same, without what only faults bring.
-    #[must_use]
     pub fn without_faults(&self) -> Self {
         Self {
             by_kind: BTreeMap::new(),

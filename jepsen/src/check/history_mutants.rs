@@ -167,7 +167,6 @@ pub enum HistoryMutant {
 }
 
 /// All lies that are possible in this record.
-#[must_use]
 pub fn mutants_of(record: &Record) -> Vec<HistoryMutant> {
     let mut mutants = Vec::new();
     let bounds = Bounds::of(record);
@@ -379,14 +378,12 @@ fn attempts<'a>(record: &'a Record, operation: &Operation) -> Vec<&'a Operation>
 
 impl HistoryMutant {
     /// Its kind, in a word.
-    #[must_use]
     pub fn kind(&self) -> String {
         let text = format!("{self:?}");
         text.split(' ').next().unwrap_or_default().to_owned()
     }
 
     /// The record with this lie.
-    #[must_use]
     pub fn tell(&self, record: &Record) -> Record {
         let mut record = record.clone();
         match *self {

@@ -168,7 +168,6 @@ impl Record {
     }
 
     /// Moves the answers of edges, and all of the other store, into their own fields. `log` is the other store's log.
-    #[must_use]
     pub fn divided(mut self, log: Vec<LogEntry>) -> Self {
         let nodes = self.settings.voters + self.settings.learners;
         self.edges = self.operations.extract_if(.., |operation| operation.node > nodes).collect();
@@ -195,7 +194,6 @@ impl Record {
     }
 
     /// The file to which a run writes its events as they happen.
-    #[must_use]
     pub fn history_in(folder: &Path) -> PathBuf {
         folder.join(HISTORY)
     }

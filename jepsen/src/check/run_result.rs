@@ -26,7 +26,6 @@ pub enum Validity {
 
 impl Validity {
     /// The exit code that says so.
-    #[must_use]
     pub fn exit_code(self) -> u8 {
         match self {
             Self::Valid => 0,
@@ -51,7 +50,6 @@ pub struct RunResult {
 
 impl RunResult {
     /// The verdict on one property.
-    #[must_use]
     pub fn of(&self, property: Property) -> Option<&Verdict> {
         self.verdicts.iter().find(|verdict| verdict.property == property)
     }
@@ -78,7 +76,6 @@ fn of_store(record: &Record) -> Vec<Verdict> {
 }
 
 /// Checks a run.
-#[must_use]
 pub fn verify(record: &Record) -> RunResult {
     let mut found = of_store(record);
     if let Some(elsewhere) = &record.elsewhere {

@@ -107,7 +107,6 @@ impl Property {
     ];
 
     /// Its name in reports.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::RealTime => "real-time",
@@ -144,7 +143,6 @@ impl Property {
     }
 
     /// Whether it is checked by the indexes that the cluster names.
-    #[must_use]
     pub fn trusts_indexes(self) -> bool {
         match self {
             Self::Registers
@@ -183,7 +181,6 @@ impl Property {
     }
 
     /// Whether it cannot be checked without the whole log.
-    #[must_use]
     pub fn needs_log(self) -> bool {
         matches!(
             self,
@@ -199,7 +196,6 @@ impl Property {
     }
 
     /// Its statement, in a line.
-    #[must_use]
     pub fn statement(self) -> &'static str {
         match self {
             Self::RealTime => "a fully consistent read is not older than anything that was answered before it began",
@@ -305,7 +301,6 @@ impl Verdict {
     }
 
     /// Greatest likely frequency of violations (95 % confidence). `None` after a violation, or without opportunities.
-    #[must_use]
     pub fn upper_bound(&self) -> Option<f64> {
         // The rule of three.
         (self.violations == 0 && self.opportunities > 0).then(|| (3.0 / self.opportunities as f64).min(1.0))

@@ -33,7 +33,6 @@ const FAKETIME: [&str; 6] = [
 
 impl Capabilities {
     /// What this machine allows.
-    #[must_use]
     pub fn find() -> Self {
         let namespaces = namespaces();
         let queues = namespaces.clone().and_then(|()| queues());
@@ -46,7 +45,6 @@ impl Capabilities {
     }
 
     /// The faults that are not tested here, in words for a report.
-    #[must_use]
     pub fn not_tested(&self) -> Vec<String> {
         let mut words = Vec::new();
         if let Err(why) = &self.namespaces {
@@ -64,7 +62,6 @@ impl Capabilities {
     }
 
     /// A machine where every fault is possible.
-    #[must_use]
     pub fn firm() -> Self {
         Self { namespaces: Ok(()), queues: Ok(()), clocks: Ok(PathBuf::new()), tracing: Ok(()) }
     }

@@ -66,7 +66,6 @@ fn is_alive(id: u32) -> bool {
 }
 
 /// Removes what ended runs left behind. Returns what was removed.
-#[must_use]
 pub fn sweep() -> Vec<String> {
     let mut removed = Vec::new();
     let is_left = |name: &str, prefix: &str| owner(name, prefix).is_some_and(|id| !is_alive(id));

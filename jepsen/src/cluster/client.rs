@@ -113,19 +113,16 @@ impl Client {
     }
 
     /// The same client, with a long deadline.
-    #[must_use]
     pub fn patient(self) -> Self {
         Self { deadline: LONG_DEADLINE, ..self }
     }
 
     /// The same client, whose writes wait until every edge decides by them.
-    #[must_use]
     pub fn enforcing(self) -> Self {
         Self { deadline: ENFORCING_DEADLINE, awaits: true, ..self }
     }
 
     /// The same client, which waits so long before the second page of a listing.
-    #[must_use]
     pub fn pausing(self, page_pause: Duration) -> Self {
         Self { page_pause, ..self }
     }
@@ -360,7 +357,6 @@ fn reason_of(status: &Status) -> Option<String> {
 }
 
 /// An error in the terms of a history: the node's reason, or else the status code.
-#[must_use]
 pub fn failure_of(status: &Status) -> Failure {
     let reason = reason_of(status).unwrap_or_else(|| format!("{:?}", status.code()));
     Failure { reason, message: status.message().chars().take(200).collect() }

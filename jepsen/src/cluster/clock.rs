@@ -35,14 +35,12 @@ impl Clock {
     }
 
     /// How much the node has logged so far, in bytes.
-    #[must_use]
     pub fn logged(&self) -> u64 {
         fs::metadata(&self.log).map_or(0, |log| log.len())
     }
 
     /// By how many seconds the node's clock is ahead of this program's, by the times in what it just logged after byte
     /// `from`.
-    #[must_use]
     pub fn ahead(&self, from: u64) -> Option<f64> {
         let mut log = fs::File::open(&self.log).ok()?;
         log.seek(SeekFrom::Start(from)).ok()?;

@@ -61,7 +61,6 @@ pub(super) fn exists(program: &str) -> bool {
 }
 
 /// What a program of the system prints, without the end of the line; "unknown" if it fails.
-#[must_use]
 pub fn system(line: &str) -> String {
     run(line).map_or("unknown".to_owned(), |text| text.trim().to_owned())
 }

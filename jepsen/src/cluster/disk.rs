@@ -34,7 +34,6 @@ impl Disk {
     }
 
     /// The mount point.
-    #[must_use]
     pub(super) fn path(&self) -> &Path {
         &self.mount
     }

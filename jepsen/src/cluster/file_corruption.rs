@@ -131,7 +131,6 @@ impl Corruption {
     }
 
     /// Describes the damage, with the file's path relative to `data`.
-    #[must_use]
     pub fn describe(&self, data: &Path) -> String {
         let file = self.path.strip_prefix(data).unwrap_or(&self.path).display();
         match &self.harm {

@@ -235,32 +235,27 @@ impl Cluster {
     }
 
     /// The lock of faults that change the members. It is taken before that of any process.
-    #[must_use]
     pub fn membership_lock(&self) -> &Mutex<()> {
         &self.membership_lock
     }
 
     /// The lock of faults that set the clocks of nodes, with the nodes whose clocks have drifted last. It is taken before that of
     /// any process.
-    #[must_use]
     pub fn clock_lock(&self) -> &Mutex<Vec<usize>> {
         &self.clock_lock
     }
 
     /// How many nodes there are.
-    #[must_use]
     pub fn size(&self) -> usize {
         self.size
     }
 
     /// The numbers of the edges.
-    #[must_use]
     pub fn edges(&self) -> Range<usize> {
         self.size + 1..self.size + 1 + self.edges
     }
 
     /// The numbers of the connectors.
-    #[must_use]
     pub fn connectors(&self) -> Range<usize> {
         self.edges().end..self.edges().end + self.connectors
     }
@@ -271,55 +266,46 @@ impl Cluster {
     }
 
     /// How many nodes vote. The others are learners, and have higher numbers.
-    #[must_use]
     pub fn voters(&self) -> usize {
         self.voters
     }
 
     /// Whether some nodes run an earlier program.
-    #[must_use]
     pub fn is_mixed(&self) -> bool {
         self.plan.earlier.is_some()
     }
 
     /// The cluster's lineage.
-    #[must_use]
     pub fn lineage(&self) -> u64 {
         self.lineage
     }
 
     /// The version that the binary reports.
-    #[must_use]
     pub fn version(&self) -> &str {
         &self.version
     }
 
     /// Its own network, if it has one.
-    #[must_use]
     pub fn network(&self) -> Option<&Network> {
         self.network.as_ref()
     }
 
     /// A node (counted from 1), an edge or a connector. Whoever injects a fault holds the lock until the fault is over.
-    #[must_use]
     pub fn node(&self, number: usize) -> &Mutex<Node> {
         &self.processes[number - 1]
     }
 
     /// The wall clock of the same process, if it can be set.
-    #[must_use]
     pub fn clock(&self, number: usize) -> Option<&Clock> {
         self.clocks[number - 1].as_ref()
     }
 
     /// A new client of one node, counted from 1, or of an edge.
-    #[must_use]
     pub fn client(&self, number: usize) -> Client {
         Client::new(&self.addresses[number - 1], self.lineage).across(self.farthest)
     }
 
     /// The same, for this store.
-    #[must_use]
     pub fn client_in(&self, store: Store, number: usize) -> Client {
         match store {
             Store::Default => self.client(number),
@@ -343,7 +329,6 @@ impl Cluster {
     }
 
     /// The regions of the plan that have local reads.
-    #[must_use]
     pub fn local_read_regions(&self) -> &[usize] {
         &self.plan.regions.local_reads
     }

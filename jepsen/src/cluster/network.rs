@@ -76,19 +76,16 @@ impl Network {
     }
 
     /// Counts of the packets between regions so far.
-    #[must_use]
     pub fn between_regions(&self) -> PacketCounts {
         self.far.as_ref().map(|queues| queues.so_far()).unwrap_or_default()
     }
 
     /// The address of a node.
-    #[must_use]
     pub fn address(&self, node: usize) -> String {
         format!("{}.{node}", self.names.subnet())
     }
 
     /// The namespace of a node.
-    #[must_use]
     pub fn namespace(&self, node: usize) -> String {
         self.names.namespace(node)
     }

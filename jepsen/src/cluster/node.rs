@@ -135,7 +135,6 @@ impl Node {
     }
 
     /// Its process id, its resident memory in KiB, and how many files it has open. `None` when it does not run.
-    #[must_use]
     pub fn footprint(&self) -> Option<(u32, u64, u64)> {
         let process = self.process.as_ref()?.id();
         resource_usage::of(process).map(|(resident_kib, files)| (process, resident_kib, files))
@@ -163,7 +162,6 @@ impl Node {
     }
 
     /// Whether [`Node::retire`] was called.
-    #[must_use]
     pub fn is_retired(&self) -> bool {
         self.retired
     }
@@ -195,31 +193,26 @@ impl Node {
     }
 
     /// Its disk, if it has one of its own.
-    #[must_use]
     pub fn disk(&self) -> Option<&Disk> {
         self.disk.as_ref()
     }
 
     /// The folder of its data.
-    #[must_use]
     pub fn data(&self) -> &Path {
         &self.data
     }
 
     /// The length of its log, in bytes.
-    #[must_use]
     pub fn log_length(&self) -> u64 {
         fs::metadata(self.logs.join("log")).map_or(0, |log| log.len())
     }
 
     /// Its log, from this byte on.
-    #[must_use]
     pub fn log_after(&self, from: u64) -> String {
         String::from_utf8_lossy(&self.bytes_after(from)).into_owned()
     }
 
     /// The whole lines of its log from this byte on, and the position after them.
-    #[must_use]
     pub fn lines_after(&self, from: u64) -> (String, u64) {
         let bytes = self.bytes_after(from);
         let whole = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
@@ -238,7 +231,6 @@ impl Node {
     }
 
     /// The last lines of its log.
-    #[must_use]
     pub fn last_words(&self) -> String {
         let log = fs::read_to_string(self.logs.join("log")).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();

@@ -122,7 +122,6 @@ impl Delay {
     }
 
     /// The counts since it began.
-    #[must_use]
     pub fn so_far(&self) -> PacketCounts {
         let now = self.queues.so_far();
         PacketCounts {

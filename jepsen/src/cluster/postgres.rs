@@ -56,7 +56,6 @@ impl Postgres {
     }
 
     /// Its address.
-    #[must_use]
     pub fn url(&self) -> String {
         format!("postgresql://postgres@/postgres?host={}", self.folder.display())
     }

@@ -25,19 +25,16 @@ pub(super) struct Link {
 
 impl Regions {
     /// Whether any nodes are far apart.
-    #[must_use]
     pub fn are_apart(&self) -> bool {
         self.at_ms.len() > 1
     }
 
     /// The region of a node, both counted from 1; nodes are assigned in turn. `None` without regions.
-    #[must_use]
     pub fn of(&self, node: usize) -> Option<usize> {
         self.are_apart().then(|| (node - 1) % self.at_ms.len() + 1)
     }
 
     /// The longest travel time between two nodes.
-    #[must_use]
     pub fn farthest(&self) -> Duration {
         let least = self.at_ms.iter().min();
         let most = self.at_ms.iter().max();

@@ -30,7 +30,6 @@ impl SlowDisk {
     }
 
     /// How many flushes were delayed so far.
-    #[must_use]
     pub fn delayed(&self) -> usize {
         std::fs::read_to_string(&self.trace).unwrap_or_default().matches("DELAYED").count()
     }

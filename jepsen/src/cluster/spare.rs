@@ -21,7 +21,6 @@ pub struct Spare {
 
 impl Spare {
     /// A client of it, for the cluster of this lineage.
-    #[must_use]
     pub fn client(&self, lineage: u64) -> Client {
         Client::new(&self.address, lineage)
     }

@@ -2,7 +2,7 @@
 //!
 //! The modules are nested like the packages, because generated code names other packages that way.
 
-#![allow(missing_docs, clippy::all)] // Generated; the documentation is the comments of `proto/`.
+#![allow(clippy::all)] // Generated; the documentation is the comments of `proto/`.
 
 /// The API that SpiceDB defines.
 pub(super) mod authzed {

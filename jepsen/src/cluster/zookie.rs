@@ -22,7 +22,6 @@ pub struct Zookie {
 
 impl Zookie {
     /// The token.
-    #[must_use]
     pub fn encode(self) -> String {
         let mut bytes = vec![if self.store == 0 { 1_u8 } else { 2 }];
         bytes.extend(self.lineage.to_be_bytes());
@@ -37,7 +36,6 @@ impl Zookie {
     }
 
     /// Reads a token; `None` if it is invalid or not in its one spelling.
-    #[must_use]
     pub fn decode(token: &str) -> Option<Self> {
         let bytes = URL_SAFE_NO_PAD.decode(token).ok().filter(|bytes| bytes.len() >= BYTES)?;
         let number =

@@ -107,13 +107,11 @@ pub enum Answer {
 
 impl Answer {
     /// The answer to a write, a schema or floors that took effect now.
-    #[must_use]
     pub fn written(index: u64) -> Self {
         Self::Written { index, replayed: false, enforced: None }
     }
 
     /// The index that it names.
-    #[must_use]
     pub fn index(&self) -> Option<u64> {
         match self {
             Self::Written { index, .. }
@@ -125,7 +123,6 @@ impl Answer {
     }
 
     /// Its metadata; `None` if it does not answer a read.
-    #[must_use]
     pub fn beside(&self) -> Option<&ReadMetadata> {
         match self {
             Self::Written { .. } | Self::Version { .. } => None,
@@ -137,7 +134,6 @@ impl Answer {
     }
 
     /// The index that the node had applied when the request arrived.
-    #[must_use]
     pub fn applied(&self) -> Option<u64> {
         self.beside().and_then(|beside| beside.applied)
     }
@@ -174,7 +170,6 @@ impl Failure {
     pub const NONSENSE: &'static str = "nonsense";
 
     /// Whether it depends on the versions of a schema. It does not say in which state.
-    #[must_use]
     pub fn is_of_versions(&self) -> bool {
         [Self::UNKNOWN_VERSION, Self::WRONG_STATE].contains(&self.reason.as_str())
     }

@@ -35,7 +35,6 @@ pub enum Mode {
 
 impl Mode {
     /// Its name in reports.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Full => "full",

@@ -6,7 +6,6 @@ use std::fmt::Write as _;
 use serde_json::Value;
 
 /// `value` as EDN in one line.
-#[must_use]
 pub fn to_edn(value: &Value) -> String {
     let mut out = String::new();
     write(value, false, &mut out);

@@ -149,7 +149,6 @@ impl FaultKind {
     ];
 
     /// Its name in reports.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill",
@@ -200,7 +199,6 @@ impl FaultKind {
     }
 
     /// How many edges it needs.
-    #[must_use]
     pub fn min_edges(self) -> usize {
         let hits_one = matches!(
             self,
@@ -210,38 +208,32 @@ impl FaultKind {
     }
 
     /// Whether it is a procedure of several steps, which takes ten seconds or more.
-    #[must_use]
     pub fn is_long(self) -> bool {
         self.needs_present_nodes()
             || matches!(self, Self::EdgeCopy | Self::HistoryEnd | Self::SlowDisk | Self::Replace | Self::Backup)
     }
 
     /// Whether a quick run has it.
-    #[must_use]
     pub fn is_quick(self) -> bool {
         !self.is_long() && !matches!(self, Self::Deaf | Self::RelayMove)
     }
 
     /// Whether earlier programs do not withstand it.
-    #[must_use]
     pub fn needs_present_nodes(self) -> bool {
         matches!(self, Self::ClockJump | Self::Damage | Self::NodeCopy | Self::OldImage)
     }
 
     /// Whether only a run with local reads can have it.
-    #[must_use]
     pub fn needs_local_reads(self) -> bool {
         matches!(self, Self::HolderCut | Self::HolderPause | Self::LocalReads)
     }
 
     /// Whether it hits a connector.
-    #[must_use]
     pub fn is_of_connectors(self) -> bool {
         matches!(self, Self::ConnectorPause | Self::ConnectorKill | Self::ConnectorCut)
     }
 
     /// Whether it is a fault of the network that keeps some nodes from hearing others.
-    #[must_use]
     pub fn is_partition(self) -> bool {
         matches!(
             self,
@@ -259,7 +251,6 @@ impl FaultKind {
     }
 
     /// Whether it separates the nodes that it hits from a majority, in both directions.
-    #[must_use]
     pub fn makes_minority(self) -> bool {
         matches!(self, Self::LeaderAlone | Self::Split | Self::Flapping)
     }
@@ -296,19 +287,16 @@ impl FaultRecord {
     pub const BACKUP: &'static str = "backup";
 
     /// What had to hold during the fault.
-    #[must_use]
     pub fn expectations(&self) -> Vec<Expectation> {
         self.detail.get(Self::EXPECTATIONS).and_then(|field| Vec::deserialize(field).ok()).unwrap_or_default()
     }
 
     /// The backup that was made during the fault, if one reported success.
-    #[must_use]
     pub fn backup(&self) -> Option<RestoredBackup> {
         RestoredBackup::deserialize(self.detail.get(Self::BACKUP)?).ok()
     }
 
     /// The greatest offset of a clock, if it was reported.
-    #[must_use]
     pub fn off_by_ms(&self) -> Option<i64> {
         self.detail.get(Self::OFF_BY_MS)?.as_i64()
     }

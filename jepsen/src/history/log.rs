@@ -29,19 +29,16 @@ const OF_SOURCE: &str = "source ";
 
 impl LogEntry {
     /// The name of a change that rows of this source made.
-    #[must_use]
     pub fn name_of_source(source: &str) -> String {
         format!("{OF_SOURCE}{source}")
     }
 
     /// Whether rows of a source made it, without a request to the cluster.
-    #[must_use]
     pub fn is_of_source(&self) -> bool {
         self.op.as_deref().is_some_and(|op| op.starts_with(OF_SOURCE))
     }
 
     /// Whether the cluster removed expired relationships here, which it does without a request.
-    #[must_use]
     pub fn is_removal(&self) -> bool {
         let of_an_end = |update: &Update| matches!(update, Update::Delete(gone) if gone.terms.time.is_some());
         self.op.is_none() && !self.schema && !self.updates.is_empty() && self.updates.iter().all(of_an_end)
@@ -60,7 +57,6 @@ impl SharedEntries {
     }
 
     /// A session whose entries are shared.
-    #[must_use]
     pub fn session(&mut self, mut session: WatchSession) -> WatchSession {
         for entry in &mut session.entries {
             *entry = self.share(LogEntry::clone(entry));
@@ -98,7 +94,6 @@ pub struct WatchSession {
 
 impl WatchSession {
     /// A session without entries.
-    #[must_use]
     pub fn begin(watcher: String, store: Store, after: u64, whole: bool) -> Self {
         Self { watcher, store, after, through: after, resumed: 0, entries: Vec::new(), whole, failures: Vec::new() }
     }

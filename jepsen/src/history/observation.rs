@@ -18,13 +18,11 @@ pub struct Expectation {
 
 impl Expectation {
     /// One that must hold whatever else happens.
-    #[must_use]
     pub fn always(what: &str, held: bool) -> Self {
         Self { what: what.to_owned(), held, only_alone: false }
     }
 
     /// One that must hold if there is no other fault.
-    #[must_use]
     pub fn alone(what: &str, held: bool) -> Self {
         Self { what: what.to_owned(), held, only_alone: true }
     }
@@ -56,7 +54,6 @@ pub struct ListingDigest {
 
 impl ListingDigest {
     /// The digest of these relationships.
-    #[must_use]
     pub fn of(store: Store, kind: &str, relationships: impl IntoIterator<Item = Relationship>) -> Self {
         let mut lines: Vec<String> = relationships.into_iter().map(String::from).collect();
         lines.sort_unstable();

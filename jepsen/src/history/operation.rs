@@ -40,7 +40,6 @@ pub struct Operation {
 
 impl Operation {
     /// The answer, if there was one.
-    #[must_use]
     pub fn answer(&self) -> Option<&Answer> {
         match &self.outcome {
             Outcome::Ok(answer) => Some(answer),
@@ -49,7 +48,6 @@ impl Operation {
     }
 
     /// The index of the answer, if there was one.
-    #[must_use]
     pub fn answered_at(&self) -> Option<u64> {
         self.answer().and_then(Answer::index)
     }

@@ -46,7 +46,6 @@ fn is_odd(part: &str) -> bool {
 
 impl Subject {
     /// A single user.
-    #[must_use]
     pub fn user(id: &str) -> Self {
         Self { kind: "user".to_owned(), id: id.to_owned(), relation: None }
     }
@@ -88,7 +87,6 @@ impl Relationship {
     ///
     /// # Panics
     /// If the text is not well formed.
-    #[must_use]
     pub fn of(text: &str) -> Self {
         text.parse().expect("texts in this program are relationships")
     }

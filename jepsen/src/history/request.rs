@@ -37,7 +37,6 @@ impl Write {
     pub const UNDONE_KIND: &'static str = "record";
 
     /// The name of the undo of a write to this object. An undo has no metadata, so the object identifies it in the log.
-    #[must_use]
     pub fn name_of_undo(id: &str) -> String {
         format!("undo {id}")
     }
@@ -152,13 +151,11 @@ pub enum Request {
 
 impl Request {
     /// Lists the relationships of a type, or of one object of it, in one page.
-    #[must_use]
     pub fn list(mode: Mode, kind: &str, id: Option<&str>) -> Self {
         Self::List { mode, kind: kind.to_owned(), id: id.map(str::to_owned), page: None }
     }
 
     /// Its name in a history.
-    #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
             Self::Write(_) => "write",
@@ -178,25 +175,21 @@ impl Request {
     }
 
     /// The write, if it is one.
-    #[must_use]
     pub fn write(&self) -> Option<&Write> {
         if let Self::Write(write) = self { Some(write) } else { None }
     }
 
     /// The version that it puts into force, if it is a schema.
-    #[must_use]
     pub fn schema_version(&self) -> Option<usize> {
         if let Self::Schema { version, .. } = self { Some(*version) } else { None }
     }
 
     /// The change of versions, if it is one.
-    #[must_use]
     pub fn version_change(&self) -> Option<&VersionChange> {
         if let Self::Version { change, .. } = self { Some(change) } else { None }
     }
 
     /// The version that it names, by the cluster's name for it.
-    #[must_use]
     pub fn named_version(&self) -> Option<&str> {
         match self {
             Self::Version { change, .. } => change.names(),
@@ -215,7 +208,6 @@ impl Request {
     }
 
     /// The promise that it asks for, if it is a read.
-    #[must_use]
     pub fn mode(&self) -> Option<Mode> {
         match self {
             Self::Check { mode, .. }
@@ -234,13 +226,11 @@ impl Request {
     }
 
     /// Whether it is read page by page.
-    #[must_use]
     pub fn is_paged(&self) -> bool {
         matches!(self, Self::List { page: Some(_), .. } | Self::Resources { page: Some(_), .. })
     }
 
     /// The types of the objects that a read is about.
-    #[must_use]
     pub fn kinds(&self) -> Vec<&str> {
         match self {
             Self::Check { questions, .. } | Self::Pinned { questions, .. } => {
@@ -273,7 +263,6 @@ pub enum Store {
 
 impl Store {
     /// The types that are listed to see all of its data. Passes are not among them: no listing has expired relationships.
-    #[must_use]
     pub fn listed_kinds(self) -> &'static [&'static str] {
         match self {
             Self::Default => &[
@@ -285,7 +274,6 @@ impl Store {
     }
 
     /// Whether it is the default store, which a request need not name.
-    #[must_use]
     pub fn is_default(&self) -> bool {
         *self == Self::Default
     }
@@ -339,7 +327,6 @@ pub enum Workload {
 
 impl Workload {
     /// Its name in reports.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Setup => "setup",

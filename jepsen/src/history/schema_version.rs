@@ -54,7 +54,6 @@ pub enum VersionChange {
 
 impl VersionChange {
     /// Its name in a history.
-    #[must_use]
     pub fn label(&self) -> &'static str {
         match self {
             Self::Keep { .. } => "keep-version",
@@ -68,7 +67,6 @@ impl VersionChange {
     }
 
     /// Whether it changes a rollout. The log has these changes, and no others of versions.
-    #[must_use]
     pub fn is_of_rollout(&self) -> bool {
         match self {
             Self::Start { .. } | Self::Step { .. } | Self::Finish | Self::Back => true,
@@ -77,7 +75,6 @@ impl VersionChange {
     }
 
     /// The version that it names.
-    #[must_use]
     pub fn names(&self) -> Option<&str> {
         match self {
             Self::Release { name } | Self::Retire { name } | Self::Start { name, .. } => Some(name),

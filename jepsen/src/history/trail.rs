@@ -64,7 +64,6 @@ pub enum TrailContent {
 pub struct UpdateSum(u32);
 
 /// The first bytes of the hash of a text.
-#[must_use]
 pub fn short_hash(text: &str) -> u32 {
     u32::from_le_bytes(*blake3::hash(text.as_bytes()).as_bytes().first_chunk().expect("a hash has 32 bytes"))
 }
@@ -76,13 +75,11 @@ impl UpdateSum {
     }
 
     /// The sum that a trail must have for an entry of the log.
-    #[must_use]
     pub fn of_entry(entry: &LogEntry) -> Self {
         Self::of_texts(entry.updates.iter().map(text_of))
     }
 
     /// The sum of both.
-    #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self(self.0.wrapping_add(other.0))
     }

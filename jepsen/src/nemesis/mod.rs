@@ -80,7 +80,6 @@ async fn follow<F: Future<Output = FaultRecord>>(
 }
 
 /// Whether a kind of fault has had an effect less often than is needed.
-#[must_use]
 pub fn is_missing(kind: FaultKind, needed: &BTreeMap<FaultKind, u64>, faults: &[FaultRecord]) -> bool {
     let effective = faults.iter().filter(|fault| fault.kind == kind && fault.effective == Some(true));
     needed.get(&kind).is_some_and(|needed| (effective.count() as u64) < *needed)

@@ -170,7 +170,6 @@ fn need(kind: FaultKind) -> Need {
 }
 
 /// Whether this machine allows a fault.
-#[must_use]
 pub fn possible(kind: FaultKind, ground: &Capabilities) -> bool {
     match need(kind) {
         Need::Nothing => true,
@@ -211,7 +210,6 @@ fn spread(round: &[(FaultKind, usize)], seconds: u64) -> u32 {
 }
 
 /// The tracks of a run of this length. Every kind comes as often as a round demands, if there is time for all.
-#[must_use]
 pub fn schedule(seed: u64, seconds: u64, nodes: usize, ground: &Capabilities, wanted: &[FaultKind]) -> Vec<Vec<Step>> {
     let mut random = StdRng::seed_from_u64(seed);
     let tracks = rounds(nodes, ground, wanted).into_iter().map(|round| track(&mut random, seconds, &round));
@@ -221,7 +219,6 @@ pub fn schedule(seed: u64, seconds: u64, nodes: usize, ground: &Capabilities, wa
 /// The least number of effective faults that a run of this length must have had, by kind: for a long run, all of its
 /// schedule; for a short one, what its tracks have time for with any seed. One in ten may have hit a node that was
 /// down, or a cluster without a leader. A long fault needs several steps to work, so half of those may fail.
-#[must_use]
 pub fn least(seconds: u64, nodes: usize, ground: &Capabilities, wanted: &[FaultKind]) -> BTreeMap<FaultKind, u64> {
     let each = |(kind, planned): (FaultKind, u64)| {
         let missed = if kind.is_long() { planned.div_ceil(2) } else { planned / 10 };
@@ -243,7 +240,6 @@ pub fn least(seconds: u64, nodes: usize, ground: &Capabilities, wanted: &[FaultK
 }
 
 /// The least number of effective faults that a run of this length must have had, of all kinds.
-#[must_use]
 pub fn least_faults(seconds: u64, nodes: usize, ground: &Capabilities, wanted: &[FaultKind]) -> u64 {
     let planned = schedule(0, seconds, nodes, ground, wanted).iter().flatten().count() as u64;
     let sure = least(seconds, nodes, ground, wanted).values().sum::<u64>();
@@ -251,7 +247,6 @@ pub fn least_faults(seconds: u64, nodes: usize, ground: &Capabilities, wanted: &
 }
 
 /// The tracks with at least this time between two faults; faults that come sooner are left out.
-#[must_use]
 pub fn spaced(mut tracks: Vec<Vec<Step>>, apart: Duration) -> Vec<Vec<Step>> {
     for track in &mut tracks {
         let mut last: Option<Duration> = None;

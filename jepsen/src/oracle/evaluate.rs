@@ -6,13 +6,11 @@ use super::{Rule, Rules, State};
 use crate::history::{Qualifiers, Relationship, Subject};
 
 /// Whether the answer to `question` is yes.
-#[must_use]
 pub fn is_allowed(state: &State, rules: &Rules, question: &Relationship) -> bool {
     decide(state, rules, question) == Decision::Allowed
 }
 
 /// The answer to `question`.
-#[must_use]
 pub fn decide(state: &State, rules: &Rules, question: &Relationship) -> Decision {
     let Relationship { kind, id, relation, subject, terms } = question;
     if state.is_suspended(subject) {
@@ -110,7 +108,6 @@ pub enum Decision {
 
 impl Decision {
     /// The answer to the opposite question.
-    #[must_use]
     pub fn opposite(self) -> Self {
         match self {
             Self::Denied => Self::Allowed,
@@ -120,7 +117,6 @@ impl Decision {
     }
 
     /// The decision by a relationship with these terms, for a question with the terms `asked`.
-    #[must_use]
     pub fn on(terms: Qualifiers, asked: Qualifiers) -> Self {
         if let (Some(over), Some(now)) = (terms.time, asked.time)
             && now >= over

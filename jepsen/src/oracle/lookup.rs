@@ -6,7 +6,6 @@ use super::{Rules, State, is_allowed};
 use crate::history::{Qualifiers, Relationship, Subject, Tree};
 
 /// Ids of the objects of a type on which a user has a permission.
-#[must_use]
 pub fn resources(state: &State, rules: &Rules, kind: &str, permission: &str, user: &str) -> BTreeSet<String> {
     // Every permission of these rules needs relationships that lead from the object to the user. To ask about all objects
     // would take longer than a long run itself.
@@ -16,7 +15,6 @@ pub fn resources(state: &State, rules: &Rules, kind: &str, permission: &str, use
 }
 
 /// Ids of the users who have a permission on an object.
-#[must_use]
 pub fn users(state: &State, rules: &Rules, kind: &str, id: &str, permission: &str) -> BTreeSet<String> {
     let mut named = BTreeSet::new();
     name_all(state, kind, id, &mut BTreeSet::new(), &mut named);
@@ -46,7 +44,6 @@ fn name_all(state: &State, kind: &str, id: &str, seen: &mut BTreeSet<Subject>, n
 }
 
 /// Ids of the users that a tree results in.
-#[must_use]
 pub fn members(tree: &Tree) -> BTreeSet<String> {
     match tree {
         Tree::Leaf { subjects, .. } => {
@@ -60,7 +57,6 @@ pub fn members(tree: &Tree) -> BTreeSet<String> {
 }
 
 /// The leaves of a tree whose subjects are wrong, in words.
-#[must_use]
 pub fn wrong_leaves(state: &State, tree: &Tree) -> Vec<String> {
     // The suspended are excluded by a leaf that is no relation.
     if let Tree::Exclusion(parts) = tree

@@ -29,13 +29,11 @@ pub struct Rollout {
 
 impl ActiveSchemas {
     /// One version, for everybody.
-    #[must_use]
     pub fn alone(in_force: usize) -> Self {
         Self { in_force, rollout: None }
     }
 
     /// The version that answers a check.
-    #[must_use]
     pub fn of_check(&self, question: &Relationship) -> usize {
         self.chosen(|rollout| match rollout.by {
             RolloutBy::Subject => rollout.has(&question.subject.kind, &question.subject.id),
@@ -45,7 +43,6 @@ impl ActiveSchemas {
 
     /// The version that answers a list, by the object in the request: a user whose objects are wanted, or an object
     /// whose users are.
-    #[must_use]
     pub fn of_list(&self, (kind, id): (&str, &str)) -> usize {
         self.chosen(|rollout| rollout.has(kind, id))
     }
@@ -58,7 +55,6 @@ impl ActiveSchemas {
 impl Rollout {
     /// Whether an object belongs to the share: the first eight bytes of a BLAKE3 hash of the version's name, the type and the
     /// id, each with a zero byte behind it, say in which of 10,000 parts it is.
-    #[must_use]
     pub fn has(&self, kind: &str, id: &str) -> bool {
         self.part(kind, id) < u64::from(self.share)
     }

@@ -58,7 +58,6 @@ pub struct Rules {
 
 impl Rules {
     /// This version of the schema. There are [`VERSIONS`]; higher numbers repeat them.
-    #[must_use]
     pub fn version(version: usize) -> &'static Self {
         static ALL: LazyLock<[Rules; VERSIONS]> = LazyLock::new(|| std::array::from_fn(Rules::make));
         &ALL[version % VERSIONS]
@@ -127,14 +126,12 @@ impl Rules {
     }
 
     /// The rule of a permission; `None` for a relation.
-    #[must_use]
     pub fn rule(&self, kind: &str, name: &str) -> Option<&Rule> {
         let definition = self.definitions.get(kind)?;
         definition.permissions.iter().find(|(permission, _)| *permission == name).map(|(_, rule)| rule)
     }
 
     /// The text for a cluster.
-    #[must_use]
     pub fn text(&self) -> String {
         let mut out = PREAMBLE.to_owned();
         for (name, definition) in &self.definitions {

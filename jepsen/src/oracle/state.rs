@@ -26,7 +26,6 @@ impl State {
     }
 
     /// Whether this relationship exists, with any terms.
-    #[must_use]
     pub fn has(&self, relationship: &Relationship) -> bool {
         self.terms(relationship).is_some()
     }
@@ -43,7 +42,6 @@ impl State {
     }
 
     /// The value of an attribute of an object.
-    #[must_use]
     pub fn value(&self, kind: &str, id: &str, attribute: &str) -> Option<i64> {
         self.subjects(kind, id, attribute).next()?.id.parse().ok()
     }
@@ -59,7 +57,6 @@ impl State {
     }
 
     /// All relationships of a type, or of one object of it.
-    #[must_use]
     pub fn list(&self, kind: &str, id: Option<&str>) -> BTreeSet<Relationship> {
         let first = (kind.to_owned(), id.unwrap_or_default().to_owned(), String::new());
         self.by_relation
@@ -106,19 +103,16 @@ impl State {
     }
 
     /// Whether a subject is denied everything.
-    #[must_use]
     pub fn is_suspended(&self, subject: &Subject) -> bool {
         self.suspended.contains(subject)
     }
 
     /// Whether a write would be accepted on this state.
-    #[must_use]
     pub fn accepts(&self, write: &Write) -> bool {
         write.only_if.iter().all(|relationship| self.has(relationship))
     }
 
     /// The updates that would change something. Deleted relationships have the terms that they had.
-    #[must_use]
     pub fn effect_of(&self, updates: &[Update]) -> Vec<Update> {
         let effect = |update: &Update| match update {
             Update::Touch(relationship) => {

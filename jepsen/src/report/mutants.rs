@@ -88,7 +88,6 @@ impl MutantRow {
     }
 
     /// Whether at least one of its runs caught it that way. A bug that could not be run was not caught.
-    #[must_use]
     pub fn is_in_order(&self) -> bool {
         self.detections().next().is_some()
     }
@@ -113,7 +112,6 @@ impl MutantRow {
 
 impl ControlRow {
     /// Whether nothing was broken, the end is known, and enough was seen.
-    #[must_use]
     pub fn is_in_order(&self) -> bool {
         self.broken.is_empty() && self.incomplete.is_none() && self.too_few.is_empty()
     }
@@ -134,13 +132,11 @@ const CONTROL_HEADS: [&str; 4] = ["without a bug, as for", "seed", "seconds", "o
 
 impl MutantTable {
     /// Whether every bug was caught by a checker that is meant for it, and every run without one passed.
-    #[must_use]
     pub fn is_in_order(&self) -> bool {
         self.mutants.iter().all(MutantRow::is_in_order) && self.controls.iter().all(ControlRow::is_in_order)
     }
 
     /// The table as text.
-    #[must_use]
     pub fn text(&self) -> String {
         let mut out = columns(&MUTANT_HEADS, self.mutants.iter().map(MutantRow::cells));
         out.push('\n');

@@ -93,7 +93,6 @@ pub struct ClientProcess {
 
 impl ClientProcess {
     /// A client with a number of its own.
-    #[must_use]
     pub fn new(stage: &RunContext, workload: Workload, number: u64) -> Self {
         let clients = (1..=stage.cluster.size()).map(|node| stage.cluster.client(node)).collect();
         let random = StdRng::seed_from_u64(stage.seed.wrapping_mul(1_000_003).wrapping_add(number));
@@ -102,28 +101,24 @@ impl ClientProcess {
     }
 
     /// The same client, for this store.
-    #[must_use]
     pub fn in_store(self, store: Store) -> Self {
         let clients = (1..=self.clients.len()).map(|node| self.stage.cluster.client_in(store, node)).collect();
         Self { store, clients, ..self }
     }
 
     /// The same client, with a long deadline.
-    #[must_use]
     pub(super) fn patient(mut self) -> Self {
         self.clients = self.clients.into_iter().map(Client::patient).collect();
         self
     }
 
     /// The same client, whose writes wait until every edge decides by them.
-    #[must_use]
     pub(super) fn enforcing(mut self) -> Self {
         self.clients = self.clients.into_iter().map(Client::enforcing).collect();
         self
     }
 
     /// The same client, which can ask edges as well.
-    #[must_use]
     pub(super) fn at_edges(mut self) -> Self {
         let cluster = &self.stage.cluster;
         self.clients.extend(cluster.edges().map(|edge| cluster.client(edge)));

@@ -31,7 +31,6 @@ struct CapturedLog {
 
 impl LogCapture {
     /// An empty capture, of a cluster that keeps history for so long.
-    #[must_use]
     pub fn new(history: Duration) -> Self {
         Self { history, logs: Mutex::default() }
     }

@@ -51,7 +51,6 @@ const EDGE_READERS: usize = 2;
 const SUSPENDERS: usize = 3;
 
 /// Starts all workloads. They end when [`RunContext::stop`] is cancelled.
-#[must_use]
 pub fn start(stage: &RunContext, factor: usize, writers: usize) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     let mut number = 1;

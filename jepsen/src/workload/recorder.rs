@@ -39,25 +39,21 @@ impl Recorder {
     }
 
     /// When it began, in milliseconds since 1970.
-    #[must_use]
     pub fn begun_ms(&self) -> u64 {
         self.begun_ms
     }
 
     /// The current time, computed from the beginning by the monotonic clock.
-    #[must_use]
     pub fn wall_ms(&self) -> u64 {
         self.begun_ms + self.now() / 1_000_000
     }
 
     /// The difference between [`Recorder::wall_ms`] and the system's clock, which nodes use.
-    #[must_use]
     pub fn clock_error_ms(&self) -> u64 {
         self.wall_ms().abs_diff(system_ms())
     }
 
     /// Nanoseconds since the beginning.
-    #[must_use]
     pub fn now(&self) -> u64 {
         u64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }

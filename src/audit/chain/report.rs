@@ -53,7 +53,6 @@ pub enum FindingKind {
 
 impl FindingKind {
     /// Whether no writer leaves its files like this.
-    #[must_use]
     pub fn is_fault(self) -> bool {
         match self {
             Self::Missing | Self::MissingFiles | Self::Changed | Self::OutOfOrder | Self::Repeated | Self::Inserted => {
@@ -66,7 +65,6 @@ impl FindingKind {
     }
 
     /// The name in JSON.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Missing => "missing",
@@ -168,7 +166,6 @@ impl ChainReport {
     }
 
     /// Whether all lines were verified, and have no fault.
-    #[must_use]
     pub fn is_intact(&self) -> bool {
         !self.is_cut_short && self.faults().next().is_none()
     }

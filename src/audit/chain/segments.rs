@@ -100,7 +100,6 @@ impl SegmentFolder {
 
     /// The last whole line that the folder had when it was opened, with its field `chain`. A crash may have come between
     /// any two lines, also of one [`append`](Self::append).
-    #[must_use]
     pub fn last_line(&self) -> Option<&str> {
         self.last_line.as_deref()
     }

@@ -116,7 +116,6 @@ impl Default for ChainVerifier {
 impl ChainVerifier {
     /// A verifier for a second reading of files in which `report` has found lines twice. It compares them where the shorter
     /// of the two ends, so a copy of a file that has grown since is no fault to it.
-    #[must_use]
     pub fn for_copies(report: &ChainReport) -> Self {
         let repeated = report.findings.iter().filter(|finding| finding.kind == FindingKind::Repeated);
         let run_ends = repeated.filter_map(|finding| Some(finding.number? + (finding.lines - 1))).collect();
@@ -148,7 +147,6 @@ impl ChainVerifier {
     }
 
     /// Where the line stands that was added last.
-    #[must_use]
     pub fn place(&self) -> &LinePlace {
         &self.place
     }
@@ -188,7 +186,6 @@ impl ChainVerifier {
     }
 
     /// Compares the files with each other.
-    #[must_use]
     pub fn finish(mut self) -> ChainReport {
         self.begin_file("");
         self.runs.sort_by_key(|run| (run.first.id, run.first.line, std::cmp::Reverse(run.last.line)));

@@ -58,13 +58,11 @@ pub struct Plan {
 
 impl Plan {
     /// The plan for a full backup without any log.
-    #[must_use]
     pub fn of(full: &Manifest) -> Self {
         Self { full: full.clone(), segments: Vec::new(), end: full.state.position(), until_ms: full.state.created_ms() }
     }
 
     /// The plan for a backup and its own log, as far as that has no hole. `None` without an intact manifest.
-    #[must_use]
     pub fn with_own_log(entry: &Entry) -> Option<Self> {
         let mut plan = Self::of(entry.intact_manifest()?);
         plan.follow(entry);
@@ -72,7 +70,6 @@ impl Plan {
     }
 
     /// Its cluster.
-    #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.full.state.lineage
     }
@@ -134,7 +131,6 @@ pub struct Planner<'a> {
 
 impl<'a> Planner<'a> {
     /// Puts the backups in order.
-    #[must_use]
     pub fn new(listing: &'a Listing) -> Self {
         Self { listing, ranked: rank(listing) }
     }
@@ -145,7 +141,6 @@ impl<'a> Planner<'a> {
     }
 
     /// The names of the backups that are not stale, by the ends of their logs, the latest first.
-    #[must_use]
     pub fn latest_first(&self) -> Vec<&'a str> {
         let mut finished = Vec::from_iter(self.ranked.iter().filter(|one| !one.entry.is_unfinished()));
         for of_cluster in finished.chunk_by_mut(|one, next| one.entry.cluster == next.entry.cluster) {
@@ -378,7 +373,6 @@ impl<'a> Planner<'a> {
     }
 
     /// The times that the continuous backups can restore.
-    #[must_use]
     pub fn ranges(&self) -> Vec<Range> {
         let mut ranges: Vec<Range> = Vec::new();
         let mut last: Option<(&Ranked<'_>, u64)> = None;

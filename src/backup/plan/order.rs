@@ -110,7 +110,6 @@ pub(super) fn descends(listing: &Listing, later: ClusterId, earlier: ClusterId) 
 
 impl Predecessors {
     /// Those of a backup of `state`, which a quorum has confirmed *after* `listing` was read.
-    #[must_use]
     pub fn new(listing: &Listing, state: &StateInfo, ancestors: Option<Vec<ClusterId>>) -> Self {
         // Leaves out what the order by ancestry and index puts first anyway, so that manifests do not grow with the location.
         let could_compete = |other: &Ranked<'_>| {

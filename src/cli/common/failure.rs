@@ -107,7 +107,6 @@ impl Failure {
     }
 
     /// Adds a hint about what to do.
-    #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into().into_boxed_str());
         self.unknown_name = None;
@@ -116,7 +115,6 @@ impl Failure {
 
     /// Adds a hint if the message has a character that looks like another one, as word processors and web pages leave
     /// them: the message looks right, too.
-    #[must_use]
     pub fn hint_at_look_alike(self) -> Self {
         match self.message.chars().find_map(look_alike) {
             Some(odd) => self.hint(format!("there is {odd}")),
@@ -125,46 +123,39 @@ impl Failure {
     }
 
     /// Adds the code for programs.
-    #[must_use]
     pub fn because(self, reason: impl Into<String>) -> Self {
         Self { reason: Some(reason.into().into_boxed_str()), ..self }
     }
 
     /// Adds a field to the JSON.
-    #[must_use]
     pub fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
         self.fields.push((name, value.into()));
         self
     }
 
     /// Adds a clause to the end of the message.
-    #[must_use]
     pub fn and(mut self, clause: impl std::fmt::Display) -> Self {
         self.message = format!("{}; {clause}", self.message);
         self
     }
 
     /// Removes a `claim` from the message that is true of one call, but not of the whole command.
-    #[must_use]
     pub fn without(mut self, claim: &str) -> Self {
         self.message = self.message.replacen(claim, "", 1);
         self
     }
 
     /// Changes the exit code.
-    #[must_use]
     pub fn exiting(self, exit: Exit) -> Self {
         Self { exit, ..self }
     }
 
     /// Removes a location from the front of the message, such as a place in the request, which the user does not see.
-    #[must_use]
     pub fn not_at(self, place: &str) -> Self {
         self.replace_prefix(place, "")
     }
 
     /// Rewords the front of the message, if that is `old`.
-    #[must_use]
     pub fn replace_prefix(mut self, old: &str, new: &str) -> Self {
         if let Some(rest) = self.message.strip_prefix(old) {
             self.message = format!("{new}{rest}");
@@ -173,7 +164,6 @@ impl Failure {
     }
 
     /// Puts the location of the failure in front of the message.
-    #[must_use]
     pub fn at(mut self, place: impl std::fmt::Display) -> Self {
         self.message = format!("{place}: {}", self.message);
         self

@@ -36,7 +36,6 @@ pub struct SchemaArgs {
 
 impl SchemaArgs {
     /// The same command, whose `--backup` is served by `open`.
-    #[must_use]
     pub fn with_backups(mut self, open: BackupOpener) -> Self {
         self.connection.backup_opener = Some(open);
         self

@@ -42,7 +42,6 @@ const MECHANISMS: [(&str, Mechanism); 3] =
 
 impl Address {
     /// Whether `text` has the scheme of a Kafka address.
-    #[must_use]
     pub fn is_meant(text: &str) -> bool {
         text.starts_with("kafka://")
     }
@@ -101,13 +100,11 @@ impl Address {
     }
 
     /// Whether a password is needed.
-    #[must_use]
     pub fn has_user(&self) -> bool {
         self.login.is_some()
     }
 
     /// The same address with a password.
-    #[must_use]
     pub fn with_password(mut self, password: String) -> Self {
         if let Some(login) = &mut self.login {
             login.password = password;

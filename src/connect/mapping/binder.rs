@@ -101,7 +101,6 @@ impl Mapping {
     }
 
     /// The problem for a table that the source does not have, as `message` says.
-    #[must_use]
     pub fn missing_table(&self, table: &TableMapping, message: String) -> Problem {
         Fault::new(table.offset, message).place(&self.text)
     }
@@ -237,38 +236,32 @@ impl BoundEntry {
 
 impl BoundTable {
     /// The table.
-    #[must_use]
     pub fn name(&self) -> &TableName {
         &self.name
     }
 
     /// The columns of the table, in the order in which rows have their values.
-    #[must_use]
     pub fn columns(&self) -> &[Column] {
         &self.columns[..self.columns.len() - self.lookups.len()]
     }
 
     /// The lookups. Their values follow those of the row itself, in this order.
-    #[must_use]
     pub fn lookups(&self) -> &[BoundLookup] {
         &self.lookups
     }
 
     /// Whether other rows look up values here.
-    #[must_use]
     pub fn is_looked_up(&self) -> bool {
         self.is_looked_up
     }
 
     /// Whether a condition compares a column with null and uses it elsewhere, too.
-    #[must_use]
     pub fn compares_with_null(&self) -> bool {
         let conditions = self.entries.iter().filter_map(|entry| entry.when.as_ref());
         conditions.chain(self.when.as_ref()).any(Condition::compares_with_null)
     }
 
     /// Whether the mapping reads the column with this number.
-    #[must_use]
     pub fn uses(&self, column: usize) -> bool {
         self.used.binary_search(&column).is_ok()
     }
@@ -279,7 +272,6 @@ impl BoundTable {
     }
 
     /// The most bytes for a row with these values: relationships as the cluster counts them, and stored content.
-    #[must_use]
     pub fn max_bytes(&self, values: &[ColumnValue]) -> usize {
         // Names and separators of a relationship; an escaped character takes three bytes.
         const FIXED: usize = 160;
@@ -308,7 +300,6 @@ impl BoundTable {
     }
 
     /// Whether the source omitted a value that the mapping reads.
-    #[must_use]
     pub fn lacks_a_value(&self, values: &[ColumnValue]) -> bool {
         self.used.iter().any(|at| values.get(*at) == Some(&ColumnValue::Unchanged))
     }

@@ -89,13 +89,11 @@ enum ContextValue {
 
 impl TableMapping {
     /// Whether rows of other tables look up values here.
-    #[must_use]
     pub fn is_looked_up(&self) -> bool {
         !self.looked_up.is_empty()
     }
 
     /// Whether its rows look up values in other tables.
-    #[must_use]
     pub fn looks_up(&self) -> bool {
         self.entries.iter().any(|entry| entry.relationship.lookups().next().is_some())
     }
@@ -103,13 +101,11 @@ impl TableMapping {
 
 impl Mapping {
     /// The same mapping for a store with this schema language, if it is known.
-    #[must_use]
     pub fn in_language(self, language: Option<Language>) -> Self {
         Self { language, ..self }
     }
 
     /// The same mapping for a store with this schema. Without one, a subject such as `int:{level}` is a value.
-    #[must_use]
     pub fn under_schema(self, schema: &Schema) -> Self {
         let is_own = |of: &ValueType| schema.definitions.contains_key(of.name()) && !schema.is_value_type(of.name());
         let attributes = self.relations().into_iter().filter_map(|(definition, name)| {
@@ -126,7 +122,6 @@ impl Mapping {
     }
 
     /// Whether any of its relationships has the value of an attribute as its subject.
-    #[must_use]
     pub fn has_values(&self) -> bool {
         self.tables.iter().flat_map(|table| &table.entries).any(|entry| self.value_type(entry).is_some())
     }
@@ -140,25 +135,21 @@ impl Mapping {
     }
 
     /// The name of the source in the cluster.
-    #[must_use]
     pub fn source(&self) -> &str {
         &self.source
     }
 
     /// The section `[scim]`, if there is one.
-    #[must_use]
     pub fn scim(&self) -> Option<&ScimSettings> {
         self.scim.as_ref()
     }
 
     /// The tables, by name.
-    #[must_use]
     pub fn tables(&self) -> &[TableMapping] {
         &self.tables
     }
 
     /// The relations that rows may write to. Nobody else should write to them.
-    #[must_use]
     pub fn relations(&self) -> BTreeSet<(TypeName, RelationName)> {
         let entries = self.tables.iter().flat_map(|table| &table.entries);
         let given =
@@ -168,7 +159,6 @@ impl Mapping {
 
     /// The meaning of the file in a canonical form: equal for two files that differ only in whitespace, comments and
     /// order. Later versions must produce the same text, or each upgrade would make every source be read again.
-    #[must_use]
     pub fn canonical(&self) -> String {
         let mut text = String::from("mapping 1\n");
         for (object_type, relation) in &self.relations {

@@ -10,7 +10,6 @@ use super::{Entry, Mapping};
 
 impl Mapping {
     /// The problems of the mapping with this schema.
-    #[must_use]
     pub fn validate(&self, schema: &Schema) -> Vec<Problem> {
         let entries = self.tables.iter().flat_map(|table| &table.entries);
         entries.flat_map(|entry| validate_entry(entry, schema)).map(|fault| fault.place(&self.text)).collect()

@@ -13,7 +13,6 @@ pub struct TableName {
 
 impl TableName {
     /// Parses `folders` or `hr.staff`.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (schema, name) = text.split_once('.').unwrap_or(("public", text));
         let is_name = |name: &str| (1..=63).contains(&name.len()) && !name.contains('\0');

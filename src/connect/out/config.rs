@@ -92,13 +92,11 @@ impl OutputConfig {
     }
 
     /// The name of the output in the target.
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
     /// What it writes.
-    #[must_use]
     pub fn what(&self) -> &OutputContent {
         &self.what
     }
@@ -106,7 +104,6 @@ impl OutputConfig {
 
 impl RelationshipSelection {
     /// Identifies these settings: if they change, everything is written again. Later versions must give the same text.
-    #[must_use]
     pub fn settings(&self) -> String {
         let mut text = String::from("output 1\n");
         let lines = self.relations.iter().map(|relation| format!("relation {relation}\n"));
@@ -126,13 +123,11 @@ impl RelationshipSelection {
     }
 
     /// The relations that the file names; empty for all.
-    #[must_use]
     pub fn relations(&self) -> &[Question] {
         &self.relations
     }
 
     /// The statements of the file, for a server to check: the relation, and the text.
-    #[must_use]
     pub fn sql(&self) -> Vec<(String, String)> {
         let texts = |(relation, statements): (&String, &Statements)| {
             let Statements { touch, delete, clear } = statements;
@@ -142,7 +137,6 @@ impl RelationshipSelection {
     }
 
     /// Whether the statements of `relation` tell `subjects` apart: types, each with the relation of a set or nothing.
-    #[must_use]
     pub fn distinguishes(&self, relation: &str, subjects: &BTreeSet<(String, String)>) -> bool {
         let Some(Statements { touch, delete, .. }) = self.statements.get(relation) else { return true };
         [touch, delete].into_iter().all(|statement| {
@@ -154,7 +148,6 @@ impl RelationshipSelection {
     }
 
     /// The field that a statement lacks for relationships of `relation` with a caveat or an expiration.
-    #[must_use]
     pub fn left_out(&self, relation: &str, has_caveats: bool, expires: bool) -> Option<&'static str> {
         let touch = &self.statements.get(relation)?.touch;
         match () {

@@ -43,7 +43,6 @@ pub(super) struct WebhookClient {
 
 impl Url {
     /// Whether `text` has the scheme of an HTTP address.
-    #[must_use]
     pub fn is_meant(text: &str) -> bool {
         text.starts_with("https://") || text.starts_with("http://")
     }

@@ -187,7 +187,6 @@ pub async fn reached(name: &str, to: &OutputTarget) -> Result<Option<OutputPosit
 }
 
 /// The log index in a zookie; 0 if the zookie is invalid.
-#[must_use]
 pub fn index_of(zookie: &str) -> u64 {
     change_stream::index(zookie).index()
 }

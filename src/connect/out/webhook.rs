@@ -45,7 +45,6 @@ impl std::fmt::Debug for Secret {
 
 impl Secret {
     /// Parses a text, or `whsec_` and bytes in base64. `None` if the secret is too short or not valid base64.
-    #[must_use]
     pub fn new(text: &str) -> Option<Self> {
         let decoded = text.strip_prefix(BASE64_PREFIX).map(|encoded| STANDARD.decode(encoded).ok());
         let bytes = decoded.unwrap_or_else(|| Some(text.as_bytes().to_vec()))?;

@@ -34,7 +34,6 @@ const IGNORED: [&str; 3] = ["application_name", "connect_timeout", "target_sessi
 
 impl Address {
     /// Whether `text` has the scheme of a PostgreSQL address.
-    #[must_use]
     pub fn is_meant(text: &str) -> bool {
         scheme(text).is_some()
     }
@@ -89,7 +88,6 @@ impl Address {
     }
 
     /// The same address with a password.
-    #[must_use]
     pub fn with_password(self, password: Option<String>) -> Self {
         Self { password, ..self }
     }

@@ -36,13 +36,11 @@ pub enum PostgresError {
 
 impl PostgresError {
     /// Whether the server refused with this SQLSTATE.
-    #[must_use]
     pub fn is(&self, sqlstate: &str) -> bool {
         matches!(self, Self::Refused { code, .. } if code == sqlstate)
     }
 
     /// Whether a retry may succeed.
-    #[must_use]
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Connection { .. } | Self::Protocol(_) => true,

@@ -38,7 +38,6 @@ pub(crate) struct PositionTable {
 }
 
 /// The schema of the output `name`.
-#[must_use]
 pub fn schema_name(name: &str) -> String {
     slot_name(name)
 }

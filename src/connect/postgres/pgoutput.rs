@@ -275,13 +275,11 @@ pub(super) fn confirmation(stored: Lsn, asks: bool) -> Vec<u8> {
 }
 
 /// `0/16B3748`, as PostgreSQL writes it.
-#[must_use]
 pub fn lsn_text(lsn: Lsn) -> String {
     format!("{:X}/{:X}", lsn >> 32, lsn & 0xFFFF_FFFF)
 }
 
 /// The end of the record before `lsn`. The server may report the position after the next page's header instead.
-#[must_use]
 pub fn end_of_record(lsn: Lsn) -> Lsn {
     const PAGE: Lsn = 8_192;
     const LONGEST_HEADER: Lsn = 40;
@@ -290,7 +288,6 @@ pub fn end_of_record(lsn: Lsn) -> Lsn {
 }
 
 /// Reads `0/16B3748`.
-#[must_use]
 pub fn parse_lsn(text: &str) -> Option<Lsn> {
     let (high, low) = text.trim().split_once('/')?;
     let part = |digits: &str| (1..=8).contains(&digits.len()).then(|| u32::from_str_radix(digits, 16).ok()).flatten();

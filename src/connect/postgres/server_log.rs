@@ -37,7 +37,6 @@ impl ServerLog {
     }
 
     /// The bytes of the log that `source` has not stored; `None` if it follows another database.
-    #[must_use]
     pub fn behind(&self, source: &wire::Source) -> Option<u64> {
         let place = source.lineage.strip_prefix(&format!("postgresql {}/", self.system))?;
         let (_timeline, database) = place.split_once('/')?;

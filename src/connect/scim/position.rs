@@ -38,7 +38,6 @@ impl ScimPosition {
 }
 
 /// What people should know about a source, if SCIM fills it: a line for each thing.
-#[must_use]
 pub fn describe(source: &wire::Source) -> Vec<String> {
     if source.lineage != LINEAGE {
         return Vec::new();

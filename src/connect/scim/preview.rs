@@ -31,7 +31,6 @@ fn samples() -> [(&'static str, Value, Value); 2] {
 }
 
 /// What the requests of both providers give.
-#[must_use]
 pub fn preview(tables: &ScimTables) -> Preview {
     let mut directory = Directory::default();
     let mut seen: Vec<TablePreview> = Vec::new();

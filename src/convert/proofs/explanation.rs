@@ -16,7 +16,6 @@ use crate::relationships::{from_object, from_subject, from_timestamp};
 const MAX_VALUE_NESTING: usize = 4;
 
 /// The message of the explanation of a check about `subject`, which took `duration`. Nothing in it is redacted yet.
-#[must_use]
 pub fn from_explanation(explanation: &Explanation, subject: &SubjectRef, duration: Duration) -> wire::Explanation {
     wire::Explanation {
         subject: Some(from_subject(subject)),

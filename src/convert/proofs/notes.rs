@@ -47,7 +47,6 @@ pub enum Note<'a> {
 
 impl<'a> ProofOutline<'a> {
     /// The outline of an explanation; `None` if the message has no proof.
-    #[must_use]
     pub fn from_explanation(explanation: &'a wire::Explanation) -> Option<Self> {
         let time = explanation.suspended_at.and_then(|time| to_timestamp(time).ok());
         let start = time.map(|time| SuspensionStart { index: Revision::new(explanation.suspended_index), time });
@@ -79,7 +78,6 @@ impl<'a> ProofOutline<'a> {
 
 impl Note<'_> {
     /// The text of the note, in which `spell_subject` spells the subject of a relationship.
-    #[must_use]
     pub fn text_with(self, spell_subject: fn(&str) -> String) -> String {
         match self {
             Self::Suspended(subject, start) => format!("{} is suspended since {start}", subject_text(subject)),

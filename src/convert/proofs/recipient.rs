@@ -42,7 +42,6 @@ pub enum ProofForm {
 
 impl ProofForm {
     /// The form that a request with this metadata asks for.
-    #[must_use]
     pub fn from_metadata(metadata: &MetadataMap) -> Self {
         match metadata.get(FORM).and_then(|form| form.to_str().ok()) {
             Some(TYPED) => Self::Typed,
@@ -52,7 +51,6 @@ impl ProofForm {
     }
 
     /// Makes a request ask for this form.
-    #[must_use]
     pub fn request<T>(self, request: impl IntoRequest<T>) -> Request<T> {
         let mut request = request.into_request();
         let form = match self {
@@ -66,7 +64,6 @@ impl ProofForm {
 }
 
 /// The typed explanation in an answer; `None` if the server has sent a trace instead.
-#[must_use]
 pub fn typed_explanation(debug: &DebugInformation) -> Option<Explanation> {
     let step = debug.check.as_ref().filter(|step| step.trace_operation_id == AS_PROTOBUF)?;
     Explanation::decode(STANDARD.decode(&step.source).ok()?.as_slice()).ok()
@@ -96,7 +93,6 @@ pub struct ProofRecipient<'a> {
 
 impl ProofRecipient<'_> {
     /// As much of an explanation as the key may read, in the requested form.
-    #[must_use]
     pub fn debug_information(self, mut explanation: Explanation, schema_used: String) -> DebugInformation {
         redact(&mut explanation, self.binding);
         let check = match self.form {
@@ -108,14 +104,12 @@ impl ProofRecipient<'_> {
     }
 
     /// The form in which an edge asks a node for this client: only [`ProofForm::Typed`] can be redacted.
-    #[must_use]
     pub fn upstream_form(self) -> ProofForm {
         if self.binding.types().is_some() { ProofForm::Typed } else { self.form }
     }
 
     /// What the client gets of a node's answer to a request in the [upstream form](Self::upstream_form). An earlier node
     /// sends a trace whatever was asked; of that, a key that is bound to types gets only the result.
-    #[must_use]
     pub fn relay(self, debug: DebugInformation) -> DebugInformation {
         if self.binding.types().is_none() {
             return debug;

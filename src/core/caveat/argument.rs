@@ -25,19 +25,16 @@ pub enum EqualitySide {
 
 impl ArgumentValue {
     /// True or false.
-    #[must_use]
     pub fn from_bool(flag: bool) -> Self {
         Self(Value::Bool(flag))
     }
 
     /// The value that `id` spells.
-    #[must_use]
     pub fn from_id(of: ValueType, id: &str) -> Option<Self> {
         of.read(id).map(Self)
     }
 
     /// A sorted list of values of one type.
-    #[must_use]
     pub fn from_set(values: impl IntoIterator<Item = Self>) -> Self {
         let mut values: Vec<Value> = values.into_iter().map(|value| value.0).collect();
         values.sort_by(order);
@@ -64,19 +61,16 @@ impl ArgumentValue {
     }
 
     /// The value, if it is a bool.
-    #[must_use]
     pub fn as_bool(&self) -> Option<bool> {
         if let Value::Bool(flag) = self.0 { Some(flag) } else { None }
     }
 
     /// The elements of a list; any other value is its own only element.
-    #[must_use]
     pub fn elements(&self) -> Vec<Self> {
         if let Value::List(list) = &self.0 { list.iter().cloned().map(Self).collect() } else { vec![self.clone()] }
     }
 
     /// The id that spells this value in an attribute of type `of`; `None` if no attribute of that type can have the value.
-    #[must_use]
     pub fn spelling(&self, of: ValueType) -> Option<String> {
         of.spelling(&self.0)
     }

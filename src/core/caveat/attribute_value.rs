@@ -84,13 +84,11 @@ impl ValueType {
     ];
 
     /// The type of that name.
-    #[must_use]
     pub fn of_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|it| it.name() == name)
     }
 
     /// Its name in schemas and in relationships.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Bool => "bool",
@@ -105,7 +103,6 @@ impl ValueType {
     }
 
     /// The type of the parameters that take its values.
-    #[must_use]
     pub fn parameter_type(self) -> ParameterType {
         match self {
             Self::Bool => ParameterType::Bool,
@@ -136,7 +133,6 @@ impl ValueType {
     }
 
     /// The value that `id` spells, as people write it; `None` if it spells none.
-    #[must_use]
     pub fn plain(self, id: &str) -> Option<String> {
         self.text(&self.read(id)?).map(Cow::into_owned)
     }

@@ -83,50 +83,42 @@ impl Caveat {
     }
 
     /// The caveat's name.
-    #[must_use]
     pub fn name(&self) -> &CaveatName {
         &self.name
     }
 
     /// The parameters and their types.
-    #[must_use]
     pub fn parameters(&self) -> &BTreeMap<String, ParameterType> {
         &self.parameters
     }
 
     /// The text of the expression.
-    #[must_use]
     pub fn expression(&self) -> &str {
         &self.expression
     }
 
     /// The first parameter, by name, that the expression does not mention. A schema with an unused parameter cannot be written.
-    #[must_use]
     pub fn unused_parameter(&self) -> Option<&str> {
         self.unused.as_deref()
     }
 
     /// The error of the first invalid constant pattern of `matches()`, which fails whenever it is reached. A schema with such a
     /// pattern cannot be written.
-    #[must_use]
     pub fn bad_pattern(&self) -> Option<&CompileError> {
         self.bad_pattern.as_ref()
     }
 
     /// The error of the first constant that no evaluation can read, such as `duration("1d")`.
-    #[must_use]
     pub fn unreadable_constant(&self) -> Option<&CompileError> {
         self.unreadable.as_ref()
     }
 
     /// The memory that the patterns take, roughly; far more than their text.
-    #[must_use]
     pub fn pattern_bytes(&self) -> usize {
         self.pattern_bytes
     }
 
     /// The expression in the form that SpiceDB shows, however it was written.
-    #[must_use]
     pub fn canonical_expression(&self) -> String {
         canonical(&parse(&self.expression).expect("it was parsed when the caveat was made"))
     }
@@ -150,7 +142,6 @@ impl Caveat {
 
     /// Whether a relationship with this stored context does not count. In OpenFGA, a later model can change the parameters
     /// of a condition, and then ignores relationships whose context no longer fits them.
-    #[must_use]
     pub fn is_void(&self, stored: &CaveatContext) -> bool {
         self.dialect == Dialect::Openfga && self.check_context(stored).is_err()
     }
@@ -199,13 +190,11 @@ impl Caveat {
     }
 
     /// The two sides, if the expression is a single `==` between parameters and constants.
-    #[must_use]
     pub fn equality(&self) -> Option<[EqualitySide; 2]> {
         self.sides(Operator::Equal)
     }
 
     /// The element and the list, if the expression is a single `in` between parameters and constants.
-    #[must_use]
     pub fn membership(&self) -> Option<[EqualitySide; 2]> {
         self.sides(Operator::In)
     }
@@ -227,7 +216,6 @@ impl Caveat {
     /// Whether a greater value of `parameter`, or a list with more elements, can only turn the result from false to true
     /// (`Some(true)`), or only from true to false. Known if the expression is a single `<`, `<=`, `>`, `>=` or `in`, or the
     /// negation of one.
-    #[must_use]
     pub fn rises_with(&self, parameter: &str) -> Option<bool> {
         let (mut node, mut is_negated) = (&self.node, false);
         while let Node::Operator { operator: Operator::Not, operands } = node {

@@ -37,7 +37,6 @@ impl CaveatContext {
     pub const MAX_DEPTH: usize = 32;
 
     /// A context without values.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
@@ -63,7 +62,6 @@ impl CaveatContext {
     }
 
     /// The canonical JSON text: keys sorted, no blanks.
-    #[must_use]
     pub fn to_json_text(&self) -> String {
         self.to_string()
     }
@@ -74,19 +72,16 @@ impl CaveatContext {
     }
 
     /// The value of a name.
-    #[must_use]
     pub fn get(&self, name: &str) -> Option<&Json> {
         self.values.get(name)
     }
 
     /// Whether there is no value at all.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.values.is_empty()
     }
 
     /// Joins both contexts. If both have a name, the value of `self` is used.
-    #[must_use]
     pub fn merge(&self, weaker: &Self) -> Self {
         let mut values = weaker.values.clone();
         values.extend(self.values.iter().map(|(name, value)| (name.clone(), value.clone())));

@@ -15,7 +15,6 @@ pub enum Dialect {
 
 impl Dialect {
     /// What the language calls a caveat.
-    #[must_use]
     pub fn noun(self) -> &'static str {
         match self {
             Self::Spicedb => "caveat",

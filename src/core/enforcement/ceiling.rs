@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::SafetyRule;
 
 /// Whether a point may answer from a state of this age. `None` is an unknown age, which may be any.
-#[must_use]
 pub fn is_within_ceiling(age: Option<Duration>, ceiling: Duration) -> bool {
     !SafetyRule::Ceiling.holds() || age.is_some_and(|age| age <= ceiling)
 }

@@ -22,7 +22,6 @@ pub struct DeliveryState {
 
 impl DeliveryState {
     /// For a point that begins with the state at `index`.
-    #[must_use]
     pub fn from(index: u64) -> Self {
         Self { concerned: index, read: index, confirmed: 0, asked: 0, settled: 0 }
     }
@@ -44,7 +43,6 @@ impl DeliveryState {
     }
 
     /// Whether the entry at `index` was examined, but the point was not asked to confirm it.
-    #[must_use]
     pub fn is_unasked(&self, index: u64) -> bool {
         self.read >= index && self.asked < index
     }
@@ -55,19 +53,16 @@ impl DeliveryState {
     }
 
     /// The index that the point itself has confirmed.
-    #[must_use]
     pub fn confirmed(&self) -> u64 {
         self.confirmed
     }
 
     /// Whether the point has confirmed everything that concerns it, as far as the log was read for it.
-    #[must_use]
     pub fn is_current(&self) -> bool {
         self.confirmed >= self.concerned
     }
 
     /// The index that the point decides by, at least: its answers are the same as from the state there.
-    #[must_use]
     pub fn decides_by(&self) -> u64 {
         let read = if self.is_current() || !SafetyRule::SpeakForWhoKnows.holds() { self.read } else { 0 };
         self.confirmed.max(self.settled).max(read)

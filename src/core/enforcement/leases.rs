@@ -72,7 +72,6 @@ impl LeaseTable {
     }
 
     /// The term of this table.
-    #[must_use]
     pub fn term(&self) -> u64 {
         self.term
     }
@@ -100,7 +99,6 @@ impl LeaseTable {
     }
 
     /// The status of a point for the write at `index`.
-    #[must_use]
     pub fn readiness(&self, point: PointRegistration, index: u64, now: Duration) -> PointReadiness {
         let known = self.points.get(&point.instance).filter(|known| known.at == point.at);
         if point.at >= index || known.is_some_and(|known| known.confirmed >= index) {
@@ -134,7 +132,6 @@ impl LeaseTable {
     }
 
     /// What the point confirmed, and how much of its lease is left by this node's clock.
-    #[must_use]
     pub fn known(&self, point: PointRegistration, now: Duration) -> (u64, Duration) {
         let known = self.points.get(&point.instance).filter(|known| known.at == point.at);
         known.map_or((0, Duration::ZERO), |known| {

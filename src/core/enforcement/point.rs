@@ -62,7 +62,6 @@ pub struct CheckGuard {
 
 impl CheckGuard {
     /// The check may read the state at this index, and any later one.
-    #[must_use]
     pub fn index(&self) -> u64 {
         self.view.index
     }
@@ -82,7 +81,6 @@ impl Default for EnforcementPoint {
 
 impl EnforcementPoint {
     /// Creates a point without a state. It has no lease, whatever a copy on a disk says.
-    #[must_use]
     pub fn new() -> Self {
         let lease_end = if SafetyRule::NoLeaseAtStart.holds() { 0 } else { u64::MAX };
         Self {
@@ -153,14 +151,12 @@ impl EnforcementPoint {
     }
 
     /// The index of the newest state.
-    #[must_use]
     pub fn newest(&self) -> u64 {
         self.newest.load(SeqCst)
     }
 
     /// The index that can be confirmed: no answer from now on is from a state before it. Grows with
     /// [`EnforcementPoint::advance`], and when the last check on an older state ends.
-    #[must_use]
     pub fn confirmed(&self) -> u64 {
         let mut rest = self.rest();
         let newest = self.newest.load(SeqCst);
@@ -172,7 +168,6 @@ impl EnforcementPoint {
     }
 
     /// Begins a check; `None` if the check could not answer, because there is no lease or no state that it may read.
-    #[must_use]
     pub fn begin(&self, now: Duration) -> Option<CheckGuard> {
         if !self.has_lease(now) {
             return None;
@@ -191,13 +186,11 @@ impl EnforcementPoint {
 
     /// Whether the check may answer now. If not, the point is *unavailable*, whatever the check has found. The guard must be
     /// kept until the answer is sent.
-    #[must_use]
     pub fn may_answer(&self, guard: &CheckGuard, now: Duration) -> bool {
         !SafetyRule::LookAgain.holds() || (self.has_lease(now) && guard.index() >= self.from.load(SeqCst))
     }
 
     /// How much of the lease is left.
-    #[must_use]
     pub fn lease_left(&self, now: Duration) -> Duration {
         Duration::from_nanos(self.lease_end.load(SeqCst).saturating_sub(nanos(now)))
     }

@@ -14,7 +14,6 @@ pub struct Predecessor {
 
 impl Predecessor {
     /// The instance, if it has certainly ended. Otherwise writes wait for it as for any other point.
-    #[must_use]
     pub fn ended(self) -> Option<u64> {
         (self.is_verified || !SafetyRule::SuccessorHoldsLock.holds()).then_some(self.instance)
     }

@@ -90,13 +90,11 @@ impl Relay {
     }
 
     /// The lowest index that a point may answer from; `None` if it is not registered.
-    #[must_use]
     pub fn registered_at(&self, instance: u64) -> Option<u64> {
         self.below.get(&instance).map(|known| known.at)
     }
 
     /// Whether a point is registered by this entry.
-    #[must_use]
     pub fn is_registered(&self, instance: u64, at: u64) -> bool {
         self.registered_at(instance) == Some(at)
     }
@@ -137,14 +135,12 @@ impl Relay {
     }
 
     /// Whether no downstream point can allow anything. Only then may this point be reported as ended.
-    #[must_use]
     pub fn is_alone(&self, now: Duration) -> bool {
         let mut instances = self.below.keys().chain(self.former.keys());
         !SafetyRule::LeasesOutliveRelays.holds() || instances.all(|instance| self.is_silent(*instance, now))
     }
 
     /// Whether every lease that this point granted to a downstream point has ended.
-    #[must_use]
     pub fn is_silent(&self, instance: u64, now: Duration) -> bool {
         let has_ended =
             |point: &PointRegistration| self.leases.readiness(*point, u64::MAX, now) == PointReadiness::Silent;
@@ -153,19 +149,16 @@ impl Relay {
     }
 
     /// The number of downstream points.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.below.len()
     }
 
     /// Whether there are no downstream points.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.below.is_empty()
     }
 
     /// What a point has confirmed, and how much of its lease is left at most.
-    #[must_use]
     pub fn known(&self, instance: u64, now: Duration) -> (u64, Duration) {
         let known = self.below.get(&instance).map(|point| self.leases.known(*point, now));
         known.unwrap_or_default()

@@ -74,14 +74,12 @@ impl SafetyRule {
 
     /// Whether the rule holds.
     #[cfg(not(any(feature = "testing", test)))]
-    #[must_use]
     pub const fn holds(self) -> bool {
         true
     }
 
     /// Whether the rule holds on this thread.
     #[cfg(any(feature = "testing", test))]
-    #[must_use]
     pub fn holds(self) -> bool {
         DROPPED.get() != Some(self)
     }

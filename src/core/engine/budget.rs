@@ -40,7 +40,6 @@ impl Default for Budget {
 
 impl Budget {
     /// The default limits, for work on behalf of `cancel_token`.
-    #[must_use]
     pub fn on_behalf_of(cancel_token: CancelToken) -> Self {
         Self {
             max_depth: DEFAULT_MAX_DEPTH,

@@ -18,13 +18,11 @@ struct CancelState {
 
 impl CancelToken {
     /// Waits until `deadline`, or until [`CancelToken::leave`] is called.
-    #[must_use]
     pub fn until(deadline: Instant) -> Self {
         Self(Some(CancelState { until: deadline, gone: Arc::default() }))
     }
 
     /// The same caller, for half of the time that it has left: for work that must leave time for other work.
-    #[must_use]
     pub fn half(&self) -> Self {
         let now = Instant::now();
         Self(self.0.as_ref().map(|wait| CancelState {
@@ -41,7 +39,6 @@ impl CancelToken {
     }
 
     /// Whether the caller still waits: it has not left, and its deadline has not passed.
-    #[must_use]
     pub fn waits(&self) -> bool {
         self.0.as_ref().is_none_or(|wait| !wait.gone.load(Ordering::Relaxed) && Instant::now() < wait.until)
     }

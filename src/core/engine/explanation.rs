@@ -19,7 +19,6 @@ pub enum Verdict {
 
 impl Verdict {
     /// The value of both together.
-    #[must_use]
     pub fn and(self, other: Self) -> Self {
         match (self, other) {
             (Self::False, _) | (_, Self::False) => Self::False,
@@ -84,7 +83,6 @@ pub struct Step {
 
 impl Step {
     /// Whether the step counts against the permission if it holds: what is excluded from an exclusion grants again.
-    #[must_use]
     pub fn is_excluded(&self) -> bool {
         self.exclusions % 2 == 1
     }

@@ -26,7 +26,6 @@ impl GraphRevision {
     }
 
     /// The revision that every graph has reached.
-    #[must_use]
     pub fn revision(&self) -> Revision {
         Revision::new(self.0.load(Ordering::Acquire))
     }
@@ -94,7 +93,6 @@ impl Graph {
     }
 
     /// The approximate size of the latest state.
-    #[must_use]
     pub fn size(&self) -> GraphSize {
         let states = self.states.load();
         states.last().map_or(GraphSize::default(), |kept| GraphSize::of(&kept.state))

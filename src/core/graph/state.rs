@@ -228,13 +228,11 @@ pub enum RelationSet {
 
 impl RelationSet {
     /// Everything.
-    #[must_use]
     pub fn all() -> Self {
         Self::AllBut(BTreeSet::new())
     }
 
     /// Whether the relationships of `relation` on resources of `resource_type` are held.
-    #[must_use]
     pub fn holds(&self, resource_type: &TypeName, relation: &RelationName) -> bool {
         let is_in = |relations: &BTreeSet<(TypeName, RelationName)>| {
             !relations.is_empty() && relations.contains(&(resource_type.clone(), relation.clone()))
@@ -246,13 +244,11 @@ impl RelationSet {
     }
 
     /// Whether all relations are held.
-    #[must_use]
     pub fn is_all(&self) -> bool {
         matches!(self, Self::AllBut(relations) if relations.is_empty())
     }
 
     /// This scope without one relation.
-    #[must_use]
     pub(super) fn without(&self, resource_type: &TypeName, relation: &RelationName) -> Self {
         let gone = (resource_type.clone(), relation.clone());
         match self.clone() {

@@ -39,7 +39,6 @@ impl GraphView {
     }
 
     /// The revision that every answer of this view is about.
-    #[must_use]
     pub fn revision(&self) -> Revision {
         self.revision
     }

@@ -26,14 +26,12 @@ struct Changes {
 
 impl GraphWriter {
     /// Creates an empty graph for the relations in `scope`. Nothing can be read before it is published.
-    #[must_use]
     pub fn new(scope: RelationSet, reached: GraphRevision) -> Self {
         let graph = Arc::new(Graph::new(reached));
         Self { graph, next: State::new(scope), published: false, changes: None }
     }
 
     /// The graph for readers.
-    #[must_use]
     pub fn graph(&self) -> Arc<Graph> {
         Arc::clone(&self.graph)
     }
@@ -97,7 +95,6 @@ impl GraphWriter {
     }
 
     /// The size of the next state, published or not.
-    #[must_use]
     pub fn size(&self) -> GraphSize {
         GraphSize::of(&self.next)
     }
@@ -110,7 +107,6 @@ impl GraphWriter {
 
     /// The scope without the relation that has the most relationships: for starting again with less when memory does
     /// not suffice. `None` if nothing would be left.
-    #[must_use]
     pub fn scope_without_largest(&self) -> Option<RelationSet> {
         let kinds = &self.next.kinds;
         let mut counts = vec![(0_usize, None); kinds.len()];
@@ -136,7 +132,6 @@ impl GraphWriter {
     }
 
     /// Which relations are held.
-    #[must_use]
     pub fn scope(&self) -> &RelationSet {
         &self.next.scope
     }

@@ -12,19 +12,16 @@ pub struct Backoff {
 
 impl Backoff {
     /// Begins with `first`, and never exceeds `max`.
-    #[must_use]
     pub const fn new(first: Duration, max: Duration) -> Self {
         Self { first, max, doublings: 0 }
     }
 
     /// The pause that follows `earlier` others, for callers that count their attempts.
-    #[must_use]
     pub fn nth(&self, earlier: u32) -> Duration {
         self.first.saturating_mul(2_u32.saturating_pow(earlier)).min(self.max)
     }
 
     /// The pause that is due.
-    #[must_use]
     pub fn peek(&self) -> Duration {
         self.nth(self.doublings)
     }
@@ -37,7 +34,6 @@ impl Backoff {
     }
 
     /// Whether no pause was taken since the beginning, or the last reset.
-    #[must_use]
     pub fn is_reset(&self) -> bool {
         self.doublings == 0
     }

@@ -82,13 +82,11 @@ impl ClockGuard {
     const JITTER_MS: u64 = 3;
 
     /// Trusts the wall clock as it is.
-    #[must_use]
     pub fn new(reading: ClockReading) -> Self {
         Self { trusted: Offset::of(reading), accepted_ms: reading.offset_ms(), doubted: None }
     }
 
     /// Goes on doubting a `jump` that an earlier process found.
-    #[must_use]
     pub fn doubting(reading: ClockReading, jump: ClockJump) -> Self {
         let now = Offset::of(reading);
         let trusted = Offset { millis: now.millis.saturating_sub(jump.ahead_ms).min(i64::MAX / 4), ..now };
@@ -97,7 +95,6 @@ impl ClockGuard {
     }
 
     /// Whether two times are the same, as far as clocks can be expected to be.
-    #[must_use]
     pub fn agree(one: TimestampMs, other: TimestampMs) -> bool {
         one.0.abs_diff(other.0) <= Self::TOLERANCE_MS
     }
@@ -136,7 +133,6 @@ impl ClockGuard {
     }
 
     /// The jump that is doubted, after `reading` was observed.
-    #[must_use]
     pub fn jump(&self, reading: ClockReading) -> Option<ClockJump> {
         let ahead_ms = reading.offset_ms().saturating_sub(self.accepted_ms);
         self.doubted.map(|doubted| ClockJump { ahead_ms, lasted: doubted.age(reading) })

@@ -19,7 +19,6 @@ pub enum Floor {
 
 impl Floor {
     /// Whether it promises more than `other`.
-    #[must_use]
     pub fn is_stricter_than(self, other: Self) -> bool {
         match (self, other) {
             (Self::FullyConsistent, Self::MaxStaleness(_)) => true,
@@ -54,7 +53,6 @@ impl Floors {
     }
 
     /// The strictest floor of all types, with its type.
-    #[must_use]
     pub fn strictest_of_all(&self) -> Option<(Floor, TypeName)> {
         strictest(self.by_type.iter().map(|(name, floor)| (*floor, name)))
     }

@@ -71,7 +71,6 @@ pub struct EnforcementModes {
 
 impl EnforcementModes {
     /// The mode for a resource type and a subject.
-    #[must_use]
     pub fn of(&self, resource_type: &TypeName, subject: &ObjectRef) -> EnforcementMode {
         match self.by_type.get(resource_type) {
             None => EnforcementMode::Enforce,
@@ -82,7 +81,6 @@ impl EnforcementModes {
 
     /// The mode for an unknown subject. During a rollout it is the earlier mode, since the subject may be among the last to
     /// change.
-    #[must_use]
     pub fn of_unknown(&self, resource_type: &TypeName) -> EnforcementMode {
         match self.by_type.get(resource_type) {
             None => EnforcementMode::Enforce,

@@ -151,7 +151,6 @@ impl Effect {
     pub const STORED: &'static str = "stored";
 
     /// The value of that detail.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -161,7 +160,6 @@ impl Effect {
     }
 
     /// Reads the value of that detail. A value of a later version promises nothing, so it is [`Effect::Unknown`].
-    #[must_use]
     pub fn from_detail(value: &str) -> Self {
         [Self::None, Self::Partial].into_iter().find(|effect| effect.as_str() == value).unwrap_or(Self::Unknown)
     }
@@ -187,14 +185,12 @@ impl Error {
     }
 
     /// Sets the time after which the client may retry.
-    #[must_use]
     pub fn retry_after(mut self, wait: Duration) -> Self {
         self.retry_after = Some(wait);
         self
     }
 
     /// Adds a detail.
-    #[must_use]
     pub fn with(mut self, name: &'static str, value: impl fmt::Display) -> Self {
         self.details.push((name, value.to_string()));
         self
@@ -202,14 +198,12 @@ impl Error {
 
     /// States what the failed call has changed, in place of an earlier statement. The message must say the same to a
     /// person: a front end adds such words only to an error that states no effect.
-    #[must_use]
     pub fn with_effect(mut self, effect: Effect) -> Self {
         self.details.retain(|(name, _)| *name != Effect::DETAIL);
         self.with(Effect::DETAIL, effect.as_str())
     }
 
     /// What the failed call has changed, if the error states that. The code [`ErrorCode::OutcomeUnknown`] always does.
-    #[must_use]
     pub fn effect(&self) -> Option<Effect> {
         if self.code == ErrorCode::OutcomeUnknown {
             return Some(Effect::Unknown);

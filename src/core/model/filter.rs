@@ -59,19 +59,16 @@ pub enum SubjectRelationFilter {
 
 impl TupleFilter {
     /// Whether no field is set.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
     /// Whether the filter matches the tuple of `key` with these qualifiers.
-    #[must_use]
     pub fn matches_qualified(&self, key: &TupleKey, qualifiers: &Qualifiers) -> bool {
         self.matches(key) && self.traits.as_ref().is_none_or(|traits| traits.matches(qualifiers))
     }
 
     /// Whether the filter matches `key`. Ignores the traits of the filter.
-    #[must_use]
     pub fn matches(&self, key: &TupleKey) -> bool {
         self.resource_type.as_ref().is_none_or(|t| *t == key.resource.object_type)
             && self.resource_id.as_ref().is_none_or(|id| *id == key.resource.object_id)
@@ -83,7 +80,6 @@ impl TupleFilter {
 
 impl TraitFilter {
     /// Whether the filter matches a tuple with these qualifiers.
-    #[must_use]
     pub fn matches(&self, qualifiers: &Qualifiers) -> bool {
         let caveat = qualifiers.caveat.as_ref().map(|caveat| caveat.name.as_str());
         self.caveat.as_deref() == caveat && self.expires == qualifiers.expires_at.is_some()
@@ -92,7 +88,6 @@ impl TraitFilter {
 
 impl SubjectFilter {
     /// A filter for exactly one subject: an object, a wildcard, or a userset.
-    #[must_use]
     pub fn exactly(subject: &SubjectRef) -> Self {
         let relation = match &subject.relation {
             None => SubjectRelationFilter::Direct,

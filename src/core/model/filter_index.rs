@@ -63,7 +63,6 @@ impl<'a> FilterIndex<'a> {
     }
 
     /// The smallest position of a filter that matches the tuple.
-    #[must_use]
     pub fn first_match(&self, key: &TupleKey, qualifiers: &Qualifiers) -> Option<usize> {
         let mut first = None;
         self.matches(key, qualifiers, |position| {

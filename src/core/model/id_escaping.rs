@@ -17,13 +17,11 @@ pub fn escape_id(text: &str, to: &mut String) {
 }
 
 /// Whether `text` has a character that ids cannot have, so that escaping it helps.
-#[must_use]
 pub fn needs_escape(text: &str) -> bool {
     text.bytes().any(|byte| !is_unescaped(byte) && byte != b'=')
 }
 
 /// The name of `object` in stores with SpiceDB's language, if its id must be escaped there.
-#[must_use]
 pub fn escaped_object(object: &ObjectRef) -> Option<ObjectRef> {
     let id = Some(object.object_id.as_str()).filter(|id| needs_escape(id))?;
     let mut escaped = String::new();
@@ -32,7 +30,6 @@ pub fn escaped_object(object: &ObjectRef) -> Option<ObjectRef> {
 }
 
 /// The name of `object` in stores with OpenFGA models, if its id is an escaped text that can be an id there.
-#[must_use]
 pub fn unescaped_object(object: &ObjectRef) -> Option<ObjectRef> {
     let text = unescape_id(object.object_id.as_str())?;
     let unescaped = ObjectRef::of(Language::Openfga, object.object_type.as_str(), &text).ok();
@@ -40,7 +37,6 @@ pub fn unescaped_object(object: &ObjectRef) -> Option<ObjectRef> {
 }
 
 /// The text that `id` stands for, if escaping can have made it.
-#[must_use]
 pub fn unescape_id(id: &str) -> Option<String> {
     let id = Some(id).filter(|id| !needs_escape(id))?;
     let mut parts = id.split('=');

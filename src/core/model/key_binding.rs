@@ -26,32 +26,27 @@ struct Limits {
 
 impl KeyBinding {
     /// Admits all types and all calls.
-    #[must_use]
     pub const fn unlimited() -> Self {
         Self(None)
     }
 
     /// Binds `holder`, such as `the key billing`, in `scope`. `None` stands for all types, or all calls.
-    #[must_use]
     pub fn new(holder: &str, scope: &str, types: Option<Vec<TypeName>>, calls: Option<Vec<String>>) -> Self {
         let limits = Limits { holder: holder.to_owned(), scope: scope.to_owned(), types, calls };
         Self(Some(limits).filter(|limits| limits.types.is_some() || limits.calls.is_some()).map(Arc::new))
     }
 
     /// Whether it limits anything.
-    #[must_use]
     pub fn is_bound(&self) -> bool {
         self.0.is_some()
     }
 
     /// The resource types; `None` for all.
-    #[must_use]
     pub fn types(&self) -> Option<&[TypeName]> {
         self.0.as_ref()?.types.as_deref()
     }
 
     /// Whether it admits resources of this type.
-    #[must_use]
     pub fn covers(&self, resource_type: &str) -> bool {
         self.types().is_none_or(|types| types.iter().any(|own| own.as_str() == resource_type))
     }
@@ -109,7 +104,6 @@ impl KeyBinding {
     }
 
     /// Whether `name` in a binding means this call: it is its full name, or its name in any service.
-    #[must_use]
     pub fn names_call(name: &str, full_name: &str) -> bool {
         name == full_name || full_name.split_once('/').is_some_and(|(_, own)| own == name)
     }

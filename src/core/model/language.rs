@@ -16,7 +16,6 @@ impl Language {
     pub const ALL: [Self; 2] = [Self::Spicedb, Self::Openfga];
 
     /// Its name.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Spicedb => "spicedb",

@@ -15,7 +15,6 @@ pub struct Locality {
 
 impl Locality {
     /// Whether neither is set.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.region.is_none() && self.zone.is_none()
     }

@@ -70,7 +70,6 @@ macro_rules! name_type {
             }
 
             /// The name as text.
-            #[must_use]
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -244,13 +243,11 @@ impl ObjectId {
     pub const WILDCARD: &'static str = "*";
 
     /// The wildcard id.
-    #[must_use]
     pub fn wildcard() -> Self {
         Self(EcoString::from(Self::WILDCARD))
     }
 
     /// The memory that it takes beside its own size: none if it is short.
-    #[must_use]
     pub fn heap_bytes(&self) -> usize {
         // Approximately what the allocator and the reference counter add.
         const OVERHEAD: usize = 24;
@@ -258,7 +255,6 @@ impl ObjectId {
     }
 
     /// Whether this is the wildcard.
-    #[must_use]
     pub fn is_wildcard(&self) -> bool {
         &*self.0 == Self::WILDCARD
     }
@@ -269,7 +265,6 @@ impl StoreName {
     pub const DEFAULT: &'static str = "default";
 
     /// The name of the default store.
-    #[must_use]
     pub fn of_default() -> Self {
         Self(EcoString::from(Self::DEFAULT))
     }

@@ -49,7 +49,6 @@ pub struct SubjectRef {
 
 impl SubjectRef {
     /// The object itself as a subject.
-    #[must_use]
     pub fn direct(object: ObjectRef) -> Self {
         Self { object, relation: None }
     }
@@ -75,7 +74,6 @@ impl SubjectRef {
     }
 
     /// Whether this stands for every object of its type.
-    #[must_use]
     pub fn is_wildcard(&self) -> bool {
         self.object.object_id.is_wildcard()
     }

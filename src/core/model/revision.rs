@@ -13,13 +13,11 @@ impl Revision {
     pub const ZERO: Self = Self(0);
 
     /// The revision of log index `index`.
-    #[must_use]
     pub const fn new(index: u64) -> Self {
         Self(index)
     }
 
     /// The log index.
-    #[must_use]
     pub const fn index(self) -> u64 {
         self.0
     }
@@ -40,13 +38,11 @@ impl StoreId {
     pub const DEFAULT: Self = Self(1);
 
     /// The store of number `id`.
-    #[must_use]
     pub const fn new(id: u32) -> Self {
         Self(id)
     }
 
     /// The number.
-    #[must_use]
     pub const fn get(self) -> u32 {
         self.0
     }

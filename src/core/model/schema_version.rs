@@ -20,21 +20,18 @@ pub struct SchemaVersionId {
 
 impl SchemaVersionId {
     /// The version with this text, which the entry at `written_at` added.
-    #[must_use]
     pub fn new(written_at: Revision, text: &str) -> Self {
         let [a, b, c, d, ..] = text_hash(text);
         Self { written_at, digest: [a, b, c, d] }
     }
 
     /// The entry that added it.
-    #[must_use]
     pub fn written_at(self) -> Revision {
         self.written_at
     }
 }
 
 /// The hash that identifies a text.
-#[must_use]
 pub fn text_hash(text: &str) -> [u8; 32] {
     *blake3::hash(text.as_bytes()).as_bytes()
 }
@@ -104,13 +101,11 @@ pub struct RetiredSchema {
 
 impl SchemaReleases {
     /// The version of that name, if it is kept.
-    #[must_use]
     pub fn kept(&self, id: SchemaVersionId) -> Option<&KeptSchema> {
         self.kept.iter().find(|kept| kept.id == id)
     }
 
     /// The version of that name, if it was retired and has not been released again.
-    #[must_use]
     pub fn retired(&self, id: SchemaVersionId) -> Option<&RetiredSchema> {
         self.retired.iter().rev().find(|retired| retired.id == id)
     }
@@ -140,7 +135,6 @@ pub enum RolloutBy {
 
 impl Rollout {
     /// Whether the new version decides a check. For a subject `type:id#relation`, the object counts.
-    #[must_use]
     pub fn covers_check(&self, resource: &ObjectRef, subject: &ObjectRef) -> bool {
         self.has(match self.by {
             RolloutBy::Subject => subject,
@@ -150,7 +144,6 @@ impl Rollout {
 
     /// Whether an object belongs to the share of the new version. A lookup is decided by the object that it is asked
     /// for, a subject or a resource.
-    #[must_use]
     pub fn has(&self, object: &ObjectRef) -> bool {
         place(&self.version.to_string(), object) < self.share.0
     }
@@ -180,13 +173,11 @@ impl RolloutShare {
     pub const WHOLE: Self = Self(10_000);
 
     /// A share of so many hundredths of a percent; `None` above 100%.
-    #[must_use]
     pub fn new(hundredths: u32) -> Option<Self> {
         u16::try_from(hundredths).ok().map(Self).filter(|share| *share <= Self::WHOLE)
     }
 
     /// In hundredths of a percent.
-    #[must_use]
     pub fn hundredths(self) -> u16 {
         self.0
     }

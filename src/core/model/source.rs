@@ -56,25 +56,21 @@ impl RowName {
     }
 
     /// Restores a stored name; `None` if `text` is not one.
-    #[must_use]
     pub fn kept(text: &str) -> Option<Self> {
         text.contains(Self::DIVIDER).then(|| Self(text.to_owned()))
     }
 
     /// The name as it is stored. Sorted by it, the rows of a table stand together.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
     /// Its table.
-    #[must_use]
     pub fn table(&self) -> &str {
         self.0.split_once(Self::DIVIDER).map_or("", |(table, _)| table)
     }
 
     /// Its key.
-    #[must_use]
     pub fn key(&self) -> &str {
         self.0.split_once(Self::DIVIDER).map_or(&self.0, |(_, key)| key)
     }
@@ -111,7 +107,6 @@ impl SourceFindings {
     const FIELD: &str = "findings";
 
     /// The findings stored in a read position; empty if the position has none.
-    #[must_use]
     pub fn of(position: &[u8]) -> Self {
         #[derive(Deserialize)]
         struct Position {
@@ -123,7 +118,6 @@ impl SourceFindings {
 
     /// Stores the findings in a read position, replacing earlier findings. Returns the position unchanged if it is not a JSON
     /// object or would become too long.
-    #[must_use]
     pub fn within(self, position: Vec<u8>) -> Vec<u8> {
         let Ok(mut fields) = serde_json::from_slice::<serde_json::Map<String, serde_json::Value>>(&position) else {
             return position;
@@ -143,7 +137,6 @@ impl SourceFindings {
 
 /// Whether `gone` of `all` rows of a source may be removed without a question: up to 5 % of them; and up to five rows, if
 /// more than half remain, since 5 % of a small source is less than a row.
-#[must_use]
 pub fn may_remove_rows(gone: u64, all: u64) -> bool {
     const FEW: u64 = 5;
     gone.saturating_mul(20) <= all || (gone <= FEW && gone * 2 < all)

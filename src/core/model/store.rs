@@ -21,7 +21,6 @@ pub enum StoreRef {
 
 impl StoreRef {
     /// Whether it means the default store.
-    #[must_use]
     pub fn is_default(&self) -> bool {
         match self {
             Self::Ulid(ulid) => *ulid == StoreUlid::DEFAULT,
@@ -80,7 +79,6 @@ pub struct StoreRecord {
 
 impl StoreRecord {
     /// The record of the default store, which is not stored anywhere.
-    #[must_use]
     pub fn of_default() -> Self {
         Self {
             id: StoreId::DEFAULT,
@@ -93,19 +91,16 @@ impl StoreRecord {
     }
 
     /// The name of the store with this id while it is being filled. No other store has its own id in its name like this.
-    #[must_use]
     pub fn name_while_incomplete(ulid: StoreUlid) -> StoreName {
         StoreName::new(&format!("{INCOMPLETE}{}", ulid.to_string().to_lowercase())).expect("letters and digits")
     }
 
     /// Whether it is still being filled, and so decides nothing.
-    #[must_use]
     pub fn is_incomplete(&self) -> bool {
         self.name.as_str().starts_with(INCOMPLETE) && self.name == Self::name_while_incomplete(self.ulid)
     }
 
     /// Whether `called` refers to this store.
-    #[must_use]
     pub fn is_called(&self, called: &StoreRef) -> bool {
         match called {
             StoreRef::Ulid(ulid) => self.ulid == *ulid,

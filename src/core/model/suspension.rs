@@ -60,19 +60,16 @@ impl SuspendedSubjects {
     pub const NONE: Self = Self(None);
 
     /// The subjects that `lookup` has.
-    #[must_use]
     pub fn new(lookup: impl SuspensionLookup + 'static) -> Self {
         Self(Some(Arc::new(lookup)))
     }
 
     /// Whether this is [`SuspendedSubjects::NONE`].
-    #[must_use]
     pub fn is_none(&self) -> bool {
         self.0.is_none()
     }
 
     /// The status of `subject`; `None` if it is not suspended.
-    #[must_use]
     pub fn status(&self, subject: &ObjectRef) -> Option<SuspensionStatus> {
         self.0.as_ref()?.status(subject)
     }
@@ -120,7 +117,6 @@ pub enum SuspensionUpdateKind {
 
 impl SuspensionUpdate {
     /// All who are `suspended` at `index`, in at least one page.
-    #[must_use]
     pub fn pages(index: Revision, suspended: &SuspendedSubjects) -> Vec<Self> {
         let page = |kind, subjects| Self { index, kind, subjects };
         let mut pages = Vec::new();

@@ -25,7 +25,6 @@ pub enum SuspensionScope {
 
 impl SuspensionScope {
     /// The scopes whose suspensions hold in `store`.
-    #[must_use]
     pub fn covering(store: StoreId) -> [Self; 2] {
         [Self::AllStores, Self::Store(store)]
     }
@@ -46,7 +45,6 @@ pub struct SuspensionTerms {
 
 impl SuspensionTerms {
     /// Whether `new` would replace these terms, and end the suspension earlier.
-    #[must_use]
     pub fn outlasts(&self, new: &Self) -> bool {
         self.origin == new.origin && new.until.is_some_and(|end| self.until.is_none_or(|own| own > end))
     }
@@ -153,31 +151,26 @@ impl SuspensionHistory {
     }
 
     /// The number of suspensions in force.
-    #[must_use]
     pub fn count_in_force(&self) -> usize {
         self.in_force
     }
 
     /// The number of those that have ended.
-    #[must_use]
     pub fn count_ended(&self) -> usize {
         self.ended.size()
     }
 
     /// The suspension that ended first.
-    #[must_use]
     pub fn first_ended(&self) -> Option<Arc<Suspension>> {
         self.ended.first().map(|(_, suspension)| Arc::clone(suspension))
     }
 
     /// The suspension that ended last.
-    #[must_use]
     pub fn last_ended(&self) -> Option<Arc<Suspension>> {
         self.ended.last().map(|(_, suspension)| Arc::clone(suspension))
     }
 
     /// The suspensions that entries after this one have ended or replaced, the earliest first.
-    #[must_use]
     pub fn ended_after(&self, after: Revision) -> Vec<Arc<Suspension>> {
         let later = self.ended.iter().rev().take_while(|((to, _, _), _)| *to > after);
         let mut ended: Vec<_> = later.map(|(_, suspension)| Arc::clone(suspension)).collect();
@@ -186,7 +179,6 @@ impl SuspensionHistory {
     }
 
     /// Whether the entry that ended a suspension has set other terms for its subject.
-    #[must_use]
     pub fn was_replaced(&self, ended: &Suspension) -> bool {
         let of_subject = self.by_scope.get(&ended.scope).and_then(|of_scope| of_scope.by_subject.get(&ended.subject));
         of_subject.is_some_and(|all| all.iter().any(|other| Some(other.from) == ended.to))
@@ -208,7 +200,6 @@ impl SuspensionHistory {
     }
 
     /// The suspensions of `subject` in `scope` that are in force, oldest first.
-    #[must_use]
     pub fn in_force(&self, scope: SuspensionScope, subject: &ObjectRef) -> Vec<Arc<Suspension>> {
         let all = self.by_scope.get(&scope).and_then(|of_scope| of_scope.by_subject.get(subject));
         let mut in_force: Vec<_> = all.into_iter().flatten().filter(|it| it.to.is_none()).cloned().collect();
@@ -221,32 +212,27 @@ impl SuspensionHistory {
     }
 
     /// Whether anybody may ever have been suspended in `store`.
-    #[must_use]
     pub fn was_used_in(&self, store: StoreId) -> bool {
         self.complete_from > Revision::ZERO || self.covering(store).next().is_some()
     }
 
     /// Whether anybody is suspended in `store` in the state `at`, or in a later one.
-    #[must_use]
     pub fn has_any_from(&self, store: StoreId, at: Revision) -> bool {
         self.covering(store).any(|of_scope| of_scope.in_force > 0) || self.has_changed_after(store, at)
     }
 
     /// Whether an entry after `at` began or ended a suspension in `store`.
-    #[must_use]
     pub fn has_changed_after(&self, store: StoreId, at: Revision) -> bool {
         self.covering(store).any(|of_scope| of_scope.journal.last().is_some_and(|(last, _)| *last > at))
     }
 
     /// The last entry up to `through` that began or ended a suspension of `scope`.
-    #[must_use]
     pub fn last_change(&self, scope: SuspensionScope, through: Revision) -> Option<Revision> {
         let next = Revision::new(through.index().saturating_add(1));
         self.by_scope.get(&scope)?.journal.range(..(next, None)).next_back().map(|(at, _)| *at)
     }
 
     /// What the entries in `(after, through]` changed in `store`, in their order.
-    #[must_use]
     pub fn changes(&self, store: StoreId, after: Revision, through: Revision) -> Vec<SuspensionUpdate> {
         let mut touched: BTreeMap<Revision, BTreeSet<&ObjectRef>> = BTreeMap::new();
         let first = Revision::new(after.index().saturating_add(1));
@@ -265,7 +251,6 @@ impl SuspensionHistory {
 
     /// Who is suspended in `store` in the state `at`. With `refuses_later`, questions about those who are suspended now
     /// and were not then have no answer.
-    #[must_use]
     pub fn subjects(&self, store: StoreId, at: Revision, refuses_later: bool) -> SuspendedSubjects {
         if self.has_any_from(store, at) {
             SuspendedSubjects::new(self.state(store, at, refuses_later))

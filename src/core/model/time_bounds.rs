@@ -14,19 +14,16 @@ pub struct TimeBounds {
 
 impl TimeBounds {
     /// From the earlier of two times to the later.
-    #[must_use]
     pub fn between(one: TimestampMs, other: TimestampMs) -> Self {
         Self { earliest: one.min(other), latest: one.max(other) }
     }
 
     /// The same bounds, but neither is before that of `other`.
-    #[must_use]
     pub fn at_least(self, other: Self) -> Self {
         Self { earliest: self.earliest.max(other.earliest), latest: self.latest.max(other.latest) }
     }
 
     /// Whether the time is known.
-    #[must_use]
     pub fn is_exact(self) -> bool {
         self.earliest == self.latest
     }

@@ -29,7 +29,6 @@ pub struct TimestampMs(pub u64);
 
 impl TimestampMs {
     /// The time in the format of RFC 3339, in UTC; the bare number if no calendar has it.
-    #[must_use]
     pub fn to_rfc3339(self) -> String {
         let time = i64::try_from(self.0).ok().and_then(|millis| jiff::Timestamp::from_millisecond(millis).ok());
         time.map_or_else(|| self.0.to_string(), |time| time.to_string())
@@ -56,13 +55,11 @@ pub struct Qualifiers {
 
 impl Qualifiers {
     /// Whether nothing limits the tuple.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.caveat.is_none() && self.expires_at.is_none()
     }
 
     /// Whether the tuple has expired at `now`. At the very moment of its expiration it has.
-    #[must_use]
     pub fn expired(&self, now: TimestampMs) -> bool {
         self.expires_at.is_some_and(|at| at <= now)
     }
@@ -79,13 +76,11 @@ pub struct Tuple {
 
 impl Tuple {
     /// A tuple that holds without limits.
-    #[must_use]
     pub fn unqualified(key: TupleKey) -> Self {
         Self { key, qualifiers: Qualifiers::default() }
     }
 
     /// The approximate size of the stored tuple in bytes: its texts, and a little for separators.
-    #[must_use]
     pub fn text_bytes(&self) -> usize {
         const DIVIDERS: usize = 64;
         let TupleKey { resource, relation, subject } = &self.key;

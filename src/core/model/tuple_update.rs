@@ -23,13 +23,11 @@ pub enum UpdateKind {
 
 impl UpdateKind {
     /// Whether the update removes the other tuples of its resource and relation.
-    #[must_use]
     pub fn replaces(self) -> bool {
         self.unmarked() != self
     }
 
     /// What the update does to its own tuple, apart from removing others.
-    #[must_use]
     pub fn unmarked(self) -> Self {
         match self {
             Self::Create | Self::CreateValue => Self::Create,

@@ -15,31 +15,26 @@ macro_rules! ulid_type {
 
         impl $name {
             /// An id for a thing that is proposed at `time`. The lower 80 bits of `random` make it unique.
-            #[must_use]
             pub fn new(time: TimestampMs, random: u128) -> Self {
                 Self(Ulid::from_parts(time.0, random).0)
             }
 
             /// The reverse of `to_bytes`.
-            #[must_use]
             pub const fn from_bytes(bytes: [u8; 16]) -> Self {
                 Self(u128::from_be_bytes(bytes))
             }
 
             /// The id as bytes, which sort like the ids.
-            #[must_use]
             pub const fn to_bytes(self) -> [u8; 16] {
                 self.0.to_be_bytes()
             }
 
             /// When it was made, by the clock of its maker.
-            #[must_use]
             pub fn time(self) -> TimestampMs {
                 TimestampMs(Ulid(self.0).timestamp_ms())
             }
 
             /// Parses an id, in upper or lower case; `None` if `text` is not an id.
-            #[must_use]
             pub fn parse(text: &str) -> Option<Self> {
                 let found = Self(Ulid::from_string(text).ok()?.0);
                 // Refuses letters that look like digits, and more than 128 bits, since one id would have two spellings.

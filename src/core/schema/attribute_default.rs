@@ -41,19 +41,16 @@ impl AttributeDefault {
     }
 
     /// The ids that would store it, sorted; none for an empty set.
-    #[must_use]
     pub fn ids(&self) -> &[ObjectId] {
         &self.ids
     }
 
     /// What a caveat gets.
-    #[must_use]
     pub fn value(&self) -> ArgumentValue {
         self.value.clone()
     }
 
     /// The constant, as a schema or a context would have it.
-    #[must_use]
     pub fn to_json(&self) -> Json {
         let of = self.of.value;
         let mut values = self.ids.iter().filter_map(|id| of.plain(id.as_str())).map(|plain| match of {

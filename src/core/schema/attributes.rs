@@ -16,14 +16,12 @@ impl AttributeType {
     pub const BOOL: Self = Self { value: ValueType::Bool, is_set: false };
 
     /// Parses the text of a schema: `int`, `set<string>`.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let element = text.strip_prefix("set<").and_then(|rest| rest.strip_suffix('>'));
         Some(Self { value: ValueType::of_name(element.unwrap_or(text))?, is_set: element.is_some() })
     }
 
     /// The type of the attributes that a parameter takes, if it takes any.
-    #[must_use]
     pub fn of_parameter(parameter: &ParameterType) -> Option<Self> {
         let (element, is_set) =
             if let ParameterType::List(element) = parameter { (&**element, true) } else { (parameter, false) };
@@ -31,7 +29,6 @@ impl AttributeType {
     }
 
     /// The type of the subjects that stand for its values.
-    #[must_use]
     pub fn subject_type(self) -> TypeName {
         TypeName::new(self.value.name()).expect("the names of value types are valid")
     }
@@ -47,7 +44,6 @@ impl AttributeType {
     }
 
     /// The relationship which says that this attribute of `holder` has a value that could not be read.
-    #[must_use]
     pub fn mark(self, holder: &ObjectRef, name: &RelationName) -> Tuple {
         self.stored(holder, name, ValueType::UNKNOWN_ID)
     }
@@ -61,7 +57,6 @@ impl AttributeType {
 
 impl Relation {
     /// The relation that an attribute is.
-    #[must_use]
     pub fn of_attribute(attribute: AttributeType, default: Option<AttributeDefault>) -> Self {
         let allowed = vec![TypeRestriction::plain(AllowedSubject::Direct(attribute.subject_type()))];
         Self { allowed, attribute: Some(attribute), default }
@@ -70,7 +65,6 @@ impl Relation {
 
 impl Member {
     /// Its type, if it is an attribute.
-    #[must_use]
     pub fn attribute(&self) -> Option<AttributeType> {
         self.written()?.attribute
     }
@@ -95,19 +89,16 @@ impl Call {
 
 impl Schema {
     /// The type of the attribute `name` of `object_type`, if there is one.
-    #[must_use]
     pub fn attribute(&self, object_type: &str, name: &str) -> Option<AttributeType> {
         self.outline.uses_attributes.then(|| self.member(object_type, name)?.attribute()).flatten()
     }
 
     /// The default that the attribute `name` of `object_type` declares. A `bool` without one is false.
-    #[must_use]
     pub fn attribute_default(&self, object_type: &str, name: &str) -> Option<&AttributeDefault> {
         self.member(object_type, name)?.written()?.default.as_ref()
     }
 
     /// Whether a permission asks `has` of the attribute `name` of `object_type`.
-    #[must_use]
     pub fn asks_presence(&self, object_type: &str, name: &str) -> bool {
         self.calls().any(|(definition, call)| match call {
             Call::Has(read) => {
@@ -119,14 +110,12 @@ impl Schema {
     }
 
     /// Whether `key` is the mark of an attribute whose value could not be read.
-    #[must_use]
     pub fn is_mark(&self, key: &TupleKey) -> bool {
         key.subject.object.object_id.as_str() == ValueType::UNKNOWN_ID
             && self.attribute(key.resource.object_type.as_str(), key.relation.as_str()).is_some()
     }
 
     /// Whether the front end added the definition, for the values of attributes.
-    #[must_use]
     pub fn is_value_type(&self, name: &str) -> bool {
         self.outline.uses_attributes && ValueType::of_name(name).is_some()
     }

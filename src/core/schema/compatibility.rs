@@ -35,7 +35,6 @@ pub struct BreakingChange {
 /// The changes from `old` to `new` that are never allowed, in a fixed order. A caveat that stays must keep its
 /// parameters and their types, since stored contexts were checked against them. As in SpiceDB, this holds even if no
 /// context is stored.
-#[must_use]
 pub fn never_allowed(old: &Schema, new: &Schema) -> Vec<BreakingChange> {
     let mut refused = Vec::new();
     for (name, before) in &old.caveats {
@@ -59,7 +58,6 @@ pub fn never_allowed(old: &Schema, new: &Schema) -> Vec<BreakingChange> {
 }
 
 /// The guards against orphaned tuples when `new` replaces `old`, in a fixed order.
-#[must_use]
 pub fn orphaning(old: &Schema, new: &Schema) -> Vec<OrphanFilter> {
     let mut guards = Vec::new();
     for definition in old.definitions.values() {
@@ -208,7 +206,6 @@ fn subjects_of(kind: &AllowedSubject) -> SubjectFilter {
 /// Adding types and caveats revokes nothing. Any other change may, even for a subject without relationships of the
 /// changed type, since some answers follow from the schema alone: if editors are viewers, `doc:a#editor` may view
 /// `doc:a`.
-#[must_use]
 pub fn matters(before: &Schema, after: &Schema) -> bool {
     (before.everyone, before.strangers, before.paradox) != (after.everyone, after.strangers, after.paradox)
         || before.definitions.iter().any(|(name, was)| after.definitions.get(name) != Some(was))

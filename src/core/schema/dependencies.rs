@@ -63,7 +63,6 @@ pub fn computable(
 
 /// The types of the subjects that a member is meant for: those that relations and attributes lead from. If there are none, as
 /// where a `bool` alone grants the member, all types. Never the types of values.
-#[must_use]
 pub fn subject_types<'a>(schema: &'a Schema, definition: &TypeName, member: &RelationName) -> Vec<&'a TypeName> {
     let all = || schema.definitions.keys().filter(|name| !schema.is_value_type(name.as_str()));
     let has_it = |subject: &&TypeName| {

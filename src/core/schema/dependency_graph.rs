@@ -111,7 +111,6 @@ pub struct DependencyGraph {
 
 impl DependencyGraph {
     /// The graph of a valid schema.
-    #[must_use]
     pub fn of(schema: &Schema) -> Self {
         let mut graph = Self::default();
         for definition in schema.definitions.values() {
@@ -202,19 +201,16 @@ impl DependencyGraph {
     }
 
     /// Whether the member is a permission.
-    #[must_use]
     pub fn is_permission(&self, member: &TypeMember) -> bool {
         self.permissions.contains(member)
     }
 
     /// Whether the member is the left side of an arrow.
-    #[must_use]
     pub fn is_tupleset(&self, member: &TypeMember) -> bool {
         self.edges_from(member).any(|edge| matches!(edge.step, Step::Tupleset))
     }
 
     /// Whether permissions read the attribute only as `subject.name`.
-    #[must_use]
     pub fn is_of_subjects(&self, attribute: &TypeMember) -> bool {
         !self.edges.contains_key(attribute)
     }
@@ -261,7 +257,6 @@ impl DependencyGraph {
     }
 
     /// The effect on access of a member with these [`dependents`](Self::dependents).
-    #[must_use]
     pub fn effect_through(&self, dependents: &[Dependent]) -> AccessEffect {
         AccessEffect {
             grants: dependents.iter().any(|it| !it.is_negative && self.is_permission(&it.member)),
@@ -276,7 +271,6 @@ impl DependencyGraph {
 
     /// Whether a permission is only a step towards a ban, as `blocked` is in `blocked = banned` and `view = viewer - blocked`:
     /// it counts against permissions that nothing excludes, and for none of them. To have it is no access.
-    #[must_use]
     pub fn is_ban_step(&self, permission: &TypeMember) -> bool {
         *self.ban_steps.borrow_mut().entry(permission.clone()).or_insert_with(|| {
             let is_end = |member: &TypeMember| {
@@ -290,7 +284,6 @@ impl DependencyGraph {
 
     /// The effect on access of the relation of `key`, whatever else is stored. For an attribute, this is the effect of a
     /// greater value, or of one more element in a set that has some.
-    #[must_use]
     pub fn effect(&self, key: &TupleKey) -> AccessEffect {
         let member = (key.resource.object_type.clone(), key.relation.clone());
         *self.effects.borrow_mut().entry(member).or_insert_with_key(|member| {
@@ -305,7 +298,6 @@ impl DependencyGraph {
 
     /// Whether adding `key` can turn an allow into a denial. Any value of an attribute can: it may replace a greater value
     /// or a default, or make the attribute unknown.
-    #[must_use]
     pub fn may_restrict(&self, key: &TupleKey) -> bool {
         self.effect(key).restricts
             || self.attributes.contains(&(key.resource.object_type.clone(), key.relation.clone()))

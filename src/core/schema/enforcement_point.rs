@@ -45,7 +45,6 @@ impl fmt::Display for Question {
 
 impl Question {
     /// Whether it asks for this relation or permission.
-    #[must_use]
     pub fn covers(&self, definition: &TypeName, member: &RelationName) -> bool {
         self.definition == *definition && self.member.as_ref().is_none_or(|own| own == member)
     }
@@ -75,7 +74,6 @@ pub fn stored_for(schema: &Schema, questions: &[Question]) -> Result<BTreeSet<(T
 
 /// Like [`stored_for`], but ignores questions about what the schema lacks: a later schema may lack what an earlier one
 /// had.
-#[must_use]
 pub fn stored_for_known(schema: &Schema, questions: &[Question]) -> BTreeSet<(TypeName, RelationName)> {
     questions.iter().filter_map(|question| stored_for(schema, std::slice::from_ref(question)).ok()).flatten().collect()
 }

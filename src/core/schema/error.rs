@@ -53,7 +53,6 @@ impl SchemaError {
     }
 
     /// Sets the end of the error (`end` is the first byte after it) and the faulty piece of text.
-    #[must_use]
     pub(super) fn with_source(mut self, text: &str, end: usize, source_code: impl Into<String>) -> Self {
         let last = text.get(..end).and_then(|before| before.char_indices().next_back());
         self.end = last.map_or(self.start, |(last, _)| position(text, last));
@@ -62,7 +61,6 @@ impl SchemaError {
     }
 
     /// Sets the names that the message mentions.
-    #[must_use]
     pub(super) fn with_details(mut self, details: Vec<(&'static str, String)>) -> Self {
         self.details = details;
         self

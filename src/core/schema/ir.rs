@@ -194,7 +194,6 @@ pub enum ArrowKind {
 
 impl Rewrite {
     /// The rule as `language` writes it. Types that can be written to a relation are omitted: `[…]`.
-    #[must_use]
     pub fn to_text(&self, language: Language) -> String {
         let is_spicedb = match language {
             Language::Spicedb => true,
@@ -227,19 +226,16 @@ impl Rewrite {
 
 impl Relation {
     /// A relation that is not an attribute.
-    #[must_use]
     pub fn of(allowed: Vec<TypeRestriction>) -> Self {
         Self { allowed, attribute: None, default: None }
     }
 
     /// Whether the relation allows this kind of subject, with any traits.
-    #[must_use]
     pub fn allows(&self, kind: &AllowedSubject) -> bool {
         self.allowed.iter().any(|allowed| allowed.subject == *kind)
     }
 
     /// Whether the relation allows this kind of subject with exactly these traits.
-    #[must_use]
     pub fn allows_exactly(&self, allowed: &TypeRestriction) -> bool {
         self.allowed.contains(allowed)
     }
@@ -247,7 +243,6 @@ impl Relation {
 
 impl Member {
     /// The subjects that its tuples may name; `None` if it cannot have tuples.
-    #[must_use]
     pub fn written(&self) -> Option<&Relation> {
         match self {
             Self::Relation(relation) => Some(relation),
@@ -258,7 +253,6 @@ impl Member {
 
 impl Permission {
     /// A permission that is computed only from other members.
-    #[must_use]
     pub fn computed(rewrite: Rewrite) -> Self {
         Self { rewrite, written: None }
     }
@@ -266,7 +260,6 @@ impl Permission {
 
 impl Schema {
     /// The member `name` of type `object_type`.
-    #[must_use]
     pub fn member(&self, object_type: &str, name: &str) -> Option<&Member> {
         self.definitions.get(object_type)?.members.get(name)
     }
@@ -285,7 +278,6 @@ impl Schema {
 impl TypeRestriction {
     /// Whether a tuple with this subject and these qualifiers is of this kind. Compares text, so that a row costs no
     /// allocation.
-    #[must_use]
     pub fn covers(
         &self,
         subject_type: &str,
@@ -307,7 +299,6 @@ impl TypeRestriction {
     }
 
     /// `subject` without traits.
-    #[must_use]
     pub fn plain(subject: AllowedSubject) -> Self {
         Self { subject, caveat: None, expires: false }
     }
@@ -328,7 +319,6 @@ impl fmt::Display for TypeRestriction {
 
 impl AllowedSubject {
     /// The kind of `subject`; `None` for a wildcard with a relation, which is not valid.
-    #[must_use]
     pub fn of(subject: &SubjectRef) -> Option<Self> {
         let subject_type = subject.object.object_type.clone();
         match (&subject.relation, subject.is_wildcard()) {
@@ -340,7 +330,6 @@ impl AllowedSubject {
     }
 
     /// The type of the subjects.
-    #[must_use]
     pub fn subject_type(&self) -> &TypeName {
         match self {
             Self::Direct(name) | Self::Wildcard(name) | Self::Userset(name, _) => name,
@@ -361,7 +350,6 @@ impl fmt::Display for AllowedSubject {
 
 impl Rewrite {
     /// The parts that refer to something or are `nil`, from left to right.
-    #[must_use]
     pub fn leaves(&self) -> Vec<&Self> {
         let mut leaves = Vec::new();
         let mut open = vec![self];

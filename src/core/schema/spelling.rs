@@ -13,7 +13,6 @@ const MAX_COMPARISONS: usize = 1000;
 impl Schema {
     /// The name that is closest to `member` in the type `definition`; without a member, the type that is closest to
     /// `definition`. `None` if the name exists, or if no name is close.
-    #[must_use]
     pub fn similar_name(&self, definition: &str, member: Option<&str>) -> Option<&str> {
         match member {
             None => closest(definition, self.definitions.keys().map(|name| name.as_str())),
@@ -22,7 +21,6 @@ impl Schema {
     }
 
     /// Adds a suggestion to the message of `error`, if the error is about a misspelled name.
-    #[must_use]
     pub fn with_suggestion(&self, mut error: Error) -> Error {
         error.message += &self.suggestion(&error.details);
         error

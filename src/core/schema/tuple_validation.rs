@@ -89,7 +89,6 @@ impl Schema {
     }
 
     /// Whether the stored context of a relationship's caveat keeps it from counting.
-    #[must_use]
     pub fn is_void(&self, qualifiers: &Qualifiers) -> bool {
         let Some(CaveatUse { name, context_json }) = &qualifiers.caveat else { return false };
         let stored = CaveatContext::from_json_text(context_json).ok();

@@ -21,7 +21,6 @@ pub struct Overlay {
 
 impl Overlay {
     /// `base` with `added`. Of several with the same key, the last one counts.
-    #[must_use]
     pub fn new(base: Arc<dyn ReadView>, added: impl IntoIterator<Item = Tuple>) -> Self {
         Self { base, added: by_key(added) }
     }
@@ -63,7 +62,6 @@ fn names(subject: &SubjectRef) -> [&str; 3] {
 
 impl<'a> OverlayReader<'a> {
     /// `base`, which shows `revision`, with `added`. Of several with the same key, the last one counts.
-    #[must_use]
     pub fn new(base: Box<dyn TupleReader + 'a>, revision: Revision, added: impl IntoIterator<Item = Tuple>) -> Self {
         Self { base, revision, added: by_key(added) }
     }

@@ -41,7 +41,6 @@ pub struct SubjectRow<'a> {
 
 impl<'a> SubjectRow<'a> {
     /// The row of a subject in memory.
-    #[must_use]
     pub fn of(SubjectRef { object, relation }: &'a SubjectRef, qualifiers: &'a Qualifiers) -> Self {
         Self {
             subject_type: object.object_type.as_str(),
@@ -274,26 +273,22 @@ pub struct ChangeRecord {
 
 impl ChangeRecord {
     /// The record of the write, if it has one.
-    #[must_use]
     pub fn write_record(&self) -> Option<WriteRecord> {
         Some(WriteRecord { time: self.time?, author: self.author.clone()? })
     }
 
     /// When the transaction happened, if known. Records from before [`ChangeRecord::time`] may have the time in their metadata.
-    #[must_use]
     pub fn written_at(&self) -> Option<TimestampMs> {
         self.time.or_else(|| time_of(&self.metadata_json))
     }
 }
 
 /// The metadata that records the time of a write which has no metadata of its own.
-#[must_use]
 pub fn metadata_of(time: TimestampMs) -> String {
     format!("{{\"written_at_ms\":{}}}", time.0)
 }
 
 /// Returns the time in the result of [`metadata_of`].
-#[must_use]
 pub fn time_of(metadata_json: &str) -> Option<TimestampMs> {
     let number = metadata_json.strip_prefix("{\"written_at_ms\":")?.strip_suffix('}')?;
     number.parse().ok().map(TimestampMs)
@@ -685,7 +680,6 @@ pub enum ScanOrder {
 impl ScanOrder {
     /// The order that answers `filter` with the narrower scan: by subject if the filter fixes the subject's object and
     /// not the resource's, or if it has a subject but no resource type.
-    #[must_use]
     pub fn for_filter(filter: &TupleFilter) -> Self {
         let Some(subject) = &filter.subject else { return Self::ByResource };
         let resource_is_open = filter.resource_id.is_none() && filter.resource_id_prefix.is_none();
@@ -694,7 +688,6 @@ impl ScanOrder {
     }
 
     /// Compares two tuples in this order.
-    #[must_use]
     pub fn compare(self, a: &TupleKey, b: &TupleKey) -> Ordering {
         self.names(a).cmp(&self.names(b))
     }

@@ -31,13 +31,11 @@ pub struct MemoryStore {
 
 impl MemoryStore {
     /// An empty store at revision zero.
-    #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Copies the store: the copy is what a crash right now would leave of a durable one.
-    #[must_use]
     pub fn fork(&self) -> Self {
         let copy = read(&self.state()).clone();
         Self { live: RwLock::new(Arc::new(RwLock::new(copy))), writer: WriterSlot::default() }

@@ -65,19 +65,16 @@ pub(super) struct SchemaText {
 
 impl MemoryState {
     /// The revision of this state.
-    #[must_use]
     pub fn applied(&self) -> Revision {
         self.applied
     }
 
     /// The oldest revision that can be read.
-    #[must_use]
     pub fn oldest(&self) -> Revision {
         self.oldest
     }
 
     /// A single record.
-    #[must_use]
     pub fn meta(&self, key: MetaKey) -> Option<&[u8]> {
         self.meta.get(&key).map(Vec::as_slice)
     }

@@ -18,13 +18,11 @@ pub struct Probe<'a> {
 
 impl<'a> Probe<'a> {
     /// A probe for the tuple of that key.
-    #[must_use]
     pub fn of(TupleKey { resource, relation, subject }: &'a TupleKey) -> Self {
         Self { resource_type: &resource.object_type, resource_id: &resource.object_id, relation, subject }
     }
 
     /// The key of the tuple that the probe looks up.
-    #[must_use]
     pub fn to_key(self) -> TupleKey {
         let resource = ObjectRef { object_type: self.resource_type.clone(), object_id: self.resource_id.clone() };
         TupleKey { resource, relation: self.relation.clone(), subject: self.subject.clone() }

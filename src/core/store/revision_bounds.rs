@@ -56,7 +56,6 @@ impl WriteOrder {
     }
 
     /// The oldest revision that can be read once the batch is committed.
-    #[must_use]
     pub fn oldest(&self) -> Revision {
         self.oldest
     }

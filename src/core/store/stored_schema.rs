@@ -21,7 +21,6 @@ pub struct StoredSchema {
 
 impl StoredSchema {
     /// The id of this schema version.
-    #[must_use]
     pub fn id(&self) -> SchemaVersionId {
         SchemaVersionId::new(self.written_at, &self.text)
     }

@@ -65,7 +65,6 @@ pub enum EncodingErrorKind {
 
 impl EncodingError {
     /// The fault that `error` holds, if it is one.
-    #[must_use]
     pub fn of(error: &io::Error) -> Option<Self> {
         error.get_ref()?.downcast_ref().copied()
     }
@@ -102,7 +101,6 @@ impl From<EncodingError> for io::Error {
 // Characters that look like others, or are invisible: word processors, web pages and terminals leave them in texts.
 
 /// What a person can do about `character`, if it is invisible or looks like another character.
-#[must_use]
 pub fn look_alike(character: char) -> Option<String> {
     let code = u32::from(character);
     Some(match character {

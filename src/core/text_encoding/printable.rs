@@ -7,7 +7,6 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 
 /// Whether a terminal would obey `character` instead of showing it.
-#[must_use]
 pub fn is_unprintable(character: char) -> bool {
     character.is_control() || is_layout_mark(character)
 }
@@ -18,13 +17,11 @@ fn is_layout_mark(character: char) -> bool {
 }
 
 /// `text` for one line: line breaks and tabs are escaped, too.
-#[must_use]
 pub fn printable(text: &str) -> Cow<'_, str> {
     escape(text, |_| false)
 }
 
 /// `text` with its line breaks and tabs.
-#[must_use]
 pub fn printable_lines(text: &str) -> Cow<'_, str> {
     escape(text, |rest| rest.starts_with(['\n', '\t']) || rest.starts_with("\r\n"))
 }
@@ -48,7 +45,6 @@ fn escaped_in_name(text: &str) -> Option<char> {
 }
 
 /// A name in a form that [`unescape_name`] reads again. A backslash is escaped only where it would begin an escape.
-#[must_use]
 pub fn escape_name(name: &str) -> Cow<'_, str> {
     if !name.contains("\\u") {
         return printable(name);
@@ -61,7 +57,6 @@ pub fn escape_name(name: &str) -> Cow<'_, str> {
 }
 
 /// A name as it was before it was printed. OpenFGA allows changes of direction in names, which have no quotes.
-#[must_use]
 pub fn unescape_name(text: &str) -> Cow<'_, str> {
     if !text.contains("\\u") {
         return Cow::Borrowed(text);

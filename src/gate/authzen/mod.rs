@@ -48,7 +48,6 @@ impl Endpoint {
         [Self::Evaluation, Self::Evaluations, Self::SearchSubject, Self::SearchResource, Self::SearchAction];
 
     /// The path after the base address.
-    #[must_use]
     pub const fn path(self) -> &'static str {
         match self {
             Self::Evaluation => "/access/v1/evaluation",
@@ -83,7 +82,6 @@ pub async fn answer<D: Decide>(
 }
 
 /// The response to a request that is refused before it is evaluated: because of its credentials, or its body.
-#[must_use]
 pub fn refuse(why: DecisionError) -> Response<String> {
     Refusal::from(why).into_response()
 }

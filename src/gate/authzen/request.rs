@@ -169,13 +169,11 @@ pub struct Actions {
 
 impl Actions {
     /// The given names, each with its permission.
-    #[must_use]
     pub fn new(named: BTreeMap<String, RelationName>) -> Self {
         Self { named }
     }
 
     /// The permission for an action in a store of this language; `None` if no name is possible.
-    #[must_use]
     pub fn permission(&self, language: Language, action: &str) -> Option<RelationName> {
         if let Some(permission) = self.named.get(action) {
             return Some(permission.clone());

@@ -30,7 +30,6 @@ pub struct ExtAuthz<D> {
 
 impl<D> ExtAuthz<D> {
     /// The service with the answers of this gate.
-    #[must_use]
     pub fn new(gate: Arc<Gate<D>>) -> Self {
         Self { gate }
     }

@@ -73,7 +73,6 @@ impl RuleWarningKind {
     pub const ALL: [Self; 3] = [Self::UntrustedHeader, Self::NoAudience, Self::MissingInSchema];
 
     /// The name in metrics.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::UntrustedHeader => "untrusted_header",
@@ -194,13 +193,11 @@ impl Rules {
     }
 
     /// What works, but hardly as its author wants, in the order of the lines.
-    #[must_use]
     pub fn warnings(&self) -> &[RuleWarning] {
         &self.warnings
     }
 
     /// What the rules ask for and none of `schemas`, has: everybody is refused there.
-    #[must_use]
     pub fn missing(&self, schemas: &[&Schema]) -> Vec<RuleWarning> {
         let warning = |line: usize, missing: &str| RuleWarning {
             file: self.file.clone(),
@@ -225,13 +222,11 @@ impl Rules {
     }
 
     /// The permissions for the actions of AuthZEN.
-    #[must_use]
     pub fn actions(&self) -> &Actions {
         &self.actions
     }
 
     /// Where to find tokens, and who must have signed them.
-    #[must_use]
     pub fn jwt(&self) -> &JwtSettings {
         &self.jwt
     }
@@ -242,7 +237,6 @@ impl Rules {
     }
 
     /// The file with the rules.
-    #[must_use]
     pub fn file(&self) -> &str {
         &self.file
     }
@@ -337,7 +331,6 @@ impl Example {
 }
 
 /// The method and the target of a request such as `GET /orders/7`. The version of the protocol may follow, as in logs.
-#[must_use]
 pub fn request_line(text: &str) -> Option<(&str, &str)> {
     let (method, target) = text.trim().split_once(' ')?;
     let target = target.rsplit_once(" HTTP/").map_or(target, |(target, _)| target);

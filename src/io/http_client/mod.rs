@@ -49,7 +49,6 @@ impl HttpClient {
     }
 
     /// A client without a proxy, which gives up a connection that is not established within `connect_timeout`.
-    #[must_use]
     pub fn direct(url: HttpUrl, tls: Option<ClientConfig>, connect_timeout: Duration) -> Self {
         Self::build(url, tls, None, Some(connect_timeout))
     }

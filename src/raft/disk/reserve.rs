@@ -51,7 +51,6 @@ fn reserve_bytes(total_bytes: u64, percent: u8) -> u64 {
 }
 
 /// The free space below which a node warns, well before it reaches its reserve: twice that, on all but small disks.
-#[must_use]
 pub fn disk_warning_bytes(total_bytes: u64, reserve_percent: u8) -> u64 {
     let reserve = reserve_bytes(total_bytes, reserve_percent.max(1));
     reserve + reserve.min(total_bytes / 20)

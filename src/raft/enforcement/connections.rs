@@ -245,7 +245,6 @@ impl PointConnection {
     }
 
     /// Whether this connection still speaks for the point: it is registered, and has not connected again.
-    #[must_use]
     pub fn counts(&self) -> bool {
         let is_last = |known: &LocalPoint| known.connection == self.connection;
         self.points.table().is_registered(self.instance, self.registered_at)

@@ -107,13 +107,11 @@ impl EnforcementPoints {
     }
 
     /// The points, as far as this node has applied.
-    #[must_use]
     pub fn table(&self) -> Arc<PointTable> {
         Arc::clone(&self.table.borrow())
     }
 
     /// The revision up to which this node has applied.
-    #[must_use]
     pub fn applied(&self) -> Revision {
         self.applied.borrow().revision
     }
@@ -131,7 +129,6 @@ impl EnforcementPoints {
     }
 
     /// Follows the revision that writes wait for, in each store, so that points are informed at once.
-    #[must_use]
     pub fn awaited(&self) -> watch::Receiver<Arc<AwaitedRevisions>> {
         self.here.awaited()
     }

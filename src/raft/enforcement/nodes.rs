@@ -80,7 +80,6 @@ pub(super) async fn follow_cluster(
 
 impl EnforcementPoints {
     /// The longest time for which a write waits for a node that does not respond, if nodes have this `ceiling`.
-    #[must_use]
     pub fn max_node_wait(ceiling: Duration) -> Duration {
         ceiling + ceiling / DRIFT
     }

@@ -65,7 +65,6 @@ pub enum Fence {
 
 impl Fence {
     /// What can go wrong if the fence is lifted.
-    #[must_use]
     pub fn risk(&self) -> &'static str {
         match self {
             Self::Copy { .. } => {
@@ -84,7 +83,6 @@ impl Fence {
     }
 
     /// The error for clients, who need not learn the reason.
-    #[must_use]
     pub fn refusal() -> Error {
         Error::new(ErrorCode::Unavailable, REFUSAL)
     }

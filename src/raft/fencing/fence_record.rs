@@ -21,7 +21,6 @@ use crate::tasks;
 
 impl Fencing {
     /// Follows this node's fence. While there is one, the node must not answer for the cluster.
-    #[must_use]
     pub fn fence(&self) -> watch::Receiver<Option<Fence>> {
         self.peers.standing().fence.subscribe()
     }

@@ -289,7 +289,6 @@ impl LogStore {
     }
 
     /// Counters since the log was opened.
-    #[must_use]
     pub fn counters(&self) -> Arc<LogCounters> {
         Arc::clone(&self.inner.counters)
     }

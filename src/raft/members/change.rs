@@ -242,7 +242,6 @@ impl MemberChangeError {
     }
 
     /// Rewords the error for a change that was begun before, so that it does not claim that nothing was changed.
-    #[must_use]
     pub(super) fn into_interrupted(self) -> Self {
         match self {
             Self::NotLeader { .. }

@@ -69,7 +69,6 @@ pub struct Enrollment {
 
 impl Enrollment {
     /// For the node at `address`; `listed` has the peer addresses of the voters.
-    #[must_use]
     pub fn new(
         transport: Arc<dyn Transport>,
         address: NodeAddress,
@@ -89,7 +88,6 @@ impl Enrollment {
     }
 
     /// What this node says of itself until it is a member.
-    #[must_use]
     pub fn introduction(&self) -> EmptyNode {
         self.me.clone()
     }
@@ -145,7 +143,6 @@ impl Enrollment {
 
     /// Whether this node is listed as a voter, and has no vote yet. It must not be ready then: whoever replaces machines one
     /// by one would take the next voter, and lose the quorum.
-    #[must_use]
     pub fn awaits_vote(&self, members: &MemberChanges) -> bool {
         let has_vote = || {
             let stored = metrics_of(&members.raft).membership_config;

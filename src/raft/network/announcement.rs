@@ -17,7 +17,6 @@ pub struct Announcement {
 
 impl Announcement {
     /// The announcement of a node that sends none, because its version does not know levels.
-    #[must_use]
     pub fn none() -> Self {
         Self { levels: SupportedLevels::UNANNOUNCED, locality: Locality::default() }
     }

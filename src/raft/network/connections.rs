@@ -70,7 +70,6 @@ struct OpenConnections {
 impl Connections {
     /// Creates connections that are encrypted with the certificates that `tls` has when each one is opened; unencrypted
     /// without `tls`.
-    #[must_use]
     pub fn new(tls: Option<Arc<Tls>>) -> Self {
         Self { tls, ..Self::default() }
     }
@@ -333,7 +332,6 @@ fn with_root(reason: String, root: Option<&(dyn std::error::Error + 'static)>) -
 
 impl CallError {
     /// Converts a status that the other node itself answered.
-    #[must_use]
     pub fn from_status(address: String, status: &Status) -> Self {
         let reason = status.message().to_owned();
         if let Some(removal) = NodeRemoval::from_status(status) {

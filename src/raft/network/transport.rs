@@ -104,7 +104,6 @@ pub enum CallError {
 
 impl CallError {
     /// Whether the other node answered with a refusal.
-    #[must_use]
     pub fn is_refusal(&self) -> bool {
         match self {
             Self::Refused { .. } | Self::NotUnderstood { .. } | Self::AddressTaken { .. } | Self::Removed { .. } => {

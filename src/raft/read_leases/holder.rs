@@ -42,7 +42,6 @@ const RESIGNATION: Duration = Duration::from_secs(30);
 impl ReadLeases {
     /// The index at which a linearizable read may be evaluated without asking the leader, if this node has a usable lease. It
     /// covers all that was stable when this was called, so call it after the request has arrived.
-    #[must_use]
     pub fn local_revision(&self) -> Option<Revision> {
         self.lease().map(|(applied, _)| applied)
     }

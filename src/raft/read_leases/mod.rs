@@ -134,14 +134,12 @@ impl ReadLeases {
     }
 
     /// Whether regions are named or holders remain, as far as this node has applied.
-    #[must_use]
     pub fn is_on(&self) -> bool {
         self.node.table.borrow().is_on()
     }
 
     /// The last index that every possible holder of a lease has applied, as far as this node knows. It never goes back, and may
     /// be ahead of this node's applied index. Without holders, it is at least that.
-    #[must_use]
     pub fn stable(&self) -> Revision {
         self.node.stable.get()
     }
@@ -152,7 +150,6 @@ impl ReadLeases {
     }
 
     /// Local reads, as this node knows them now.
-    #[must_use]
     pub fn status(&self) -> LocalReadStatus {
         let table = self.table();
         let mut holders = self.holders_as_leader().unwrap_or_else(|| {

@@ -144,13 +144,11 @@ pub struct BackupFiles {
 
 impl BackupFiles {
     /// The files, sorted by name.
-    #[must_use]
     pub fn list(&self) -> &[FileEntry] {
         self.files.list()
     }
 
     /// The path of a file.
-    #[must_use]
     pub fn path(&self, file: &FileEntry) -> PathBuf {
         self.files.path().join(&file.name)
     }

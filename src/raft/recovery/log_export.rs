@@ -42,7 +42,6 @@ pub struct HistoryPosition {
 
 impl HistoryPosition {
     /// That of the state at `index` with this hash chain.
-    #[must_use]
     pub fn new(index: Revision, chain: &[u8; 32]) -> Self {
         Self { index, hash: u64::from_be_bytes(*chain.first_chunk().expect("it has 32 bytes")) }
     }
@@ -106,7 +105,6 @@ pub struct LogExport {
 
 impl LogExport {
     /// The cluster.
-    #[must_use]
     pub fn lineage(&self) -> Lineage {
         self.lineage
     }

@@ -176,7 +176,6 @@ impl Survivor {
     }
 
     /// The data that the node holds.
-    #[must_use]
     pub fn report(&self) -> &SurvivalReport {
         &self.report
     }

@@ -38,7 +38,6 @@ pub enum RestorePoint {
 
 impl RestorePoint {
     /// Whether the entry at `index`, which was made at `time`, comes after it.
-    #[must_use]
     pub fn is_before(self, index: Revision, time: TimestampMs) -> bool {
         match self {
             Self::Latest => false,
@@ -82,13 +81,11 @@ impl Replay {
     }
 
     /// Where the state is.
-    #[must_use]
     pub fn position(&self) -> HistoryPosition {
         HistoryPosition::new(self.applier.state().revision(), &self.applier.state().chain)
     }
 
     /// The log's time in the state.
-    #[must_use]
     pub fn log_time(&self) -> TimestampMs {
         self.applier.state().cluster_time
     }

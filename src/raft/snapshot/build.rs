@@ -172,7 +172,6 @@ impl Snapshots {
     }
 
     /// The received part of the snapshot that another node is sending; `None` if there is none.
-    #[must_use]
     pub fn arrival(&self) -> Option<SnapshotProgress> {
         self.folder.arrival()
     }

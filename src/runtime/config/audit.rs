@@ -117,7 +117,6 @@ section! {
 
 impl AuditSection {
     /// The section with the keys that are set, and defaults for the others. For edges, which have the same keys.
-    #[must_use]
     pub fn from_overrides(set: AuditOverrides) -> Self {
         set.resolve()
     }
@@ -127,7 +126,6 @@ impl AuditSection {
     }
 
     /// The files of the trail of changes, if there is one.
-    #[must_use]
     pub fn trail(&self) -> Option<SegmentOptions> {
         const FILE_BYTES: u64 = 64 << 20;
         let days = u64::from(self.changes_keep_days);

@@ -71,13 +71,11 @@ pub fn parse_key(key: &str) -> Result<String, ValueError> {
 
 impl ClientSection {
     /// The file with further keys.
-    #[must_use]
     pub fn key_file(&self) -> Option<PathBuf> {
         (!self.key_file.as_os_str().is_empty()).then(|| self.key_file.clone())
     }
 
     /// The TLS files for connections of clients; `None` for no TLS.
-    #[must_use]
     pub fn tls(&self) -> Option<TlsFiles> {
         self.files().chosen()
     }

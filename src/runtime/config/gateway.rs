@@ -26,7 +26,6 @@ impl OptionalListen {
     const OFF: &str = "off";
 
     /// The address, if there is one.
-    #[must_use]
     pub fn address(self) -> Option<SocketAddr> {
         match self {
             Self::Off => None,

@@ -65,31 +65,26 @@ fn default_evaluations() -> usize {
 
 impl LimitsSection {
     /// The rate limits of all clients of the node together.
-    #[must_use]
     pub fn node_rate_limits(&self) -> RateLimits {
         rate_limits(self.rate, self.concurrent_requests)
     }
 
     /// The rate limits of one key, unless the key file sets others.
-    #[must_use]
     pub fn key_rate_limits(&self) -> RateLimits {
         rate_limits(self.rate_per_key, self.concurrent_requests_per_key)
     }
 
     /// The rate limits of all clients together in each store except the default one.
-    #[must_use]
     pub fn store_rate_limits(&self) -> RateLimits {
         rate_limits(self.rate_per_store, 0)
     }
 
     /// The limit of client connections from one address.
-    #[must_use]
     pub fn connections_per_address(&self) -> Option<usize> {
         (self.connections_per_address > 0).then_some(self.connections_per_address)
     }
 
     /// The age at which a connection of a client gets no new requests.
-    #[must_use]
     pub fn connection_age(&self) -> Option<Duration> {
         (self.connection_age_ms > 0).then(|| Duration::from_millis(self.connection_age_ms))
     }

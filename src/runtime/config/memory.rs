@@ -43,7 +43,6 @@ fn share(percent: u8, usable_bytes: u64) -> u64 {
 
 impl MemorySize {
     /// The number of bytes on this machine.
-    #[must_use]
     pub fn bytes(self) -> usize {
         let bytes = match self {
             Self::Percent(0) => 0,
@@ -108,14 +107,12 @@ fn usable() -> u64 {
 }
 
 /// Whether the process has less than 1 GiB of memory.
-#[must_use]
 pub fn is_memory_scarce() -> bool {
     usable() >> 20 < AMPLE_MIB
 }
 
 /// The size of a buffer that has the size `full` in a process with 1 GiB of memory or more. With less, all buffers shrink
 /// in proportion, down to a sixteenth.
-#[must_use]
 pub fn buffer_size(full: usize) -> usize {
     shrunk(full, usable())
 }

@@ -148,7 +148,6 @@ impl NodeOverrides {
     }
 
     /// Merges two sources: these keys, and those of `lower` that are not set here.
-    #[must_use]
     pub fn over(self, lower: Self) -> Self {
         Self {
             data_dir: self.data_dir.or(lower.data_dir),
@@ -180,7 +179,6 @@ impl NodeOverrides {
     }
 
     /// Fills in defaults without validation: for printing a configuration that is still being written.
-    #[must_use]
     pub fn with_defaults(self) -> NodeConfig {
         NodeConfig {
             data_dir: self.data_dir.unwrap_or_else(|| PathBuf::from(DEFAULT_DATA_DIR)),
@@ -316,7 +314,6 @@ impl NodeConfig {
 
     /// The configuration as a file that a node can start with, except for the keys: they are secrets, so the file has
     /// only their number.
-    #[must_use]
     pub fn to_toml(&self) -> String {
         let text = toml::to_string(self).expect("plain values under string keys are always TOML");
         let keys = match self.client.keys.len() {
@@ -328,7 +325,6 @@ impl NodeConfig {
     }
 
     /// The same for somebody else: of a collector's address, which may hold a password or a token, only the scheme is left.
-    #[must_use]
     pub fn to_toml_for_report(&self) -> String {
         let mut shown = self.clone();
         for endpoint in [&mut shown.audit.endpoint, &mut shown.traces.endpoint] {
@@ -364,7 +360,6 @@ impl NodeSection {
     }
 
     /// The location of the node.
-    #[must_use]
     pub fn locality(&self) -> Locality {
         let named = |text: &str| place(text).expect("the section was validated");
         Locality { region: named(&self.region), zone: named(&self.zone) }
@@ -379,7 +374,6 @@ fn place(text: &str) -> Result<Option<PlaceName>, String> {
 }
 
 /// Changes a command line so that empty variables count as not set.
-#[must_use]
 pub fn without_empty_variables(command: Command) -> Command {
     passing_over(command, &|name| std::env::var_os(name).is_some_and(|value| value.is_empty()))
 }

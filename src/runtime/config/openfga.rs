@@ -34,7 +34,6 @@ impl Default for OpenfgaSection {
 
 impl OpenfgaSection {
     /// The flags that give a node these values.
-    #[must_use]
     pub fn to_flags(&self) -> Vec<String> {
         self.values().map(|(key, value, _)| format!("--{}={value}", key.replace(['.', '_'], "-"))).into()
     }

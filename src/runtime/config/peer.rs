@@ -48,7 +48,6 @@ impl PeerSection {
     }
 
     /// The TLS files for connections between nodes; `None` for no TLS.
-    #[must_use]
     pub fn tls(&self) -> Option<TlsFiles> {
         self.files().chosen()
     }

@@ -21,7 +21,6 @@ impl Ratio {
     const FORM: &str = "write a fraction from 0 to 1, for example 0.01";
 
     /// The fraction from 0.0 to 1.0.
-    #[must_use]
     pub fn value(self) -> f64 {
         f64::from(self.0) / Self::WHOLE
     }
@@ -100,7 +99,6 @@ impl TracesSection {
     }
 
     /// The options for traces, if they are on. `instance` distinguishes the node from the others.
-    #[must_use]
     pub fn options(&self, instance: &str) -> Option<TraceOptions> {
         (self.endpoint != Self::OFF).then(|| TraceOptions {
             endpoint: self.endpoint.clone(),

@@ -32,7 +32,6 @@ impl Connection {
     }
 
     /// The connection's handle at its listener.
-    #[must_use]
     pub fn handle(&self) -> &ConnectionHandle {
         self.slot.handle()
     }

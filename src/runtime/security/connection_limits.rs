@@ -230,7 +230,6 @@ pub struct ConnectionHandle(Arc<ConnectionEntry>);
 
 impl ConnectionHandle {
     /// The address that the connection comes from.
-    #[must_use]
     pub fn from(&self) -> SocketAddr {
         self.0.from
     }
@@ -253,7 +252,6 @@ impl ConnectionHandle {
     }
 
     /// Whether the client has authenticated.
-    #[must_use]
     pub fn is_proved(&self) -> bool {
         self.0.proved.load(Ordering::Relaxed)
     }

@@ -40,7 +40,6 @@ pub(super) fn issuer(entry: &IssuerEntry, keys: Option<&Keys>) -> Credential {
 }
 
 /// The certificates that a `listener` presents and trusts, each by its SHA-256, as `openssl x509 -fingerprint` has it.
-#[must_use]
 pub fn certificate_credential(listener: &str, certificate: &Certificate) -> Credential {
     let sha256 = |certificate: &CertificateDer<'static>| {
         let bytes: Vec<String> =

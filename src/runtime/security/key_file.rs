@@ -150,7 +150,6 @@ impl KeyEntry {
     ///
     /// The key has 256 random bits, so a plain hash reveals nothing about it. Keys chosen by humans must not be stored
     /// like this.
-    #[must_use]
     pub fn generate(name: &str, scopes: &[Scope]) -> (String, Self) {
         let key = format!("quorate_{}", URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>()));
         let entry = Self::of_key(name, &key, scopes);
@@ -158,7 +157,6 @@ impl KeyEntry {
     }
 
     /// The entry for a given key. The hash protects only a random key, so any other key must be one for experiments.
-    #[must_use]
     pub fn of_key(name: &str, key: &str, scopes: &[Scope]) -> Self {
         Self {
             name: name.to_owned(),
@@ -176,7 +174,6 @@ impl KeyEntry {
     }
 
     /// The entry as text for the file.
-    #[must_use]
     pub fn to_toml(&self) -> String {
         toml::to_string(&KeyFile { key: vec![self.clone()], issuer: Vec::new() })
             .expect("plain values under string keys are always TOML")
@@ -227,7 +224,6 @@ impl KeyEntry {
     }
 
     /// The key's limits on each node; `default` applies where the entry sets none.
-    #[must_use]
     pub fn rate_limits(&self, default: RateLimits) -> RateLimits {
         RateLimits { rate: self.rate, burst: self.burst, concurrent: self.concurrent }.or(default)
     }

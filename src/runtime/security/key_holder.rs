@@ -29,7 +29,6 @@ pub struct KeyHolder {
 
 impl KeyHolder {
     /// The holder of a key that is bound to nothing, and not used yet.
-    #[must_use]
     pub fn unbound(name: &str, rate_limits: RateLimits) -> Self {
         Self {
             name: name.into(),
@@ -43,7 +42,6 @@ impl KeyHolder {
     }
 
     /// The holder in a message: `the key billing`.
-    #[must_use]
     pub fn who(&self) -> String {
         format!("the {}{}", if self.token.is_some() { "" } else { "key " }, self.name)
     }

@@ -61,7 +61,6 @@ impl KeyUses {
     }
 
     /// The answer to `ListKeyUse`, without other nodes.
-    #[must_use]
     pub fn into_message(self) -> wire::ListKeyUseResponse {
         let time = |time_s: u64| Some(prost_types::Timestamp { seconds: time_s.try_into().ok()?, nanos: 0 });
         let keys = self.last_used.into_iter().map(|(name, time_s)| wire::KeyUse { name, last_used: time(time_s) });

@@ -153,7 +153,6 @@ impl Keyring {
     }
 
     /// Creates a keyring that accepts every key. For a server where a key gives access only to what its client sent.
-    #[must_use]
     pub fn accepting_any_key() -> Self {
         Self {
             fixed: Vec::new(),
@@ -210,7 +209,6 @@ impl Keyring {
     }
 
     /// The keys and issuers in force, for the audit log.
-    #[must_use]
     pub fn credentials(&self) -> Vec<Credential> {
         let current = Arc::clone(&self.current.read());
         let mut all: Vec<Credential> =
@@ -220,7 +218,6 @@ impl Keyring {
     }
 
     /// Whether keys can be removed while the process runs.
-    #[must_use]
     pub fn has_file(&self) -> bool {
         self.file.is_some()
     }
@@ -231,13 +228,11 @@ impl Keyring {
     }
 
     /// For each issuer whose keys are discovered, its name and when it last answered, in seconds since 1970.
-    #[must_use]
     pub fn issuer_contacts(&self) -> Vec<(String, Option<u64>)> {
         self.tokens().discovered().map(|(name, keys)| (name.to_owned(), keys.fetched_at_s())).collect()
     }
 
     /// What to wait for before [`Self::admit`], if `key` is a token that is signed by a new key of its issuer.
-    #[must_use]
     pub fn pending(&self, key: &str) -> Option<BoxFuture<'static, ()>> {
         // A token begins with `{` in base64. Most calls have a key, and should not pay for more.
         key.starts_with('e').then(|| self.tokens().pending(key))?
@@ -262,7 +257,6 @@ impl Keyring {
     }
 
     /// When each key was last presented, whether or not its call was admitted.
-    #[must_use]
     pub fn uses(&self) -> KeyUses {
         let current = Arc::clone(&self.current.read());
         let last_used = current.iter().filter_map(|known| Some((known.name.to_string(), known.last_use.get()?)));

@@ -58,7 +58,6 @@ impl Listener {
     }
 
     /// The address of the listener.
-    #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }

@@ -24,7 +24,6 @@ pub struct RateLimits {
 
 impl RateLimits {
     /// These limits, and those of `default` where they set none. A burst belongs to its rate.
-    #[must_use]
     pub(super) fn or(self, default: Self) -> Self {
         let (rate, burst) = if self.rate.is_some() { (self.rate, self.burst) } else { (default.rate, default.burst) };
         Self { rate, burst, concurrent: self.concurrent.or(default.concurrent) }
@@ -49,7 +48,6 @@ pub struct Usage {
 
 impl Usage {
     /// Creates the state without any use.
-    #[must_use]
     pub fn new(rate_limits: RateLimits) -> Self {
         let quota = |rate| Quota::per_second(rate).allow_burst(rate_limits.burst.unwrap_or(rate));
         Self {

@@ -90,21 +90,18 @@ impl Tls {
     }
 
     /// The files' contents for outgoing connections. After a change of the files, this is another `Arc`.
-    #[must_use]
     pub fn pem(&self) -> Arc<Pem> {
         Arc::clone(&self.certificate.current().pem)
     }
 
     /// The reason why others may refuse the certificate in force. Set `among_nodes` if the others trust the same
     /// authorities. Otherwise only the validity period is checked, since this node does not know whom they trust.
-    #[must_use]
     pub fn problem(&self, among_nodes: bool) -> Option<CertificateProblem> {
         let current = self.certificate.current();
         problem(&current.chain, current.authorities.as_deref().filter(|_| among_nodes), UnixTime::now())
     }
 
     /// The expiry of the certificates in force.
-    #[must_use]
     pub fn expiry(&self) -> CertificateExpiry {
         let current = self.certificate.current();
         let authority = current.authorities.as_deref().and_then(first_expiry);
@@ -112,19 +109,16 @@ impl Tls {
     }
 
     /// The certificates in force, for the audit log.
-    #[must_use]
     pub fn credential(&self, listener: &str) -> Credential {
         super::certificate_credential(listener, &self.certificate)
     }
 
     /// Whether the other side must present a certificate.
-    #[must_use]
     pub fn asks_for_certificates(&self) -> bool {
         self.files().ca.is_some()
     }
 
     /// The files of the certificate.
-    #[must_use]
     pub fn files(&self) -> &TlsFiles {
         self.certificate.files()
     }

@@ -59,7 +59,6 @@ pub struct DiskSpace {
 
 impl DiskSpace {
     /// The disk with the data folder, as it was last measured. Only members measure it.
-    #[must_use]
     pub fn measure_data_folder() -> Option<Self> {
         let bytes = |part| u64::try_from(METRICS.disk_bytes.get(&PartLabels { part })?.get()).ok();
         Some(Self { free_bytes: bytes("free")?, total_bytes: bytes("total").filter(|total| *total > 0)? })
@@ -199,7 +198,6 @@ impl LastHour {
     }
 
     /// The samples, oldest first.
-    #[must_use]
     pub fn samples(&self) -> Vec<Sample> {
         self.0.lock().iter().copied().collect()
     }

@@ -37,13 +37,11 @@ const fn strip_prefix<'a>(bytes: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
 }
 
 /// The length of the target of a module.
-#[must_use]
 pub const fn length(module_path: &str) -> usize {
     LIBRARY.len() + below_library(module_path).len()
 }
 
 /// The target of a module; `LENGTH` is its [`length`].
-#[must_use]
 pub const fn bytes<const LENGTH: usize>(module_path: &str) -> [u8; LENGTH] {
     let mut target = [0; LENGTH];
     let (library, rest) = target.split_at_mut(LIBRARY.len());

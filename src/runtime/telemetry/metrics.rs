@@ -457,7 +457,6 @@ impl Metrics {
     }
 
     /// Renders all metrics as text (OpenMetrics 1.0). The caller must set the current values first.
-    #[must_use]
     pub fn render(&self) -> String {
         let process = process::observe();
         self.process_memory.set(process.resident_bytes);

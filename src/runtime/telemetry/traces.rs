@@ -163,7 +163,6 @@ macro_rules! part_of_trace {
 }
 
 /// Whether spans may be wanted at all: the cheap check before the exact one.
-#[must_use]
 pub fn may_trace() -> bool {
     LevelFilter::current() >= Level::TRACE
 }
@@ -189,7 +188,6 @@ impl Injector for TraceParent {
 }
 
 /// The `traceparent` that continues the trace of `span` elsewhere; empty if the span is in no trace.
-#[must_use]
 pub fn traceparent(span: &Span) -> String {
     let mut parent = TraceParent(String::new());
     if !span.is_disabled() {

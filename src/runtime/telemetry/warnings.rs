@@ -70,7 +70,6 @@ impl WarningKind {
     ];
 
     /// The code for programs.
-    #[must_use]
     pub fn code(self) -> &'static str {
         match self {
             Self::Removed => "REMOVED",
@@ -96,7 +95,6 @@ impl WarningKind {
     }
 
     /// The section of `docs/runbook.md` that says what to do.
-    #[must_use]
     pub fn runbook(self) -> &'static str {
         match self {
             Self::Removed => "a-node-is-in-no-cluster",

@@ -49,7 +49,6 @@ impl Recovery {
     }
 
     /// The data that the node holds.
-    #[must_use]
     pub fn report(&self) -> &SurvivalReport {
         self.survivor.report()
     }

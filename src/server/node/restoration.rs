@@ -44,7 +44,6 @@ impl Restoration {
     }
 
     /// The folder for the files of the backup.
-    #[must_use]
     pub fn files(&self) -> &Path {
         &self.files
     }

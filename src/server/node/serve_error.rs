@@ -50,7 +50,6 @@ pub enum ServeError {
 
 impl ServeError {
     /// What is wrong with the node's files, if that is the cause.
-    #[must_use]
     pub fn disk_fault(&self) -> Option<DiskFault> {
         let is_denied = |error: &io::Error| error.kind() == io::ErrorKind::PermissionDenied;
         match self {

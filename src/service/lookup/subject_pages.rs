@@ -25,7 +25,6 @@ pub struct SubjectCursors {
 
 impl SubjectCursors {
     /// The cursor for what follows `found`.
-    #[must_use]
     pub fn after(&self, found: &FoundSubject) -> String {
         if let Some(position) = found.position {
             return self.by_position.after(position);

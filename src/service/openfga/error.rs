@@ -100,7 +100,6 @@ pub enum OpenfgaError {
 
 impl OpenfgaError {
     /// The error for deleting a relationship that does not exist. Its names may be invalid.
-    #[must_use]
     pub fn missing(user: &str, relation: &str, object: &str) -> Self {
         let tuple = format!("user: '{user}', relation: '{relation}', object: '{object}'");
         Self::WriteFailed(format!("cannot delete a tuple which does not exist: {tuple}: {FAILED}"))

@@ -43,7 +43,6 @@ impl DecisionChange {
     }
 
     /// Its name in metrics.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Allow => "allow",

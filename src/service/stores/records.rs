@@ -61,7 +61,6 @@ pub enum StoreRecords {
 
 impl StoreRecords {
     /// The bytes that `FillStore` carries.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         codec::encode(self)
     }

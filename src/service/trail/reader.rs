@@ -115,13 +115,11 @@ impl TrailReader {
 
     /// Whether the reader goes on after a line of this cluster, or of the one that it was founded from. Otherwise earlier lines
     /// of the trail may take it further.
-    #[must_use]
     pub fn is_resumed(&self) -> bool {
         self.is_resumed && self.place.foundings + 1 >= self.foundings.len()
     }
 
     /// The entry up to which this cluster's changes were read.
-    #[must_use]
     pub fn index(&self) -> Revision {
         self.foundings.get(self.place.foundings).map_or(self.place.after, |next| self.place.after.min(next.through))
     }

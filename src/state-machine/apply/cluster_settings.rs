@@ -29,13 +29,11 @@ impl Default for ClusterSettings {
 
 impl ClusterSettings {
     /// Whether a member is in the home region. Without a home region, every member is.
-    #[must_use]
     pub fn is_home(&self, node_id: NodeId) -> bool {
         self.home_region.is_none() || self.region_of(node_id) == self.home_region.as_ref()
     }
 
     /// The region of a member, if it has reported one.
-    #[must_use]
     pub fn region_of(&self, node_id: NodeId) -> Option<&PlaceName> {
         self.localities.get(&node_id)?.region.as_ref()
     }

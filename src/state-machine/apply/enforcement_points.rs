@@ -63,20 +63,17 @@ impl PointTable {
     }
 
     /// The point with this instance number.
-    #[must_use]
     pub fn get(&self, instance: u64) -> Option<&Arc<PointRecord>> {
         self.by_instance.get(&instance)
     }
 
     /// The modes of the decisions of the points of `store`; `None` if none was ever set.
-    #[must_use]
     pub fn modes(&self, store: StoreId) -> Option<&Arc<EnforcementModes>> {
         self.modes.get(&store)
     }
 
     /// The maximum age of the state that a point may decide by without the cluster. `Some` only for a point that
     /// continues without the cluster, for which no write waits.
-    #[must_use]
     pub fn max_staleness(&self, instance: u64) -> Option<Duration> {
         self.unawaited.get(&instance).copied().map(Duration::from_millis)
     }

@@ -20,7 +20,6 @@ pub struct FloorTable {
 
 impl FloorTable {
     /// The floors of `store`.
-    #[must_use]
     pub fn of(&self, store: StoreId) -> &Arc<Floors> {
         self.by_store.get(&store).unwrap_or(&self.none)
     }

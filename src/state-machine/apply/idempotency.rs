@@ -55,7 +55,6 @@ pub(super) fn forget<B: StateBatch>(
 // Decides what is remembered of a request that took effect, and how a repetition is answered. No other code decides this.
 
 /// The record of a `request` that had `outcome` at this revision and time of the cluster; `None` if it had no effect.
-#[must_use]
 pub(super) fn request_record(
     request: &KeyedRequest,
     at: Revision,

@@ -37,7 +37,6 @@ pub struct HolderTable {
 
 impl HolderTable {
     /// Whether regions are named, or holders remain. If not, every applied index is stable.
-    #[must_use]
     pub fn is_on(&self) -> bool {
         !self.regions.is_empty() || !self.holders.is_empty()
     }

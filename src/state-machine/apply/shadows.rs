@@ -33,7 +33,6 @@ pub struct ShadowTable {
 
 impl ShadowTable {
     /// The shadow of `store`.
-    #[must_use]
     pub fn of(&self, store: StoreId) -> Option<&Arc<Shadow>> {
         self.by_store.get(&store)
     }
@@ -95,7 +94,6 @@ pub struct RunningShadows {
 
 impl RunningShadows {
     /// The shadow of `store`.
-    #[must_use]
     pub fn of(&self, store: StoreId) -> Option<Arc<Shadow>> {
         if !self.any.load(Ordering::Relaxed) {
             return None;

@@ -34,7 +34,6 @@ impl StoreSize {
     }
 
     /// The number of relationships, if it is known.
-    #[must_use]
     pub fn relationships(self) -> Option<u64> {
         u64::try_from(self.counted).ok().filter(|_| self.is_complete)
     }

@@ -5,7 +5,6 @@ use crate::{CommandBody, OpenfgaChange};
 
 impl CommandBody {
     /// Whether every linearizable check must wait until this is stable. A command that is not named here has that effect.
-    #[must_use]
     pub fn concerns_every_check(&self) -> bool {
         let changes_only_tuples = matches!(
             self.change(),

@@ -33,7 +33,6 @@ pub struct Command {
 
 impl Command {
     /// Creates a command.
-    #[must_use]
     pub fn new(op_id: u128, proposed_at: TimestampMs, body: Arc<CommandBody>) -> Self {
         Self { op_id, proposed_at, body, kept: KeptRecord::default() }
     }
@@ -188,7 +187,6 @@ bodies_from! {
 
 impl CommandBody {
     /// The store whose content this changes.
-    #[must_use]
     pub fn store(&self) -> Option<StoreId> {
         match self {
             Self::WriteTuples(write) => Some(write.store),
@@ -223,7 +221,6 @@ impl CommandBody {
     }
 
     /// The idempotent request whose only effect this is, if its client gave it a key; and the store that it changes.
-    #[must_use]
     pub fn keyed(&self) -> Option<(StoreId, &KeyedRequest)> {
         let (store, request) = match self {
             Self::WriteTuples(write) => (write.store, &write.request),
@@ -261,7 +258,6 @@ impl CommandBody {
     }
 
     /// The level that the state must have before this may be proposed.
-    #[must_use]
     pub fn level(&self) -> FeatureLevel {
         match self {
             Self::WriteTuples(write) | Self::Prescanned(PrescannedChange { change: TupleChange::Write(write), .. })
@@ -305,7 +301,6 @@ impl CommandBody {
 
     /// Whether its proposal is answered only when its index is stable. That holds for all commands but those that say whom
     /// writes wait for: they would wait for the very holder that they are about, or add its delay to that of a point.
-    #[must_use]
     pub fn awaits_holders(&self) -> bool {
         !matches!(
             self.change(),
@@ -348,7 +343,6 @@ pub struct WriteTuples {
 
 impl WriteTuples {
     /// Whether an update replaces the value of an attribute.
-    #[must_use]
     pub fn replaces_values(&self) -> bool {
         self.updates.iter().any(|update| update.kind.replaces())
     }

@@ -34,13 +34,11 @@ fn unnested<'de, D: Deserializer<'de>>(from: D) -> Result<Box<CommandBody>, D::E
 
 impl CommandBody {
     /// The change itself, without its author.
-    #[must_use]
     pub fn change(&self) -> &Self {
         if let Self::Authored(authored) = self { &authored.change } else { self }
     }
 
     /// Who asked for the change, if the command says so.
-    #[must_use]
     pub fn author(&self) -> Option<&Author> {
         if let Self::Authored(authored) = self { Some(&authored.author) } else { None }
     }

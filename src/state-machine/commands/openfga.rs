@@ -93,7 +93,6 @@ impl OpenfgaWrite {
 
 impl OpenfgaChange {
     /// The store whose content this changes.
-    #[must_use]
     pub fn store(&self) -> Option<StoreId> {
         match self {
             Self::CreateStore { .. } => None,

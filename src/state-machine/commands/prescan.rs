@@ -48,7 +48,6 @@ pub struct FilterMatches {
 
 impl TupleChange {
     /// The store to change.
-    #[must_use]
     pub fn store(&self) -> StoreId {
         match self {
             Self::Write(write) => write.store,
@@ -64,7 +63,6 @@ impl TupleChange {
     }
 
     /// The preconditions of the change.
-    #[must_use]
     pub fn preconditions(&self) -> &[Precondition] {
         match self {
             Self::Write(write) => &write.preconditions,
@@ -73,7 +71,6 @@ impl TupleChange {
     }
 
     /// The filter of the tuples to remove, if there is one.
-    #[must_use]
     pub fn removed(&self) -> Option<&TupleFilter> {
         match self {
             Self::Write(_) => None,

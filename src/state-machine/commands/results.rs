@@ -62,7 +62,6 @@ pub struct Applied {
 
 impl Applied {
     /// The result of an entry that repeats no earlier request.
-    #[must_use]
     pub fn first(revision: Revision, outcome: Outcome) -> Self {
         Self { revision, outcome, repeated: false }
     }
@@ -81,7 +80,6 @@ impl Applied {
 
 impl Outcome {
     /// Why the command had no effect; `None` if it had one.
-    #[must_use]
     pub fn refusal(&self) -> Option<&Refusal> {
         if let Self::Refused(refusal) = self { Some(refusal) } else { None }
     }

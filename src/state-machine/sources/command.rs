@@ -93,7 +93,6 @@ pub enum RowUpdate {
 
 impl RowUpdate {
     /// Whether the row gives relationships although it is not applied.
-    #[must_use]
     pub fn is_partial(&self) -> bool {
         matches!(self, Self::FailsInPart { .. } | Self::UnacceptedInPart { .. })
     }

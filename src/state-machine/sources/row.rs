@@ -90,7 +90,6 @@ pub enum RowState {
 
 impl RowState {
     /// The relationships that it gives now.
-    #[must_use]
     pub fn given(&self) -> &[Tuple] {
         match self {
             Self::Applied(given)
@@ -102,7 +101,6 @@ impl RowState {
     }
 
     /// Whether the row may be sent again with the same version and then be applied.
-    #[must_use]
     pub fn is_unapplied(&self) -> bool {
         match self {
             Self::Unaccepted { .. } | Self::Waits { .. } | Self::Failed { .. } | Self::Retried { .. } => true,
@@ -111,7 +109,6 @@ impl RowState {
     }
 
     /// Whether the row exists in the source.
-    #[must_use]
     pub fn is_there(&self) -> bool {
         !matches!(self, Self::Gone { .. })
     }

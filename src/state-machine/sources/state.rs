@@ -96,13 +96,11 @@ pub struct SourceCounts {
 
 impl SourceCounts {
     /// The number of rows that exist in the source.
-    #[must_use]
     pub fn rows(&self) -> u64 {
         self.applied + self.unapplied()
     }
 
     /// The number of existing rows that are not applied.
-    #[must_use]
     pub fn unapplied(&self) -> u64 {
         self.unaccepted + self.waiting + self.failed + self.retried
     }
@@ -209,13 +207,11 @@ impl SourceState {
     }
 
     /// Whether no older state of this row can arrive any more, so that its version need not be kept.
-    #[must_use]
     pub fn is_settled(&self, row: &Row) -> bool {
         row.version.number < self.settled_below || row.round < self.comparable_since
     }
 
     /// The relation, if the source owns it.
-    #[must_use]
     pub fn owned(&self, object_type: &str, relation: &str) -> Option<&OwnedRelation> {
         let place = |owned: &OwnedRelation| {
             let TypeRelation { object_type: of, relation: name } = &owned.relation;
@@ -280,7 +276,6 @@ impl SourceHealth {
     pub const ALL: [Self; 4] = [Self::Held, Self::Released, Self::Silent, Self::Troubled];
 
     /// The name in metrics.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Held => "held",
@@ -293,7 +288,6 @@ impl SourceHealth {
 
 impl SourceState {
     /// What the connector found out about the source.
-    #[must_use]
     pub fn findings(&self) -> SourceFindings {
         let found = SourceFindings::of(&self.position);
         let asks = self.phase == Phase::Sending && !self.confirmed;
@@ -301,13 +295,11 @@ impl SourceState {
     }
 
     /// Whether a connector holds the source at this time.
-    #[must_use]
     pub fn is_held(&self, now: TimestampMs) -> bool {
         self.lapses_at > now
     }
 
     /// The status at this time.
-    #[must_use]
     pub fn health(&self, now: TimestampMs) -> SourceHealth {
         if !self.progress.trouble.is_empty() {
             SourceHealth::Troubled

@@ -32,7 +32,6 @@ pub struct TrackedView {
 
 impl TrackedView {
     /// Tracks the reads of `base`, which shows `store` in the state that `record` follows.
-    #[must_use]
     pub fn new(base: Arc<dyn ReadView>, store: StoreId, record: Arc<RecentChanges>) -> Self {
         let of_everything = record.last_change_of_everything(base.revision());
         let last_change = if Mutant::SchemaChangeUnnoticed.is_on() { 0 } else { of_everything.index() };
@@ -40,13 +39,11 @@ impl TrackedView {
     }
 
     /// The view without the tracking.
-    #[must_use]
     pub fn into_base(self) -> Arc<dyn ReadView> {
         self.base
     }
 
     /// All that was read so far is the same in each state from this revision to the view's.
-    #[must_use]
     pub fn unchanged_since(&self) -> Revision {
         Revision::new(self.last_change.load(Ordering::Relaxed)).min(self.base.revision())
     }

@@ -15,7 +15,6 @@ pub struct EngineHealth {
 
 impl EngineHealth {
     /// Asks `db`. A value that it does not know counts as zero: these figures are only for display.
-    #[must_use]
     pub fn of<T: ThreadMode>(db: &DBWithThreadMode<T>) -> Self {
         let value = |name: &properties::PropName| db.property_int_value(name).ok().flatten().unwrap_or(0);
         Self {

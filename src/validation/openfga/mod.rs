@@ -114,7 +114,6 @@ pub enum OpenfgaFileKind {
 }
 
 /// Detects the kind of a file from its name, or otherwise from its content.
-#[must_use]
 pub fn kind(path: &Path, text: &str) -> Option<OpenfgaFileKind> {
     let name = path.file_name().map(|name| name.to_string_lossy().to_ascii_lowercase()).unwrap_or_default();
     if name == "fga.mod" {

@@ -51,13 +51,11 @@ impl ClaimVerdict {
     }
 
     /// Whether the claim holds for all data.
-    #[must_use]
     pub fn is_proved(&self) -> bool {
         *self == Self::Proved
     }
 
     /// The answer in words that can follow the claim.
-    #[must_use]
     pub fn in_words(&self) -> String {
         match self {
             Self::Proved => "proved".to_owned(),
@@ -72,7 +70,6 @@ impl ClaimVerdict {
     }
 
     /// The answer as JSON.
-    #[must_use]
     pub fn json(&self) -> Value {
         match self {
             Self::Proved => json!({ "answer": "proved" }),

@@ -37,7 +37,6 @@ pub struct ComparedMember {
 }
 
 /// Compares two valid schemas, also after the deletions that a write of the new one needs. What is left when nobody waits any more stays undecided.
-#[must_use]
 pub fn compare(old: &Arc<Schema>, new: &Arc<Schema>, cancel_token: CancelToken) -> SchemaComparison {
     let describe = |member: MemberComparison| {
         let MemberComparison { object_type, name, is_relation, is_edited: _, presence, gains, losses } = member;
@@ -69,25 +68,21 @@ pub(crate) fn compare_with_text(
 
 impl ComparedMember {
     /// `document#view`.
-    #[must_use]
     pub fn full_name(&self) -> String {
         format!("{}#{}", self.object_type, self.name)
     }
 
     /// `relation` or `permission`.
-    #[must_use]
     pub fn kind(&self) -> &'static str {
         if self.is_relation { "relation" } else { "permission" }
     }
 
     /// Whether both schemas are proved to give it to the same subjects.
-    #[must_use]
     pub fn is_same(&self) -> bool {
         self.gains.is_proved() && self.losses.is_proved()
     }
 
     /// The member and both answers as JSON.
-    #[must_use]
     pub fn json(&self) -> Value {
         let presence = match self.presence {
             Presence::Kept => "kept",

@@ -58,26 +58,22 @@ impl Counterexample {
     }
 
     /// `user:ann on document:d`, with the context if there is one.
-    #[must_use]
     pub fn question(&self) -> String {
         let with = self.context().map(|context| format!(" with {context}")).unwrap_or_default();
         format!("{} on {}{with}", self.subject, self.resource)
     }
 
     /// The relationships, in the text form.
-    #[must_use]
     pub fn relationships(&self) -> Vec<String> {
         self.tuples.iter().map(relationship_text).collect()
     }
 
     /// The context of the checks as JSON, if they need one.
-    #[must_use]
     pub fn context(&self) -> Option<String> {
         (!self.context.is_empty()).then(|| self.context.to_json_text())
     }
 
     /// The checks of the resource that are allowed, or those that are denied, as assertions are written.
-    #[must_use]
     pub fn checks(&self, allowed: bool) -> Vec<String> {
         self.checks_where(|answer| answer.is_allowed == allowed && answer.object == self.resource)
     }

@@ -64,7 +64,6 @@ pub struct InvariantVerdict {
 
 impl InvariantVerdict {
     /// The invariant and its answer as JSON.
-    #[must_use]
     pub fn json(&self) -> Value {
         let mut object = self.verdict.json();
         object["line"] = json!(self.line);

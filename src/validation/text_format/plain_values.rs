@@ -51,7 +51,6 @@ fn unquoted_id(of: ValueType, text: &str, dates: Option<DateOrder>) -> Result<St
 }
 
 /// The type of the value that `subject` may be, unless it is spelled as the API needs it.
-#[must_use]
 pub fn unspelled(subject: &SubjectRef) -> Option<ValueType> {
     let of = ValueType::of_name(subject.object.object_type.as_str()).filter(|_| !subject.is_wildcard())?;
     (subject.relation.is_some() || of.check(subject.object.object_id.as_str()).is_err()).then_some(of)
@@ -89,7 +88,6 @@ fn quoted(text: &str) -> Option<(String, usize)> {
 }
 
 /// The id for a value in quotes, if `text` is one; the error says what is wrong with it.
-#[must_use]
 pub fn quoted_id(of: &str, text: &str) -> Option<Result<String, String>> {
     let of = ValueType::of_name(of)?;
     let (plain, _) = quoted(text).filter(|(_, length)| *length == text.len())?;
@@ -106,7 +104,6 @@ pub(super) fn bare_id(of: &str, text: &str) -> Option<String> {
 }
 
 /// A subject with its value in quotes, if that is escaped.
-#[must_use]
 pub fn shown(subject: &str) -> String {
     let (of, id) = subject.split_once(':').unwrap_or_default();
     match ValueType::of_name(of).and_then(|of| of.plain(id)).filter(|plain| plain != id) {
@@ -116,7 +113,6 @@ pub fn shown(subject: &str) -> String {
 }
 
 /// A line that may begin with a relationship, with the subject of that [`shown`].
-#[must_use]
 pub fn shown_in_line(line: &str) -> String {
     let (first, rest) = line.split_at(line.find([' ', '[']).unwrap_or(line.len()));
     first

@@ -41,7 +41,6 @@ impl<R: BufRead> Table<R> {
     }
 
     /// Reads the cells by these rules.
-    #[must_use]
     pub fn with_rules(self, rules: FieldRules) -> Self {
         Self { rules, ..self }
     }

@@ -134,7 +134,6 @@ impl Folder {
     }
 
     /// Enables these services on every node.
-    #[must_use]
     pub(super) fn with_fronts(self, fronts: OptionalServices) -> Self {
         Self { fronts, ..self }
     }

@@ -42,7 +42,6 @@ pub struct RelationshipArgs {
 
 impl RelationshipArgs {
     /// The same command, whose `--backup` is served by `open`.
-    #[must_use]
     pub fn with_backups(mut self, open: BackupOpener) -> Self {
         self.connection.backup_opener = Some(open);
         self

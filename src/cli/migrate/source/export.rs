@@ -104,7 +104,6 @@ impl Pages {
     }
 
     /// Allows a later state if floors forbid reading exactly this one. All pages are still of the same state.
-    #[must_use]
     pub(crate) fn or_later(self) -> Self {
         Self { state: ExportState::ExactOrLater, ..self }
     }

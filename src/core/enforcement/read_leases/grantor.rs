@@ -53,7 +53,6 @@ impl LeaseGrantor {
     }
 
     /// The term of this knowledge.
-    #[must_use]
     pub fn term(&self) -> u64 {
         self.leases.term()
     }
@@ -69,19 +68,16 @@ impl LeaseGrantor {
     }
 
     /// The index before which a holder no longer answers.
-    #[must_use]
     pub fn reported(&self, holder: HolderRegistration) -> u64 {
         self.leases.known(holder.as_point(), Duration::ZERO).0.max(holder.at)
     }
 
     /// How much of a holder's lease is left at most, by this node's clock.
-    #[must_use]
     pub fn remainder(&self, holder: HolderRegistration, now: Duration) -> Duration {
         self.leases.known(holder.as_point(), now).1
     }
 
     /// The stable index. The holders must have been read at `applied`, or later.
-    #[must_use]
     pub fn stable(&self, applied: u64) -> u64 {
         stable_index(applied, self.holders.iter().map(|holder| self.reported(*holder)))
     }
@@ -125,7 +121,6 @@ impl LeaseGrantor {
     }
 
     /// The time until the first lease has certainly ended; `None` without holders.
-    #[must_use]
     pub fn next_expiry(&self, now: Duration) -> Option<Duration> {
         self.holders.iter().map(|holder| self.patience(*holder, now)).min()
     }

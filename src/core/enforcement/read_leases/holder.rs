@@ -51,13 +51,11 @@ pub struct LeaseHolder {
 
 impl LeaseHolder {
     /// A holder without a lease that asks under `instance`, a number that nobody has used.
-    #[must_use]
     pub fn new(instance: u64) -> Self {
         Self { instance: Some(instance), earlier: None, newest: None }
     }
 
     /// The number under which it asks for leases, until it is released.
-    #[must_use]
     pub fn instance(&self) -> Option<u64> {
         self.instance
     }
@@ -74,7 +72,6 @@ impl LeaseHolder {
 
     /// For how long the state at `applied` may be read without asking the leader; zero for not at all. A read takes both
     /// arguments after its request has arrived. It need not look again: it is linearized at that moment.
-    #[must_use]
     pub fn remainder(&self, applied: u64, now: ClockReading) -> Duration {
         let leases = self.earlier.into_iter().chain(self.newest);
         leases.map(|lease| lease.remainder(applied, now)).max().unwrap_or_default()

@@ -34,7 +34,6 @@ pub const READ_LEASE: Duration = Duration::from_secs(3);
 /// at a later one, an index before which it no longer answers: its registration, or what it has reported.
 ///
 /// A holder that is registered later still answers from no state before its registration, which is after `applied`.
-#[must_use]
 pub fn stable_index(applied: u64, holders: impl IntoIterator<Item = u64>) -> u64 {
     holders.into_iter().fold(applied, u64::min)
 }

@@ -17,7 +17,6 @@ pub struct CheckContext {
 
 impl CheckContext {
     /// The context at `now` where there are no suspensions, such as in a file of tests.
-    #[must_use]
     pub fn without_suspensions(now: TimestampMs, context: CaveatContext) -> Self {
         Self { now: now.into(), context, suspended: SuspendedSubjects::NONE }
     }

@@ -43,7 +43,6 @@ pub(super) fn column(plan: &Plan, definition: &TypeName, name: &RelationName) ->
 
 /// The types whose objects the filter can list: that of the rows, and those to which the permission has an arrow over a
 /// column. Any other column is only compared with the subject. Depends on the schema alone.
-#[must_use]
 pub fn listed_types(plan: &Plan, question: &FilterQuestion) -> BTreeSet<TypeName> {
     let definition = &question.resources.resource_type;
     let member = |name: &RelationName| plan.schema().member(definition.as_str(), name.as_str());

@@ -163,7 +163,6 @@ impl RowCondition {
     }
 
     /// All its tests, from left to right.
-    #[must_use]
     pub fn tests(&self) -> Vec<&ColumnTest> {
         match self {
             Self::Constant(_) => Vec::new(),
@@ -173,7 +172,6 @@ impl RowCondition {
     }
 
     /// How many values it names.
-    #[must_use]
     pub fn values(&self) -> usize {
         let count = |test: &ColumnTest| match &test.comparison {
             Comparison::In(values) | Comparison::NotIn(values) => values.len(),
@@ -240,7 +238,6 @@ impl ColumnTest {
 
 impl Column {
     /// The type of its values.
-    #[must_use]
     pub fn value_type(&self) -> ValueType {
         match self {
             Self::Id | Self::Relation(_) => ValueType::String,
@@ -249,7 +246,6 @@ impl Column {
     }
 
     /// A value of this column in JSON. Whole numbers beyond 2⁵³ are texts, since many readers of JSON would round them.
-    #[must_use]
     pub fn json(&self, value: &str) -> serde_json::Value {
         let typed = match self.value_type() {
             ValueType::Bool => value.parse::<bool>().ok().map(Into::into),

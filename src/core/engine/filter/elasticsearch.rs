@@ -7,7 +7,6 @@ use super::condition::{Column, ColumnTest, Comparison, Order, RowCondition};
 use crate::caveat::ValueType;
 
 /// The query for an index whose fields have these `names`. Ids and texts must be of the type `keyword`.
-#[must_use]
 pub fn elasticsearch_query(condition: &RowCondition, names: &ColumnNames) -> Value {
     let each = |parts: &[RowCondition]| parts.iter().map(|part| elasticsearch_query(part, names)).collect::<Vec<_>>();
     match condition {

@@ -53,7 +53,6 @@ pub struct Sql {
 
 impl Sql {
     /// Writes `condition` for a table whose columns have these `names`.
-    #[must_use]
     pub fn new(condition: RowCondition, names: &ColumnNames, options: SqlOptions) -> Self {
         // PostgreSQL has no text with a NUL, and refuses one. SQLite may read only what is before it, and let other rows pass.
         let condition = condition.with_lists(&|_, mut values, pass| {

@@ -112,13 +112,11 @@ impl ResourceLookup {
 
     /// Whether the list goes through the objects that are the resource of a relationship, since nothing else leads it. Other
     /// objects may then have the permission too, and cannot be named. Known after the first batch.
-    #[must_use]
     pub fn is_of_known_objects(&self) -> bool {
         self.walk.scans_type()
     }
 
     /// Whether it is certain that there is no more, without another batch.
-    #[must_use]
     pub fn is_over(&self) -> bool {
         self.failed.is_none() && self.walk.is_over()
     }

@@ -143,14 +143,12 @@ impl SubjectLookup {
     }
 
     /// Continues after the result with this position, of a lookup that began at `walked_at`.
-    #[must_use]
     pub fn after_position(self, plan: &Plan, walked_at: TimestampMs, position: u64) -> Self {
         let walk = SubjectWalk::new(plan, self.wanted, &self.object, self.kind, walked_at);
         Self { walk, walked_at, skip: position, stage: Stage::ByName, ..self }
     }
 
     /// Continues after the result with this id, which had no position.
-    #[must_use]
     pub fn after_id(self, id: ObjectId) -> Self {
         let stage = if id.is_wildcard() { Stage::Done } else { Stage::New };
         Self { after: Some(id), stage, ..self }
@@ -190,7 +188,6 @@ impl SubjectLookup {
     }
 
     /// Whether it is certain that there is no more, without another batch.
-    #[must_use]
     pub fn is_over(&self) -> bool {
         match self.stage {
             Stage::Done => true,

@@ -21,7 +21,6 @@ impl Plan {
     ///
     /// # Panics
     /// If a rewrite or an allowed subject names something undefined, which no front end returns.
-    #[must_use]
     pub fn new(schema: Arc<Schema>) -> Self {
         Self::compile(schema, None)
     }
@@ -31,7 +30,6 @@ impl Plan {
     ///
     /// # Panics
     /// As [`Plan::new`] does.
-    #[must_use]
     pub fn beside(schema: Arc<Schema>, current: &Schema) -> Self {
         // A schema that ignores the tuples that it does not accept needs no additional members for them.
         let beside = if schema.strangers == InvalidTuples::Ignored {

@@ -160,7 +160,6 @@ pub(in crate::engine) enum Expr {
 
 impl Plan {
     /// The schema that this plan was made from.
-    #[must_use]
     pub fn schema(&self) -> &Arc<Schema> {
         &self.schema
     }

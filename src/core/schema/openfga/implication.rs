@@ -8,7 +8,6 @@ use crate::schema::validate::ExpressionRules;
 use crate::schema::{ArrowKind, Definition, Implication, Rewrite, Schema, SchemaError};
 
 /// Reads each of `claims` as an implication about `schema`. An error has its position in the claim.
-#[must_use]
 pub fn implications(schema: &Schema, claims: &[&str]) -> Vec<Result<Implication, SchemaError>> {
     let rules = ExpressionRules::of(schema);
     let read = |claim: &&str| {

@@ -116,7 +116,6 @@ pub(super) fn is_json(text: &str) -> bool {
 
 impl Model {
     /// Where a part of the model's schema begins, with the file of its module if the model has modules.
-    #[must_use]
     pub fn position(
         &self,
         SchemaPart { definition, member, leaf }: SchemaPart<'_>,

@@ -7,7 +7,6 @@ use crate::caveat::ParameterType;
 
 impl Model {
     /// The model as JSON. Omits what the official transformer omits.
-    #[must_use]
     pub fn to_json(&self) -> Value {
         let types: Vec<Value> = self.types.iter().map(type_definition).collect();
         let mut model = json!({ "schema_version": self.schema_version.value, "type_definitions": types });

@@ -59,7 +59,6 @@ pub fn parse_without_validation(text: &str) -> Result<Schema, SchemaError> {
 }
 
 /// The warnings about `schema`, which was read from `text`, in the order of the text.
-#[must_use]
 pub fn warnings(text: &str, schema: &Schema) -> Vec<SchemaWarning> {
     // A schema keeps no positions, so the text is compiled again.
     let Ok((compiler, _)) = compile(text) else { return Vec::new() };
@@ -83,14 +82,12 @@ pub fn warnings(text: &str, schema: &Schema) -> Vec<SchemaWarning> {
 }
 
 /// Where each of `parts` begins in `text`, a valid schema. Each part costs a pass over the text.
-#[must_use]
 pub fn positions(text: &str, parts: &[SchemaPart<'_>]) -> Vec<Position> {
     let Some(Ok((compiler, _))) = (!parts.is_empty()).then(|| compile(text)) else { return Vec::new() };
     parts.iter().map(|part| position(text, compiler.place_of_part(*part).start)).collect()
 }
 
 /// Reads each of `claims` as an implication about `schema`, which was read from `text`. An error has its position in the claim.
-#[must_use]
 pub fn implications(text: &str, schema: &Schema, claims: &[&str]) -> Vec<Result<Implication, SchemaError>> {
     // Only the text has the keywords, and the order of a caveat's parameters.
     let surroundings =

@@ -33,7 +33,6 @@ pub struct Imported {
 
 impl Imported {
     /// The file and the line that `line` of the text comes from.
-    #[must_use]
     pub fn origin_of(&self, line: usize) -> Option<(&str, usize)> {
         let after = self.origins.partition_point(|(start, _, _)| *start <= line);
         let (start, file, first) = self.origins.get(after.checked_sub(1)?)?;

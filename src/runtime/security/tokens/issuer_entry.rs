@@ -82,7 +82,6 @@ pub struct Grant {
 
 impl IssuerEntry {
     /// One of its grants as the entry of a key with the same rights. Its name has spaces, so no key has it.
-    #[must_use]
     pub fn as_key(&self, grant: &Grant) -> KeyEntry {
         let claims = grant.claims.iter().map(|(name, value)| format!(", {name}={value}"));
         let stores = grant.stores_claim.iter().map(|claim| format!(", stores from {claim}"));

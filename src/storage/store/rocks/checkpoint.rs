@@ -163,7 +163,6 @@ pub fn verify_checkpoint(dir: &Path, files: &[FileEntry]) -> Result<(), StoreErr
 
 impl FileEntry {
     /// Whether the name is a plain file name, which cannot form another path.
-    #[must_use]
     pub fn has_plain_name(&self) -> bool {
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
         !self.name.is_empty() && !self.name.starts_with('.') && self.name.bytes().all(plain)

@@ -74,7 +74,6 @@ pub struct Collector {
 
 impl Collector {
     /// Creates the collector of `store`. A store has only one.
-    #[must_use]
     pub fn new(store: Arc<RocksStore>) -> Self {
         Self { store, generation: None, through: Revision::ZERO, removed: 0, emptied: BTreeMap::new(), merged: None }
     }

@@ -249,7 +249,6 @@ pub(super) fn store_of(key: &[u8]) -> Result<StoreId, StoreError> {
 }
 
 /// The on-disk key, in `order`, of the tuple version written at `at`.
-#[must_use]
 pub fn tuple_key(store: StoreId, order: ScanOrder, key: &TupleKey, at: Revision) -> Vec<u8> {
     tuple_prefix(store, order, TupleNames::of(key)).version(at)
 }
