@@ -1,4 +1,4 @@
-//! What every layer of a node runs on: its configuration, keys and certificates, telemetry, and the clock.
+//! What every layer of a node runs on: its configuration, listeners and certificates, telemetry, and the clock.
 //!
 //! Must not know storage, replication or any use case.
 

@@ -15,7 +15,9 @@ use super::tokens::TokenRing;
 use super::{
     Denied, KeyEntry, KeyHolder, KeyUses, PointQuota, RateLimits, Scope, Usage, credentials, key_file, scope_limits,
 };
-use crate::log_warn;
+
+/// The target by which filters of the log know this file.
+const LOG_TARGET: &str = "quorate::security::keyring";
 
 /// The keys and tokens that clients may present, with their rights.
 pub struct Keyring {
@@ -294,7 +296,9 @@ impl Keyring {
         };
         match uses.write(&folder) {
             Ok(()) => self.record.lock().saved = uses,
-            Err(error) => log_warn!(%error, folder = %folder.display(), "cannot save when keys were last used"),
+            Err(error) => {
+                tracing::warn!(target: LOG_TARGET, %error, folder = %folder.display(), "cannot save when keys were last used");
+            }
         }
     }
 }
@@ -308,7 +312,7 @@ impl std::fmt::Debug for Keyring {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::security::{KEY_USE_FILE, LimitExceeded};
+    use crate::{KEY_USE_FILE, LimitExceeded};
 
     fn admitted(keyring: &Keyring, key: Option<&str>, needs: Scope) -> Result<Arc<str>, Denied> {
         keyring.admit(key, needs).map(|holder| holder.name)

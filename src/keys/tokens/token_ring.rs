@@ -16,8 +16,8 @@ use quorate_tokens::{IssuerKeys, JwtSettings, Keys, TokenFault, UnverifiedToken,
 
 use super::IssuerEntry;
 use super::grants::{self, Rights};
-use crate::security::key_use::{LastUse, now_s};
-use crate::security::{Denied, KeyHolder, RateLimits, Scope, TokenIdentity, Usage, credentials, scope_limits};
+use crate::key_use::{LastUse, now_s};
+use crate::{Denied, KeyHolder, RateLimits, Scope, TokenIdentity, Usage, credentials, scope_limits};
 
 /// The most tokens that are remembered. Others are verified again.
 pub(super) const MAX_CACHED_TOKENS: usize = if cfg!(test) { 16 } else { 10_000 };
@@ -31,7 +31,7 @@ type Fingerprint = [u8; 16];
 
 /// The issuers of a key file, and their tokens that were verified.
 #[derive(Default)]
-pub(in crate::security) struct TokenRing {
+pub(crate) struct TokenRing {
     issuers: Vec<Issuer>,
     remembered: RwLock<HashMap<Fingerprint, Arc<Verified>>>,
     /// The use of the limits, by the holder's name: a new token of a subject does not refill them.
@@ -107,7 +107,7 @@ impl Issuer {
 
 impl TokenRing {
     /// The ring for these entries of a file in `folder`; `None` if this one is it.
-    pub(in crate::security) fn changed(
+    pub(crate) fn changed(
         &self,
         entries: Vec<IssuerEntry>,
         folder: &Path,
@@ -120,12 +120,12 @@ impl TokenRing {
     }
 
     /// Whether no token is accepted.
-    pub(in crate::security) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.issuers.is_empty()
     }
 
     /// The keys of the issuers that are discovered, with the issuers' names.
-    pub(in crate::security) fn discovered(&self) -> impl Iterator<Item = (&str, &Arc<IssuerKeys>)> {
+    pub(crate) fn discovered(&self) -> impl Iterator<Item = (&str, &Arc<IssuerKeys>)> {
         self.issuers.iter().filter_map(|issuer| match &issuer.keys {
             KeySource::File(_) => None,
             KeySource::Discovery(keys) => Some((issuer.entry.name.as_str(), keys)),
@@ -133,7 +133,7 @@ impl TokenRing {
     }
 
     /// The issuers, for the audit log.
-    pub(in crate::security) fn credentials(&self) -> Vec<Credential> {
+    pub(crate) fn credentials(&self) -> Vec<Credential> {
         self.issuers
             .iter()
             .map(|issuer| credentials::issuer(&issuer.entry, issuer.current_keys(now_s()).as_deref()))
@@ -141,12 +141,12 @@ impl TokenRing {
     }
 
     /// The last use of each grant, with its name.
-    pub(in crate::security) fn last_uses(&self) -> impl Iterator<Item = (&str, &Arc<LastUse>)> {
+    pub(crate) fn last_uses(&self) -> impl Iterator<Item = (&str, &Arc<LastUse>)> {
         self.issuers.iter().flat_map(|issuer| &issuer.last_uses).map(|(name, last_use)| (name.as_str(), last_use))
     }
 
     /// What to wait for before `token` is verified: the fetch of its issuer's keys, if a new key may have signed it.
-    pub(in crate::security) fn pending(&self, token: &str) -> Option<BoxFuture<'static, ()>> {
+    pub(crate) fn pending(&self, token: &str) -> Option<BoxFuture<'static, ()>> {
         if self.is_empty() || self.recall(token, now_s()).is_some() {
             return None;
         }
@@ -162,13 +162,7 @@ impl TokenRing {
     }
 
     /// Checks that `token`, which has this hash, has the scope `needs`, and returns its holder.
-    pub(in crate::security) fn admit(
-        &self,
-        token: &str,
-        hash: blake3::Hash,
-        needs: Scope,
-        now_s: u64,
-    ) -> Result<KeyHolder, Denied> {
+    pub(crate) fn admit(&self, token: &str, hash: blake3::Hash, needs: Scope, now_s: u64) -> Result<KeyHolder, Denied> {
         let verified = match self.recall(token, now_s).filter(|known| known.hash == hash) {
             Some(known) => known,
             None => self.remember(token, self.verify(token, hash, now_s)?, now_s),

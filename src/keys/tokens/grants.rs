@@ -10,7 +10,7 @@ use quorate_tokens::find_claim;
 use serde_json::{Map, Value};
 
 use super::Grant;
-use crate::security::{Scope, ScopeLimits};
+use crate::{Scope, ScopeLimits};
 
 /// The most stores that a claim may name.
 const MAX_STORES: usize = 100;

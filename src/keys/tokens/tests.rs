@@ -10,8 +10,8 @@ use tempfile::TempDir;
 
 use super::TokenRing;
 use super::token_ring::MAX_CACHED_TOKENS;
-use crate::security::key_use::now_s;
-use crate::security::{Denied, IssuerEntry, KeyHolder, Keyring, LimitExceeded, RateLimits, Scope};
+use crate::key_use::now_s;
+use crate::{Denied, IssuerEntry, KeyHolder, Keyring, LimitExceeded, RateLimits, Scope};
 
 const ISSUER: &str =
     "[[issuer]]\nname = \"idp\"\nurl = \"https://idp.test\"\naudience = \"quorate\"\nkeys = \"idp.pem\"\n";

@@ -21,7 +21,7 @@ use quorate_io::Proxy;
 use quorate_tokens::IssuerAddress;
 use serde::{Deserialize, Serialize};
 
-use crate::security::{KeyEntry, RateLimits, Scope, ScopeLimits, key_file};
+use crate::{KeyEntry, RateLimits, Scope, ScopeLimits, key_file};
 
 const MAX_ISSUERS: usize = 20;
 /// Each new token is compared with all of them.
@@ -156,7 +156,7 @@ impl IssuerEntry {
 }
 
 /// Checks the issuers of a file.
-pub(in crate::security) fn check_all(issuers: &[IssuerEntry]) -> Result<(), String> {
+pub(crate) fn check_all(issuers: &[IssuerEntry]) -> Result<(), String> {
     if issuers.len() > MAX_ISSUERS {
         return Err(format!("has {} issuers, but the limit is {MAX_ISSUERS}", issuers.len()));
     }

@@ -1,0 +1,24 @@
+//! The keys and tokens that clients present to nodes and edges: the key file, scopes, rate limits, and when each key was last
+//! used.
+//!
+//! Must not know which calls exist.
+
+mod credentials;
+mod key_file;
+mod key_holder;
+mod key_use;
+mod keyring;
+mod rate_limit;
+mod scope;
+mod scope_limits;
+mod tokens;
+
+pub use credentials::certificate_credential;
+pub use key_file::{KeyEntry, KeyEntryError, KeyFileError};
+pub use key_holder::{Denied, KeyHolder, PointQuota, TokenIdentity};
+pub use key_use::{KEY_USE_FILE, KeyUses};
+pub use keyring::{Keyring, KeyringError};
+pub use rate_limit::{LimitExceeded, RateLimits, Usage};
+pub use scope::Scope;
+pub use scope_limits::ScopeLimits;
+pub use tokens::{Grant, IssuerEntry};
