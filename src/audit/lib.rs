@@ -28,7 +28,6 @@ mod request;
 mod stored_line;
 mod summary;
 mod trail_line;
-mod trail_metrics;
 mod writer;
 
 pub use answer::{AnswerSummary, CheckAnswer};
@@ -46,7 +45,7 @@ pub use line::{
     ACTOR, Caller, Gap, Kind, Line, Outcome, PathStep, Selection, TokenHolder, actor, code_name, is_request_id,
 };
 pub use log::{AuditLog, AuditOptions};
-pub use metrics::AuditMetrics;
+pub use metrics::{AuditMetrics, TrailMetrics};
 pub use policy::{AuditPolicy, NameSet, NotAName};
 pub use process_event::{Credential, fingerprint};
 pub use queue::QueueSlot;
@@ -58,7 +57,6 @@ pub use request::{
 pub use stored_line::{LineHead, StoredCall, StoredLine};
 pub use summary::{LIST_BYTES, LIST_ITEMS, ListSize, TruncatedList, question_text, relationship_text};
 pub use trail_line::{HISTORY_REPLACED, TRAIL_KIND, TrailEvent, TrailLine, TrailPosition};
-pub use trail_metrics::TrailMetrics;
 
 /// Filters of the log of a process know the audit log by this name.
 const LOG_TARGET: &str = "quorate::audit::writer";

@@ -1,16 +1,14 @@
-//! The metrics of an audit log. Nodes and edges register them under their own prefixes.
+//! The metrics of an audit log and of a trail of changes. Nodes and edges register them under their own prefixes.
 
-use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
+use quorate_io::{labels, metrics, zeroed_family};
 
 use crate::Kind;
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct KindLabels {
-    kind: &'static str,
+labels! {
+    struct KindLabels { kind: &'static str }
 }
 
 /// The metrics of a file or a collector.
@@ -20,30 +18,32 @@ pub(crate) struct OutputMetrics {
     pub(crate) failing: Gauge,
 }
 
-/// The metrics of an audit log. Clones are the same metrics.
-#[derive(Debug, Clone, Default)]
-pub struct AuditMetrics {
-    lines: Family<KindLabels, Counter>,
-    pub(crate) suppressed: Counter,
-    pub(crate) file: OutputMetrics,
-    pub(crate) collector: OutputMetrics,
+metrics! {
+    /// Clones are the same metrics.
+    #[derive(Clone)]
+    pub struct AuditMetrics {
+        /// Lines of the audit log, by topic, including lost ones.
+        lines: Family<KindLabels, Counter> = zeroed_family(Kind::ALL.map(|kind| KindLabels { kind: kind.name() })),
+            "audit_lines";
+        /// Calls with denied checks that got no line, because there were too many.
+        pub(crate) suppressed: Counter, "audit_suppressed";
+        /// Lines of the audit log that were lost, because they arrived faster than they could be written.
+        file_lost: Counter, "audit_lost";
+        /// 1 while the audit log cannot be written.
+        file_failing: Gauge, "audit_failing";
+        /// Lines of the audit log that the collector rejected, or was too slow for.
+        collector_lost: Counter, "audit_collector_lost";
+        /// 1 while the collector takes no lines.
+        collector_failing: Gauge, "audit_collector_failing";
+    }
+    state {
+        pub(crate) file: OutputMetrics = OutputMetrics { lost: file_lost.clone(), failing: file_failing.clone() };
+        pub(crate) collector: OutputMetrics =
+            OutputMetrics { lost: collector_lost.clone(), failing: collector_failing.clone() };
+    }
 }
 
 impl AuditMetrics {
-    /// Adds the metrics to a registry.
-    pub fn register(&self, to: &mut Registry) {
-        Kind::ALL.into_iter().for_each(|kind| self.count(kind, 0));
-        to.register("audit_lines", "Lines of the audit log, by topic, including lost ones", self.lines.clone());
-        let suppressed = "Calls with denied checks that got no line, because there were too many";
-        to.register("audit_suppressed", suppressed, self.suppressed.clone());
-        let lost = "Lines of the audit log that were lost, because they arrived faster than they could be written";
-        to.register("audit_lost", lost, self.file.lost.clone());
-        to.register("audit_failing", "1 while the audit log cannot be written", self.file.failing.clone());
-        let lost = "Lines of the audit log that the collector rejected, or was too slow for";
-        to.register("audit_collector_lost", lost, self.collector.lost.clone());
-        to.register("audit_collector_failing", "1 while the collector takes no lines", self.collector.failing.clone());
-    }
-
     /// Whether the file or the collector takes no lines.
     pub fn is_failing(&self) -> bool {
         self.file.failing.get() > 0 || self.collector.failing.get() > 0
@@ -51,5 +51,20 @@ impl AuditMetrics {
 
     pub(crate) fn count(&self, kind: Kind, lines: u64) {
         self.lines.get_or_create(&KindLabels { kind: kind.name() }).inc_by(lines);
+    }
+}
+
+metrics! {
+    /// Clones are the same metrics.
+    #[derive(Clone)]
+    pub struct TrailMetrics {
+        /// Lines written to the trail of changes.
+        pub lines: Counter, "audit_trail_lines";
+        /// Gaps stated in the trail of changes.
+        pub gaps: Counter, "audit_trail_gaps";
+        /// Applied entries that the trail of changes is behind.
+        pub lag: Gauge, "audit_trail_lag_entries";
+        /// 1 while the trail of changes cannot be written.
+        pub failing: Gauge, "audit_trail_failing";
     }
 }

@@ -2,19 +2,18 @@
 //!
 //! They follow from its calls to the cluster and from its events, so they mean the same for every kind of source.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use axum::Router;
 use axum::routing::get;
 use http::header::CONTENT_TYPE;
-use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use quorate_core::model::ObjectRef;
-use quorate_io::HttpListener;
+use quorate_io::{HttpListener, SecondsGauge, gauge_value, metrics, metrics_text};
 use quorate_wire::quorate::v1::{self as wire, ingest_response, open_source_response, sweep_response};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -31,66 +30,41 @@ pub(crate) async fn serve(listener: TcpListener, text: impl Fn() -> String + Clo
     HttpListener::from(listener).serve(Router::new().route("/metrics", get(answer)), CancellationToken::new()).await;
 }
 
-/// The counters and gauges of one connector.
-#[derive(Debug)]
-pub struct ConnectorMetrics {
-    registry: Registry,
-    active: Gauge,
-    standby: Gauge,
-    troubled: Gauge,
-    rows: Counter,
-    failures: Counter,
-    behind: Gauge,
-    waiting_rows: Gauge,
-    failed_rows: Gauge,
-    unconfirmed_rows: Gauge,
-    silence: Gauge<f64, AtomicU64>,
-    /// The last time at which the cluster accepted a call as the holder's, or the start of the process.
-    heard: Mutex<Instant>,
-    /// Whether the present attempt ends because another connector holds the source, which is no failure.
-    gives_way: AtomicBool,
-}
-
-fn whole(count: u64) -> i64 {
-    i64::try_from(count).unwrap_or(i64::MAX)
+metrics! {
+    pub struct ConnectorMetrics {
+        /// 1 while this connector holds the source.
+        active: Gauge, "active";
+        /// 1 while it waits for another one that does.
+        standby: Gauge, "standby";
+        /// 1 while it reports that something keeps it from going on.
+        troubled: Gauge, "troubled";
+        /// Changes of rows that the cluster has stored.
+        rows: Counter, "rows";
+        /// Attempts that ended with an error.
+        failures: Counter, "failures";
+        /// Bytes of the source's log, or messages, that are not read yet.
+        behind: Gauge, "behind";
+        /// Rows that wait for a schema or for another row.
+        waiting_rows: Gauge, "waiting_rows";
+        /// Rows that cannot be applied.
+        failed_rows: Gauge, "failed_rows";
+        /// Rows and relationships whose removal waits for a confirmation.
+        unconfirmed_rows: Gauge, "unconfirmed_rows";
+        /// Time since the cluster last accepted its rows or position.
+        silence: SecondsGauge, "silence_seconds";
+    }
+    state {
+        source: String = String::new();
+        /// The last time at which the cluster accepted a call as the holder's, or the start of the process.
+        heard: Mutex<Instant> = Mutex::new(Instant::now());
+        /// Whether the present attempt ends because another connector holds the source, which is no failure.
+        gives_way: AtomicBool = AtomicBool::new(false);
+    }
 }
 
 impl ConnectorMetrics {
-    /// The metrics of a connector for this source.
     pub fn new(source: &str) -> Self {
-        let label = std::iter::once(("source".into(), source.to_owned().into()));
-        let mut metrics = Self {
-            registry: Registry::with_prefix_and_labels("quorate_connect", label),
-            active: Gauge::default(),
-            standby: Gauge::default(),
-            troubled: Gauge::default(),
-            rows: Counter::default(),
-            failures: Counter::default(),
-            behind: Gauge::default(),
-            waiting_rows: Gauge::default(),
-            failed_rows: Gauge::default(),
-            unconfirmed_rows: Gauge::default(),
-            silence: Gauge::default(),
-            heard: Mutex::new(Instant::now()),
-            gives_way: AtomicBool::new(false),
-        };
-        let to = &mut metrics.registry;
-        to.register("active", "1 while this connector holds the source", metrics.active.clone());
-        to.register("standby", "1 while it waits for another one that does", metrics.standby.clone());
-        to.register("troubled", "1 while it reports that something keeps it from going on", metrics.troubled.clone());
-        to.register("rows", "Changes of rows that the cluster has stored", metrics.rows.clone());
-        to.register("failures", "Attempts that ended with an error", metrics.failures.clone());
-        to.register("behind", "Bytes of the source's log, or messages, that are not read yet", metrics.behind.clone());
-        to.register("waiting_rows", "Rows that wait for a schema or for another row", metrics.waiting_rows.clone());
-        to.register("failed_rows", "Rows that cannot be applied", metrics.failed_rows.clone());
-        let unconfirmed = "Rows and relationships whose removal waits for a confirmation";
-        to.register("unconfirmed_rows", unconfirmed, metrics.unconfirmed_rows.clone());
-        to.register(
-            "silence_seconds",
-            "Time since the cluster last accepted its rows or position",
-            metrics.silence.clone(),
-        );
-        metrics
+        Self { source: source.to_owned(), ..Self::default() }
     }
 
     /// Counts an event of the connector.
@@ -108,8 +82,8 @@ impl ConnectorMetrics {
 
     fn count(&self, counts: Option<wire::SourceCounts>) {
         let counts = counts.unwrap_or_default();
-        self.waiting_rows.set(whole(counts.parked));
-        self.failed_rows.set(whole(counts.dead));
+        self.waiting_rows.set(gauge_value(counts.parked));
+        self.failed_rows.set(gauge_value(counts.dead));
     }
 
     fn opened(&self, answer: &wire::OpenSourceResponse) {
@@ -129,9 +103,8 @@ impl ConnectorMetrics {
 
     fn text(&self) -> String {
         self.silence.set(self.heard.lock().expect("nobody panics with it").elapsed().as_secs_f64());
-        let mut text = String::new();
-        encode(&mut text, &self.registry).expect("a string takes everything");
-        text
+        let label = std::iter::once(("source".into(), self.source.clone().into()));
+        metrics_text(Registry::with_prefix_and_labels("quorate_connect", label), |registry| self.register(registry))
     }
 
     /// Serves `/metrics` on this port.
@@ -178,7 +151,7 @@ impl<C: ConnectorApi> ConnectorApi for Metered<C> {
             metrics.count(stored.counts);
             metrics.rows.inc_by(rows.saturating_sub(stored.outdated));
             if let Some((behind, is_troubled)) = progress {
-                metrics.behind.set(whole(behind));
+                metrics.behind.set(gauge_value(behind));
                 metrics.troubled.set(i64::from(is_troubled));
             }
         }
@@ -203,7 +176,7 @@ impl<C: ConnectorApi> ConnectorApi for Metered<C> {
             }
             Some(sweep_response::Result::Lost(_)) | None => 0,
         };
-        self.metrics.unconfirmed_rows.set(whole(unconfirmed));
+        self.metrics.unconfirmed_rows.set(gauge_value(unconfirmed));
         Ok(answer)
     }
 

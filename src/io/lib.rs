@@ -1,5 +1,5 @@
 //! Sockets and files that nodes, edges and connectors share: listeners with certificates that reload, the HTTP client,
-//! files that are replaced atomically, the time of day and the environment.
+//! files that are replaced atomically, tables of metrics, the time of day and the environment.
 //!
 //! Must not know any message, key or setting of Quorate.
 
@@ -11,6 +11,7 @@ mod http_client;
 mod http_listener;
 mod http_url;
 mod listener;
+mod metric_table;
 mod proxy;
 mod public_address;
 mod timed_stream;
@@ -23,6 +24,7 @@ pub use http_client::{HttpClient, HttpError};
 pub use http_listener::{HttpListener, HttpService};
 pub use http_url::{HttpUrl, HttpUrlError, is_loopback};
 pub use listener::{AcceptedConnection, HANDSHAKE_TIMEOUT, HandshakeError, ServerStream, TlsListener};
+pub use metric_table::{SecondsGauge, gauge_value, metrics_text, zeroed_family};
 pub use proxy::{Proxy, ProxyError};
 pub use public_address::PublicAddress;
 pub use timed_stream::{StreamTimeout, TimedStream};
