@@ -420,7 +420,7 @@ impl Simulation {
 
     /// A random state that the promise allows, for a read that is no check.
     fn state(&mut self, slot: Slot, mode: Mode) -> (u64, State, ActiveSchemas) {
-        let chosen = self.place(slot, mode, &[]);
+        let chosen = self.state_index(slot, mode, &[]);
         if mode == Mode::Full {
             self.show(slot, chosen);
         }
@@ -428,8 +428,8 @@ impl Simulation {
         (*index, state.clone(), active_schemas.clone())
     }
 
-    /// The place of a random state that the promise and the floors of these types allow.
-    fn place(&mut self, slot: Slot, mode: Mode, kinds: &[&str]) -> usize {
+    /// The index of a random state that the promise and the floors of these types allow.
+    fn state_index(&mut self, slot: Slot, mode: Mode, kinds: &[&str]) -> usize {
         let since = |age_ms: u64| {
             let time = slot.start.saturating_sub(age_ms * MS);
             self.states.iter().rposition(|(_, since, _, _)| *since <= time).unwrap_or_default()
@@ -455,7 +455,7 @@ impl Simulation {
     fn check(&mut self, slot: Slot, workload: Workload, mode: Mode, questions: &[&str]) -> u64 {
         let questions: Vec<Relationship> = questions.iter().map(|text| Relationship::of(text)).collect();
         let kinds: Vec<&str> = questions.iter().map(|question| question.kind.as_str()).collect();
-        let chosen = self.place(slot, mode, &kinds);
+        let chosen = self.state_index(slot, mode, &kinds);
         let index = self.states[chosen].0;
         // Only expirations depend on the time of the question.
         let time = (workload == Workload::Expiration).then_some(BEGUN_MS + slot.at / MS);

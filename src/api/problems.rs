@@ -121,7 +121,7 @@ pub enum Observer {
 /// A member, with its own answer.
 struct Row<'a> {
     member: &'a Member,
-    said: Option<&'a StatusResponse>,
+    node_status: Option<&'a StatusResponse>,
     /// Whether a node without data waits at its address.
     is_empty: bool,
     /// Why it did not answer; empty if that is unknown.
@@ -131,13 +131,13 @@ struct Row<'a> {
 impl<'a> Row<'a> {
     fn new(member: &'a Member, asked: &'a StatusResponse, reports: &'a [MemberReport]) -> Self {
         let report = reports.iter().find(|report| report.node_id == member.node_id);
-        let said = match report {
+        let node_status = match report {
             Some(report) => report.status.as_ref(),
             None => Some(asked).filter(|asked| asked.node_id == member.node_id),
         };
-        let is_empty = said.is_some_and(|said| said.state() == State::Waiting);
+        let is_empty = node_status.is_some_and(|node_status| node_status.state() == State::Waiting);
         let failure = report.map_or("", |report| report.failure.as_str());
-        Self { member, said: said.filter(|_| !is_empty), is_empty, failure }
+        Self { member, node_status: node_status.filter(|_| !is_empty), is_empty, failure }
     }
 }
 
@@ -153,10 +153,10 @@ pub fn find_problems(asked: &StatusResponse, reports: &[MemberReport], observer:
         _ => {}
     }
     let rows: Vec<Row<'_>> = asked.members.iter().map(|member| Row::new(member, asked, reports)).collect();
-    let answers: Vec<&StatusResponse> = rows.iter().filter_map(|row| row.said).collect();
+    let answers: Vec<&StatusResponse> = rows.iter().filter_map(|row| row.node_status).collect();
     let mut found = Vec::from_iter(divergence(&answers).map(|text| ProblemKind::StatesDiffer.about_cluster(text)));
     let voters = rows.iter().filter(|row| row.member.voter).count();
-    let takes_part = |row: &Row<'_>| row.said.is_some_and(|said| said.state() != State::Fenced);
+    let takes_part = |row: &Row<'_>| row.node_status.is_some_and(|node_status| node_status.state() != State::Fenced);
     let answering = rows.iter().filter(|row| row.member.voter && takes_part(row)).count();
     found.extend(voter_problem(voters, answering));
     let has_leader = rows.iter().any(|row| row.member.node_id == asked.leader_id && takes_part(row));
@@ -168,7 +168,7 @@ pub fn find_problems(asked: &StatusResponse, reports: &[MemberReport], observer:
         found.push(ProblemKind::NoLeader.about_cluster(format!("the cluster has no leader: {why}")));
     }
     for row in &rows {
-        found.extend(row.said.into_iter().flat_map(warnings_of));
+        found.extend(row.node_status.into_iter().flat_map(warnings_of));
         found.extend(member_problem(row, observer, has_leader && answering > voters / 2));
     }
     found
@@ -176,11 +176,13 @@ pub fn find_problems(asked: &StatusResponse, reports: &[MemberReport], observer:
 
 /// How many voters of `asked` do not answer, or answer that they cannot vote.
 pub(crate) fn voters_down(asked: &StatusResponse, reports: &[MemberReport]) -> usize {
-    let is_up = |said: &StatusResponse| matches!(said.state(), State::Leader | State::Follower | State::Candidate);
+    let is_up = |node_status: &StatusResponse| {
+        matches!(node_status.state(), State::Leader | State::Follower | State::Candidate)
+    };
     asked
         .members
         .iter()
-        .filter(|member| member.voter && !Row::new(member, asked, reports).said.is_some_and(is_up))
+        .filter(|member| member.voter && !Row::new(member, asked, reports).node_status.is_some_and(is_up))
         .count()
 }
 
@@ -200,10 +202,12 @@ pub fn divergence(answers: &[&StatusResponse]) -> Option<String> {
 /// The problem of endpoints that belong to different clusters, from the status at each of them.
 pub fn mixed_clusters(endpoints: &[StatusResponse]) -> Option<Problem> {
     let mut clusters: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
-    for said in endpoints.iter().filter(|said| !matches!(said.state(), State::Waiting | State::Removed)) {
-        let own = said.members.iter().find(|member| member.node_id == said.node_id);
-        let place = own.map(|member| format!(" at {}", member.client_address)).unwrap_or_default();
-        clusters.entry(&said.lineage).or_default().insert(format!("node {}{place}", said.node_id));
+    for node_status in
+        endpoints.iter().filter(|node_status| !matches!(node_status.state(), State::Waiting | State::Removed))
+    {
+        let own = node_status.members.iter().find(|member| member.node_id == node_status.node_id);
+        let suffix = own.map(|member| format!(" at {}", member.client_address)).unwrap_or_default();
+        clusters.entry(&node_status.lineage).or_default().insert(format!("node {}{suffix}", node_status.node_id));
     }
     let describe =
         |(lineage, nodes): (&str, BTreeSet<String>)| format!("{lineage} ({})", Vec::from_iter(nodes).join(", "));
@@ -216,10 +220,10 @@ pub fn mixed_clusters(endpoints: &[StatusResponse]) -> Option<Problem> {
 }
 
 /// What a node warns of. One of an earlier version names no kinds, and one of a later version may name unknown ones.
-pub fn warnings_of(said: &StatusResponse) -> impl Iterator<Item = Problem> {
-    said.warnings.iter().enumerate().map(move |(at, text)| {
-        let problem = ProblemKind::NodeWarns.about_node(said.node_id, format_args!("warns: {text}"));
-        let warning = said.warning_codes.get(at).cloned().unwrap_or_default();
+pub fn warnings_of(node_status: &StatusResponse) -> impl Iterator<Item = Problem> {
+    node_status.warnings.iter().enumerate().map(move |(at, text)| {
+        let problem = ProblemKind::NodeWarns.about_node(node_status.node_id, format_args!("warns: {text}"));
+        let warning = node_status.warning_codes.get(at).cloned().unwrap_or_default();
         match WarningKind::ALL.into_iter().find(|kind| kind.code() == warning) {
             Some(kind) => Problem { warning, runbook: runbook(kind.runbook()), ..problem },
             None => Problem { warning, ..problem },
@@ -246,7 +250,7 @@ fn voter_problem(voters: usize, answering: usize) -> Option<Problem> {
 /// The problem of one member. Unless the cluster `commits`, the state of every node becomes old.
 fn member_problem(row: &Row<'_>, observer: Observer, commits: bool) -> Option<Problem> {
     let id = row.member.node_id;
-    let (kind, message) = match row.said {
+    let (kind, message) = match row.node_status {
         None if row.is_empty && !commits => {
             (ProblemKind::NodeEmpty, "has lost its data, and can be replaced only once there is a majority; if that is lost, see `quorate recover`".to_owned())
         }
@@ -258,16 +262,16 @@ fn member_problem(row: &Row<'_>, observer: Observer, commits: bool) -> Option<Pr
             ),
         ),
         None => {
-            let place = match observer {
+            let suffix = match observer {
                 Observer::Client => format!("at {}", row.member.client_address),
                 // The failure names the address.
                 Observer::Node => "at its peer address".to_owned(),
             };
             let colon = if row.failure.is_empty() { "" } else { ": " };
-            (ProblemKind::NoAnswer, format!("does not answer {place}{colon}{}", row.failure))
+            (ProblemKind::NoAnswer, format!("does not answer {suffix}{colon}{}", row.failure))
         }
-        Some(said) => match (said.state(), said.state_age_ms) {
-            (State::Leader, _) if said.confirmed_ms.is_some_and(|ms| ms >= UNHEARD_MS) => {
+        Some(node_status) => match (node_status.state(), node_status.state_age_ms) {
+            (State::Leader, _) if node_status.confirmed_ms.is_some_and(|ms| ms >= UNHEARD_MS) => {
                 (ProblemKind::LeaderUnheard, "leads but reaches no majority of the voters: writes wait".to_owned())
             }
             (State::Faulted, _) => (ProblemKind::NodeFaulted, "has stopped after a fault: see its log".to_owned()),
@@ -279,7 +283,7 @@ fn member_problem(row: &Row<'_>, observer: Observer, commits: bool) -> Option<Pr
             }
             _ => {
                 let missing =
-                    said.local_reads.as_ref()?.lease_missing_ms.filter(|ms| *ms >= LEASE_MISSING_MS && commits)?;
+                    node_status.local_reads.as_ref()?.lease_missing_ms.filter(|ms| *ms >= LEASE_MISSING_MS && commits)?;
                 let effect = "its fully consistent reads ask the leader";
                 (ProblemKind::NoReadLease, format!("has had no read lease for {} s: {effect}", missing / 1_000))
             }
@@ -316,7 +320,7 @@ mod tests {
     use super::ProblemKind::*;
     use super::*;
 
-    fn said(node_id: u64, state: State) -> StatusResponse {
+    fn node_status(node_id: u64, state: State) -> StatusResponse {
         StatusResponse {
             node_id,
             state: state.into(),
@@ -329,23 +333,24 @@ mod tests {
     /// The problems of a cluster whose voters give these answers.
     fn found(each: Vec<Option<StatusResponse>>) -> Vec<Problem> {
         let members = (1..).zip(&each).map(|(node_id, _)| Member { node_id, voter: true, ..Member::default() });
-        let asked = StatusResponse { members: members.collect(), ..said(1, State::Follower) };
+        let asked = StatusResponse { members: members.collect(), ..node_status(1, State::Follower) };
         let reports = (1..).zip(each).map(|(node_id, status)| MemberReport { node_id, status, failure: String::new() });
         find_problems(&asked, &reports.collect::<Vec<_>>(), Observer::Client)
     }
 
     #[test]
     fn what_is_wrong_is_named_and_nothing_else() {
-        let leader = || Some(said(1, State::Leader));
-        let follower = |id| Some(said(id, State::Follower));
-        let late = || Some(StatusResponse { state_age_ms: Some(LATE_MS), ..said(3, State::Follower) });
-        let differs = || Some(StatusResponse { state_hash: "other".to_owned(), ..said(3, State::Follower) });
+        let leader = || Some(node_status(1, State::Leader));
+        let follower = |id| Some(node_status(id, State::Follower));
+        let late = || Some(StatusResponse { state_age_ms: Some(LATE_MS), ..node_status(3, State::Follower) });
+        let differs = || Some(StatusResponse { state_hash: "other".to_owned(), ..node_status(3, State::Follower) });
         let empty = || Some(StatusResponse { state: State::Waiting.into(), ..StatusResponse::default() });
-        let warns = || Some(StatusResponse { warnings: vec!["no snapshot".to_owned()], ..said(3, State::Follower) });
-        let unheard = || Some(StatusResponse { confirmed_ms: Some(UNHEARD_MS), ..said(1, State::Leader) });
+        let warns =
+            || Some(StatusResponse { warnings: vec!["no snapshot".to_owned()], ..node_status(3, State::Follower) });
+        let unheard = || Some(StatusResponse { confirmed_ms: Some(UNHEARD_MS), ..node_status(1, State::Leader) });
         let without_lease = |ms| {
             let local_reads = Some(LocalReads { lease_missing_ms: Some(ms), ..LocalReads::default() });
-            Some(StatusResponse { local_reads, ..said(3, State::Follower) })
+            Some(StatusResponse { local_reads, ..node_status(3, State::Follower) })
         };
         let tight = (NoReserve, None);
         for (each, expected) in [
@@ -364,9 +369,9 @@ mod tests {
                 vec![None, follower(2), without_lease(LEASE_MISSING_MS)],
                 vec![tight, (NoLeader, None), (NoAnswer, Some(1))],
             ),
-            (vec![leader(), follower(2), Some(said(3, State::Fenced))], vec![tight]),
+            (vec![leader(), follower(2), Some(node_status(3, State::Fenced))], vec![tight]),
             (vec![leader(), follower(2), differs()], vec![(StatesDiffer, None)]),
-            (vec![leader(), follower(2), Some(said(3, State::Faulted))], vec![(NodeFaulted, Some(3))]),
+            (vec![leader(), follower(2), Some(node_status(3, State::Faulted))], vec![(NodeFaulted, Some(3))]),
             (vec![leader(), None, None], vec![(NoMajority, None), (NoAnswer, Some(2)), (NoAnswer, Some(3))]),
             (vec![None, follower(2), late()], vec![tight, (NoLeader, None), (NoAnswer, Some(1))]),
             (vec![leader(), empty()], vec![(NoMajority, None), (NodeEmpty, Some(2))]),
@@ -380,7 +385,7 @@ mod tests {
     #[test]
     fn a_member_without_a_connection_is_shown_with_the_address_and_the_cause() {
         let members = [1, 2].map(|node_id| Member { node_id, client_address: "a:1".to_owned(), ..Member::default() });
-        let asked = StatusResponse { members: members.into(), ..said(1, State::Leader) };
+        let asked = StatusResponse { members: members.into(), ..node_status(1, State::Leader) };
         for (observer, failure, expected) in [
             (Observer::Client, "", "node 2 does not answer at a:1"),
             (Observer::Client, "certificate expired", "node 2 does not answer at a:1: certificate expired"),
@@ -395,14 +400,14 @@ mod tests {
     #[test]
     fn a_node_without_a_cluster_is_no_healthy_one() {
         for (state, kind) in [(State::Waiting, NoCluster), (State::Removed, Removed)] {
-            assert_eq!(find_problems(&said(0, state), &[], Observer::Node)[0].code, kind.code());
+            assert_eq!(find_problems(&node_status(0, state), &[], Observer::Node)[0].code, kind.code());
         }
     }
 
     #[test]
     fn a_fenced_node_reports_its_fence_and_nothing_about_the_cluster() {
         let (warnings, warning_codes) = (vec!["it is a copy".to_owned()], vec!["FENCED".to_owned()]);
-        let asked = StatusResponse { warnings, warning_codes, ..said(3, State::Fenced) };
+        let asked = StatusResponse { warnings, warning_codes, ..node_status(3, State::Fenced) };
         let found: Vec<_> = find_problems(&asked, &[], Observer::Node).into_iter().map(|it| it.warning).collect();
         assert_eq!(found, ["FENCED"]);
     }
@@ -411,7 +416,7 @@ mod tests {
     fn a_warning_of_any_version_has_a_runbook() {
         let warnings = ["one", "two", "three"].map(str::to_owned).into();
         let warning_codes = ["SNAPSHOT_FAILS", "OF_A_LATER_VERSION"].map(str::to_owned).into();
-        let status = StatusResponse { warnings, warning_codes, ..said(3, State::Follower) };
+        let status = StatusResponse { warnings, warning_codes, ..node_status(3, State::Follower) };
         let runbooks: Vec<_> = warnings_of(&status).map(|problem| problem.runbook).collect();
         let other = "docs/runbook.md#a-node-of-another-version-warns";
         assert_eq!(runbooks, ["docs/runbook.md#no-snapshot-can-be-made", other, other]);

@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt as _, StreamExt as _};
 use quorate_consistency::Zookie;
-use quorate_core::model::{Error, ErrorCode, PlaceName, Revision, StoreId};
+use quorate_core::model::{Error, ErrorCode, LocalityName, Revision, StoreId};
 use quorate_runtime::security::{ConnectionLimits, Keyring, Listener, ListenerSettings, Protocol, RateLimits};
 use quorate_service::testing::{LINEAGE, SCHEMA, TestNode, limits};
 use quorate_service::{
@@ -94,7 +94,7 @@ impl ClusterAdmin for TestAdmin {
         async { Ok(MemberChangeResult { leader: NodeId(2), term: 4, changed: true }) }.boxed()
     }
 
-    fn set_home_region(&self, _: Option<PlaceName>, _: Instant) -> BoxFuture<'_, Result<bool, Error>> {
+    fn set_home_region(&self, _: Option<LocalityName>, _: Instant) -> BoxFuture<'_, Result<bool, Error>> {
         async { Ok(true) }.boxed()
     }
 

@@ -112,8 +112,8 @@ impl Decisions {
         self.brought.extend(tuples.iter().map(|tuple| tuple.key.clone()));
     }
 
-    /// Gives the allowed question at `place` its path.
-    pub fn explain(&mut self, place: usize, explanation: &Explanation) {
+    /// Gives the allowed question at `index` its path.
+    pub fn explain(&mut self, index: usize, explanation: &Explanation) {
         let mut path = Vec::new();
         self.collect_path(&explanation.root, &mut path);
         let mut bytes = 0;
@@ -122,7 +122,7 @@ impl Decisions {
             bytes <= LIST_BYTES
         };
         let shown = path.iter().take(LIST_ITEMS).take_while(fits).count();
-        if let Some(recorded) = self.recorded.get_mut(place) {
+        if let Some(recorded) = self.recorded.get_mut(index) {
             recorded.is_path_whole = shown == path.len() && !explanation.truncated;
             path.truncate(shown);
             recorded.path = Some(path);
@@ -254,8 +254,8 @@ mod tests {
         let mut decisions = Decisions::new(Arc::new(policy), is_sampled, asked.len() > 1);
         for (id, (of_type, is_allowed)) in asked.iter().enumerate() {
             let decision = if *is_allowed { Decision::Allowed } else { Decision::Denied };
-            let place = decisions.add(&item(of_type, id), Some(&decision));
-            assert_eq!(place.is_some(), *is_allowed && *of_type == "payment");
+            let index = decisions.add(&item(of_type, id), Some(&decision));
+            assert_eq!(index.is_some(), *is_allowed && *of_type == "payment");
         }
         let lines = decisions.into_lines(|| has_rate, || Line::new(Kind::Read, Caller::default()));
         lines.iter().map(|line| serde_json::from_slice(&line.to_bytes()).expect("JSON")).collect()

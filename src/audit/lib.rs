@@ -33,7 +33,7 @@ mod writer;
 pub use answer::{AnswerSummary, CheckAnswer};
 pub use backlog::BACKLOG_FOLDER;
 pub use chain::{
-    ChainId, ChainReport, ChainSummary, ChainVerifier, Finding, FindingKind, LineHash, LinePlace, SegmentFolder,
+    ChainId, ChainReport, ChainSummary, ChainVerifier, Finding, FindingKind, LineHash, LineLocation, SegmentFolder,
     SegmentOptions,
 };
 pub use collector::CollectorOptions;

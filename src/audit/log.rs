@@ -182,7 +182,7 @@ impl AuditLog {
     }
 
     /// Reserves a slot for the lines of an upcoming change, if there is one. After an error the change must not be made.
-    pub async fn place(&self) -> Result<Option<QueueSlot>, AuditWriteFailed> {
+    pub async fn reserve_slot(&self) -> Result<Option<QueueSlot>, AuditWriteFailed> {
         if self.changes_wait() { self.first.reserve(self.required).await } else { Ok(None) }
     }
 
@@ -297,7 +297,7 @@ mod tests {
         let path = folder.path().join("audit.log");
         let audit_log = audit_log(path.clone(), true);
         for number in 0..20 {
-            let slot = audit_log.place().await.expect("it is written");
+            let slot = audit_log.reserve_slot().await.expect("it is written");
             audit_log.write(slot, &[line(Kind::Change, &number.to_string())]).await.expect("it is written");
             assert_eq!(ids(&path).len(), number + 1);
         }
@@ -311,10 +311,10 @@ mod tests {
     async fn what_cannot_be_written_stops_changes_only_where_lines_are_required() {
         for required in [false, true] {
             let audit_log = audit_log("/dev/full".into(), required);
-            let slot = audit_log.place().await.expect("nothing is known yet");
+            let slot = audit_log.reserve_slot().await.expect("nothing is known yet");
             let written = audit_log.write(slot, &[line(Kind::Change, "first")]).await;
             assert_eq!(written, if required { Err(AuditWriteFailed) } else { Ok(()) });
-            let slot = audit_log.place().await;
+            let slot = audit_log.reserve_slot().await;
             assert_eq!(slot.is_ok(), !required);
             // More lines than the queue has slots: nobody waits, and the lost lines are counted.
             let before = audit_log.metrics.file.lost.get();
@@ -324,7 +324,7 @@ mod tests {
             }
             assert!(audit_log.metrics.file.lost.get() - before >= QUEUE_CALLS_READS as u64);
             if !required {
-                let slot = audit_log.place().await.expect("the other half is for changes");
+                let slot = audit_log.reserve_slot().await.expect("the other half is for changes");
                 assert!(slot.is_some());
                 audit_log.write(slot, &[line(Kind::Change, "second")]).await.expect("lines are not required");
             }
@@ -345,15 +345,15 @@ mod tests {
         std::fs::create_dir(&home).expect("writable");
         let path = home.join("audit.log");
         let audit_log = audit_log(path.clone(), true);
-        let slot = audit_log.place().await.expect("nothing is wrong yet");
+        let slot = audit_log.reserve_slot().await.expect("nothing is wrong yet");
         std::fs::rename(&home, &away).expect("writable");
         audit_log.reopen();
         let written = audit_log.write(slot, &[line(Kind::Change, "waits")]).await;
         assert_eq!(written, Err(AuditWriteFailed));
-        assert!(audit_log.place().await.is_err());
+        assert!(audit_log.reserve_slot().await.is_err());
         std::fs::rename(&away, &home).expect("writable");
         let deadline = Instant::now() + Duration::from_secs(10);
-        while audit_log.place().await.is_err() {
+        while audit_log.reserve_slot().await.is_err() {
             assert!(Instant::now() < deadline, "it is never written again");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

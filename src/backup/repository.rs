@@ -356,7 +356,7 @@ mod tests {
         Manifest { name: state.name(), state, encrypted_to: Vec::new(), files, predecessors: None }
     }
 
-    fn said<T: std::fmt::Debug>(failed: Result<T, BackupError>) -> String {
+    fn message<T: std::fmt::Debug>(failed: Result<T, BackupError>) -> String {
         format!("{:?}", failed.unwrap_err())
     }
 
@@ -373,13 +373,13 @@ mod tests {
         repository.check(&file).unwrap();
         for damaged in [&b"what was ment"[..], b"what was", b"what was sent, and more"] {
             fs::write(repository.object(&file.clear.blake3), damaged).unwrap();
-            assert!(said(repository.check(&file)).contains("damaged"));
+            assert!(message(repository.check(&file)).contains("damaged"));
             let into = tempfile::tempdir().unwrap();
-            let refused = said(repository.copy(&file, into.path()));
+            let refused = message(repository.copy(&file, into.path()));
             assert!(refused.contains("restore --at"), "who restores has no node to ask: {refused}");
         }
         fs::remove_file(repository.object(&file.clear.blake3)).unwrap();
-        assert!(said(repository.check(&file)).contains("missing"));
+        assert!(message(repository.check(&file)).contains("missing"));
     }
 
     #[test]
@@ -389,7 +389,7 @@ mod tests {
             (home.path().join("absent"), "there is no directory"),
             (home.path().to_owned(), "is not a backup location"),
         ] {
-            let refused = said(Repository::open(&path, Access::Shared).map(drop));
+            let refused = message(Repository::open(&path, Access::Shared).map(drop));
             assert!(refused.contains(expected), "{refused}");
         }
     }
@@ -404,7 +404,7 @@ mod tests {
         assert_eq!(repository.manifest(&one.name).unwrap(), one);
         let path = |of: &Manifest| repository.path.join(BACKUPS).join(of.name.clone() + ENDING);
         fs::rename(path(&one), path(&other)).unwrap();
-        assert!(said(repository.manifest(&other.name)).contains("damaged"));
+        assert!(message(repository.manifest(&other.name)).contains("damaged"));
     }
 
     #[test]
@@ -417,7 +417,7 @@ mod tests {
         };
         let pick = |target| Planner::new(&repository.listing().unwrap()).plan(target).map(|plan| plan.full.state.index);
         assert!(repository.add_stale(&taken(3, 90)).unwrap());
-        assert!(said(pick(Target::Latest)).contains("only stale"));
+        assert!(message(pick(Target::Latest)).contains("only stale"));
         repository.add(&taken(5, 10)).unwrap();
         repository.add(&taken(6, 20)).unwrap();
         assert!(!repository.add_stale(&taken(5, 99)).unwrap(), "that state was confirmed before");
@@ -428,7 +428,7 @@ mod tests {
         damage(5);
         assert_eq!(pick(Target::Latest), Ok(6));
         damage(7);
-        assert!(said(pick(Target::Latest)).contains("damaged"), "an older state must not take its place unasked");
+        assert!(message(pick(Target::Latest)).contains("damaged"), "an older state must not take its place unasked");
     }
 
     #[test]

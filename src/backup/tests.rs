@@ -11,12 +11,12 @@ use super::*;
 use crate::archive::MARKER;
 use crate::writer::PART_BYTES;
 
-struct Place {
+struct Fixture {
     home: TempDir,
     archive: Archive,
 }
 
-impl Place {
+impl Fixture {
     async fn new() -> Self {
         let home = tempfile::tempdir().unwrap();
         fs::create_dir_all(home.path().join("backups/lost+found")).unwrap();
@@ -82,44 +82,47 @@ pub(crate) fn state() -> StateInfo {
 
 #[tokio::test]
 async fn files_of_every_size_come_back() {
-    let place = Place::new().await;
-    let (public, private) = place.key();
+    let fixture = Fixture::new().await;
+    let (public, private) = fixture.key();
     let mut bytes = vec![0; 2 * PART_BYTES + 1];
     blake3::Hasher::new().finalize_xof().fill(&mut bytes);
     let sizes = [("a", 0), ("b", 1), ("c", 64 << 10), ("d", PART_BYTES), ("e", bytes.len())];
     let files = sizes.map(|(name, size)| (name, &bytes[..size]));
     for keys in [Vec::new(), vec![public]] {
-        let manifest = place.write(&keys, &files).await;
+        let manifest = fixture.write(&keys, &files).await;
         for (at, (name, expected)) in files.iter().enumerate() {
-            place.archive.check(&manifest, &manifest.files[at]).await.unwrap();
-            assert!(place.read(&manifest, at, &private).await.unwrap() == *expected, "{name} for {keys:?}");
+            fixture.archive.check(&manifest, &manifest.files[at]).await.unwrap();
+            assert!(fixture.read(&manifest, at, &private).await.unwrap() == *expected, "{name} for {keys:?}");
         }
-        assert!(place.listing().await.manifests().any(|listed| *listed == manifest));
+        assert!(fixture.listing().await.manifests().any(|listed| *listed == manifest));
     }
 }
 
 #[tokio::test]
 async fn only_the_owners_of_its_keys_read_a_backup() {
-    let place = Place::new().await;
-    let clear = place.write(&[], &[("a", b"user:tom")]).await;
-    assert_eq!(fs::metadata(place.path(&format!("{}/files", clear.name))).unwrap().permissions().mode() & 0o777, 0o700);
-    let [one, two, other] = [(); 3].map(|()| place.key());
-    let manifest = place.write(&[one.0.clone(), two.0], &[("a", b"user:tom")]).await;
-    assert!(!String::from_utf8_lossy(&fs::read(place.path(&manifest.object("a"))).unwrap()).contains("user:tom"));
+    let fixture = Fixture::new().await;
+    let clear = fixture.write(&[], &[("a", b"user:tom")]).await;
+    assert_eq!(
+        fs::metadata(fixture.path(&format!("{}/files", clear.name))).unwrap().permissions().mode() & 0o777,
+        0o700
+    );
+    let [one, two, other] = [(); 3].map(|()| fixture.key());
+    let manifest = fixture.write(&[one.0.clone(), two.0], &[("a", b"user:tom")]).await;
+    assert!(!String::from_utf8_lossy(&fs::read(fixture.path(&manifest.object("a"))).unwrap()).contains("user:tom"));
     for keys in [one.1, two.1] {
-        assert_eq!(place.read(&manifest, 0, &keys).await.unwrap(), b"user:tom");
+        assert_eq!(fixture.read(&manifest, 0, &keys).await.unwrap(), b"user:tom");
     }
     for keys in [other.1, PrivateKeys::default()] {
-        let refused = place.read(&manifest, 0, &keys).await.unwrap_err().message;
+        let refused = fixture.read(&manifest, 0, &keys).await.unwrap_err().message;
         assert!(refused.contains(&one.0) && !refused.contains("damaged"), "{refused}");
     }
     // A lifecycle rule removes the oldest objects.
-    [MARKER, "encrypted"].into_iter().try_for_each(|name| fs::remove_file(place.path(name))).unwrap();
-    let Location::Archive(archive) = Location::open(&place.path(""), Access::Shared).await.unwrap() else { panic!() };
-    let refused = archive.admit(&place.listing().await, &PublicKeys::default()).await.unwrap_err();
+    [MARKER, "encrypted"].into_iter().try_for_each(|name| fs::remove_file(fixture.path(name))).unwrap();
+    let Location::Archive(archive) = Location::open(&fixture.path(""), Access::Shared).await.unwrap() else { panic!() };
+    let refused = archive.admit(&fixture.listing().await, &PublicKeys::default()).await.unwrap_err();
     assert!(refused.message.contains("takes no unencrypted ones"));
     Archive::open_or_create(archive.address()).await.unwrap();
-    assert!(place.path(MARKER).exists());
+    assert!(fixture.path(MARKER).exists());
 }
 
 #[test]
@@ -133,44 +136,46 @@ fn a_private_key_in_the_wrong_place_is_not_repeated() {
 
 #[tokio::test]
 async fn damage_is_found_without_a_key() {
-    let place = Place::new().await;
-    let (public, private) = place.key();
+    let fixture = Fixture::new().await;
+    let (public, private) = fixture.key();
     for keys in [Vec::new(), vec![public]] {
-        let manifest = place.write(&keys, &[("a", b"what was sent")]).await;
-        let path = place.path(&manifest.object("a"));
+        let manifest = fixture.write(&keys, &[("a", b"what was sent")]).await;
+        let path = fixture.path(&manifest.object("a"));
         let whole = fs::read(&path).unwrap();
         let mut flipped = whole.clone();
         flipped[whole.len() - 1] ^= 1;
         for damaged in [Some(flipped), Some(whole[1..].to_vec()), Some([&whole[..], b"!"].concat()), None] {
             damaged.map_or_else(|| fs::remove_file(&path), |bytes| fs::write(&path, bytes)).unwrap();
-            assert!(place.archive.check(&manifest, &manifest.files[0]).await.unwrap_err().message.contains("damaged"));
-            assert!(place.read(&manifest, 0, &private).await.unwrap_err().message.contains("damaged"));
+            assert!(
+                fixture.archive.check(&manifest, &manifest.files[0]).await.unwrap_err().message.contains("damaged")
+            );
+            assert!(fixture.read(&manifest, 0, &private).await.unwrap_err().message.contains("damaged"));
         }
     }
 }
 
 #[tokio::test]
 async fn what_is_unfinished_is_no_backup_and_writers_share_nothing() {
-    let place = Place::new().await;
-    let slow = place.begin(&[], &[("a", b"one")]).await;
-    let [Entry { name, manifest: Ok(None), .. }] = &place.listing().await.entries[..] else {
+    let fixture = Fixture::new().await;
+    let slow = fixture.begin(&[], &[("a", b"one")]).await;
+    let [Entry { name, manifest: Ok(None), .. }] = &fixture.listing().await.entries[..] else {
         panic!("it has no manifest")
     };
-    let manifest = place.write(&[], &[("a", b"two")]).await;
-    assert_eq!(place.archive.remove(name).await, Ok(1));
+    let manifest = fixture.write(&[], &[("a", b"two")]).await;
+    assert_eq!(fixture.archive.remove(name).await, Ok(1));
     assert!(slow.finish().await.unwrap_err().message.contains("no backup was created"));
-    let mut stopped = place.begin(&[], &[("a", b"three")]).await;
+    let mut stopped = fixture.begin(&[], &[("a", b"three")]).await;
     stopped.begin_file("b", 0).unwrap();
     stopped.write(&vec![0; PART_BYTES + 1]).await.unwrap();
     stopped.abandon().await;
     // A bucket with versions still lists the prefix of a removed backup.
-    fs::create_dir(place.path(name)).unwrap();
+    fs::create_dir(fixture.path(name)).unwrap();
     assert_eq!(
-        place.listing().await.entries,
+        fixture.listing().await.entries,
         [Entry::new(manifest.name.clone(), Ok(Some(manifest.clone())), Vec::new())]
     );
-    assert_eq!(place.read(&manifest, 0, &PrivateKeys::default()).await.unwrap(), b"two");
-    place.archive.remove("").await.unwrap_err();
+    assert_eq!(fixture.read(&manifest, 0, &PrivateKeys::default()).await.unwrap(), b"two");
+    fixture.archive.remove("").await.unwrap_err();
 }
 
 #[tokio::test]

@@ -171,10 +171,10 @@ pub(super) fn move_options_behind_command(command: &Command, words: Vec<OsString
         return words;
     }
     let (before, behind) = words.split_at(names.last().map_or(1, |last| last + 1));
-    let is_name = |place: usize| place == 0 || names.contains(&place);
+    let is_name = |index: usize| index == 0 || names.contains(&index);
     let placed = || before.iter().enumerate();
-    let named = placed().filter(|(place, _)| is_name(*place));
-    let options = placed().filter(|(place, _)| !is_name(*place));
+    let named = placed().filter(|(index, _)| is_name(*index));
+    let options = placed().filter(|(index, _)| !is_name(*index));
     named.chain(options).map(|(_, word)| word).chain(behind).cloned().collect()
 }
 
@@ -183,11 +183,11 @@ pub(super) fn move_options_behind_command(command: &Command, words: Vec<OsString
 fn find_names(words: &[OsString], path: &mut Vec<&Command>, names: &mut Vec<usize>) -> bool {
     let from = names.last().map_or(1, |last| last + 1);
     let Some(at) = path.last().copied() else { return false };
-    for (place, word) in words.iter().enumerate().skip(from) {
+    for (index, word) in words.iter().enumerate().skip(from) {
         let Some(inner) = at.find_subcommand(word) else { continue };
         // The word may also be the value of an option; then the name comes later.
         path.push(inner);
-        names.push(place);
+        names.push(index);
         if find_names(words, path, names) {
             return true;
         }
@@ -278,8 +278,8 @@ mod tests {
             ("quorate key create a --scope read --rate 0", "'0' for '--rate <COUNT>': write a whole number from 1"),
         ] {
             let error = Cli::command().try_get_matches_from(words(line)).expect_err("a mistake");
-            let said = in_words(&error.render().to_string());
-            assert!(said.contains(expected), "{said}");
+            let message = in_words(&error.render().to_string());
+            assert!(message.contains(expected), "{message}");
         }
     }
 

@@ -83,16 +83,19 @@ mod tests {
 
     #[test]
     fn a_pasted_dash_is_named_only_before_an_option() {
-        let said = |line: &str| pasted_option(&Cli::command(), &words(line));
+        let message = |line: &str| pasted_option(&Cli::command(), &words(line));
         for (line, option) in [
             ("quorate permission check a:1 view b:1 —explain", "'--explain'"),
             ("quorate validate –json", "'--json'"),
             ("quorate -–key=secret schema read", "'--key'"),
         ] {
-            assert!(said(line).is_some_and(|said| said.ends_with(option) && !said.contains("secret")), "{line}");
+            assert!(
+                message(line).is_some_and(|message| message.ends_with(option) && !message.contains("secret")),
+                "{line}"
+            );
         }
         for line in ["quorate validate —notes.yaml", "quorate validate -- —json", "quorate schema read --json"] {
-            assert_eq!(said(line), None, "{line}");
+            assert_eq!(message(line), None, "{line}");
         }
     }
 

@@ -11,7 +11,6 @@
 //! ```
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
-
 #![warn(missing_docs)] // Users import this crate.
 
 mod client;

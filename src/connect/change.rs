@@ -73,15 +73,15 @@ impl PendingChanges {
         self.put((table.clone(), key), change);
     }
 
-    fn put(&mut self, place: (TableName, RowKey), mut change: Change) {
-        match self.rows.entry(place) {
-            Entry::Vacant(place) => {
+    fn put(&mut self, row_id: (TableName, RowKey), mut change: Change) {
+        match self.rows.entry(row_id) {
+            Entry::Vacant(row_id) => {
                 self.bytes += change.bytes();
                 self.memory += change.memory();
-                place.insert(change);
+                row_id.insert(change);
             }
-            Entry::Occupied(mut place) => {
-                let before = place.get_mut();
+            Entry::Occupied(mut row_id) => {
+                let before = row_id.get_mut();
                 // Some sources send older changes again.
                 if change.version < before.version {
                     return;
@@ -107,8 +107,8 @@ impl PendingChanges {
             *self = later;
             return;
         }
-        for (place, change) in later.rows {
-            self.put(place, change);
+        for (row_id, change) in later.rows {
+            self.put(row_id, change);
         }
     }
 

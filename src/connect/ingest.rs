@@ -135,9 +135,9 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
                 lacking.entry(name.clone()).or_default().push(at);
             }
         }
-        for (name, places) in lacking {
-            for places in places.chunks(MAX_KEYS_PER_READ) {
-                let keys = places.iter().map(|at| changes[*at].1.as_str().to_owned()).collect();
+        for (name, row_ids) in lacking {
+            for row_ids in row_ids.chunks(MAX_KEYS_PER_READ) {
+                let keys = row_ids.iter().map(|at| changes[*at].1.as_str().to_owned()).collect();
                 let request = wire::ReadSourceRowsRequest {
                     table: name.to_string(),
                     keys,
@@ -145,7 +145,7 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
                     ..wire::ReadSourceRowsRequest::default()
                 };
                 let stored = self.lease.rows(request).await?.rows;
-                for at in places {
+                for at in row_ids {
                     let (_, key, change) = &mut changes[*at];
                     let Some(row) = stored.iter().find(|row| row.key == key.as_str()) else { continue };
                     let State::Present { table, values } = &mut change.state else { continue };

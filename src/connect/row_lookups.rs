@@ -194,7 +194,7 @@ impl RowLookups {
         };
         let rows: usize = self.tables.iter().map(|table| table.rows.len() + table.found.len()).sum();
         if newest.len() > MAX_TOMBSTONES + 2 * rows {
-            newest.retain(|place, _| is_there(place));
+            newest.retain(|row_id, _| is_there(row_id));
         }
         self.newest = Some(newest);
     }

@@ -25,9 +25,9 @@ impl ZookieList {
     pub fn decode(text: &str) -> Result<Self, Error> {
         let is_several = text.contains(SEPARATOR);
         let mut list = Self { newest: Vec::new(), of_spicedb: None };
-        for (place, token) in text.split(SEPARATOR).enumerate() {
-            if place == limits::ZOOKIES_PER_REQUEST {
-                let message = format!("there are more than {place} zookies; send each once, or ask about less");
+        for (index, token) in text.split(SEPARATOR).enumerate() {
+            if index == limits::ZOOKIES_PER_REQUEST {
+                let message = format!("there are more than {index} zookies; send each once, or ask about less");
                 return Err(Error::new(ErrorCode::InvalidZookie, message));
             }
             // Lists in HTTP's headers may have blanks.
@@ -38,7 +38,7 @@ impl ZookieList {
                 Err(error) if is_several => {
                     return Err(Error::new(
                         ErrorCode::InvalidZookie,
-                        format!("zookie {} of the list: {error}", place + 1),
+                        format!("zookie {} of the list: {error}", index + 1),
                     ));
                 }
                 Err(error) => return Err(error.into()),

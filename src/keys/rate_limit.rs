@@ -57,9 +57,9 @@ impl Usage {
     }
 
     /// Reserves a place for one more concurrent request, until dropped; `None` if their number is not limited.
-    pub fn place(&self) -> Result<Option<OwnedSemaphorePermit>, LimitExceeded> {
-        let place = self.slots.as_ref().map(|slots| Arc::clone(slots).try_acquire_owned()).transpose();
-        place.map_err(|_| LimitExceeded::Concurrency)
+    pub fn permit(&self) -> Result<Option<OwnedSemaphorePermit>, LimitExceeded> {
+        let permit = self.slots.as_ref().map(|slots| Arc::clone(slots).try_acquire_owned()).transpose();
+        permit.map_err(|_| LimitExceeded::Concurrency)
     }
 
     /// Counts one more request against the rate.
@@ -80,7 +80,7 @@ mod tests {
         assert_eq!([usage.count(), usage.count(), usage.count()], [Ok(()); 3]);
         let Err(LimitExceeded::Rate(wait)) = usage.count() else { panic!("the bucket is empty") };
         assert!(wait > Duration::ZERO && wait <= Duration::from_secs(1), "{wait:?}");
-        assert!(usage.place().expect("not bounded").is_none());
+        assert!(usage.permit().expect("not bounded").is_none());
         let free = Usage::new(RateLimits::default());
         assert!((0..10_000).all(|_| free.count().is_ok()));
     }
@@ -88,9 +88,9 @@ mod tests {
     #[test]
     fn places_come_back() {
         let usage = Usage::new(RateLimits { concurrent: NonZeroU32::new(2), ..RateLimits::default() });
-        let held = [usage.place().expect("room"), usage.place().expect("room")];
-        assert_eq!(usage.place().expect_err("full"), LimitExceeded::Concurrency);
+        let held = [usage.permit().expect("room"), usage.permit().expect("room")];
+        assert_eq!(usage.permit().expect_err("full"), LimitExceeded::Concurrency);
         drop(held);
-        usage.place().expect("room again");
+        usage.permit().expect("room again");
     }
 }

@@ -7,10 +7,10 @@ use quorate_core::model::{RelationName, TypeName};
 use quorate_core::schema::{InvalidTuples, Member, Schema};
 
 use crate::budget::{Budget, Meter};
+use crate::proof_result::{Example, ProofResult, Reason};
 use crate::prover::Prover;
 use crate::question::Question;
 use crate::schedule::decide_all;
-use crate::verdict::{Example, Reason, Verdict};
 use crate::vocabulary::Side;
 
 /// What a change of a schema allows and denies.
@@ -36,9 +36,9 @@ pub struct MemberComparison {
     /// Which schemas have it. A schema that lacks it denies it to everybody.
     pub presence: Presence,
     /// Proved: the new schema allows nothing more. An example is allowed by the new schema and not by the old.
-    pub gains: Verdict,
+    pub gains: ProofResult,
     /// Proved: the new schema denies nothing that the old allows. An example is allowed by the old schema and not by the new.
-    pub losses: Verdict,
+    pub losses: ProofResult,
 }
 
 /// Which of two schemas have a member.
@@ -76,11 +76,11 @@ pub fn compare(old: &Arc<Schema>, new: &Arc<Schema>, budget: &Budget) -> Compari
             is_relation: versions.into_iter().flatten().all(|it| matches!(it, Member::Relation(_))),
             is_edited: presence == Presence::Kept && versions[0] != versions[1],
             presence,
-            gains: Verdict::Undecided(Reason::OutOfBudget),
-            losses: Verdict::Undecided(Reason::OutOfBudget),
+            gains: ProofResult::Undecided(Reason::OutOfBudget),
+            losses: ProofResult::Undecided(Reason::OutOfBudget),
         });
     }
-    let asked: Vec<Asked> = (0..members.len()).flat_map(|place| [(place, 1), (place, 0)]).collect();
+    let asked: Vec<Asked> = (0..members.len()).flat_map(|index| [(index, 1), (index, 0)]).collect();
     for (asked, verdict) in decide(old, new, &members, asked, &mut meter) {
         *verdict_mut(&mut members, asked) = verdict;
     }
@@ -93,10 +93,10 @@ pub fn compare_for_write(old: &Arc<Schema>, new: &Arc<Schema>, budget: &Budget) 
     let Comparison { mut members, steps } = compare(old, new, budget);
     let Some(cleared) = after_deletions(old, new) else { return Comparison { members, steps } };
     let mut meter = Meter::new(budget);
-    let mut asked: Vec<Asked> = (0..members.len()).flat_map(|place| [(place, 1), (place, 0)]).collect();
+    let mut asked: Vec<Asked> = (0..members.len()).flat_map(|index| [(index, 1), (index, 0)]).collect();
     asked.retain(|asked| proved_tiers(verdict_mut(&mut members, *asked)) > 0);
     for (asked, mut verdict) in decide(old, &cleared, &members, asked, &mut meter) {
-        if let Verdict::Example(example) = &mut verdict {
+        if let ProofResult::Example(example) = &mut verdict {
             example.is_after_deletions = true;
         }
         let first = verdict_mut(&mut members, asked);
@@ -121,24 +121,24 @@ pub(crate) fn after_deletions(old: &Schema, new: &Schema) -> Option<Schema> {
 }
 
 /// For how many of objects, accepted usersets and other usersets, in this order, the verdict is a proof.
-fn proved_tiers(verdict: &Verdict) -> usize {
+fn proved_tiers(verdict: &ProofResult) -> usize {
     match verdict {
-        Verdict::Proved => 3,
-        Verdict::Example(example) => match **example {
+        ProofResult::Proved => 3,
+        ProofResult::Example(example) => match **example {
             Example { is_only_for_unaccepted_usersets: true, .. } => 2,
             Example { is_open_for_objects, ref subject, .. } => {
                 usize::from(subject.relation.is_some() && !is_open_for_objects)
             }
         },
-        Verdict::NoExample { .. } | Verdict::Undecided(_) => 0,
+        ProofResult::NoExample { .. } | ProofResult::Undecided(_) => 0,
     }
 }
 
 /// The place of a member, and the schema that is to allow nothing more than the other.
 type Asked = (usize, Side);
 
-fn verdict_mut(members: &mut [MemberComparison], (place, side): Asked) -> &mut Verdict {
-    if side == 1 { &mut members[place].gains } else { &mut members[place].losses }
+fn verdict_mut(members: &mut [MemberComparison], (index, side): Asked) -> &mut ProofResult {
+    if side == 1 { &mut members[index].gains } else { &mut members[index].losses }
 }
 
 fn decide(
@@ -147,19 +147,19 @@ fn decide(
     members: &[MemberComparison],
     mut asked: Vec<Asked>,
     meter: &mut Meter<'_>,
-) -> Vec<(Asked, Verdict)> {
+) -> Vec<(Asked, ProofResult)> {
     let Ok(mut prover) = Prover::of_change(old, new, meter) else {
-        return asked.into_iter().map(|it| (it, Verdict::Undecided(Reason::OutOfBudget))).collect();
+        return asked.into_iter().map(|it| (it, ProofResult::Undecided(Reason::OutOfBudget))).collect();
     };
     // If the steps run out, then rather on a member that is new or gone, about which there is less to learn.
-    asked.sort_by_key(|(place, _)| (!members[*place].is_edited, members[*place].presence != Presence::Kept));
-    let question = |(place, side): &Asked| {
-        let MemberComparison { object_type, name, .. } = &members[*place];
+    asked.sort_by_key(|(index, _)| (!members[*index].is_edited, members[*index].presence != Presence::Kept));
+    let question = |(index, side): &Asked| {
+        let MemberComparison { object_type, name, .. } = &members[*index];
         let [premise, conclusion] = [*side, 1 - side].map(|side| prover.term(side, object_type, name));
         Question { object_type: object_type.clone(), premise, conclusion }
     };
     let questions: Vec<Question> = asked.iter().map(question).collect();
-    let edited = asked.partition_point(|(place, _)| members[*place].is_edited);
+    let edited = asked.partition_point(|(index, _)| members[*index].is_edited);
     asked.into_iter().zip(decide_all(&mut prover, &questions, edited, meter)).collect()
 }
 
@@ -179,8 +179,8 @@ mod tests {
         compare(&old, &new, budget)
     }
 
-    fn shown(verdict: &Verdict) -> String {
-        let Verdict::Example(example) = verdict else { return format!("{verdict:?}") };
+    fn shown(verdict: &ProofResult) -> String {
+        let ProofResult::Example(example) = verdict else { return format!("{verdict:?}") };
         let mut text = format!("{} on {}:", example.subject, example.resource);
         for tuple in &example.relationships {
             text += &format!(" {}", tuple.key);
@@ -218,7 +218,7 @@ mod tests {
         let members = compared(FOLDERS, ["viewer + owner", "viewer + edit"], &Budget::default()).members;
         let [unproved] = &members.iter().filter(|it| !it.gains.is_proved()).collect::<Vec<_>>()[..] else { panic!() };
         assert_eq!(shown(&unproved.gains), "document:d#edit on document:d:");
-        assert!(matches!(&unproved.gains, Verdict::Example(it) if it.is_only_for_unaccepted_usersets));
+        assert!(matches!(&unproved.gains, ProofResult::Example(it) if it.is_only_for_unaccepted_usersets));
     }
 
     #[test]
@@ -248,7 +248,7 @@ mod tests {
                 permission edit = owner; permission view = PART }";
         let found = compared(text, ["owner + above(level, 3)", "edit + above(level, 4)"], &Budget::default());
         let view = found.members.iter().find(|it| it.name.as_str() == "view").expect("it is compared");
-        let Verdict::Example(example) = &view.gains else { panic!("{view:?}") };
+        let ProofResult::Example(example) = &view.gains else { panic!("{view:?}") };
         assert!(
             example.subject.to_string() == "document:d#edit"
                 && !example.is_only_for_unaccepted_usersets
@@ -314,7 +314,7 @@ mod tests {
             let mut members = compare_for_write(&old, &new, &Budget::default()).members;
             members.retain(|it| !it.gains.is_proved());
             assert_eq!(members.iter().map(|it| it.name.as_str()).collect::<Vec<_>>(), opened);
-            assert!(members.iter().all(|it| matches!(&it.gains, Verdict::Example(it) if it.is_after_deletions)));
+            assert!(members.iter().all(|it| matches!(&it.gains, ProofResult::Example(it) if it.is_after_deletions)));
         }
     }
 
@@ -322,7 +322,7 @@ mod tests {
     fn nothing_is_decided_for_a_caller_that_has_left() {
         let budget = Budget::default().on_behalf_of(CancelToken::until(Instant::now()));
         let members = compared(FOLDERS, ["viewer", "owner"], &budget).members;
-        assert!(members.len() == 8 && members.iter().all(|it| it.gains == Verdict::Undecided(Reason::OutOfBudget)));
+        assert!(members.len() == 8 && members.iter().all(|it| it.gains == ProofResult::Undecided(Reason::OutOfBudget)));
     }
 
     #[test]

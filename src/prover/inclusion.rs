@@ -141,8 +141,8 @@ impl Inclusions {
             let mut stands = |reason: &Pair| rules.at_a_glance(*reason).unwrap_or_else(|| self.rest(number, *reason));
             let holds = if needs_all {
                 reasons.iter().all(stands)
-            } else if let Some(place) = reasons[skipped..].iter().position(&mut stands) {
-                self.entries[number].failed_reasons += place;
+            } else if let Some(index) = reasons[skipped..].iter().position(&mut stands) {
+                self.entries[number].failed_reasons += index;
                 true
             } else {
                 false

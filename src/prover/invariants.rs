@@ -5,19 +5,19 @@ use quorate_core::schema::{Implication, MAX_WARNINGS, Member, Permission, Rewrit
 
 use crate::budget::{Budget, Exhausted, Meter};
 use crate::formula::Formula;
+use crate::proof_result::{ProofResult, Reason};
 use crate::prover::Prover;
 use crate::question::Question;
 use crate::schedule::decide_all;
 use crate::subjects::{Askers, Mentions};
 use crate::translation::Reading;
-use crate::verdict::{Reason, Verdict};
 use crate::vocabulary::Tier;
 
 /// The verdicts on invariants.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InvariantVerdicts {
     /// One for each invariant, in their order.
-    pub verdicts: Vec<Verdict>,
+    pub verdicts: Vec<ProofResult>,
     /// The steps that it took.
     pub steps: u64,
 }
@@ -40,7 +40,7 @@ pub fn decide_invariants(
             let questions: Vec<_> = numbered.map(|(number, invariant)| question(&prover, number, invariant)).collect();
             decide_all(&mut prover, &questions, questions.len(), &mut meter)
         }
-        Err(Exhausted) => vec![Verdict::Undecided(Reason::OutOfBudget); invariants.len()],
+        Err(Exhausted) => vec![ProofResult::Undecided(Reason::OutOfBudget); invariants.len()],
     };
     InvariantVerdicts { verdicts, steps: meter.spent }
 }
@@ -222,7 +222,7 @@ mod tests {
 
     fn decided(invariant: &str, assumptions: &[&str]) -> String {
         match &decide_invariants(&schema(), &read(&[invariant]), &read(assumptions), &Budget::default()).verdicts[..] {
-            [Verdict::Example(it)] => {
+            [ProofResult::Example(it)] => {
                 it.relationships.iter().map(|it| it.key.to_string()).collect::<Vec<_>>().join(" ")
             }
             other => format!("{other:?}"),

@@ -14,13 +14,13 @@ use crate::formula::{Formula, Variable};
 use crate::inclusion::InclusionCache;
 use crate::induction::{Induction, Lemmas};
 use crate::mutants::Mutant;
+use crate::proof_result::{Example, ProofResult, Reason};
 use crate::question::{Question, Term};
 use crate::replay::Replay;
 use crate::search::Search;
 use crate::subjects::{Askers, Mentions, SubjectKind};
 use crate::system::{Cone, System};
 use crate::translation::{Reading, Translation};
-use crate::verdict::{Example, Reason, Verdict};
 use crate::vocabulary::{Side, Tier};
 use crate::world::{MAX_OBJECTS, StoredContexts, gates};
 
@@ -155,13 +155,13 @@ impl<'a> Prover<'a> {
     }
 
     /// Searches the smallest example for the subjects for which there is no proof.
-    pub(crate) fn decide(&mut self, question: &Question, meter: &mut Meter<'_>) -> Verdict {
+    pub(crate) fn decide(&mut self, question: &Question, meter: &mut Meter<'_>) -> ProofResult {
         let steps = meter.budget.steps_per_question;
         let verdict = meter.within(steps, |meter| self.decide_by_tiers(question, meter));
-        verdict.unwrap_or(Verdict::Undecided(Reason::OutOfBudget))
+        verdict.unwrap_or(ProofResult::Undecided(Reason::OutOfBudget))
     }
 
-    fn decide_by_tiers(&mut self, question: &Question, meter: &mut Meter<'_>) -> Result<Verdict, Exhausted> {
+    fn decide_by_tiers(&mut self, question: &Question, meter: &mut Meter<'_>) -> Result<ProofResult, Exhausted> {
         let (mut reasoner, contexts) = self.reasoner(question, meter)?;
         let mut unproved = Vec::new();
         let most = meter.budget.objects_per_type.min(MAX_OBJECTS);
@@ -190,17 +190,17 @@ impl<'a> Prover<'a> {
                 }
             }
         }
-        let Some(tier) = unproved.first().map(|kind| kind.tier) else { return Ok(Verdict::Proved) };
+        let Some(tier) = unproved.first().map(|kind| kind.tier) else { return Ok(ProofResult::Proved) };
         if let Some(Reading { object_type, name, .. }) =
             reasoner.paradox.and_then(|it| reasoner.translation.reading(it))
         {
-            return Ok(Verdict::Undecided(Reason::ExcludesItself {
+            return Ok(ProofResult::Undecided(Reason::ExcludesItself {
                 object_type: object_type.clone(),
                 name: name.clone(),
             }));
         }
         if let Some(name) = reasoner.cone.changed_caveat() {
-            return Ok(Verdict::Undecided(Reason::ChangedCaveat(name.clone())));
+            return Ok(ProofResult::Undecided(Reason::ChangedCaveat(name.clone())));
         }
         let mut objects_per_type = searched?;
         if most > usual {
@@ -217,7 +217,7 @@ impl<'a> Prover<'a> {
                 return Ok(example.after_proofs_below(tier));
             }
         }
-        Ok(Verdict::NoExample { objects_per_type, lacks_values: reasoner.lacks_values.get() })
+        Ok(ProofResult::NoExample { objects_per_type, lacks_values: reasoner.lacks_values.get() })
     }
 
     fn reasoner<'p>(

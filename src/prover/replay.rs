@@ -12,9 +12,9 @@ use quorate_core::schema::{InvalidTuples, Schema};
 use quorate_core::store::{MemoryStore, OverlayReader, TupleReader};
 
 use crate::budget::{Exhausted, Meter};
+use crate::proof_result::Example;
 use crate::question::Question;
 use crate::subjects::is_person;
-use crate::verdict::Example;
 use crate::vocabulary::Side;
 use crate::world::{Object, Relationship, Target};
 

@@ -12,10 +12,10 @@ use quorate_core::schema::AllowedSubject;
 use crate::budget::{Exhausted, Meter};
 use crate::formula::{Formula, Node};
 use crate::interner::Interner;
+use crate::proof_result::{Example, ProofResult};
 use crate::prover::Prover;
 use crate::question::Question;
 use crate::replay::{Candidate, Replayed};
-use crate::verdict::{Example, Verdict};
 use crate::vocabulary::{LabelId, Tier};
 use crate::world::{Relationship, Target, qualifiers};
 
@@ -45,16 +45,16 @@ impl<'q> Reuse<'q> {
         let mut this =
             Self { questions, wanted, misses, by_type: HashMap::default(), by_neighbour: HashMap::default() };
         let formulas = &prover.system.formulas;
-        for (place, question) in questions.iter().enumerate() {
-            if this.wanted[place].is_none() || question.paradox().is_some() {
+        for (index, question) in questions.iter().enumerate() {
+            if this.wanted[index].is_none() || question.paradox().is_some() {
                 continue;
             }
             let sides = [question.premise.formula, question.conclusion.formula];
             let Ok(parts) = formulas.parts(sides, |_| None, meter) else { break };
-            this.by_type.entry(&question.object_type).or_default().push(place);
+            this.by_type.entry(&question.object_type).or_default().push(index);
             for part in parts {
                 if let Node::Any(label, variable) | Node::Every(label, variable) = formulas.node(part) {
-                    this.by_neighbour.entry(prover.system.body(*variable)).or_default().push((place, *label));
+                    this.by_neighbour.entry(prover.system.body(*variable)).or_default().push((index, *label));
                 }
             }
         }
@@ -66,14 +66,14 @@ impl<'q> Reuse<'q> {
         &mut self,
         prover: &mut Prover<'_>,
         first: usize,
-        verdicts: &mut [Verdict],
+        verdicts: &mut [ProofResult],
         meter: &mut Meter<'_>,
     ) -> Result<(), Exhausted> {
         self.wanted[first] = None;
         // Each question that has got an example, and whether no other had these relationships before.
         let mut served = VecDeque::from([(first, true)]);
         while let Some((source, is_new)) = served.pop_front() {
-            let Verdict::Example(example) = verdicts[source].clone() else { continue };
+            let ProofResult::Example(example) = verdicts[source].clone() else { continue };
             let Question { object_type, premise, conclusion } = &self.questions[source];
             let alike = self.by_type.get(object_type).filter(|_| is_new).into_iter().flatten().map(|it| (*it, None));
             let leading =
@@ -82,20 +82,20 @@ impl<'q> Reuse<'q> {
                 None => Tier::Objects,
                 Some(name) => prover.translation.subjects.tier_of(&example.subject.object.object_type, name),
             };
-            for (place, label) in alike.chain(leading.map(|(place, label)| (*place, Some(*label)))) {
+            for (index, label) in alike.chain(leading.map(|(index, label)| (*index, Some(*label)))) {
                 meter.spend(1)?;
-                if self.wanted[place] != Some(tier) || (label.is_none() && self.misses[place] == MAX_MISSES) {
+                if self.wanted[index] != Some(tier) || (label.is_none() && self.misses[index] == MAX_MISSES) {
                     continue;
                 }
                 let Some(candidate) = candidate(prover, &example, label, meter)? else { continue };
-                if prover.replay.run(&candidate, &self.questions[place], &prover.assumptions, meter)?
+                if prover.replay.run(&candidate, &self.questions[index], &prover.assumptions, meter)?
                     == Replayed::Confirmed
                 {
-                    verdicts[place] = candidate.example.after_proofs_below(tier);
-                    self.wanted[place] = None;
-                    served.push_back((place, label.is_some()));
+                    verdicts[index] = candidate.example.after_proofs_below(tier);
+                    self.wanted[index] = None;
+                    served.push_back((index, label.is_some()));
                 } else if label.is_none() {
-                    self.misses[place] += 1;
+                    self.misses[index] += 1;
                 }
             }
         }

@@ -4,10 +4,10 @@
 //! question has had its attempts at a proof, the cheap ones first.
 
 use crate::budget::{Exhausted, Meter};
+use crate::proof_result::{ProofResult, Reason};
 use crate::prover::Prover;
 use crate::question::Question;
 use crate::reuse::Reuse;
-use crate::verdict::{Reason, Verdict};
 use crate::vocabulary::Tier;
 
 /// With more questions than this without a proof, an example that was passed on is not replaced by the smallest.
@@ -23,32 +23,32 @@ pub(crate) fn decide_all(
     questions: &[Question],
     urgent: usize,
     meter: &mut Meter<'_>,
-) -> Vec<Verdict> {
+) -> Vec<ProofResult> {
     let share = meter.budget.steps / EXAMPLES;
     let doubts = meter.within(meter.left().saturating_sub(share), |meter| prove_all(prover, questions, meter));
-    let unproved: Vec<usize> = (0..questions.len()).filter(|place| doubts[*place].is_some()).collect();
-    let mut verdicts = vec![Verdict::Proved; questions.len()];
-    unproved.iter().for_each(|place| verdicts[*place] = Verdict::Undecided(Reason::OutOfBudget));
+    let unproved: Vec<usize> = (0..questions.len()).filter(|index| doubts[*index].is_some()).collect();
+    let mut verdicts = vec![ProofResult::Proved; questions.len()];
+    unproved.iter().for_each(|index| verdicts[*index] = ProofResult::Undecided(Reason::OutOfBudget));
     let mut reuse = Reuse::new(prover, questions, doubts, meter);
-    let mut search = |places: &[usize], meter: &mut Meter<'_>| {
-        for (done, &place) in places.iter().enumerate() {
-            let has_example = matches!(verdicts[place], Verdict::Example(_));
+    let mut search = |indexes: &[usize], meter: &mut Meter<'_>| {
+        for (done, &index) in indexes.iter().enumerate() {
+            let has_example = matches!(verdicts[index], ProofResult::Example(_));
             if has_example && unproved.len() > MANY_QUESTIONS {
                 continue;
             }
             // A hard question leaves something for those behind it.
-            let steps = meter.left() / (places.len() - done).min(8) as u64;
-            let verdict = meter.within(steps, |meter| prover.decide(&questions[place], meter));
-            if !has_example || matches!(&verdict, Verdict::Example(it) if !it.is_open_for_objects) {
-                verdicts[place] = verdict;
+            let steps = meter.left() / (indexes.len() - done).min(8) as u64;
+            let verdict = meter.within(steps, |meter| prover.decide(&questions[index], meter));
+            if !has_example || matches!(&verdict, ProofResult::Example(it) if !it.is_open_for_objects) {
+                verdicts[index] = verdict;
             }
-            if matches!(verdicts[place], Verdict::Example(_)) {
+            if matches!(verdicts[index], ProofResult::Example(_)) {
                 // What was passed on before the steps ran out is still true.
-                let _ = reuse.spread(prover, place, &mut verdicts, meter);
+                let _ = reuse.spread(prover, index, &mut verdicts, meter);
             }
         }
     };
-    let (first, others) = unproved.split_at(unproved.partition_point(|place| *place < urgent));
+    let (first, others) = unproved.split_at(unproved.partition_point(|index| *index < urgent));
     search(first, meter);
     meter.within(if unproved.len() > MANY_QUESTIONS { share } else { meter.left() }, |meter| search(others, meter));
     verdicts

@@ -8,11 +8,11 @@ use quorate_core::model::TypeName;
 use crate::budget::{Exhausted, Meter};
 use crate::circuit::Lit;
 use crate::formula::Formula;
+use crate::proof_result::Example;
 use crate::question::Question;
 use crate::replay::{Candidate, Replay, Replayed};
 use crate::subjects::SubjectKind;
 use crate::system::Cone;
-use crate::verdict::Example;
 use crate::vocabulary::Tier;
 use crate::world::{Object, Relationship, StoredContexts, Target, World};
 

@@ -288,8 +288,8 @@ impl Constants {
                     [2, 3, elements.len()].into_iter().filter(|_| is_flat).filter_map(|it| elements.get(..it));
                 let single = elements.iter().take(MAX_CONSTANTS).map(|it| json!([it]));
                 // Two roles without a third, whichever they are.
-                let places = (0..elements.len()).flat_map(|second| (0..second).map(move |first| (first, second)));
-                let pairs = places.filter(|_| is_flat).take(MAX_CANDIDATES);
+                let indexes = (0..elements.len()).flat_map(|second| (0..second).map(move |first| (first, second)));
+                let pairs = indexes.filter(|_| is_flat).take(MAX_CANDIDATES);
                 let pairs = pairs.map(|(first, second)| json!([elements[first], elements[second]]));
                 single.chain([json!([])]).chain(several.map(Json::from)).chain(pairs).collect()
             }

@@ -15,10 +15,10 @@ use crate::circuit::{Circuit, Lit};
 use crate::components::{components, is_cycle};
 use crate::formula::Node;
 use crate::interner::Interner;
+use crate::proof_result::Example;
 use crate::subjects::{Askers, SubjectKind};
 use crate::system::Cone;
 use crate::values::{Constraint, Term, find_values, spellings, stored_context};
-use crate::verdict::Example;
 use crate::vocabulary::{Atom, Attribute, Invocation, Label, LabelId, Operand};
 
 /// The most objects of each type, since each has a bit in a word.

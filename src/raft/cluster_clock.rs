@@ -79,9 +79,9 @@ impl ClusterClock {
 }
 
 /// The latest time that a majority of each set has reached.
-fn majority(sets: &[BTreeSet<NodeId>], said: impl Fn(NodeId) -> Option<TimestampMs>) -> Option<TimestampMs> {
+fn majority(sets: &[BTreeSet<NodeId>], reported: impl Fn(NodeId) -> Option<TimestampMs>) -> Option<TimestampMs> {
     let of_set = |voters: &BTreeSet<NodeId>| {
-        let mut times: Vec<TimestampMs> = voters.iter().filter_map(|id| said(*id)).collect();
+        let mut times: Vec<TimestampMs> = voters.iter().filter_map(|id| reported(*id)).collect();
         times.sort_unstable();
         times.iter().nth_back(voters.len() / 2).copied()
     };
@@ -117,10 +117,10 @@ mod tests {
             (&[1, 1, 5, 6, 7], Some(5)),
             (&[], None),
         ];
-        for (said, expected) in cases {
-            let ids: BTreeSet<NodeId> = (1..=said.len() as u64).map(NodeId).collect();
-            let time = |NodeId(id)| Some(said[id as usize - 1]).filter(|said| *said > 0).map(TimestampMs);
-            assert_eq!(majority(&[ids], time), expected.map(TimestampMs), "{said:?}");
+        for (reported, expected) in cases {
+            let ids: BTreeSet<NodeId> = (1..=reported.len() as u64).map(NodeId).collect();
+            let time = |NodeId(id)| Some(reported[id as usize - 1]).filter(|reported| *reported > 0).map(TimestampMs);
+            assert_eq!(majority(&[ids], time), expected.map(TimestampMs), "{reported:?}");
         }
         // While voters are replaced, a majority of each set counts.
         let sets = [[1, 2, 3], [3, 4, 5]].map(|set| BTreeSet::from(set.map(NodeId)));

@@ -275,9 +275,9 @@ mod tests {
     const GRACE: u64 = 100;
 
     /// What may be removed after each `(elapsed, confirmed)`, in seconds.
-    fn until(begun: u64, said: &[(u64, u64)]) -> Vec<u64> {
+    fn until(begun: u64, reported: &[(u64, u64)]) -> Vec<u64> {
         let mut trust = ClockTrust::new(Duration::from_secs(GRACE), TimestampMs(begun * 1000));
-        let searches = said.iter().map(|(elapsed, confirmed)| {
+        let searches = reported.iter().map(|(elapsed, confirmed)| {
             trust.until(Duration::from_secs(*elapsed), TimestampMs(confirmed * 1000)).0 / 1000
         });
         searches.collect()
@@ -286,7 +286,7 @@ mod tests {
     #[test]
     fn a_jump_is_followed_when_it_has_stood_for_the_time_of_grace() {
         const YEARS: u64 = 1_000_000_000;
-        for (what, begun, said, expected) in [
+        for (what, begun, reported, expected) in [
             ("clocks that go right", 0, &[(0, 5000), (50, 5050), (5000, 10_000)][..], &[4900, 4950, 9900][..]),
             (
                 "years ahead, and back",
@@ -305,7 +305,7 @@ mod tests {
             ("begun with a clock that is years ahead", 5000, &[(1, YEARS), (2, 5002)], &[4901, 4902]),
             ("begun after a short rest", 5000, &[(1, 5090), (2, 5091)], &[4990, 4991]),
         ] {
-            assert_eq!(until(begun, said), expected, "{what}");
+            assert_eq!(until(begun, reported), expected, "{what}");
         }
     }
 }

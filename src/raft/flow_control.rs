@@ -63,8 +63,9 @@ impl Followers for PeerFollowers {
     fn ids(&self) -> BTreeSet<NodeId> {
         let heard = self.peers.heard();
         // Earlier versions do not know the question.
-        let can_answer =
-            |voter: &NodeId| heard.get(voter).is_some_and(|(_, said)| said.levels.highest >= FeatureLevel::SUSPENSIONS);
+        let can_answer = |voter: &NodeId| {
+            heard.get(voter).is_some_and(|(_, announced)| announced.levels.highest >= FeatureLevel::SUSPENSIONS)
+        };
         let others = self.leader.voters().into_iter().flatten().filter(|voter| *voter != self.peers.node_id());
         others.filter(can_answer).collect()
     }

@@ -322,7 +322,7 @@ fn read_leases(golden: &mut Golden) {
     use crate::{ChangeReadLeases, HolderRecord, HolderTable};
 
     let (instance, node_id, process, at) = (7, NodeId(2), 8, Revision::new(6));
-    let regions = BTreeSet::from([quorate_core::model::PlaceName::new("far").unwrap()]);
+    let regions = BTreeSet::from([quorate_core::model::LocalityName::new("far").unwrap()]);
     let changes = [
         ChangeReadLeases::SetRegions { regions: regions.clone() },
         ChangeReadLeases::Register { instance, node_id, process },

@@ -61,13 +61,13 @@ impl PeerClocks {
 
     /// Records the time that `node_id` reported in answer to a message sent at `asked`.
     pub(crate) fn record_answer(&self, node_id: NodeId, asked: Instant, announcement: Option<&Announcement>) {
-        let said = report_of(announcement);
+        let reported = report_of(announcement);
         let now = monotonic();
         let mut heard = self.heard.lock();
         // This bounds their number by the number of nodes contacted within that time.
         heard.retain(|_, (asked, _)| now.saturating_duration_since(*asked) < CURRENT);
-        if said.time.0 > 0 && heard.get(&node_id).is_none_or(|(known, _)| *known <= asked) {
-            heard.insert(node_id, (asked, said.earliest()));
+        if reported.time.0 > 0 && heard.get(&node_id).is_none_or(|(known, _)| *known <= asked) {
+            heard.insert(node_id, (asked, reported.earliest()));
         }
     }
 
@@ -76,14 +76,15 @@ impl PeerClocks {
         let now = monotonic();
         let heard = self.heard.lock();
         let current = heard.iter().filter(|(_, (asked, _))| now.saturating_duration_since(*asked) < CURRENT);
-        current.map(|(node_id, (_, said))| (*node_id, *said)).collect()
+        current.map(|(node_id, (_, reported))| (*node_id, *reported)).collect()
     }
 }
 
 fn report_of(announcement: Option<&Announcement>) -> ClockReport {
-    let Some(said) = announcement else { return ClockReport::default() };
-    let jump = ClockJump { ahead_ms: said.clock_jump_ms, lasted: Duration::from_millis(said.clock_jump_age_ms) };
-    ClockReport { time: TimestampMs(said.clock_ms), jump: (jump.ahead_ms != 0).then_some(jump) }
+    let Some(reported) = announcement else { return ClockReport::default() };
+    let jump =
+        ClockJump { ahead_ms: reported.clock_jump_ms, lasted: Duration::from_millis(reported.clock_jump_age_ms) };
+    ClockReport { time: TimestampMs(reported.clock_ms), jump: (jump.ahead_ms != 0).then_some(jump) }
 }
 
 #[cfg(test)]
@@ -95,12 +96,13 @@ mod tests {
         let clocks = PeerClocks::default();
         let now = monotonic();
         let ago = |seconds| now.checked_sub(Duration::from_secs(seconds)).expect("the machine has run for so long");
-        for (node_id, asked, said) in [(1, ago(1), 500), (1, ago(2), 400), (2, ago(11), 600), (3, now, 0), (4, now, 7)]
+        for (node_id, asked, reported) in
+            [(1, ago(1), 500), (1, ago(2), 400), (2, ago(11), 600), (3, now, 0), (4, now, 7)]
         {
             clocks.record_answer(
                 NodeId(node_id),
                 asked,
-                Some(&Announcement { clock_ms: said, ..Announcement::default() }),
+                Some(&Announcement { clock_ms: reported, ..Announcement::default() }),
             );
         }
         assert_eq!(clocks.heard(), BTreeMap::from([(NodeId(1), TimestampMs(500)), (NodeId(4), TimestampMs(7))]));
@@ -111,8 +113,8 @@ mod tests {
     fn of_a_member_in_doubt_the_earlier_time_counts() {
         let clocks = PeerClocks::default();
         for (node_id, clock_jump_ms) in [(1, 300), (2, -300), (3, i64::MIN)] {
-            let said = Announcement { clock_ms: 500, clock_jump_ms, ..Announcement::default() };
-            clocks.record_answer(NodeId(node_id), monotonic(), Some(&said));
+            let reported = Announcement { clock_ms: 500, clock_jump_ms, ..Announcement::default() };
+            clocks.record_answer(NodeId(node_id), monotonic(), Some(&reported));
         }
         assert_eq!(Vec::from_iter(clocks.heard().into_values()), [500, 200, 0].map(TimestampMs));
     }

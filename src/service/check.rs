@@ -230,7 +230,7 @@ impl CheckService {
         let read_context = &read_context;
         let items = &items;
         let answers: Vec<Result<ItemAnswer, Error>> = stream::iter(parts)
-            .map(|places| async move {
+            .map(|indexes| async move {
                 let part = EvaluationContext(if Mutant::MixedSnapshots.is_on() {
                     self.backend.read_context_as_asked(call, state.consistency).await?
                 } else {
@@ -238,7 +238,7 @@ impl CheckService {
                 });
                 let items = Arc::clone(items);
                 let answer =
-                    move |cancel_token: &CancelToken| part.answers(&items[places], explanation_limits, cancel_token);
+                    move |cancel_token: &CancelToken| part.answers(&items[indexes], explanation_limits, cancel_token);
                 self.backend.pool.evaluate(call.deadline, answer).await
             })
             .buffered(PARTS_AT_ONCE)

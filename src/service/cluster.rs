@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use quorate_core::model::{Error, ErrorCode, Locality, PlaceName, Revision, StoreUlid};
+use quorate_core::model::{Error, ErrorCode, Locality, LocalityName, Revision, StoreUlid};
 use quorate_runtime::telemetry::{Sample, Warning};
 
 use crate::{
@@ -106,7 +106,7 @@ pub struct MemberStatus {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalReadStatus {
     /// The regions whose nodes hold read leases.
-    pub regions: BTreeSet<PlaceName>,
+    pub regions: BTreeSet<LocalityName>,
     /// The rest of this node's lease, if it can use one.
     pub lease: Option<Duration>,
     /// For how long it has been without a lease, if it should have one.
@@ -165,7 +165,7 @@ pub struct ClusterStatus {
     /// The highest feature level that its program supports.
     pub highest_level: FeatureLevel,
     /// The home region, as far as it has applied.
-    pub home_region: Option<PlaceName>,
+    pub home_region: Option<LocalityName>,
     /// `None` while no region has local reads, and no write waits for an earlier lease.
     pub local_reads: Option<LocalReadStatus>,
     /// The continuous backups, as far as it has applied.
@@ -291,10 +291,14 @@ pub trait ClusterAdmin: Send + Sync {
     }
 
     /// Sets the home region, `None` for anywhere, and returns whether that changed anything.
-    fn set_home_region(&self, region: Option<PlaceName>, deadline: Instant) -> BoxFuture<'_, Result<bool, Error>>;
+    fn set_home_region(&self, region: Option<LocalityName>, deadline: Instant) -> BoxFuture<'_, Result<bool, Error>>;
 
     /// Sets the regions whose nodes hold read leases, and returns whether that changed anything.
-    fn set_local_reads(&self, _regions: BTreeSet<PlaceName>, _deadline: Instant) -> BoxFuture<'_, Result<bool, Error>> {
+    fn set_local_reads(
+        &self,
+        _regions: BTreeSet<LocalityName>,
+        _deadline: Instant,
+    ) -> BoxFuture<'_, Result<bool, Error>> {
         Box::pin(async {
             Err(Error::new(ErrorCode::WrongState, "this server is no cluster, so all its reads are local"))
         })

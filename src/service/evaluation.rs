@@ -110,18 +110,18 @@ impl EvaluationContext {
         cancel_token: &CancelToken,
     ) -> Result<Vec<Result<ItemAnswer, Error>>, Error> {
         let mut by_version: BTreeMap<SchemaChoice, Vec<usize>> = BTreeMap::new();
-        for (place, item) in items.iter().enumerate() {
-            by_version.entry(self.version(item)).or_default().push(place);
+        for (index, item) in items.iter().enumerate() {
+            by_version.entry(self.version(item)).or_default().push(index);
         }
         if let (Some((version, _)), true) = (by_version.first_key_value(), by_version.len() == 1) {
             return self.answers_by(*version, items, limits, cancel_token);
         }
         // During a rollout, two versions apply.
         let mut answers: Vec<Option<Result<ItemAnswer, Error>>> = items.iter().map(|_| None).collect();
-        for (version, places) in by_version {
-            let own: Vec<CheckItem> = places.iter().map(|place| items[*place].clone()).collect();
-            for (place, answer) in places.into_iter().zip(self.answers_by(version, &own, limits, cancel_token)?) {
-                answers[place] = Some(answer);
+        for (version, indexes) in by_version {
+            let own: Vec<CheckItem> = indexes.iter().map(|index| items[*index].clone()).collect();
+            for (index, answer) in indexes.into_iter().zip(self.answers_by(version, &own, limits, cancel_token)?) {
+                answers[index] = Some(answer);
             }
         }
         Ok(answers.into_iter().map(|answer| answer.expect("each item has one version")).collect())

@@ -157,7 +157,7 @@ impl LookupService {
             validation::check_limit(request.limit, limits::LOOKUP_LIMIT)?;
             let digest = request.digest(call);
             let scope = AnswerTypes::Type(&request.question.resource_type);
-            let (read_context, place) = self
+            let (read_context, resume_position) = self
                 .backend
                 .resume_stream(call, &request.consistency, request.cursor.as_deref(), digest, scope)
                 .await?;
@@ -166,7 +166,7 @@ impl LookupService {
             let now = read_context.now;
             let zookie = read_context.zookie;
             let raised = read_context.raised.clone();
-            let (walked_at, count) = place.map(StreamPosition::candidates).transpose()?.unwrap_or((now, 0));
+            let (walked_at, count) = resume_position.map(StreamPosition::candidates).transpose()?.unwrap_or((now, 0));
             let LookupResources { question, context, limit, .. } = request;
             let version = read_context.version_of_list(&question.subject.object);
             let check_context = read_context.check_context(context);

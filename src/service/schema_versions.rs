@@ -105,9 +105,9 @@ impl VersionService {
                 None => Some(latest),
                 Some(id) => {
                     // It may have come into force after it was written.
-                    let place = self.active(call, &latest, id).await?.map(|found| found.stored.revision);
-                    match place.unwrap_or(id.written_at()) {
-                        place if place <= zookie.revision => self.before(call, &latest, place).await?,
+                    let index = self.active(call, &latest, id).await?.map(|found| found.stored.revision);
+                    match index.unwrap_or(id.written_at()) {
+                        index if index <= zookie.revision => self.before(call, &latest, index).await?,
                         _ => Some(latest),
                     }
                 }

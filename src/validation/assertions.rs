@@ -76,10 +76,10 @@ fn assert(sandbox: &Sandbox<'_>, assertion: &Assertion) -> Option<ValidationProb
 }
 
 fn expect(sandbox: &Sandbox<'_>, expectation: &Expectation) -> Vec<ValidationProblem> {
-    let Expectation { line, place, subjects } = expectation;
-    let members = match sandbox.members(place) {
+    let Expectation { line, userset, subjects } = expectation;
+    let members = match sandbox.members(userset) {
         Ok(members) => members,
-        Err(error) => return vec![ValidationProblem::at_line(*line, format!("{place}: {}", error.message))],
+        Err(error) => return vec![ValidationProblem::at_line(*line, format!("{userset}: {}", error.message))],
     };
     let by_subject: HashMap<_, _> = members.iter().map(|member| (&member.subject, member)).collect();
     let listed: HashSet<_> = subjects.iter().map(|(_, expected)| &expected.subject).collect();
@@ -89,12 +89,13 @@ fn expect(sandbox: &Sandbox<'_>, expectation: &Expectation) -> Vec<ValidationPro
             None => vec![format!("expected {}, which does not have it", expected.subject)],
             Some(found) => differences(expected, found),
         };
-        problems
-            .extend(differences.into_iter().map(|text| ValidationProblem::at_line(*line, format!("{place}: {text}"))));
+        problems.extend(
+            differences.into_iter().map(|text| ValidationProblem::at_line(*line, format!("{userset}: {text}"))),
+        );
     }
     for member in &members {
         if !listed.contains(&member.subject) {
-            let message = format!("{place}: {} has it but is not listed", line_of(member));
+            let message = format!("{userset}: {} has it but is not listed", line_of(member));
             problems.push(ValidationProblem::at_line(*line, message));
         }
     }
@@ -115,7 +116,7 @@ fn differences(expected: &ExpectedSubject, found: &Membership) -> Vec<String> {
     if excluded != found.excluded {
         differences.push(format!("expected other exclusions from {subject}; found {}", line_of(found)));
     }
-    if expected.places != found.places {
+    if expected.usersets != found.usersets {
         differences.push(format!("expected {subject} through other relations; found {}", line_of(found)));
     }
     differences
@@ -126,8 +127,8 @@ pub(crate) fn line_of(member: &Membership) -> String {
     let subject = show(&member.subject, member.conditional);
     let excluded: Vec<String> = member.excluded.iter().map(|one| show(&one.subject, one.conditional)).collect();
     let except = if excluded.is_empty() { String::new() } else { format!(" - {{{}}}", excluded.join(", ")) };
-    let places: Vec<String> = member.places.iter().map(|place| format!("<{place}>")).collect();
-    format!("[{subject}{except}] is {}", places.join("/"))
+    let usersets: Vec<String> = member.usersets.iter().map(|userset| format!("<{userset}>")).collect();
+    format!("[{subject}{except}] is {}", usersets.join("/"))
 }
 
 #[cfg(test)]
@@ -276,7 +277,7 @@ validation:
     fn a_failed_assertion_has_the_relationships_that_decided_it() {
         let tail = "assertions:\n  assertTrue: [document:2#view@user:ivo]\n  assertFalse: [document:1#view@user:emil]";
         let found = report(&format!("{HEAD}{tail}")).problems;
-        let [denied, allowed] = [0, 1].map(|place| found[place].evidence.as_deref().expect("it was explained"));
+        let [denied, allowed] = [0, 1].map(|userset| found[userset].evidence.as_deref().expect("it was explained"));
         assert!(denied.relationships.contains(&"document:2#banned@user:ivo".to_owned()), "{denied:?}");
         assert_eq!(denied.check.as_deref(), Some("document:2#view@user:ivo"));
         assert_eq!(allowed.relationships, ["document:1#viewer@group:eng#member", "group:eng#member@user:emil"]);

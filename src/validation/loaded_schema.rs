@@ -20,19 +20,19 @@ pub(crate) struct LoadedSchema {
 #[derive(Debug)]
 enum Source {
     Spicedb(SchemaSource),
-    Openfga(Model, ModelPlace),
+    Openfga(Model, ModelLocation),
 }
 
 /// Where the text of a model stands.
 #[derive(Debug)]
-pub(crate) enum ModelPlace {
+pub(crate) enum ModelLocation {
     /// In this file, or in the modules that it lists.
     File(PathBuf),
     /// Inside of the validated file.
     Inline { first_line: usize, last_line: usize },
 }
 
-impl ModelPlace {
+impl ModelLocation {
     /// The problem at `start` of the model's text, or of the text of `module`.
     pub(crate) fn problem(&self, module: Option<&str>, start: Position, message: &str) -> ValidationProblem {
         let problem = ValidationProblem::in_text("model", start, message);
@@ -56,8 +56,8 @@ impl LoadedSchema {
     }
 
     /// The schema that `model` was compiled to.
-    pub(crate) fn from_model(schema: Schema, model: Model, place: ModelPlace) -> Self {
-        Self { schema: Arc::new(schema), source: Source::Openfga(model, place) }
+    pub(crate) fn from_model(schema: Schema, model: Model, location: ModelLocation) -> Self {
+        Self { schema: Arc::new(schema), source: Source::Openfga(model, location) }
     }
 
     /// The schema in `text`, the content of `path`, with its imports.
@@ -95,9 +95,9 @@ impl LoadedSchema {
                 let starts = spicedb::positions(source.text(), &parts);
                 starts.into_iter().zip(messages).map(|(start, message)| source.problem(start, &message)).collect()
             }
-            Source::Openfga(model, place) => {
+            Source::Openfga(model, location) => {
                 let located = messages.iter().filter_map(|(part, message)| Some((model.position(*part)?, message)));
-                located.map(|((module, start), message)| place.problem(module, start, message)).collect()
+                located.map(|((module, start), message)| location.problem(module, start, message)).collect()
             }
         }
     }

@@ -33,14 +33,14 @@ pub fn sections(path: &Path, text: &str) -> Result<Sections, ValidationProblem> 
         let lines: Vec<&str> = text.lines().collect();
         let starts: Option<Vec<usize>> = members.iter().map(|(name, _)| start_of(&lines, name)).collect();
         let starts = starts.filter(|starts| starts.is_sorted());
-        for (place, (name, node)) in members.iter().enumerate() {
+        for (index, (name, node)) in members.iter().enumerate() {
             // Keep the lines as they are written, with their comments. A file in another style, such as JSON, has no such lines.
             let written = || -> Result<String, ValidationProblem> {
                 let Some(starts) = &starts else {
                     return Ok(format!("{}: {}\n", name.text, format!("{:#}", node.json()?).replace('\n', "\n  ")));
                 };
-                let end = starts.get(place + 1).copied().unwrap_or(lines.len());
-                let own = lines[starts[place]..end].iter().filter(|line| line.trim_end() != "...");
+                let end = starts.get(index + 1).copied().unwrap_or(lines.len());
+                let own = lines[starts[index]..end].iter().filter(|line| line.trim_end() != "...");
                 Ok(own.flat_map(|line| [*line, "\n"]).collect())
             };
             match (name.text.as_str(), language) {

@@ -149,7 +149,7 @@ impl<'a> StoreParts<'a> {
     /// Joins and compiles the schemas.
     fn schema(&self, warnings: &mut Vec<ValidationProblem>) -> Result<(String, Schema), ValidationProblem> {
         let source =
-            |name: &str| name.strip_suffix(".zed").and_then(|place| self.schemas.get(place.parse::<usize>().ok()?));
+            |name: &str| name.strip_suffix(".zed").and_then(|index| self.schemas.get(index.parse::<usize>().ok()?));
         let problem = |name: &str, start: Position, message: &str| {
             let (path, schema) = source(name).unwrap_or(&self.schemas[0]);
             schema.problem(start, message).in_file(path)
@@ -158,7 +158,7 @@ impl<'a> StoreParts<'a> {
             Imported { text: only.text().to_owned(), origins: Vec::new() }
         } else {
             // As if one file imported them all: that moves the `use` lines of each to the top.
-            let imports: String = (0..self.schemas.len()).map(|place| format!("import \"{place}.zed\"\n")).collect();
+            let imports: String = (0..self.schemas.len()).map(|index| format!("import \"{index}.zed\"\n")).collect();
             let mut load = |name: &str| {
                 Ok(source(name)
                     .map_or_else(|| format!("use import\n{imports}"), |(_, schema)| schema.text().to_owned()))

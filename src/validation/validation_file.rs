@@ -67,7 +67,7 @@ pub(crate) struct Assertion {
 #[derive(Debug)]
 pub(crate) struct Expectation {
     pub(crate) line: usize,
-    pub(crate) place: ObjectRelation,
+    pub(crate) userset: ObjectRelation,
     pub(crate) subjects: Vec<(usize, ExpectedSubject)>,
 }
 
@@ -162,7 +162,7 @@ const MAX_BETWEEN: usize = 1_000;
 fn find(lines: &[&str], node: Node<'_>, from: usize, wanted: &str) -> Option<usize> {
     let first = from.saturating_sub(1);
     let within = lines.get(first..lines.len().min(node.end_line()))?;
-    within.iter().take(MAX_BETWEEN).position(|line| line.trim() == wanted).map(|place| first + place + 1)
+    within.iter().take(MAX_BETWEEN).position(|line| line.trim() == wanted).map(|userset| first + userset + 1)
 }
 
 fn relationships(node: Node<'_>, file: &str) -> Result<Vec<(usize, Tuple)>, ValidationProblem> {
@@ -227,7 +227,7 @@ fn expectations(node: Node<'_>) -> Result<Vec<Expectation>, ValidationProblem> {
             Ok((line, parse_expected(&text).map_err(|message| ValidationProblem::at_line(line, message))?))
         };
         let subjects = list.list(&name.text)?.into_iter().map(subject).collect::<Result<_, ValidationProblem>>()?;
-        Ok(Expectation { line: name.line, place: ObjectRelation { object, relation }, subjects })
+        Ok(Expectation { line: name.line, userset: ObjectRelation { object, relation }, subjects })
     };
     node.members("validation")?.into_iter().map(expectation).collect()
 }
@@ -243,7 +243,7 @@ pub(crate) struct ExpectedSubject {
     pub(crate) subject: SubjectRef,
     pub(crate) conditional: bool,
     pub(crate) excluded: Vec<WildcardException>,
-    pub(crate) places: BTreeSet<ObjectRelation>,
+    pub(crate) usersets: BTreeSet<ObjectRelation>,
 }
 
 const FORM: &str = "write it as [subject] is <object#relation>, for example [user:emil] is <document:1#viewer>";
@@ -267,7 +267,7 @@ pub(crate) fn parse_expected(text: &str) -> Result<ExpectedSubject, String> {
         }
     };
     let WildcardException { subject, conditional } = without(subject)?;
-    Ok(ExpectedSubject { subject, conditional, excluded, places: places(after).ok_or_else(bad_form)?? })
+    Ok(ExpectedSubject { subject, conditional, excluded, usersets: usersets(after).ok_or_else(bad_form)?? })
 }
 
 /// Parses a subject, which may be marked as conditional.
@@ -284,16 +284,16 @@ fn without(text: &str) -> Result<WildcardException, String> {
 }
 
 /// Parses `<a:1#b>/<c:2#d>`; `None` if the brackets are wrong.
-fn places(text: &str) -> Option<Result<BTreeSet<ObjectRelation>, String>> {
+fn usersets(text: &str) -> Option<Result<BTreeSet<ObjectRelation>, String>> {
     let text = text.trim();
     if text.is_empty() {
         return Some(Ok(BTreeSet::new()));
     }
-    let place = |name: &str| {
+    let userset = |name: &str| {
         let (object, relation) = NamingRules::Spicedb.object_relation(name).map_err(|error| error.to_string())?;
         Ok(ObjectRelation { object, relation })
     };
-    Some(text.strip_prefix('<')?.strip_suffix('>')?.split(">/<").map(place).collect())
+    Some(text.strip_prefix('<')?.strip_suffix('>')?.split(">/<").map(userset).collect())
 }
 
 /// Formats a subject as in a line of a `validation` block.
@@ -316,10 +316,10 @@ mod tests {
             "[user:* - {user:eva[...], user:ivo}] is <document:1#viewer>",
             "[user:*[...] - {user:ivo}] is <document:1#viewer>",
         ] {
-            let ExpectedSubject { subject, conditional, excluded, places } = parse_expected(text).expect(text);
-            assert_eq!(line_of(&Membership { subject, conditional, excluded, places }), text);
+            let ExpectedSubject { subject, conditional, excluded, usersets } = parse_expected(text).expect(text);
+            assert_eq!(line_of(&Membership { subject, conditional, excluded, usersets }), text);
         }
-        assert!(parse_expected(" [ user:emil ] ").expect("no relations").places.is_empty());
+        assert!(parse_expected(" [ user:emil ] ").expect("no relations").usersets.is_empty());
     }
 
     #[test]

@@ -146,7 +146,7 @@ mod tests {
     fn a_mapping_can_take_over_the_members_of_others() {
         let text =
             "- &one {a: 1, b: 1}\n- &two {b: 2, c: 2}\n- {<<: *one, a: 3}\n- {<<: [*two, *one], d: 3}\n- {<<: 1}\n";
-        let shown = |place: usize| read(text, |root| root.list("all")?[place].json());
+        let shown = |index: usize| read(text, |root| root.list("all")?[index].json());
         assert_eq!(shown(2).expect("valid"), serde_json::json!({ "a": 3, "b": 1 }));
         assert_eq!(shown(3).expect("valid"), serde_json::json!({ "a": 1, "b": 2, "c": 2, "d": 3 }));
         let problem = shown(4).expect_err("no mapping");

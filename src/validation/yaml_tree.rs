@@ -193,8 +193,8 @@ fn wrong(text: &str, added: usize, error: &ScanError) -> ValidationProblem {
     let column = if line == 1 { column.saturating_sub(added) } else { column };
     let before: Vec<&str> = text.lines().take(line).collect();
     let mut near = before.iter().enumerate().rev().filter(|(_, text)| !text.trim().is_empty()).take(2);
-    let odd = |text: &str| text.chars().enumerate().find_map(|(place, c)| Some((place + 1, look_alike(c)?)));
-    let found = near.find_map(|(place, text)| Some((place + 1, odd(text)?)));
+    let odd = |text: &str| text.chars().enumerate().find_map(|(index, c)| Some((index + 1, look_alike(c)?)));
+    let found = near.find_map(|(index, text)| Some((index + 1, odd(text)?)));
     let hint = found.map_or_else(String::new, |(line, (column, what))| {
         format!("; is it because of line {line}, column {column}: {what}?")
     });

@@ -30,7 +30,7 @@ const BRIEF: Duration = Duration::from_millis(300);
 const CHECK: &str = "document:plan#view@user:tom";
 const TUPLE: &str = "document:plan#viewer@user:tom";
 
-fn place(node: &mut Node, region: &str) {
+fn set_locality(node: &mut Node, region: &str) {
     node.flags.retain(|flag| !flag.starts_with("--node-region"));
     node.flags.push(format!("--node-region={region}"));
 }
@@ -39,13 +39,13 @@ fn place(node: &mut Node, region: &str) {
 async fn form(voters: &[&str], learners: &[&str], adapt: impl Fn(usize, &mut Node)) -> Cluster {
     let settings = Settings { flags: vec!["--metrics-listen=127.0.0.1:0".to_owned()], ..Settings::default() };
     let mut cluster = Cluster::form_each(voters.len(), settings, |index, node| {
-        place(node, voters[index]);
+        set_locality(node, voters[index]);
         adapt(index, node);
     })
     .await;
     for region in learners {
         let index = cluster.prepare_one_more();
-        place(&mut cluster.nodes[index], region);
+        set_locality(&mut cluster.nodes[index], region);
         adapt(index, &mut cluster.nodes[index]);
         assert_eq!(cluster.nodes[index].start().await, "waiting");
         cluster.client(index).join(vec![cluster.nodes[0].peer_address.clone()], true).await.unwrap();
@@ -339,7 +339,7 @@ async fn no_change_leaves_a_lease_that_nobody_waits_for() {
 
     assert!(cluster.nodes[moves].stop().await.success());
     assert!(write_time(&cluster, 0).await < UNDELAYED, "a holder that stops cleanly gives its lease back");
-    place(&mut cluster.nodes[moves], "west");
+    set_locality(&mut cluster.nodes[moves], "west");
     assert_eq!(cluster.nodes[moves].start().await, "member");
     assert_read_your_writes(&cluster, 0, &[stays, moves, leaves]).await;
 

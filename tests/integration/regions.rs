@@ -17,7 +17,7 @@ const CHECK: &str = "document:plan#view@user:tom";
 const TUPLE: &str = "document:plan#viewer@user:tom";
 
 /// Three nodes in the north, and what follows in the south.
-fn place(index: usize, node: &mut Node) {
+fn set_locality(index: usize, node: &mut Node) {
     let region = if index < 3 { "north" } else { "south" };
     node.flags = vec![format!("--node-region={region}"), format!("--node-zone={region}-{index}")];
 }
@@ -56,7 +56,7 @@ async fn check_nearby(client: &Client) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_at_home_and_a_region_that_is_lost_costs_capacity_only() {
-    let mut cluster = Cluster::form_each(5, Settings::default(), place).await;
+    let mut cluster = Cluster::form_each(5, Settings::default(), set_locality).await;
     let far = cluster.prepare_one_more();
     cluster.nodes[far].flags = vec!["--node-region=west".into()];
     assert_eq!(cluster.nodes[far].start().await, "waiting");
@@ -135,7 +135,7 @@ async fn those_at_home_stand_for_election_first() {
     let flags = ["--election-timeout-min-ms=3000", "--election-timeout-max-ms=4500"].map(String::from).to_vec();
     let adapt = |index, node: &mut Node| {
         let timing = node.flags.clone();
-        place(index, node);
+        set_locality(index, node);
         node.flags.extend(timing);
     };
     let mut cluster = Cluster::form_each(5, Settings { flags, ..Settings::default() }, adapt).await;
@@ -164,7 +164,7 @@ async fn those_at_home_stand_for_election_first() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_home_region_needs_the_level_that_brought_it() {
     let old = |index, node: &mut Node| {
-        place(index, node);
+        set_locality(index, node);
         node.max_level = Some(1);
     };
     let cluster = Cluster::form_each(1, Settings::default(), old).await;

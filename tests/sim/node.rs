@@ -12,7 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate::clock::{WallClock, monotonic};
 use quorate::consistency::{ReplicaChanges, ReplicaViews, StalenessOptions};
-use quorate::model::{Locality, PlaceName, TimestampMs};
+use quorate::model::{Locality, LocalityName, TimestampMs};
 use quorate::raft::simulation::{ReplicaDependencies, asks_for_vote, delegates_snapshot};
 use quorate::raft::{
     Announcement, CallError, Enrollment, HistoryOptions, Lineage, MemberChange, NodeAddress, NodeId, NodeIdentity,
@@ -221,7 +221,7 @@ impl Node {
     /// Asks it once to give local reads to these regions. The task says whether that was acknowledged.
     pub fn switch_local_reads(&self, regions: &[&str]) -> Option<JoinHandle<bool>> {
         let replica = self.replica()?;
-        let regions = regions.iter().map(|region| PlaceName::new(region).expect("a name")).collect();
+        let regions = regions.iter().map(|region| LocalityName::new(region).expect("a name")).collect();
         Some(self.spawn(async move {
             replica.read_leases().set_local_reads(regions, monotonic() + Duration::from_secs(5)).await.is_ok()
         }))
@@ -628,7 +628,7 @@ impl Boot {
 
 /// The announcement of a node.
 fn announcement(region: &str) -> Announcement {
-    let locality = Locality { region: Some(PlaceName::new(region).expect("a name")), zone: None };
+    let locality = Locality { region: Some(LocalityName::new(region).expect("a name")), zone: None };
     Announcement { levels: SupportedLevels::supported_here(), locality }
 }
 

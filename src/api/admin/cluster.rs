@@ -9,7 +9,7 @@ use futures::stream::BoxStream;
 use prost::Message as _;
 use quorate_audit::{AdminRequest, AnswerSummary};
 use quorate_convert::from_timestamp;
-use quorate_core::model::{Error, ErrorCode, PlaceName, Revision, limits};
+use quorate_core::model::{Error, ErrorCode, LocalityName, Revision, limits};
 use quorate_runtime::request_attributes::{note_answer, note_what};
 use quorate_runtime::telemetry::{Latency, METRICS, Sample};
 use quorate_service::{
@@ -177,7 +177,7 @@ impl ClusterService for Cluster {
         let deadline = deadline(request.metadata(), CHANGE);
         let region = match request.into_inner().region.as_str() {
             "" => None,
-            name => Some(PlaceName::new(name).map_err(|error| to_status(error.into()))?),
+            name => Some(LocalityName::new(name).map_err(|error| to_status(error.into()))?),
         };
         note_what(|| AdminRequest::HomeRegion { home_region: region.as_ref().map(ToString::to_string) });
         let changed = self.admin.set_home_region(region, deadline).await.map_err(to_status)?;
@@ -252,16 +252,16 @@ pub(super) fn lineage_text(lineage: Lineage) -> String {
     format!("{lineage:016x}")
 }
 
-fn place_text(place: Option<PlaceName>) -> String {
+fn place_text(place: Option<LocalityName>) -> String {
     place.map(String::from).unwrap_or_default()
 }
 
-fn to_regions(names: &[String]) -> Result<BTreeSet<PlaceName>, Error> {
+fn to_regions(names: &[String]) -> Result<BTreeSet<LocalityName>, Error> {
     if names.len() > limits::LOCAL_READ_REGIONS {
         let message = format!("name at most {} regions", limits::LOCAL_READ_REGIONS);
         return Err(Error::new(ErrorCode::InvalidArgument, message));
     }
-    names.iter().map(|name| PlaceName::new(name.as_str()).map_err(Error::from)).collect()
+    names.iter().map(|name| LocalityName::new(name.as_str()).map_err(Error::from)).collect()
 }
 
 fn from_progress(progress: JoinProgress) -> wire::JoinProgress {
@@ -319,8 +319,8 @@ async fn overview(admin: &dyn ClusterAdmin) -> Result<wire::OverviewResponse, Er
     Ok(wire::OverviewResponse { asked: Some(asked), members, problems })
 }
 
-fn from_report(said: MemberReport) -> wire::MemberReport {
-    let MemberReport { node_id: NodeId(node_id), report } = said;
+fn from_report(node_status: MemberReport) -> wire::MemberReport {
+    let MemberReport { node_id: NodeId(node_id), report } = node_status;
     let read = report.map_err(|error| error.to_string()).and_then(|bytes| {
         wire::StatusResponse::decode(bytes.as_slice()).map_err(|error| format!("it answered in another form: {error}"))
     });
@@ -432,7 +432,7 @@ mod tests {
             voter: true,
             matched: Some(Revision::new(14)),
             round_trip: Some(Duration::from_millis(18)),
-            locality: Locality { region: PlaceName::new("north").ok(), zone: PlaceName::new("n-1").ok() },
+            locality: Locality { region: LocalityName::new("north").ok(), zone: LocalityName::new("n-1").ok() },
         };
         let status = ClusterStatus {
             state: NodeState::Leader,
@@ -455,9 +455,9 @@ mod tests {
             store: Footprint::default(),
             feature_level: Some(FeatureLevel::new(2)),
             highest_level: FeatureLevel::new(3),
-            home_region: PlaceName::new("south").ok(),
+            home_region: LocalityName::new("south").ok(),
             local_reads: Some(LocalReadStatus {
-                regions: PlaceName::new("west").into_iter().collect(),
+                regions: LocalityName::new("west").into_iter().collect(),
                 lease: Some(Duration::from_millis(27)),
                 lease_missing: Some(Duration::from_millis(33)),
                 stable: Revision::new(28),
@@ -544,14 +544,14 @@ mod tests {
 
     #[test]
     fn a_report_that_is_none_is_no_answer() {
-        let said = |report| from_report(MemberReport { node_id: NodeId(2), report });
+        let node_status = |report| from_report(MemberReport { node_id: NodeId(2), report });
         let status = wire::StatusResponse { node_id: 2, ..wire::StatusResponse::default() };
-        assert_eq!(said(Ok(status.encode_to_vec())).status, Some(status));
+        assert_eq!(node_status(Ok(status.encode_to_vec())).status, Some(status));
         for bad in [
             Ok(b"\xff\xff".to_vec()),
             Err(quorate_service::CallError::NotSent { address: "a:1".into(), reason: "no reply".into() }),
         ] {
-            let found = said(bad);
+            let found = node_status(bad);
             assert!(found.status.is_none() && !found.failure.is_empty(), "{found:?}");
         }
     }

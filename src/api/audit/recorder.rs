@@ -96,7 +96,7 @@ impl Recorder {
     ) -> Result<Response<Body>, E> {
         let Some(inner) = self.0.clone() else { return call.await };
         let slot = match kind {
-            Kind::Change => match inner.audit_log.place().await {
+            Kind::Change => match inner.audit_log.reserve_slot().await {
                 Ok(slot) => slot,
                 Err(AuditWriteFailed) => return Ok(refuse_unrecorded(&inner, caller)),
             },
@@ -555,7 +555,7 @@ mod tests {
         assert_eq!(change(&recorder, Ok(())).await, Code::Unavailable);
         std::fs::rename(&away, &home).expect("writable");
         let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
-        while audit_log.place().await.is_err() {
+        while audit_log.reserve_slot().await.is_err() {
             assert!(std::time::Instant::now() < deadline, "it is never written again");
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }

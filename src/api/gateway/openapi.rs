@@ -229,8 +229,8 @@ mod tests {
         assert_eq!(request["withTracing"]["description"], "Asks for debug_trace.");
         assert_eq!(request["context"]["additionalProperties"], true);
         let consistency = &schemas["authzed.api.v1.Consistency"];
-        let said = consistency["description"].as_str().expect("it is explained");
-        assert!(said.contains("At most one of minimizeLatency, atLeastAsFresh"), "{said}");
+        let message = consistency["description"].as_str().expect("it is explained");
+        assert!(message.contains("At most one of minimizeLatency, atLeastAsFresh"), "{message}");
         let deleted = &schemas["authzed.api.v1.DeleteRelationshipsResponse"]["properties"];
         assert_eq!(deleted["relationshipsDeletedCount"]["type"], "string");
         assert_eq!(deleted["deletionProgress"]["enum"][1], "DELETION_PROGRESS_COMPLETE");

@@ -186,11 +186,11 @@ mod tests {
         ] {
             let answer = awaits.answer(&services, call(), zookie, Response::new(())).await;
             let found = answer.as_ref().map(Response::metadata).map_err(Status::metadata);
-            assert_eq!(found.map(said).map_err(said), expected, "{awaits:?}");
+            assert_eq!(found.map(header).map_err(header), expected, "{awaits:?}");
         }
     }
 
-    fn said(metadata: &MetadataMap) -> Option<&str> {
+    fn header(metadata: &MetadataMap) -> Option<&str> {
         metadata.get(IS_ENFORCED).map(|value| value.to_str().expect("text"))
     }
 

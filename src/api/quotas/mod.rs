@@ -49,10 +49,10 @@ pub(crate) struct Quotas {
 
 /// The places of one request. Clones share them; the last one releases them on drop.
 #[derive(Debug, Clone)]
-pub(crate) struct RequestPermit(Arc<ReservedPlaces>);
+pub(crate) struct RequestPermit(Arc<ReservedPermits>);
 
 #[derive(Debug)]
-struct ReservedPlaces {
+struct ReservedPermits {
     _places: [Option<OwnedSemaphorePermit>; 2],
     _watch: Option<OpenWatch>,
     share: Mutex<MemoryShare>,
@@ -73,9 +73,9 @@ struct OpenWatch {
 }
 
 impl OpenWatch {
-    fn new(place: OwnedSemaphorePermit) -> Self {
+    fn new(permit: OwnedSemaphorePermit) -> Self {
         METRICS.watches.inc();
-        Self { _place: place }
+        Self { _place: permit }
     }
 }
 
@@ -119,14 +119,14 @@ impl Quotas {
         {
             admission_control.enter()?;
         }
-        let mut places = [None, None];
+        let mut permits = [None, None];
         let mut watch = None;
         if matches!(kind, CallKind::Watch | CallKind::Follow) {
             watch = Some(self.watch()?);
         } else {
-            places[0] = holder.usage.place().map_err(|exceeded| refused(exceeded, key))?;
+            permits[0] = holder.usage.permit().map_err(|exceeded| refused(exceeded, key))?;
             if let Some(node) = node {
-                places[1] = node.place().map_err(|exceeded| refused(exceeded, QuotaOwner::Node))?;
+                permits[1] = node.permit().map_err(|exceeded| refused(exceeded, QuotaOwner::Node))?;
             }
         }
         // Counted last, because the rate cannot be given back.
@@ -134,16 +134,16 @@ impl Quotas {
         if let Some(node) = node {
             node.count().map_err(|exceeded| refused(exceeded, QuotaOwner::Node))?;
         }
-        Ok(RequestPermit(Arc::new(ReservedPlaces {
-            _places: places,
+        Ok(RequestPermit(Arc::new(ReservedPermits {
+            _places: permits,
             _watch: watch,
             share: Mutex::new(self.memory.share()),
         })))
     }
 
     fn watch(&self) -> Result<OpenWatch, Error> {
-        let place = Arc::clone(&self.watches).try_acquire_owned();
-        place.map(OpenWatch::new).map_err(|_| too_many_watches(self.max_watches))
+        let permit = Arc::clone(&self.watches).try_acquire_owned();
+        permit.map(OpenWatch::new).map_err(|_| too_many_watches(self.max_watches))
     }
 }
 

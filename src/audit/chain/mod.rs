@@ -17,7 +17,7 @@ mod verifier;
 pub(crate) use chained_file::ChainedFile;
 pub(crate) use link::Chain;
 pub use link::{ChainId, LineHash};
-pub use report::{ChainReport, ChainSummary, Finding, FindingKind, LinePlace};
+pub use report::{ChainReport, ChainSummary, Finding, FindingKind, LineLocation};
 pub use segments::{SegmentFolder, SegmentOptions};
 pub(crate) use tail::Tail;
 pub use verifier::ChainVerifier;

@@ -9,14 +9,14 @@ use super::link::{ChainId, LineHash};
 
 /// Where a line stands.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LinePlace {
+pub struct LineLocation {
     /// The name that the verifier was given for the file.
     pub file: Arc<str>,
     /// The count of the lines that it was given from this file, up to this one.
     pub line: u64,
 }
 
-impl fmt::Display for LinePlace {
+impl fmt::Display for LineLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.file, self.line)
     }
@@ -89,7 +89,7 @@ pub struct Finding {
     /// What is the matter.
     pub kind: FindingKind,
     /// The first line that it is about; for absent lines, the one after them.
-    pub place: LinePlace,
+    pub location: LineLocation,
     /// The number in its chain of the first line that it is about, if that has one.
     pub number: Option<u64>,
     /// How many lines it is about.
@@ -104,7 +104,7 @@ impl fmt::Display for Finding {
             (None, 0) => "1 line".to_owned(),
             (None, _) => format!("{} lines", self.lines),
         };
-        write!(f, "{}: ", self.place)?;
+        write!(f, "{}: ", self.location)?;
         match self.kind {
             FindingKind::Missing => write!(f, "missing before this line: {lines}"),
             FindingKind::MissingFiles => write!(f, "older files are missing, which retention has not removed: {lines}"),
@@ -136,7 +136,7 @@ pub struct ChainSummary {
     /// The time of the last.
     pub last_time: Option<Timestamp>,
     /// Where the last line stands. Nothing in the files shows whether further ones were cut off.
-    pub last_place: LinePlace,
+    pub last_location: LineLocation,
     /// The hash of the last line. Kept elsewhere, it vouches for all lines up to this one.
     pub last_hash: LineHash,
 }

@@ -217,7 +217,7 @@ fn no_honest_history_has_a_fault_and_any_removal_change_or_swap_is_named() {
                 let line = &mut files[at.file].lines[at.line];
                 *line = line.replace("ann", "eve");
             });
-            let found = (fault.kind, &*fault.place.file, fault.place.line);
+            let found = (fault.kind, &*fault.location.file, fault.location.line);
             let expected = (FindingKind::Changed, files[at.file].name.as_str(), at.line as u64 + 1);
             assert!(found == expected || is_alone(at), "seed {seed}: {fault} for a change of {at:?} in {files:#?}");
 
@@ -269,7 +269,7 @@ fn a_missing_line_is_named_before_the_changed_one_that_follows_it() {
     let mut files = read(folder.path());
     files[0].lines.remove(1);
     files[0].lines[1] = files[0].lines[1].replace("ann", "eve");
-    let found: Vec<_> = verify(&files).faults().map(|fault| (fault.kind, fault.number, fault.place.line)).collect();
+    let found: Vec<_> = verify(&files).faults().map(|fault| (fault.kind, fault.number, fault.location.line)).collect();
     assert_eq!(found, [(FindingKind::Missing, Some(2), 2), (FindingKind::Changed, Some(3), 2)]);
 }
 

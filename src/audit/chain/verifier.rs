@@ -11,7 +11,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 
 use super::link::{ChainId, Link, Unchained};
-use super::report::{ChainReport, ChainSummary, Finding, FindingKind, LinePlace};
+use super::report::{ChainReport, ChainSummary, Finding, FindingKind, LineLocation};
 use super::tail::trimmed;
 use crate::stored_line::LineHead;
 
@@ -29,7 +29,7 @@ struct UnchainedLines {
 }
 
 impl UnchainedLines {
-    fn add(&mut self, why: Unchained, place: &LinePlace, text: &str) {
+    fn add(&mut self, why: Unchained, location: &LineLocation, text: &str) {
         let (finding, kind) = match why {
             Unchained::Changed => (&mut self.changed, FindingKind::Changed),
             Unchained::EarlierBuild => {
@@ -38,7 +38,7 @@ impl UnchainedLines {
             }
             Unchained::Torn => (&mut self.torn, FindingKind::Torn),
         };
-        finding.get_or_insert_with(|| Finding { kind, place: place.clone(), number: None, lines: 0 }).lines += 1;
+        finding.get_or_insert_with(|| Finding { kind, location: location.clone(), number: None, lines: 0 }).lines += 1;
     }
 
     fn findings(&self) -> impl Iterator<Item = &Finding> {
@@ -55,7 +55,7 @@ impl UnchainedLines {
 struct Run {
     first: Link,
     last: Link,
-    first_place: LinePlace,
+    first_location: LineLocation,
     last_line: u64,
     first_time: Option<Timestamp>,
     last_text: String,
@@ -71,13 +71,13 @@ struct Run {
 }
 
 impl Run {
-    fn last_place(&self) -> LinePlace {
-        LinePlace { file: Arc::clone(&self.first_place.file), line: self.last_line }
+    fn last_location(&self) -> LineLocation {
+        LineLocation { file: Arc::clone(&self.first_location.file), line: self.last_line }
     }
 
     /// A finding at its first line.
     fn finding(&self, kind: FindingKind, number: Option<u64>, lines: u64) -> Finding {
-        Finding { kind, place: self.first_place.clone(), number, lines }
+        Finding { kind, location: self.first_location.clone(), number, lines }
     }
 }
 
@@ -85,7 +85,7 @@ impl Run {
 /// line of that file, and after the last file [`finish`](Self::finish).
 #[derive(Debug)]
 pub struct ChainVerifier {
-    place: LinePlace,
+    location: LineLocation,
     lines: u64,
     runs: Vec<Run>,
     /// The last run of each chain in this file.
@@ -101,7 +101,7 @@ pub struct ChainVerifier {
 impl Default for ChainVerifier {
     fn default() -> Self {
         Self {
-            place: LinePlace { file: "".into(), line: 0 },
+            location: LineLocation { file: "".into(), line: 0 },
             lines: 0,
             runs: Vec::new(),
             open_runs: BTreeMap::new(),
@@ -129,12 +129,12 @@ impl ChainVerifier {
             Some(last) => self.runs[last].after = unchained,
             None => self.unchained_files.push(unchained),
         }
-        self.place = LinePlace { file: name.into(), line: 0 };
+        self.location = LineLocation { file: name.into(), line: 0 };
     }
 
     /// Takes the next line of the file. An empty one is only counted, so that places agree with those of an editor.
     pub fn add_line(&mut self, text: &str) {
-        self.place.line += 1;
+        self.location.line += 1;
         let text = trimmed(text);
         if text.is_empty() || self.is_cut_short {
             return;
@@ -142,13 +142,13 @@ impl ChainVerifier {
         self.lines += 1;
         match Link::parse(text) {
             Ok(link) => self.add_link(link, text),
-            Err(why) => self.unchained.add(why, &self.place, text),
+            Err(why) => self.unchained.add(why, &self.location, text),
         }
     }
 
     /// Where the line stands that was added last.
-    pub fn place(&self) -> &LinePlace {
-        &self.place
+    pub fn location(&self) -> &LineLocation {
+        &self.location
     }
 
     fn add_link(&mut self, link: Link, text: &str) {
@@ -162,7 +162,7 @@ impl ChainVerifier {
             && !self.run_ends.contains(&run.last.line)
         {
             run.last = link;
-            run.last_line = self.place.line;
+            run.last_line = self.location.line;
             run.kept_from = run.kept_from.max(link.kept_from);
             text.clone_into(&mut run.last_text);
             return;
@@ -173,8 +173,8 @@ impl ChainVerifier {
         self.runs.push(Run {
             first: link,
             last: link,
-            first_place: self.place.clone(),
-            last_line: self.place.line,
+            first_location: self.location.clone(),
+            last_line: self.location.line,
             first_time: time_of(text),
             last_text: text.to_owned(),
             stands_after,
@@ -196,11 +196,12 @@ impl ChainVerifier {
         let earlier_builds =
             self.unchained_files.iter().chain(self.runs.iter().flat_map(|run| [&run.before, &run.after]));
         let earlier_builds =
-            earlier_builds.filter_map(|lines| Some((&lines.earlier_build.as_ref()?.place, lines.first_time)));
+            earlier_builds.filter_map(|lines| Some((&lines.earlier_build.as_ref()?.location, lines.first_time)));
         let mut last_begin: BTreeMap<Option<&Path>, Option<Timestamp>> = BTreeMap::new();
-        for (place, time) in chains.iter().map(|runs| (&runs[0].first_place, runs[0].first_time)).chain(earlier_builds)
+        for (location, time) in
+            chains.iter().map(|runs| (&runs[0].first_location, runs[0].first_time)).chain(earlier_builds)
         {
-            let last = last_begin.entry(folder(place)).or_default();
+            let last = last_begin.entry(folder(location)).or_default();
             *last = time.max(*last);
         }
 
@@ -209,7 +210,7 @@ impl ChainVerifier {
         let mut last_end: BTreeMap<Option<&Path>, Option<Timestamp>> = BTreeMap::new();
         for runs in chains {
             let head = &runs[0];
-            let folder = folder(&head.first_place);
+            let folder = folder(&head.first_location);
             let succeeds = last_end.get(&folder).is_some_and(|end| *end <= head.first_time);
             // A second writer of a file leaves this, and so does whoever inserts lines with a chain of their own.
             if let Some(run) = runs.iter().find(|run| run.joins_file).or(succeeds.then_some(head)) {
@@ -225,8 +226,8 @@ impl ChainVerifier {
     }
 }
 
-fn folder(place: &LinePlace) -> Option<&Path> {
-    Path::new(&*place.file).parent()
+fn folder(location: &LineLocation) -> Option<&Path> {
+    Path::new(&*location.file).parent()
 }
 
 fn time_of(text: &str) -> Option<Timestamp> {
@@ -254,7 +255,7 @@ fn verify_chain(runs: &[Run], has_successor: bool, findings: &mut Vec<Finding>) 
     for run in &runs[1..] {
         let is_copy = (run.first, run.last) == (previous.first, previous.last)
             && (run.stands_after, run.before.count()) == (previous.stands_after, previous.before.count())
-            && run.first_place.file != previous.first_place.file;
+            && run.first_location.file != previous.first_location.file;
         if run.first.line > earlier.last.line {
             verify_junction(Some(earlier), run, &retention, findings);
         } else {
@@ -282,7 +283,7 @@ fn verify_chain(runs: &[Run], has_successor: bool, findings: &mut Vec<Finding>) 
         last_number: earlier.last.line,
         first_time: head.first_time,
         last_time: time_of(&earlier.last_text),
-        last_place: earlier.last_place(),
+        last_location: earlier.last_location(),
         last_hash: earlier.last.hash,
     }
 }
@@ -306,15 +307,16 @@ fn verify_junction(earlier: Option<&Run>, run: &Run, retention: &Retention, find
     let missing = absent.saturating_sub(unexplained);
     if earlier.is_some() && missing > 0 && !is_removed {
         // Lines that were changed count as the last of those that are absent.
-        let place = changed.filter(|_| unexplained > 0).map_or(&run.first_place, |changed| &changed.place).clone();
-        findings.push(Finding { kind: FindingKind::Missing, place, number: Some(expected), lines: missing });
+        let location =
+            changed.filter(|_| unexplained > 0).map_or(&run.first_location, |changed| &changed.location).clone();
+        findings.push(Finding { kind: FindingKind::Missing, location, number: Some(expected), lines: missing });
     }
     if unexplained > 0 && !is_foreign && !is_before_removed {
         // Lines that stand where chained ones are absent are those lines.
-        let place = changed.unwrap_or(&between[0]).place.clone();
+        let location = changed.unwrap_or(&between[0]).location.clone();
         let kind = if absent > 0 || changed.is_some() { FindingKind::Changed } else { FindingKind::Inserted };
         let number = (unexplained <= absent && !run.first.opens_file).then(|| run.first.line - unexplained);
-        findings.push(Finding { kind, place, number, lines: unexplained });
+        findings.push(Finding { kind, location, number, lines: unexplained });
     } else {
         findings.extend(between.into_iter().cloned());
     }
@@ -333,7 +335,12 @@ fn verify_junction(earlier: Option<&Run>, run: &Run, retention: &Retention, find
         Some(earlier) if absent == 0 => {
             if run.first.previous != earlier.last.hash {
                 let number = Some(earlier.last.line);
-                findings.push(Finding { kind: FindingKind::Changed, place: earlier.last_place(), number, lines: 1 });
+                findings.push(Finding {
+                    kind: FindingKind::Changed,
+                    location: earlier.last_location(),
+                    number,
+                    lines: 1,
+                });
             } else if !run.first.opens_file && run.stands_after != Some(earlier.last.line) {
                 findings.push(run.finding(FindingKind::OutOfOrder, Some(run.first.line), 1));
             } else if unchained < run.first.skips {

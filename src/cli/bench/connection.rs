@@ -77,7 +77,7 @@ impl RequestMetadata {
 
     /// What is wrong with the answer to a write, where it says that it did not wait for all points.
     fn verify_enforced(&self, answer: &MetadataMap) -> Result<(), String> {
-        if !self.0.contains_key(AWAIT_HEADER) || answer.get("quorate-enforced").is_some_and(|said| said == "true") {
+        if !self.0.contains_key(AWAIT_HEADER) || answer.get("quorate-enforced").is_some_and(|actual| actual == "true") {
             return Ok(());
         }
         let missing = answer.get("quorate-missing-points").and_then(|missing| missing.to_str().ok());

@@ -109,9 +109,9 @@ pub(super) async fn wrong_answers(cluster: &Connection, questions: &[Question]) 
         let answer =
             cluster.read(async |node| node.permissions().check_bulk_permissions(request.clone()).await).await?;
         for (at, question) in questions.iter().enumerate() {
-            let said = answer.pairs.get(at).and_then(|pair| pair.response.as_ref());
+            let actual = answer.pairs.get(at).and_then(|pair| pair.response.as_ref());
             let allowed =
-                matches!(said, Some(Response::Item(item)) if item.permissionship() == Permissionship::HasPermission);
+                matches!(actual, Some(Response::Item(item)) if item.permissionship() == Permissionship::HasPermission);
             if allowed != question.allowed {
                 wrong.push(question.clone());
             }

@@ -102,11 +102,11 @@ impl SimulatedPoint {
     /// Until the stream ends.
     async fn play(self) -> Result<Infallible, Status> {
         let connection = self.node.connect().await.map_err(|error| Status::unavailable(error.to_string()))?;
-        let (words, said) = mpsc::channel(MESSAGE_QUEUE);
+        let (words, receiver) = mpsc::channel(MESSAGE_QUEUE);
         let question = PointQuestion { resource_type: "doc".to_owned(), permission: "viewer".to_owned() };
         send(&words, Word::Scope(FollowScope { questions: vec![question], held: self.held, knows_suspensions: false }))
             .await?;
-        let request = self.metadata.stream(ReceiverStream::new(said));
+        let request = self.metadata.stream(ReceiverStream::new(receiver));
         let mut told = EdgeServiceClient::new(connection).follow(request).await?.into_inner();
         let register = RegisterPoint {
             name: "bench".to_owned(),

@@ -102,8 +102,8 @@ pub(super) fn verify_health(answer: &HealthResponse) -> Result<(), String> {
 pub(super) fn verify_check(expected: &Expected, answer: &CheckResponse) -> Result<(), String> {
     let Expected::Decision(allowed) = expected else { return Err("unexpected decision".to_owned()) };
     match decision(answer.permissionship) {
-        Some(said) if said == *allowed => Ok(()),
-        said => Err(format!("wrong answer: {}", words(said))),
+        Some(actual) if actual == *allowed => Ok(()),
+        actual => Err(format!("wrong answer: {}", words(actual))),
     }
 }
 
@@ -120,16 +120,16 @@ pub(super) fn verify_bulk(expected: &Expected, answer: &BulkCheckResponse) -> Re
         return Err(format!("answered {} of {} items", answer.pairs.len(), allowed.len()));
     }
     for (at, (pair, allowed)) in answer.pairs.iter().zip(allowed.iter()).enumerate() {
-        let said = pair.item.as_ref().and_then(|item| decision(item.permissionship));
-        if said != Some(*allowed) {
-            return Err(format!("wrong answer to item {at}: {}", words(said)));
+        let actual = pair.item.as_ref().and_then(|item| decision(item.permissionship));
+        if actual != Some(*allowed) {
+            return Err(format!("wrong answer to item {at}: {}", words(actual)));
         }
     }
     Ok(())
 }
 
-fn words(said: Option<bool>) -> &'static str {
-    match said {
+fn words(actual: Option<bool>) -> &'static str {
+    match actual {
         Some(true) => "allowed",
         Some(false) => "denied",
         None => "neither allowed nor denied",
@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn a_wrong_decision_is_told() {
-        for (said, allowed, is_right) in [
+        for (actual, allowed, is_right) in [
             (2, true, true),
             (1, false, true),
             (2, false, false),
@@ -203,16 +203,16 @@ mod tests {
             (3, true, false),
             (0, false, false),
         ] {
-            let verified = verify_check(&Expected::Decision(allowed), &CheckResponse { permissionship: said });
-            assert_eq!(verified.is_ok(), is_right, "{said} {allowed}");
+            let verified = verify_check(&Expected::Decision(allowed), &CheckResponse { permissionship: actual });
+            assert_eq!(verified.is_ok(), is_right, "{actual} {allowed}");
             let verified = verify_openfga_check(
                 &Expected::Decision(allowed),
                 &OpenfgaCheckResponse { allowed: is_right == allowed },
             );
-            assert_eq!(verified.is_ok(), is_right, "{said} {allowed}");
-            let pairs = vec![BulkCheckPair { item: Some(BulkCheckItem { permissionship: said }) }];
+            assert_eq!(verified.is_ok(), is_right, "{actual} {allowed}");
+            let pairs = vec![BulkCheckPair { item: Some(BulkCheckItem { permissionship: actual }) }];
             let verified = verify_bulk(&Expected::Decisions([allowed].into()), &BulkCheckResponse { pairs });
-            assert_eq!(verified.is_ok(), is_right, "{said} {allowed}");
+            assert_eq!(verified.is_ok(), is_right, "{actual} {allowed}");
         }
         let missing = BulkCheckResponse { pairs: vec![BulkCheckPair { item: None }] };
         verify_bulk(&Expected::Decisions([false].into()), &missing).unwrap_err();

@@ -35,7 +35,7 @@ impl Axis {
         Self { from, to: max_value.log10().ceil().max(from + 1.0), at }
     }
 
-    fn place(&self, value: f64) -> f64 {
+    fn coordinate(&self, value: f64) -> f64 {
         let part = (value.max(1.0).log10() - self.from) / (self.to - self.from);
         self.at.0 + part * (self.at.1 - self.at.0)
     }
@@ -66,8 +66,10 @@ fn drawing(levels: &[LoadResult]) -> String {
     );
     grid(&mut svg, &loads, &times);
     for (part, name, colour) in LINES {
-        let points: Vec<(f64, f64)> =
-            levels.iter().map(|level| (loads.place(level.throughput()), times.place(micros(level, part)))).collect();
+        let points: Vec<(f64, f64)> = levels
+            .iter()
+            .map(|level| (loads.coordinate(level.throughput()), times.coordinate(micros(level, part))))
+            .collect();
         line(&mut svg, &points, name, colour);
     }
     svg.push_str("</svg>\n");
@@ -78,12 +80,12 @@ fn grid(svg: &mut String, loads: &Axis, times: &Axis) {
     let right = WIDTH - RIGHT;
     let base = HEIGHT - BOTTOM;
     for tick in loads.ticks() {
-        let x = loads.place(tick);
+        let x = loads.coordinate(tick);
         let _ = writeln!(svg, "<path d=\"M{x:.1} {TOP}V{base}\" stroke=\"#ddd\"/>");
         let _ = writeln!(svg, "<text x=\"{x:.1}\" y=\"{:.1}\" text-anchor=\"middle\">{tick}</text>", base + 18.0);
     }
     for tick in times.ticks() {
-        let y = times.place(tick);
+        let y = times.coordinate(tick);
         let label = time(Duration::from_micros(tick as u64));
         let _ = writeln!(svg, "<path d=\"M{LEFT} {y:.1}H{right}\" stroke=\"#ddd\"/>");
         let _ = writeln!(svg, "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"end\">{label}</text>", LEFT - 6.0, y + 4.0);

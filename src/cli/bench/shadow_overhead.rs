@@ -50,12 +50,12 @@ impl Shadow {
     async fn count(&self) -> Result<ShadowTotals, Failure> {
         let mut tried = ShadowTotals::default();
         for node in &self.each {
-            let said = node.read(async |node| node.schema_shadows().get_shadow(GetShadowRequest {}).await).await?;
-            if let Some(difference) = said.differences.first() {
+            let response = node.read(async |node| node.schema_shadows().get_shadow(GetShadowRequest {}).await).await?;
+            if let Some(difference) = response.differences.first() {
                 let what = format!("{}#{}", difference.object_type, difference.permission);
                 return Err(Failure::new(format!("the shadow of the same schema answered {what} otherwise")));
             }
-            tried.add(ShadowTotals { compared: said.compared, dropped: said.dropped });
+            tried.add(ShadowTotals { compared: response.compared, dropped: response.dropped });
         }
         Ok(tried)
     }

@@ -140,7 +140,7 @@ impl AwaitArgs {
                 note(format_args!("the wait failed: {}", failure.message()));
                 WaitEnforcedResponse::default()
             })),
-            said => said,
+            answer => answer,
         }
     }
 }

@@ -151,8 +151,8 @@ impl Failure {
     }
 
     /// Removes a location from the front of the message, such as a place in the request, which the user does not see.
-    pub fn not_at(self, place: &str) -> Self {
-        self.replace_prefix(place, "")
+    pub fn not_at(self, location: &str) -> Self {
+        self.replace_prefix(location, "")
     }
 
     /// Rewords the front of the message, if that is `old`.
@@ -164,8 +164,8 @@ impl Failure {
     }
 
     /// Puts the location of the failure in front of the message.
-    pub fn at(mut self, place: impl std::fmt::Display) -> Self {
-        self.message = format!("{place}: {}", self.message);
+    pub fn at(mut self, location: impl std::fmt::Display) -> Self {
+        self.message = format!("{location}: {}", self.message);
         self
     }
 

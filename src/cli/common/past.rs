@@ -85,7 +85,7 @@ impl PastArgs {
             (None, None) => return Ok(connection.clone()),
         };
         let backup = match (&self.backup, connection.backup_opener) {
-            (Some(place), Some(open)) => Some(open(place, self.decrypt_with.as_deref(), choice).await?),
+            (Some(location), Some(open)) => Some(open(location, self.decrypt_with.as_deref(), choice).await?),
             (Some(_), None) => return Err(Failure::usage("this command cannot ask a backup: leave out --backup")),
             (None, _) => None,
         };

@@ -328,8 +328,8 @@ impl<R: Read> BackupReader<R> {
         const NO_RECORD: BackupError = BackupError::Other("it contains something other than records");
         match self.records.next().transpose()? {
             None => Ok(None),
-            Some(Value::Union(place, record)) => {
-                let name = self.names.get(place as usize).ok_or(NO_RECORD)?.clone();
+            Some(Value::Union(index, record)) => {
+                let name = self.names.get(index as usize).ok_or(NO_RECORD)?.clone();
                 let Value::Record(fields) = *record else { return Err(NO_RECORD) };
                 Ok(Some((name, fields)))
             }

@@ -345,12 +345,12 @@ impl StoreApi for OutputClient {
 
     async fn follow(&self, scope: FollowScope) -> Result<Self::Scope, ChangeStreamError> {
         let stream = self.streams.read(|node| {
-            let (words, said) = mpsc::channel(1);
+            let (words, receiver) = mpsc::channel(1);
             let scope = FollowRequest { message: Some(Word::Scope(scope.clone())) };
             words.try_send(scope).expect("a new channel has room");
             let mut node = node.edges().max_decoding_message_size(SCOPE_BYTES);
             async move {
-                let stream = begun(node.follow(ReceiverStream::new(said))).await?;
+                let stream = begun(node.follow(ReceiverStream::new(receiver))).await?;
                 Ok(stream.map(|messages| Stream { messages, _words: Some(words) }))
             }
         });

@@ -44,14 +44,14 @@ pub(super) async fn run(cluster: &Connection, json: bool, args: RowsArgs) -> Res
             let mut rows = table(&["TABLE", "KEY", "STATE", "RELATIONSHIPS OR REASON"]);
             for row in page.rows {
                 let given = relationships(&row).join("  ");
-                let said = match row.state() {
+                let message = match row.state() {
                     _ if row.reason.is_empty() => given,
                     RowState::Dead | RowState::Retry if !given.is_empty() => {
                         format!("{}; it gives only {given}", row.reason)
                     }
                     _ => row.reason.clone(),
                 };
-                rows.add_row([row.table.clone(), row.key.clone(), state(&row).to_owned(), said]);
+                rows.add_row([row.table.clone(), row.key.clone(), state(&row).to_owned(), message]);
             }
             output.table(&rows)?;
         }

@@ -199,7 +199,7 @@ pub(super) struct ProgressDisplay {
 
 #[derive(Default)]
 struct ProgressState {
-    said: HashMap<String, Instant>,
+    logged_at: HashMap<String, Instant>,
     at: Option<Instant>,
     rows: usize,
     /// Progress since the last line about it.
@@ -248,11 +248,11 @@ impl ProgressDisplay {
             last.unsaid = None;
         }
         // Repeated messages, such as those of retries, are shown only occasionally.
-        last.said.retain(|_, at| at.elapsed() < REPEAT_AFTER);
-        if last.said.contains_key(&text) {
+        last.logged_at.retain(|_, at| at.elapsed() < REPEAT_AFTER);
+        if last.logged_at.contains_key(&text) {
             return;
         }
-        last.said.insert(text.clone(), Instant::now());
+        last.logged_at.insert(text.clone(), Instant::now());
         match &self.bar {
             Some(bar) => bar.suspend(|| note(&text)),
             None => note(&text),

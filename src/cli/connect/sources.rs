@@ -150,9 +150,9 @@ async fn list(cluster: &Connection, json: bool, address: &AddressArgs) -> Result
     let log = server_log(address, &sources).await;
     let mut is_known = Vec::new();
     for source in &mut sources {
-        let said = log.as_ref().and_then(|log| log.behind(source));
-        is_known.push(said.is_some() || source.held);
-        if let (Some(behind), Some(progress)) = (said, &mut source.progress) {
+        let reported = log.as_ref().and_then(|log| log.behind(source));
+        is_known.push(reported.is_some() || source.held);
+        if let (Some(behind), Some(progress)) = (reported, &mut source.progress) {
             progress.behind = behind;
         }
     }

@@ -102,7 +102,7 @@ impl<S: Records<Item = T>, T: Line> Iterator for Batches<S, T> {
         if self.ended {
             return None;
         }
-        let mut places: HashMap<TupleKey, usize> = HashMap::new();
+        let mut indexes: HashMap<TupleKey, usize> = HashMap::new();
         let mut items: Vec<T> = Vec::new();
         let mut lines: Vec<u64> = Vec::new();
         let mut repeated = 0;
@@ -114,24 +114,24 @@ impl<S: Records<Item = T>, T: Line> Iterator for Batches<S, T> {
                         first_line = line;
                     }
                     if self.repeats == Duplicates::Drop {
-                        match places.entry(item.key().clone()) {
-                            Entry::Occupied(place) => {
-                                let place: usize = *place.get();
+                        match indexes.entry(item.key().clone()) {
+                            Entry::Occupied(index) => {
+                                let index: usize = *index.get();
                                 let is_value =
                                     ValueType::of_name(item.key().subject.object.object_type.as_str()).is_some();
                                 repeated += 1;
-                                (items[place], lines[place]) = (item, line);
+                                (items[index], lines[index]) = (item, line);
                                 // A value of an attribute replaces those before it, so it must come after them.
                                 if is_value {
-                                    items[place..].rotate_left(1);
-                                    lines[place..].rotate_left(1);
-                                    for at in places.values_mut().filter(|at| **at >= place) {
-                                        *at = if *at == place { items.len() - 1 } else { *at - 1 };
+                                    items[index..].rotate_left(1);
+                                    lines[index..].rotate_left(1);
+                                    for at in indexes.values_mut().filter(|at| **at >= index) {
+                                        *at = if *at == index { items.len() - 1 } else { *at - 1 };
                                     }
                                 }
                                 continue;
                             }
-                            Entry::Vacant(place) => _ = place.insert(items.len()),
+                            Entry::Vacant(index) => _ = index.insert(items.len()),
                         }
                     }
                     items.push(item);

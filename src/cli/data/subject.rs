@@ -310,7 +310,7 @@ async fn suspend(
         [one] => format!("{one} is"),
         several => format!("{} subjects are", several.len()),
     };
-    let place = if groups.iter().all(|it| it.target.is_in_all_stores()) { " in all stores" } else { "" };
+    let scope = if groups.iter().all(|it| it.target.is_in_all_stores()) { " in all stores" } else { "" };
     let mut end = until.map(|until| format!(" until {until:.0}")).unwrap_or_default();
     if !longer.is_empty() {
         end = format!(
@@ -326,7 +326,7 @@ async fn suspend(
         "longer_suspended": longer,
         "shortened": shortened,
     });
-    finish(args.awaits, &writes, document, &format!("{who} suspended{place}{end}")).await
+    finish(args.awaits, &writes, document, &format!("{who} suspended{scope}{end}")).await
 }
 
 /// Names a suspension that was replaced by a shorter one, with all that is needed to restore it.
@@ -369,10 +369,10 @@ async fn resume(connection: &ConnectionArgs, args: &TargetArgs) -> Result<Exit, 
     .await?;
     let mut text = format!("{} ended", counted(answer.ended.into(), "suspension", "suspensions"));
     for Suspension { subject, store, origin, .. } in &answer.remaining {
-        let place = if store.is_empty() { "--all-stores".to_owned() } else { format!("--store {store}") };
+        let scope = if store.is_empty() { "--all-stores".to_owned() } else { format!("--store {store}") };
         let origin = if origin.is_empty() { String::new() } else { format!(" --origin {origin}") };
         // Writing to a string cannot fail.
-        let _ = write!(text, "\n{} is still suspended with {place}{origin}", wire_object_to_text(subject.clone()));
+        let _ = write!(text, "\n{} is still suspended with {scope}{origin}", wire_object_to_text(subject.clone()));
     }
     let remaining: Vec<Value> = answer.remaining.iter().map(to_json).collect();
     finish(args.awaits, &writes, json!({ "ended": answer.ended, "remaining": remaining }), &text).await

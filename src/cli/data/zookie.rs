@@ -56,8 +56,8 @@ pub(super) async fn inspect(connection: &ConnectionArgs, args: &InspectArgs) -> 
     let decoded = Zookie::decode(bare_zookie(&args.token)).map_err(|error| undecodable(&error))?;
     let compared = if args.compare {
         let cluster = connection.open(DEFAULT_TIMEOUT)?;
-        let said = cluster.read(async |node| node.cluster().status(StatusRequest {}).await).await?;
-        Some((ZookieState::from_status(&decoded, &said), said))
+        let status = cluster.read(async |node| node.cluster().status(StatusRequest {}).await).await?;
+        Some((ZookieState::from_status(&decoded, &status), status))
     } else {
         None
     };
@@ -72,8 +72,8 @@ pub(super) async fn inspect(connection: &ConnectionArgs, args: &InspectArgs) -> 
         if decoded.store != StoreId::DEFAULT {
             output.line(format_args!("store    {}", decoded.store))?;
         }
-        if let Some((standing, said)) = &compared {
-            output.line(standing.to_text(&decoded, said))?;
+        if let Some((standing, status)) = &compared {
+            output.line(standing.to_text(&decoded, status))?;
         }
     }
     output.flush()?;
@@ -116,17 +116,17 @@ enum ZookieState {
 }
 
 impl ZookieState {
-    fn from_status(zookie: &Zookie, said: &StatusResponse) -> Self {
+    fn from_status(zookie: &Zookie, status: &StatusResponse) -> Self {
         let index = zookie.revision.index();
-        if said.lineage.is_empty() {
+        if status.lineage.is_empty() {
             Self::Waiting
-        } else if said.lineage != format!("{:016x}", zookie.lineage) {
+        } else if status.lineage != format!("{:016x}", zookie.lineage) {
             Self::Foreign
-        } else if index < said.oldest_index {
+        } else if index < status.oldest_index {
             Self::Expired
-        } else if index <= said.applied_index {
+        } else if index <= status.applied_index {
             Self::Reached
-        } else if index <= said.committed_index {
+        } else if index <= status.committed_index {
             Self::Behind
         } else {
             Self::Unheard
@@ -144,17 +144,17 @@ impl ZookieState {
         }
     }
 
-    fn to_text(self, zookie: &Zookie, said: &StatusResponse) -> String {
-        let node = said.node_id;
-        let applied = said.applied_index;
-        let committed = said.committed_index;
+    fn to_text(self, zookie: &Zookie, status: &StatusResponse) -> String {
+        let node = status.node_id;
+        let applied = status.applied_index;
+        let committed = status.committed_index;
         let ahead = |of: u64| zookie.revision.index().saturating_sub(of);
         match self {
             Self::Waiting => "the node is new: it has not joined a cluster yet".to_owned(),
-            Self::Foreign => format!("another cluster: node {node} belongs to {}", said.lineage),
+            Self::Foreign => format!("another cluster: node {node} belongs to {}", status.lineage),
             Self::Expired => format!(
                 "reached, but too old: node {node} has history from {} on, so exact reads fail",
-                said.oldest_index
+                status.oldest_index
             ),
             Self::Reached => {
                 format!(
@@ -184,14 +184,14 @@ fn to_json(zookie: &Zookie, compared: Option<&(ZookieState, StatusResponse)>) ->
     if zookie.store != StoreId::DEFAULT {
         value["store"] = json!(zookie.store.get());
     }
-    if let Some((standing, said)) = compared {
+    if let Some((standing, status)) = compared {
         value["compared"] = json!({
             "standing": standing.name(),
-            "node_id": said.node_id,
-            "lineage": said.lineage,
-            "applied_index": said.applied_index,
-            "committed_index": said.committed_index,
-            "oldest_index": said.oldest_index,
+            "node_id": status.node_id,
+            "lineage": status.lineage,
+            "applied_index": status.applied_index,
+            "committed_index": status.committed_index,
+            "oldest_index": status.oldest_index,
         });
     }
     value
@@ -206,26 +206,26 @@ mod tests {
     #[test]
     fn a_nodes_state_stands_to_a_zookie_in_one_of_six_ways() {
         let zookie = Zookie { lineage: 0xab, shard: 0, revision: Revision::new(10), store: StoreId::DEFAULT };
-        let said = |lineage: &str, applied_index, committed_index| StatusResponse {
+        let status = |lineage: &str, applied_index, committed_index| StatusResponse {
             lineage: lineage.to_owned(),
             applied_index,
             committed_index,
             ..StatusResponse::default()
         };
         let own = "00000000000000ab";
-        for (said, expected) in [
-            (said("", 0, 0), ZookieState::Waiting),
-            (said("00000000000000ac", 99, 99), ZookieState::Foreign),
-            (said(own, 10, 10), ZookieState::Reached),
-            (said(own, 12, 12), ZookieState::Reached),
-            (StatusResponse { oldest_index: 10, ..said(own, 12, 12) }, ZookieState::Reached),
-            (StatusResponse { oldest_index: 11, ..said(own, 12, 12) }, ZookieState::Expired),
-            (said(own, 9, 10), ZookieState::Behind),
-            (said(own, 9, 9), ZookieState::Unheard),
+        for (status, expected) in [
+            (status("", 0, 0), ZookieState::Waiting),
+            (status("00000000000000ac", 99, 99), ZookieState::Foreign),
+            (status(own, 10, 10), ZookieState::Reached),
+            (status(own, 12, 12), ZookieState::Reached),
+            (StatusResponse { oldest_index: 10, ..status(own, 12, 12) }, ZookieState::Reached),
+            (StatusResponse { oldest_index: 11, ..status(own, 12, 12) }, ZookieState::Expired),
+            (status(own, 9, 10), ZookieState::Behind),
+            (status(own, 9, 9), ZookieState::Unheard),
         ] {
-            let found = ZookieState::from_status(&zookie, &said);
-            assert_eq!(found, expected, "{said:?}");
-            assert!(!found.to_text(&zookie, &said).is_empty());
+            let found = ZookieState::from_status(&zookie, &status);
+            assert_eq!(found, expected, "{status:?}");
+            assert!(!found.to_text(&zookie, &status).is_empty());
         }
     }
 

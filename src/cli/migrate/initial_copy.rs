@@ -47,7 +47,7 @@ pub(super) async fn copy(
     let started = Instant::now();
     let mut copied = CopyResult::default();
     // Under a floor, the pages are of a later state. All changes since the start follow, so both sides still end up equal.
-    let mut pages = prefetch(source.export(&saved.start, types, saved.place.clone()).or_later(), retry_timeout);
+    let mut pages = prefetch(source.export(&saved.start, types, saved.position.clone()).or_later(), retry_timeout);
     let attributes = SingleAttributes::new(&saved.schema, source, retry_timeout)?;
     let mut on_their_way = FuturesOrdered::new();
     let mut ended = false;
@@ -63,7 +63,7 @@ pub(super) async fn copy(
             }
             Some(written) = on_their_way.next() => {
                 let written: Result<(Page, u64), Failure> = written;
-                let (Page { relationships, place }, retries) = match written {
+                let (Page { relationships, position }, retries) = match written {
                     Ok(written) => written,
                     Err(failure) => {
                         bar.finish_and_clear();
@@ -73,7 +73,7 @@ pub(super) async fn copy(
                     }
                 };
                 let count = relationships.len() as u64;
-                saved.place = Some(place);
+                saved.position = Some(position);
                 saved.copied += count;
                 copied.relationships += count;
                 copied.retries += retries;
@@ -94,7 +94,7 @@ pub(super) async fn copy(
     }
     bar.finish_and_clear();
     saved.through = Some(saved.start.clone());
-    saved.place = None;
+    saved.position = None;
     file.save(saved)?;
     copied.took = started.elapsed();
     Ok(copied)

@@ -34,7 +34,8 @@ pub(super) struct MigrationProgress {
     /// The token of the source's state that is copied.
     pub(super) start: String,
     /// The position after the last written page; absent before the first one.
-    pub(super) place: Option<ExportPosition>,
+    #[serde(rename = "place")]
+    pub(super) position: Option<ExportPosition>,
     /// The number of copied relationships.
     pub(super) copied: u64,
     /// Changes up to this token are written; absent until the copy is complete.
@@ -54,7 +55,7 @@ impl MigrationProgress {
             destination: destination.to_owned(),
             schema: schema.to_owned(),
             start: start.to_owned(),
-            place: None,
+            position: None,
             copied: 0,
             through: None,
             transactions: 0,

@@ -93,18 +93,18 @@ pub(super) fn json(outcome: Outcome<'_>) -> Value {
 pub(super) fn lines(changes: &[ChangeLine], outcome: Outcome<'_>) -> Vec<String> {
     let members = outcome.map_or(&[][..], |comparison| &comparison.members);
     // Of several changes to one member, the last gets the answers.
-    let places: HashMap<&str, usize> =
-        changes.iter().enumerate().filter_map(|(place, change)| Some((change.member()?, place))).collect();
+    let indexes: HashMap<&str, usize> =
+        changes.iter().enumerate().filter_map(|(index, change)| Some((change.member()?, index))).collect();
     let mut below = vec![Vec::new(); changes.len()];
     let mut others = Vec::new();
     let mut same = 0;
     for member in members {
         let name = member.full_name();
-        let heading = match (places.get(name.as_str()), member.presence) {
+        let heading = match (indexes.get(name.as_str()), member.presence) {
             // That a new relation can be written says nothing.
             (_, Presence::Added | Presence::Removed) if member.is_relation => continue,
-            (Some(place), _) => {
-                below[*place] = answers(member);
+            (Some(index), _) => {
+                below[*index] = answers(member);
                 continue;
             }
             (None, Presence::Kept) if member.is_same() => {

@@ -225,7 +225,7 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
             let lines = tokio::select! {
                 () = stop.cancelled() => return Ok(()),
                 lines = reader.next(PREFERRED_CALL_ROWS) => {
-                    lines.map_err(|said| ConnectorError::Setup(format!("{}: {said}", self.job.file.display())))?
+                    lines.map_err(|text| ConnectorError::Setup(format!("{}: {text}", self.job.file.display())))?
                 }
                 () = tokio::time::sleep(self.lease.heartbeat()) => {
                     self.store(Vec::new(), &position).await?;
@@ -251,8 +251,8 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
         let Some(end) = lines.last().map(|line| line.end) else { return Ok(()) };
         let relations = self.job.mapping.relations();
         for line in lines.iter().filter(|line| !line.text.is_empty()) {
-            let change = self.job.change(&line.text, &relations).map_err(|said| {
-                ConnectorError::Setup(format!("{}, line {}: {said}", self.job.file.display(), line.end.lines))
+            let change = self.job.change(&line.text, &relations).map_err(|text| {
+                ConnectorError::Setup(format!("{}, line {}: {text}", self.job.file.display(), line.end.lines))
             })?;
             match rows.get(&change.key) {
                 Some(other) if other.version >= change.version => {}

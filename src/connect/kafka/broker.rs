@@ -175,9 +175,9 @@ impl Broker {
         let options = ListOffsetsOptions::default().read_committed(true).timeout(REQUEST_TIMEOUT);
         let listed = self.admin.list_offsets(wanted, options).await.map_err(|error| self.trouble(&error))?;
         let offset =
-            |(place, listed): (TopicPartition, Result<ListedOffset, KrafkaError>)| -> Result<_, ConnectorError> {
+            |(topic_partition, listed): (TopicPartition, Result<ListedOffset, KrafkaError>)| -> Result<_, ConnectorError> {
                 let listed = listed.map_err(|error| self.trouble(&error))?;
-                Ok(((place.topic, usize::try_from(place.partition).unwrap_or_default()), listed.offset))
+                Ok(((topic_partition.topic, usize::try_from(topic_partition.partition).unwrap_or_default()), listed.offset))
             };
         listed.into_iter().map(offset).collect()
     }
@@ -227,10 +227,10 @@ impl Broker {
         for (topic, partitions) in topics {
             consumer.assign(topic, partitions).await.map_err(|error| self.trouble(&error))?;
         }
-        let places = offsets
+        let topic_partitions = offsets
             .iter()
             .map(|((topic, partition), offset)| (TopicPartition::new(topic.as_str(), number(*partition)), *offset));
-        consumer.seek_many(places).await.map_err(|error| self.trouble(&error))?;
+        consumer.seek_many(topic_partitions).await.map_err(|error| self.trouble(&error))?;
         Ok(PartitionConsumer { consumer, address: self.address.clone() })
     }
 }

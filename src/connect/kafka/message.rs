@@ -208,12 +208,12 @@ impl Decoder {
     /// The row of `values`. Its schema is the field `inner` of the message's schema, or that schema itself.
     fn row(
         &mut self,
-        place: &str,
+        path: &str,
         schema: Option<&str>,
         inner: Option<&str>,
         mut values: Map<String, Json>,
     ) -> Result<Row, String> {
-        let known = self.known.get(place);
+        let known = self.known.get(path);
         let fields = match (schema, known) {
             (Some(schema), Some(known)) if known.schema == schema => known.fields.clone(),
             (None, Some(known)) if known.schema.is_empty() && is_of(&values, &known.fields) => known.fields.clone(),
@@ -226,7 +226,7 @@ impl Decoder {
                 };
                 let known = CachedSchema { schema: schema.unwrap_or_default().to_owned(), fields };
                 let fields = known.fields.clone();
-                self.known.insert(place.to_owned(), known);
+                self.known.insert(path.to_owned(), known);
                 fields
             }
         };

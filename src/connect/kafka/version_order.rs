@@ -185,11 +185,11 @@ impl VersionOrder {
 
     /// The version of a change in a binlog from before the last snapshot. It is repeated, or its partition is late.
     fn before_snapshot(&mut self, topic: &str, partition: usize, mut this: LastChange) -> RowVersion {
-        let place = |change: &LastChange| (change.generation, change.position);
+        let order = |change: &LastChange| (change.generation, change.position);
         let partitions = self.partitions.entry(topic.to_owned()).or_default();
         match partitions.get(&partition) {
-            Some(last) if place(&this) < place(last) => {}
-            Some(last) if place(&this) == place(last) => {
+            Some(last) if order(&this) < order(last) => {}
+            Some(last) if order(&this) == order(last) => {
                 if this.change.zip(last.change).is_none_or(|(this, last)| this > last) {
                     this.part = last.part.saturating_add(INNER_STEP);
                     partitions.insert(partition, this);

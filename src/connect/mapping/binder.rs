@@ -82,7 +82,7 @@ impl Mapping {
             table.looked_up.iter().filter_map(|(column, quoted)| binder.column(column, quoted, 0)).collect();
         let Binder { lookups, faults, .. } = binder;
         if !faults.is_empty() {
-            return Err(faults.into_iter().map(|fault| fault.place(&self.text)).collect());
+            return Err(faults.into_iter().map(|fault| fault.locate(&self.text)).collect());
         }
         used.extend(entries.iter().flat_map(BoundEntry::columns).filter(|at| *at < columns.len()));
         used.extend(when.iter().flat_map(Condition::columns));
@@ -102,7 +102,7 @@ impl Mapping {
 
     /// The problem for a table that the source does not have, as `message` says.
     pub fn missing_table(&self, table: &TableMapping, message: String) -> Problem {
-        Fault::new(table.offset, message).place(&self.text)
+        Fault::new(table.offset, message).locate(&self.text)
     }
 }
 

@@ -112,7 +112,7 @@ impl Condition {
                 let uses = words.iter().filter(|(_, word)| *word == column.name).count();
                 compares_with_null |= !is_known && uses > tests.len();
                 let test = |is_null: bool| if is_null { name.clone() } else { format!("!{name}") };
-                rewriting.0.extend(tests.into_iter().map(|(place, is_null)| (place, test(is_null))));
+                rewriting.0.extend(tests.into_iter().map(|(span, is_null)| (span, test(is_null))));
                 parameters.insert(name.clone(), ParameterType::Bool);
                 named.is_null = Some(name);
             }
@@ -236,7 +236,7 @@ fn explain(error: &CompileError, text: &str, words: &[Word<'_>]) -> String {
 fn plain(quoted: &Quoted, columns: &[Column]) -> Result<(String, Vec<Column>), Fault> {
     let text = quoted.value.as_str();
     let mut named = columns.to_vec();
-    let mut places = Vec::new();
+    let mut spans = Vec::new();
     for (begin, word) in words(text) {
         let Some(name) = word.strip_prefix('`') else { continue };
         let name = name.strip_suffix('`').ok_or_else(|| quoted.fault(begin, "this ` is not closed"))?;
@@ -247,7 +247,7 @@ fn plain(quoted: &Quoted, columns: &[Column]) -> Result<(String, Vec<Column>), F
         })?;
         if is_plain(name) {
             // The column's name may also stand elsewhere without backquotes.
-            places.push((begin..begin + word.len(), format!(" {name} ")));
+            spans.push((begin..begin + word.len(), format!(" {name} ")));
             continue;
         }
         let mut plain = format!("_{at:0>digits$}", digits = word.len() - 1);
@@ -255,9 +255,9 @@ fn plain(quoted: &Quoted, columns: &[Column]) -> Result<(String, Vec<Column>), F
             plain.push('_');
         }
         named[at].name.clone_from(&plain);
-        places.push((begin..begin + word.len(), plain));
+        spans.push((begin..begin + word.len(), plain));
     }
-    Ok((Rewriting(places).apply(text), named))
+    Ok((Rewriting(spans).apply(text), named))
 }
 
 /// Whether the language can have this name without backquotes.
@@ -310,7 +310,7 @@ fn end_of_quoted(text: &str, quote: char) -> usize {
 }
 
 /// The places where `name` stands for the column, and not for a field of a value.
-fn places<'w>(words: &'w [Word<'_>], name: &'w str) -> impl Iterator<Item = usize> + 'w {
+fn occurrences<'w>(words: &'w [Word<'_>], name: &'w str) -> impl Iterator<Item = usize> + 'w {
     let is_it = move |at: &usize| words[*at].1 == name && (*at == 0 || words[*at - 1].1 != ".");
     (0..words.len()).filter(is_it)
 }
@@ -352,13 +352,13 @@ fn caseless_comparisons(
     folded: &str,
 ) -> Vec<(Range<usize>, String)> {
     let word = |at: usize| words.get(at).map_or("", |(_, word)| *word);
-    let place = |at: usize| words[at].0..words[at].0 + words[at].1.len();
+    let span = |at: usize| words[at].0..words[at].0 + words[at].1.len();
     let is_caseless = |at: usize| {
         let is_it = |column: &Column| column.kind == ColumnKind::Caseless && column.name == word(at);
         columns.iter().any(is_it)
     };
     let mut rewritten = Vec::new();
-    for at in places(words, column) {
+    for at in occurrences(words, column) {
         let mut texts = Vec::new();
         let mut is_compared = false;
         let neighbours = [(at + 1, at + 2), (at.wrapping_sub(1), at.wrapping_sub(2))];
@@ -382,8 +382,8 @@ fn caseless_comparisons(
             texts.push(at + 4);
         }
         if is_compared {
-            rewritten.push((place(at), folded.to_owned()));
-            rewritten.extend(texts.into_iter().map(|at| (place(at), word(at).to_lowercase())));
+            rewritten.push((span(at), folded.to_owned()));
+            rewritten.extend(texts.into_iter().map(|at| (span(at), word(at).to_lowercase())));
         }
     }
     rewritten
@@ -406,7 +406,7 @@ fn memberships(
         is_literal(word(at)) || is_name()
     };
     let mut rewritten = Vec::new();
-    for at in places(words, column) {
+    for at in occurrences(words, column) {
         let (first, element, last) = if word(at.wrapping_sub(1)) == "in" {
             (at.wrapping_sub(2), at.wrapping_sub(2), at)
         } else if has_lists && [word(at + 1), word(at + 2), word(at + 3), word(at + 5)] == [".", "contains", "(", ")"] {
@@ -427,8 +427,8 @@ fn memberships(
             ElementKind::Caseless => word(element).to_lowercase(),
             _ => word(element).to_owned(),
         };
-        let place = words[first].0..words[last].0 + words[last].1.len();
-        rewritten.push((place, format!("({text} in {list} || {unknown})")));
+        let span = words[first].0..words[last].0 + words[last].1.len();
+        rewritten.push((span, format!("({text} in {list} || {unknown})")));
     }
     rewritten
 }
@@ -441,11 +441,11 @@ impl Rewriting {
     /// The parts in order, without those that overlap another one.
     fn parts(&self) -> Vec<&(Range<usize>, String)> {
         let mut parts: Vec<_> = self.0.iter().collect();
-        parts.sort_by_key(|(place, _)| (place.start, std::cmp::Reverse(place.end)));
+        parts.sort_by_key(|(span, _)| (span.start, std::cmp::Reverse(span.end)));
         let mut end = 0;
-        parts.retain(|(place, _)| {
-            let is_next = place.start >= end;
-            end = if is_next { place.end } else { end };
+        parts.retain(|(span, _)| {
+            let is_next = span.start >= end;
+            end = if is_next { span.end } else { end };
             is_next
         });
         parts
@@ -454,10 +454,10 @@ impl Rewriting {
     fn apply(&self, text: &str) -> String {
         let mut made = String::new();
         let mut end = 0;
-        for (place, by) in self.parts() {
-            made.push_str(&text[end..place.start]);
+        for (span, by) in self.parts() {
+            made.push_str(&text[end..span.start]);
             made.push_str(by);
-            end = place.end;
+            end = span.end;
         }
         made + &text[end..]
     }
@@ -467,16 +467,16 @@ impl Rewriting {
         // How much longer the text has become so far.
         let mut longer = 0_usize;
         let mut shorter = 0_usize;
-        for (place, by) in self.parts() {
-            let begin = place.start + longer - shorter;
+        for (span, by) in self.parts() {
+            let begin = span.start + longer - shorter;
             if at < begin {
                 break;
             }
             if at < begin + by.len() {
-                return place.start;
+                return span.start;
             }
             longer += by.len();
-            shorter += place.len();
+            shorter += span.len();
         }
         at + shorter - longer
     }

@@ -22,7 +22,7 @@ pub(super) type Node<'t> = Spanned<DeValue<'t>>;
 impl Mapping {
     /// Reads the text of a mapping file; returns all its problems if there are any.
     pub fn parse(text: &str) -> Result<Self, Vec<Problem>> {
-        let placed = |faults: Vec<Fault>| faults.into_iter().map(|fault| fault.place(text)).collect::<Vec<_>>();
+        let placed = |faults: Vec<Fault>| faults.into_iter().map(|fault| fault.locate(text)).collect::<Vec<_>>();
         let root = DeTable::parse(text).map_err(|error| {
             let offset = error.span().map_or(0, |span| span.start);
             let odd = text[offset.min(text.len())..].lines().next().and_then(|line| line.chars().find_map(look_alike));

@@ -44,7 +44,7 @@ impl Fault {
     }
 
     /// Converts the offset to a line and a column of `text`.
-    pub(crate) fn place(self, text: &str) -> Problem {
+    pub(crate) fn locate(self, text: &str) -> Problem {
         let mut offset = self.offset.min(text.len());
         while !text.is_char_boundary(offset) {
             offset -= 1;

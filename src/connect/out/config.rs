@@ -81,14 +81,14 @@ impl OutputConfig {
     pub fn parse(text: &str) -> Result<Self, Vec<Problem>> {
         let written: Written = toml::from_str(text).map_err(|error| {
             let offset = error.span().map_or(0, |span| span.start);
-            vec![Fault::new(offset, error.message().replace('\n', " ")).place(text)]
+            vec![Fault::new(offset, error.message().replace('\n', " ")).locate(text)]
         })?;
         let mut faults = Vec::new();
         let outline = read(written, text, &mut faults);
         if faults.is_empty() {
             return Ok(outline);
         }
-        Err(faults.into_iter().map(|fault| fault.place(text)).collect())
+        Err(faults.into_iter().map(|fault| fault.locate(text)).collect())
     }
 
     /// The name of the output in the target.
@@ -271,7 +271,7 @@ clear = \"DELETE FROM s\"";
 
     #[test]
     fn what_is_wrong_is_said_at_its_place() {
-        for (text, place, message) in [
+        for (text, locate, message) in [
             ("name = \"Search\"", (1, 8), "a-z"),
             ("name = \"s\"\nrelation = []", (2, 1), "unknown field"),
             ("name = \"s\"\npermissions = [\"document\"]", (2, 16), "document#view"),
@@ -286,7 +286,7 @@ clear = \"DELETE FROM s\"";
         ] {
             let problems = OutputConfig::parse(text).expect_err(text);
             let first = &problems[0];
-            assert!((first.line, first.column) == place && first.message.contains(message), "{text}: {problems:?}");
+            assert!((first.line, first.column) == locate && first.message.contains(message), "{text}: {problems:?}");
         }
     }
 }

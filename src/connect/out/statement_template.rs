@@ -146,12 +146,12 @@ mod tests {
 
     #[test]
     fn what_would_go_wrong_is_said_with_its_place() {
-        for (text, at, said) in [
+        for (text, at, error_text) in [
             ("DELETE FROM s WHERE d = {resource}", 24, "resource_id"),
             ("DELETE FROM s WHERE d = '{resource_id}'", 25, "without quotes"),
         ] {
             let (offset, message) = StatementTemplate::parse(text).expect_err(text);
-            assert!(offset == at && message.contains(said), "{text}: {offset}: {message}");
+            assert!(offset == at && message.contains(error_text), "{text}: {offset}: {message}");
         }
     }
 }

@@ -23,7 +23,7 @@ struct KeyColumn {
     /// Its type, or that behind its domain.
     kind: String,
     /// Its place in the key of a row.
-    place: usize,
+    index: usize,
 }
 
 /// Reads pages of a table.
@@ -97,9 +97,9 @@ impl<'t> PageReader<'t> {
             let texts = <[String; 5]>::try_from(row.into_iter().flatten().collect::<Vec<String>>());
             let Ok([name, kind, relation, schema, table]) = texts else { continue };
             now = TableName { schema, name: table };
-            let place = order.iter().position(|column| *column == name).ok_or_else(altered)?;
+            let index = order.iter().position(|column| *column == name).ok_or_else(altered)?;
             is_partitioned = relation == "p";
-            key.push(KeyColumn { name, kind, place });
+            key.push(KeyColumn { name, kind, index });
         }
         // Tables that inherit from this one are not a part of it; partitions are.
         let only = if is_partitioned { "" } else { "ONLY " };
@@ -127,7 +127,7 @@ impl<'t> PageReader<'t> {
         is_settled: bool,
     ) -> Result<Page, PostgresError> {
         let column = |column: &KeyColumn| {
-            let values = array(keys.iter().map(|key| key.get(column.place).map(String::as_str))).unwrap_or_default();
+            let values = array(keys.iter().map(|key| key.get(column.index).map(String::as_str))).unwrap_or_default();
             format!("{}::{}[]", literal(&values), column.kind)
         };
         let values: Vec<String> = self.key.iter().map(column).collect();
@@ -155,7 +155,7 @@ impl<'t> PageReader<'t> {
         let names: Vec<String> = self.key.iter().map(|column| format!("t.{}", identifier(&column.name))).collect();
         let names = names.join(", ");
         let value = |column: &KeyColumn, key: &[String]| {
-            format!("{}::{}", literal(key.get(column.place).map_or("", String::as_str)), column.kind)
+            format!("{}::{}", literal(key.get(column.index).map_or("", String::as_str)), column.kind)
         };
         let later = after.map_or_else(String::new, |key| {
             let values: Vec<String> = self.key.iter().map(|column| value(column, key)).collect();
@@ -165,7 +165,7 @@ impl<'t> PageReader<'t> {
         let to_key = |row: Row| {
             let mut key = vec![String::new(); self.key.len()];
             for (column, value) in self.key.iter().zip(row) {
-                key[column.place] = value.unwrap_or_default();
+                key[column.index] = value.unwrap_or_default();
             }
             key
         };

@@ -53,7 +53,7 @@ impl Connection {
         let made = made.unwrap_or_else(|_| Err(ConnectError::Io(io::ErrorKind::TimedOut.into())));
         let stream = made.map_err(|trouble| match trouble {
             ConnectError::Io(error) => PostgresError::Connection { address: name.clone(), error },
-            ConnectError::Setup(said) => PostgresError::Setup(said),
+            ConnectError::Setup(text) => PostgresError::Setup(text),
         })?;
         let mut connection = Self { stream, address: name, read: Vec::new(), taken: 0 };
         let login = connection.log_in(address, replicates);
@@ -276,8 +276,8 @@ async fn stream(address: &Address) -> Result<Box<dyn Stream>, ConnectError> {
     let TlsMode::Verified { ca, client } = &address.tls else { return Ok(Box::new(tcp)) };
     tcp.write_all(&[0, 0, 0, 8, 4, 210, 22, 47]).await?;
     if tcp.read_u8().await? != b'S' {
-        let said = format!("{name} has no TLS; on a trusted network, write sslmode=disable in the address");
-        return Err(ConnectError::Setup(said));
+        let text = format!("{name} has no TLS; on a trusted network, write sslmode=disable in the address");
+        return Err(ConnectError::Setup(text));
     }
     let client = client.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
     let config =
@@ -375,7 +375,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_login_that_is_not_made_says_what_to_change() {
-        for (kind, said) in
+        for (kind, text) in
             [(5, "SET password_encryption = 'scram-sha-256'; ALTER ROLE \"ada\""), (3, "TLS"), (7, "kind 7")]
         {
             let (client, mut server) = tokio::io::duplex(1_000);
@@ -386,7 +386,7 @@ mod tests {
             let address = Address::parse("postgresql://ada@10.0.0.1/crm?sslmode=disable").expect("valid");
             let address = address.with_password(Some("secret".to_owned()));
             let error = connection.log_in(&address, false).await.expect_err("it is not made").to_string();
-            assert!(error.contains(said) && !error.contains("secret"), "{error}");
+            assert!(error.contains(text) && !error.contains("secret"), "{error}");
         }
     }
 

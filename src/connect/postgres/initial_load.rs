@@ -182,18 +182,18 @@ impl OvertakenRows {
             }
             let looked_up = self.looked_up.get(&table).into_iter().flatten();
             let is_early = looked_up.into_iter().any(|other| self.tables.contains(other));
-            let place = self.rows.entry((table.clone(), key.clone()));
+            let row_id = self.rows.entry((table.clone(), key.clone()));
             // What was stored since has the values of that time, unlike what was stored before.
-            let is_stored = matches!(&place, Entry::Occupied(place) if place.get().is_none());
-            if let Entry::Occupied(place) = &place
-                && let Some(before) = place.get()
+            let is_stored = matches!(&row_id, Entry::Occupied(row_id) if row_id.get().is_none());
+            if let Entry::Occupied(row_id) = &row_id
+                && let Some(before) = row_id.get()
             {
                 fill(&mut change, before);
             }
             if is_early || lacks_a_value(&change) && !is_stored {
-                place.insert_entry(Some(change));
+                row_id.insert_entry(Some(change));
             } else {
-                place.insert_entry(None);
+                row_id.insert_entry(None);
                 ready.push((table, key, change));
             }
         }
@@ -203,8 +203,8 @@ impl OvertakenRows {
     /// What to store of rows that were read: the newer changes that waited for them, and those without a newer change.
     pub(super) fn replace(&mut self, rows: Vec<RowChange>) -> Vec<RowChange> {
         let newest = |(table, key, row): RowChange| {
-            let place = (table, key);
-            let row = match self.rows.get_mut(&place) {
+            let row_id = (table, key);
+            let row = match self.rows.get_mut(&row_id) {
                 None => row,
                 Some(waiting) => {
                     let mut change = waiting.take()?;
@@ -212,7 +212,7 @@ impl OvertakenRows {
                     change
                 }
             };
-            Some((place.0, place.1, row))
+            Some((row_id.0, row_id.1, row))
         };
         rows.into_iter().filter_map(newest).collect()
     }

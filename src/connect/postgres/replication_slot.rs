@@ -51,8 +51,8 @@ pub(super) fn own_name(source: &str, system: &str, database: &str, sources: &[wi
     // The lineage is that of `PreparedDatabase::lineage`.
     let uses = |known: &wire::Source, slot: &str| {
         let after_system = known.lineage.strip_prefix(&format!("postgresql {system}/"));
-        let place = after_system.and_then(|rest| Some(rest.split_once('/')?.1));
-        let after = place.and_then(|place| place.strip_prefix(&format!("{database}/{slot}")));
+        let suffix = after_system.and_then(|rest| Some(rest.split_once('/')?.1));
+        let after = suffix.and_then(|suffix| suffix.strip_prefix(&format!("{database}/{slot}")));
         after.is_some_and(|after| after.is_empty() || after.starts_with(' '))
     };
     let (ours, others): (Vec<&wire::Source>, Vec<&wire::Source>) =

@@ -38,8 +38,8 @@ impl ServerLog {
 
     /// The bytes of the log that `source` has not stored; `None` if it follows another database.
     pub fn behind(&self, source: &wire::Source) -> Option<u64> {
-        let place = source.lineage.strip_prefix(&format!("postgresql {}/", self.system))?;
-        let (_timeline, database) = place.split_once('/')?;
+        let suffix = source.lineage.strip_prefix(&format!("postgresql {}/", self.system))?;
+        let (_timeline, database) = suffix.split_once('/')?;
         database.strip_prefix(&self.database)?.strip_prefix('/')?;
         let stored = DatabasePosition::read(&source.position)?.lsn;
         Some(self.end.saturating_sub(stored))

@@ -8,7 +8,7 @@ use super::directory::{Directory, RowId};
 use super::message::ScimRequest;
 use super::operations::Operations;
 use super::server::new_id;
-use super::tables::{ScimTables, place};
+use super::tables::{ScimTables, table_and_key};
 use crate::mapping::{RowError, TableName};
 use crate::preview::{Preview, TablePreview};
 use crate::row::RowKey;
@@ -50,7 +50,7 @@ pub fn preview(tables: &ScimTables) -> Preview {
         let rows = [RowId::User(member.clone()), RowId::Group(id.clone()), RowId::membership(&id, &member)];
         for (row, error) in rows.iter().zip(errors.into_iter().chain([None])) {
             let Some(given) = error.map(Err).or_else(|| tables.relationships(&directory, row)) else { continue };
-            let table = TableName::parse(place(row).0).expect("the names of these tables are short");
+            let table = TableName::parse(table_and_key(row).0).expect("the names of these tables are short");
             let sample = (RowKey::new([provider]), given.map_err(RowError));
             match seen.iter_mut().find(|known| known.table == table) {
                 Some(known) => known.rows.push(sample),

@@ -149,7 +149,7 @@ pub(super) struct Server<C> {
     /// Whether this connector holds the source, and has read it.
     is_holder: watch::Sender<bool>,
     jobs: mpsc::Sender<Job>,
-    places: Semaphore,
+    permits: Semaphore,
     last_refusal: Mutex<Option<Timestamp>>,
 }
 
@@ -176,7 +176,7 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
         let awaits = mapping.scim().is_some_and(|scim| scim.await_enforced);
         let claim = claim.clone();
         let is_holder = watch::Sender::new(false);
-        let places = Semaphore::new(MAX_CONCURRENT_REQUESTS);
+        let permits = Semaphore::new(MAX_CONCURRENT_REQUESTS);
         Ok((
             Arc::new(Self {
                 cluster,
@@ -187,7 +187,7 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
                 awaits,
                 is_holder,
                 jobs,
-                places,
+                permits,
                 last_refusal: Mutex::default(),
             }),
             port,
@@ -249,7 +249,7 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
             let detail = "the token is missing or wrong; enter a line of the connector's token_file at the provider";
             return to_http(ScimError::new(StatusCode::UNAUTHORIZED, detail).into());
         }
-        let _place = self.places.acquire().await;
+        let _place = self.permits.acquire().await;
         let request = match tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, MAX_BODY_BYTES)).await {
             Ok(Ok(body)) => read(&head, body),
             Ok(Err(_)) => Err(ScimError::new(

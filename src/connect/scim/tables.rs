@@ -177,7 +177,7 @@ impl ScimTables {
     }
 
     fn table(&self, row: &RowId) -> Option<&BoundTable> {
-        self.tables.iter().find(|table| table.name().name == place(row).0)
+        self.tables.iter().find(|table| table.name().name == table_and_key(row).0)
     }
 
     /// The present state of a row, for the cluster.
@@ -190,14 +190,14 @@ impl ScimTables {
                 directory.membership(group, member).map(|round| round.to_string().into_bytes())
             }
         };
-        let (table, key) = place(row);
+        let (table, key) = table_and_key(row);
         let table = table_name(table).to_string();
         wire::RowChange { table, key, version, part: 0, change: Some(change), content: content.unwrap_or_default() }
     }
 }
 
 /// The table and the key of a row.
-pub(super) fn place(row: &RowId) -> (&'static str, String) {
+pub(super) fn table_and_key(row: &RowId) -> (&'static str, String) {
     match row {
         RowId::User(id) => (USERS, id.clone()),
         RowId::Group(id) => (GROUPS, id.clone()),

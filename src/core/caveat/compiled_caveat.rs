@@ -204,7 +204,7 @@ impl Caveat {
         let constant = |node: &Node| if let Node::Constant(value) = node { Some(value.clone()) } else { None };
         let side = |node: &Node| {
             let value = match node {
-                Node::Parameter(place) => return Some(EqualitySide::Parameter(*place)),
+                Node::Parameter(index) => return Some(EqualitySide::Parameter(*index)),
                 Node::List(elements) => Value::list(elements.iter().map(|it| constant(&it.0)).collect::<Option<_>>()?),
                 other => constant(other)?,
             };
@@ -222,9 +222,9 @@ impl Caveat {
             (node, is_negated) = (operands.first()?, !is_negated);
         }
         let Node::Operator { operator, operands } = node else { return None };
-        let place = self.parameters.keys().position(|name| name == parameter)?;
+        let index = self.parameters.keys().position(|name| name == parameter)?;
         let is_it = |node: &Node| match node {
-            Node::Parameter(other) => Some(*other == place),
+            Node::Parameter(other) => Some(*other == index),
             Node::Constant(_) => Some(false),
             _ => None,
         };
@@ -263,8 +263,8 @@ impl Caveat {
                 let reason = format!("the result is {}, not a bool", other.type_name());
                 Err(EvaluationError::Failed { kind, caveat: caveat(), reason })
             }
-            Err(Stop::Missing(places)) => {
-                let names = self.parameters.keys().enumerate().filter(|(place, _)| places.contains(place));
+            Err(Stop::Missing(indexes)) => {
+                let names = self.parameters.keys().enumerate().filter(|(index, _)| indexes.contains(index));
                 Ok(CaveatOutcome::Missing(names.map(|(_, name)| name.clone()).collect()))
             }
             Err(Stop::Failed(reason)) => Err(EvaluationError::Failed { kind, caveat: caveat(), reason }),

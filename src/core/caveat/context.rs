@@ -92,8 +92,8 @@ impl CaveatContext {
 impl fmt::Display for CaveatContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("{")?;
-        for (place, (name, value)) in self.values.iter().enumerate() {
-            let comma = if place == 0 { "" } else { "," };
+        for (index, (name, value)) in self.values.iter().enumerate() {
+            let comma = if index == 0 { "" } else { "," };
             write!(f, "{comma}{}:{value}", Json::String(name.clone()))?;
         }
         f.write_str("}")

@@ -100,10 +100,10 @@ impl<'a> Evaluator<'a> {
         self.spend(1)?;
         match node {
             Node::Constant(value) => Ok(value.clone()),
-            Node::Parameter(place) => {
-                self.parameters[*place].clone().ok_or_else(|| Stop::Missing(BTreeSet::from([*place])))
+            Node::Parameter(position) => {
+                self.parameters[*position].clone().ok_or_else(|| Stop::Missing(BTreeSet::from([*position])))
             }
-            Node::Local(place) => Ok(self.locals[*place].clone()),
+            Node::Local(position) => Ok(self.locals[*position].clone()),
             Node::Select { operand, field, optional } => self.select(operand, field, *optional),
             Node::Has { operand, field } => self.has(operand, field),
             Node::Index { operand, index, optional } => self.index(operand, index, *optional),

@@ -50,7 +50,7 @@ pub(super) fn convert(dialect: Dialect, of: &ParameterType, json: &Json) -> Resu
         }
         ParameterType::List(inner) => {
             let elements = json.as_array().ok_or_else(|| wanted("a list", json))?.iter().enumerate();
-            let convert = |(place, e)| convert(dialect, inner, e).map_err(|why| format!("element {place}: {why}"));
+            let convert = |(index, e)| convert(dialect, inner, e).map_err(|why| format!("element {index}: {why}"));
             Ok(Value::list(elements.map(convert).collect::<Result<_, _>>()?))
         }
         ParameterType::Map(inner) => {

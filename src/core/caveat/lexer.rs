@@ -33,14 +33,14 @@ pub(super) fn tokens(text: &str) -> Result<Vec<PositionedToken>, CompileError> {
     let mut at = 0;
     loop {
         at += blanks(&text[at..]);
-        let place = u32::try_from(at).map_err(|_| CompileError::whole("the expression is too long"))?;
+        let index = u32::try_from(at).map_err(|_| CompileError::whole("the expression is too long"))?;
         let rest = &text[at..];
         let Some(first) = rest.chars().next() else {
-            found.push(PositionedToken { token: Token::End, at: place });
+            found.push(PositionedToken { token: Token::End, at: index });
             return Ok(found);
         };
-        let (token, length) = token(rest, first).map_err(|message| CompileError::at(place, message))?;
-        found.push(PositionedToken { token, at: place });
+        let (token, length) = token(rest, first).map_err(|message| CompileError::at(index, message))?;
+        found.push(PositionedToken { token, at: index });
         at += length;
     }
 }

@@ -116,7 +116,7 @@ impl Parser {
 
     /// What to write instead of an unexpected token that other languages have, or other servers.
     fn hint(&self) -> &'static str {
-        let before = self.next.checked_sub(1).map(|place| &self.tokens[place].token);
+        let before = self.next.checked_sub(1).map(|index| &self.tokens[index].token);
         match (before, &self.peek().token) {
             (_, Token::Ident(name)) if name == "and" => ": write &&",
             (_, Token::Ident(name)) if name == "or" => ": write ||",

@@ -43,9 +43,9 @@ pub(crate) enum Formula {
         is_all: bool,
         parts: Vec<Formula>,
     },
-    /// The test of the parameter at `place` has the result `wanted`.
+    /// The test of the parameter at `index` has the result `wanted`.
     Test {
-        place: usize,
+        index: usize,
         test: ValueTest,
         wanted: bool,
         holds_by_default: bool,
@@ -108,20 +108,20 @@ impl PartialEvaluator<'_> {
         if self.comparisons > MAX_COMPARISONS {
             return None;
         }
-        if let Some(place) = self.open(node) {
-            return self.compare(place, Operator::Equal, Value::Bool(true), wanted);
+        if let Some(index) = self.open(node) {
+            return self.compare(index, Operator::Equal, Value::Bool(true), wanted);
         }
         if let Node::Operator { operator, operands } = node
             && let [left, right] = &operands[..]
         {
             let sides = match (self.open(left), self.open(right)) {
-                (Some(place), None) => Some((place, *operator, right)),
-                (None, Some(place)) => Some((place, mirrored(*operator)?, left)),
+                (Some(index), None) => Some((index, *operator, right)),
+                (None, Some(index)) => Some((index, mirrored(*operator)?, left)),
                 (Some(_), Some(_)) | (None, None) => None,
             };
-            if let Some((place, operator, other)) = sides {
+            if let Some((index, operator, other)) = sides {
                 let Some(value) = self.value(other)? else { return Some(Formula::Constant(false)) };
-                return self.compare(place, operator, value, wanted);
+                return self.compare(index, operator, value, wanted);
             }
         }
         match self.value(node)? {
@@ -133,18 +133,18 @@ impl PartialEvaluator<'_> {
 
     /// The place of the open parameter that `node` is.
     fn open(&self, node: &Node) -> Option<usize> {
-        if let Node::Parameter(place) = node { Some(*place).filter(|place| self.is_open(*place)) } else { None }
+        if let Node::Parameter(index) = node { Some(*index).filter(|index| self.is_open(*index)) } else { None }
     }
 
-    fn is_open(&self, place: usize) -> bool {
-        matches!(self.arguments[place], PartialArgument::Open(_))
+    fn is_open(&self, index: usize) -> bool {
+        matches!(self.arguments[index], PartialArgument::Open(_))
     }
 
     /// The value of a part, or `Some(None)` if it has none. `None` if that depends on an open parameter.
     fn value(&mut self, node: &Node) -> Option<Option<Value>> {
         let missing = match self.evaluator.evaluate(node) {
             Ok(value) => return Some(Some(value)),
-            Err(Stop::Missing(places)) if !places.iter().any(|place| self.is_open(*place)) => places,
+            Err(Stop::Missing(indexes)) if !indexes.iter().any(|index| self.is_open(*index)) => indexes,
             Err(Stop::Failed(_)) => BTreeSet::new(),
             Err(Stop::Missing(_) | Stop::Exhausted) => return None,
         };
@@ -152,8 +152,8 @@ impl PartialEvaluator<'_> {
         Some(None)
     }
 
-    fn compare(&self, place: usize, operator: Operator, value: Value, wanted: bool) -> Option<Formula> {
-        let holds_by_default = match &self.arguments[place] {
+    fn compare(&self, index: usize, operator: Operator, value: Value, wanted: bool) -> Option<Formula> {
+        let holds_by_default = match &self.arguments[index] {
             PartialArgument::Open(Some(default)) => {
                 matches!(binary(operator, &default.0, &value).ok()?, Value::Bool(result) if result == wanted)
             }
@@ -171,7 +171,7 @@ impl PartialEvaluator<'_> {
             (Operator::LessEqual, value) => (ValueTest::Above(ArgumentValue(value)), !wanted),
             _ => return None,
         };
-        Some(Formula::Test { place, test, wanted, holds_by_default })
+        Some(Formula::Test { index, test, wanted, holds_by_default })
     }
 }
 

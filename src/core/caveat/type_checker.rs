@@ -39,9 +39,9 @@ pub(super) fn check(
     parameters: &BTreeMap<String, ParameterType>,
     dialect: Dialect,
 ) -> Result<CheckedExpr, CompileError> {
-    let places = parameters.iter().enumerate();
+    let indexes = parameters.iter().enumerate();
     let parameters: BTreeMap<&str, (usize, Type)> =
-        places.map(|(place, (name, of))| (name.as_str(), (place, Type::of_parameter(of, dialect)))).collect();
+        indexes.map(|(index, (name, of))| (name.as_str(), (index, Type::of_parameter(of, dialect)))).collect();
     let mentioned = vec![false; parameters.len()];
     let mut checker = Checker {
         parameters,
@@ -57,7 +57,7 @@ pub(super) fn check(
         let noun = dialect.noun();
         return Err(CompileError::whole(format!("the expression of a {noun} must be a bool, but this one is {found}")));
     }
-    let unused = checker.parameters.iter().find(|(_, (place, _))| !checker.mentioned[*place]);
+    let unused = checker.parameters.iter().find(|(_, (index, _))| !checker.mentioned[*index]);
     let unused = unused.map(|(name, _)| (*name).to_owned());
     let Checker { bad_pattern, unreadable, pattern_bytes, .. } = checker;
     Ok(CheckedExpr { node, unused, bad_pattern, unreadable, pattern_bytes })
@@ -121,14 +121,14 @@ impl Checker<'_> {
 
     fn name(&mut self, name: &str, at: u32) -> TypeCheckResult {
         let parameter = self.parameters.get(name);
-        if let Some((place, _)) = parameter {
-            self.mentioned[*place] = true; // By name alone, also where a macro's variable hides it: so does SpiceDB.
+        if let Some((index, _)) = parameter {
+            self.mentioned[*index] = true; // By name alone, also where a macro's variable hides it: so does SpiceDB.
         }
-        if let Some(place) = self.scope.iter().rposition(|(variable, _)| **variable == *name) {
-            return Ok((Node::Local(place), self.scope[place].1.clone()));
+        if let Some(index) = self.scope.iter().rposition(|(variable, _)| **variable == *name) {
+            return Ok((Node::Local(index), self.scope[index].1.clone()));
         }
-        if let Some((place, of)) = parameter {
-            return Ok((Node::Parameter(*place), of.clone()));
+        if let Some((index, of)) = parameter {
+            return Ok((Node::Parameter(*index), of.clone()));
         }
         match TYPE_NAMES.into_iter().find(|known| *known == name) {
             Some(known) => Ok((Node::Constant(Value::Type(known)), Type::Meta)),

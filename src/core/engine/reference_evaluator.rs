@@ -106,11 +106,11 @@ impl ReferenceEvaluator {
 
     /// Whether `subject` has the member of the object.
     pub fn truth(&self, spot: &ObjectMember, subject: &SubjectRef) -> Truth {
-        let place = (spot.clone(), false);
-        match (value(&self.least, &place, subject), value(&self.greatest, &place, subject)) {
+        let goal = (spot.clone(), false);
+        match (value(&self.least, &goal, subject), value(&self.greatest, &goal, subject)) {
             (Some(Value::In), Some(Value::In)) => Truth::True,
             (Some(Value::Open), Some(Value::Open)) => {
-                Truth::Open(self.names.get(&(place, subject.clone())).cloned().unwrap_or_default())
+                Truth::Open(self.names.get(&(goal, subject.clone())).cloned().unwrap_or_default())
             }
             (None, None) => Truth::False,
             _ => Truth::Undefined,
@@ -123,8 +123,8 @@ impl ReferenceEvaluator {
     }
 }
 
-fn value(sets: &Sets, place: &Role, subject: &SubjectRef) -> Option<Value> {
-    sets.get(place)?.get(subject).copied()
+fn value(sets: &Sets, goal: &Role, subject: &SubjectRef) -> Option<Value> {
+    sets.get(goal)?.get(subject).copied()
 }
 
 fn unite(into: &mut Subjects, other: Subjects) {
@@ -221,7 +221,7 @@ struct World<'a> {
 }
 
 impl World<'_> {
-    fn places(&self) -> impl Iterator<Item = (Role, &Member)> {
+    fn goals(&self) -> impl Iterator<Item = (Role, &Member)> {
         let sides: &[bool] = if self.has_sides { &[false, true] } else { &[false] };
         self.universe.iter().flat_map(move |object| {
             let members = self.schema.definitions.get(&object.object_type).into_iter().flat_map(|d| &d.members);
@@ -240,14 +240,14 @@ impl World<'_> {
         let mut sets = Sets::new();
         loop {
             let mut next = Sets::new();
-            for (place, member) in self.places() {
+            for (goal, member) in self.goals() {
                 let mut subjects = match member {
-                    Member::Relation(_) => self.relation(&place, &sets),
-                    Member::Permission(permission) => self.rewrite(&place, &permission.rewrite, &sets, excluded),
+                    Member::Relation(_) => self.relation(&goal, &sets),
+                    Member::Permission(permission) => self.rewrite(&goal, &permission.rewrite, &sets, excluded),
                 };
-                let (object, name) = place.0.clone();
+                let (object, name) = goal.0.clone();
                 subjects.insert(SubjectRef { object, relation: Some(name) }, Value::In);
-                next.insert(place, subjects);
+                next.insert(goal, subjects);
             }
             if next == sets {
                 return sets;
@@ -256,10 +256,10 @@ impl World<'_> {
         }
     }
 
-    fn relation(&self, place: &Role, sets: &Sets) -> Subjects {
+    fn relation(&self, goal: &Role, sets: &Sets) -> Subjects {
         let mut subjects = Subjects::new();
-        for (subject, holds) in self.admitted(place) {
-            let led = self.led_to(subject, sets, place.1);
+        for (subject, holds) in self.admitted(goal) {
+            let led = self.led_to(subject, sets, goal.1);
             unite(&mut subjects, limited(led, holds));
         }
         subjects
@@ -340,15 +340,15 @@ impl World<'_> {
         let mut names = Names::new();
         loop {
             let mut next = Names::new();
-            for (place, member) in self.places() {
-                let open = sets[&place].iter().filter(|(_, value)| **value == Value::Open);
+            for (goal, member) in self.goals() {
+                let open = sets[&goal].iter().filter(|(_, value)| **value == Value::Open);
                 for (subject, _) in open {
                     let given = SubjectResults { sets, names: &names, subject };
                     let found = match member {
-                        Member::Relation(_) => self.names_of_relation(&place, &given),
-                        Member::Permission(permission) => self.names_of_rewrite(&place, &permission.rewrite, &given),
+                        Member::Relation(_) => self.names_of_relation(&goal, &given),
+                        Member::Permission(permission) => self.names_of_rewrite(&goal, &permission.rewrite, &given),
                     };
-                    next.insert((place.clone(), subject.clone()), found);
+                    next.insert((goal.clone(), subject.clone()), found);
                 }
             }
             if next == names {
@@ -358,11 +358,11 @@ impl World<'_> {
         }
     }
 
-    fn names_of_relation(&self, place: &Role, given: &SubjectResults<'_>) -> BTreeSet<String> {
+    fn names_of_relation(&self, goal: &Role, given: &SubjectResults<'_>) -> BTreeSet<String> {
         let mut found = BTreeSet::new();
-        for (subject, holds) in self.admitted(place) {
-            let led = self.led_to(subject, given.sets, place.1).get(given.subject).copied();
-            let below = subject.relation.as_ref().map(|relation| ((subject.object.clone(), relation.clone()), place.1));
+        for (subject, holds) in self.admitted(goal) {
+            let led = self.led_to(subject, given.sets, goal.1).get(given.subject).copied();
+            let below = subject.relation.as_ref().map(|relation| ((subject.object.clone(), relation.clone()), goal.1));
             found.extend(given.names_of_tuple(holds, led, below));
         }
         found
@@ -415,27 +415,27 @@ impl World<'_> {
         })
     }
 
-    fn hops(&self, place: &Role) -> impl Iterator<Item = (&ObjectRef, &TupleVerdict)> {
-        self.admitted(place)
+    fn hops(&self, goal: &Role) -> impl Iterator<Item = (&ObjectRef, &TupleVerdict)> {
+        self.admitted(goal)
             .filter(|(subject, _)| !subject.is_wildcard())
             .map(|(subject, holds)| (&subject.object, holds))
     }
 
     /// What a member depends on; `true` marks the right side of an exclusion.
-    fn dependencies(&self, place: &Role, member: &Member) -> Vec<(Role, bool)> {
+    fn dependencies(&self, goal: &Role, member: &Member) -> Vec<(Role, bool)> {
         match member {
-            Member::Relation(_) => self.usersets(place).map(|userset| (userset, false)).collect(),
+            Member::Relation(_) => self.usersets(goal).map(|userset| (userset, false)).collect(),
             Member::Permission(permission) => {
                 let mut found = Vec::new();
-                self.mentioned(place, &permission.rewrite, false, &mut found);
+                self.mentioned(goal, &permission.rewrite, false, &mut found);
                 found
             }
         }
     }
 
-    fn usersets(&self, place: &Role) -> impl Iterator<Item = Role> {
-        let takes = place.1;
-        let counting = self.admitted(place).filter(|(_, holds)| **holds != TupleVerdict::No);
+    fn usersets(&self, goal: &Role) -> impl Iterator<Item = Role> {
+        let takes = goal.1;
+        let counting = self.admitted(goal).filter(|(_, holds)| **holds != TupleVerdict::No);
         counting.filter_map(move |(subject, _)| Some(((subject.object.clone(), subject.relation.clone()?), takes)))
     }
 
@@ -464,20 +464,20 @@ impl World<'_> {
     /// Every place from which an exclusion in a cycle with its right side can be reached.
     fn unstratified(&self) -> BTreeSet<Role> {
         let edges: BTreeMap<Role, Vec<(Role, bool)>> =
-            self.places().map(|(place, member)| (place.clone(), self.dependencies(&place, member))).collect();
+            self.goals().map(|(goal, member)| (goal.clone(), self.dependencies(&goal, member))).collect();
         let reached: BTreeMap<&Role, BTreeSet<&Role>> =
-            edges.keys().map(|place| (place, reachable(&edges, place))).collect();
+            edges.keys().map(|goal| (goal, reachable(&edges, goal))).collect();
         let guilty: BTreeSet<&Role> = edges
             .iter()
-            .filter(|(place, out)| {
+            .filter(|(goal, out)| {
                 out.iter().any(|(to, negated)| {
-                    *negated && (to == *place || reached.get(to).is_some_and(|back| back.contains(place)))
+                    *negated && (to == *goal || reached.get(to).is_some_and(|back| back.contains(goal)))
                 })
             })
-            .map(|(place, _)| place)
+            .map(|(goal, _)| goal)
             .collect();
-        let tainted = |place: &Role| guilty.contains(place) || reached[place].iter().any(|to| guilty.contains(to));
-        edges.keys().filter(|place| tainted(place)).cloned().collect()
+        let tainted = |goal: &Role| guilty.contains(goal) || reached[goal].iter().any(|to| guilty.contains(to));
+        edges.keys().filter(|goal| tainted(goal)).cloned().collect()
     }
 }
 
@@ -489,8 +489,8 @@ struct SubjectResults<'g> {
 }
 
 impl SubjectResults<'_> {
-    fn names_at(&self, place: Role) -> BTreeSet<String> {
-        self.names.get(&(place, self.subject.clone())).cloned().unwrap_or_default()
+    fn names_at(&self, goal: Role) -> BTreeSet<String> {
+        self.names.get(&(goal, self.subject.clone())).cloned().unwrap_or_default()
     }
 
     /// The names for a tuple that leads to a set in which the subject has the value `led`; `below` says which set.
@@ -523,9 +523,9 @@ fn union(mut left: Subjects, right: Subjects) -> Subjects {
 fn reachable<'a>(edges: &'a BTreeMap<Role, Vec<(Role, bool)>>, from: &Role) -> BTreeSet<&'a Role> {
     let mut seen = BTreeSet::new();
     let mut queue: Vec<&Role> = edges.get(from).into_iter().flatten().map(|(to, _)| to).collect();
-    while let Some(place) = queue.pop() {
-        if seen.insert(place) {
-            queue.extend(edges.get(place).into_iter().flatten().map(|(to, _)| to));
+    while let Some(goal) = queue.pop() {
+        if seen.insert(goal) {
+            queue.extend(edges.get(goal).into_iter().flatten().map(|(to, _)| to));
         }
     }
     seen

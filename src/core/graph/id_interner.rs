@@ -38,23 +38,23 @@ impl Texts {
     }
 
     /// The row, the piece in the row, and the position in the piece.
-    fn place(id: Id) -> (usize, usize, usize) {
+    fn slot(id: Id) -> (usize, usize, usize) {
         let piece = id.0 as usize / IDS_PER_CHUNK;
-        let place = id.0 as usize % IDS_PER_CHUNK;
+        let slot = id.0 as usize % IDS_PER_CHUNK;
         let row = (piece / FIRST_ROW + 1).ilog2() as usize;
-        (row, piece - FIRST_ROW * ((1 << row) - 1), place)
+        (row, piece - FIRST_ROW * ((1 << row) - 1), slot)
     }
 
     pub(super) fn get(&self, id: Id) -> &ObjectId {
-        let (row, piece, place) = Self::place(id);
+        let (row, piece, slot) = Self::slot(id);
         let piece = self.rows[row].get().and_then(|row| row[piece].get());
-        piece.and_then(|piece| piece[place].get()).expect("a number is given out after its text was put down")
+        piece.and_then(|piece| piece[slot].get()).expect("a number is given out after its text was put down")
     }
 
     fn put(&self, id: Id, text: ObjectId) {
-        let (row, piece, place) = Self::place(id);
+        let (row, piece, slot) = Self::slot(id);
         let row = self.rows[row].get_or_init(|| empty(FIRST_ROW << row));
-        let known = row[piece].get_or_init(|| empty(IDS_PER_CHUNK))[place].set(text);
+        let known = row[piece].get_or_init(|| empty(IDS_PER_CHUNK))[slot].set(text);
         assert!(known.is_ok(), "a number is given out once");
     }
 }
@@ -213,18 +213,18 @@ mod tests {
     fn places_follow_each_other_without_a_gap() {
         let mut row = 0;
         let mut piece = 0;
-        let mut place = 0;
+        let mut slot = 0;
         for id in 0..200_000 {
-            assert_eq!(Texts::place(Id(id)), (row, piece, place), "{id}");
-            place += 1;
-            if place == IDS_PER_CHUNK {
-                (piece, place) = (piece + 1, 0);
+            assert_eq!(Texts::slot(Id(id)), (row, piece, slot), "{id}");
+            slot += 1;
+            if slot == IDS_PER_CHUNK {
+                (piece, slot) = (piece + 1, 0);
             }
             if piece == FIRST_ROW << row {
                 (row, piece) = (row + 1, 0);
             }
         }
-        let (row, piece, _) = Texts::place(Id(u32::MAX));
+        let (row, piece, _) = Texts::slot(Id(u32::MAX));
         assert!(row < ROWS && piece < FIRST_ROW << row);
     }
 

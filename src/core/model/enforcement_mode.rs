@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::schema_version::place;
+use super::schema_version::rollout_bucket;
 use super::{Error, ErrorCode, ObjectRef, Revision, RolloutShare, TypeName};
 
 /// How the decision of an enforcement point is used.
@@ -74,7 +74,9 @@ impl EnforcementModes {
     pub fn of(&self, resource_type: &TypeName, subject: &ObjectRef) -> EnforcementMode {
         match self.by_type.get(resource_type) {
             None => EnforcementMode::Enforce,
-            Some(setting) if place(resource_type.as_str(), subject) < setting.share.hundredths() => setting.mode,
+            Some(setting) if rollout_bucket(resource_type.as_str(), subject) < setting.share.hundredths() => {
+                setting.mode
+            }
             Some(setting) => setting.mode.before(),
         }
     }

@@ -2,15 +2,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::PlaceName;
+use super::LocalityName;
 
 /// A region, and a zone in it. Names are only compared for equality.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Locality {
     /// An area with low latency, such as the home region.
-    pub region: Option<PlaceName>,
+    pub region: Option<LocalityName>,
     /// A part of the region whose nodes can fail together.
-    pub zone: Option<PlaceName>,
+    pub zone: Option<LocalityName>,
 }
 
 impl Locality {

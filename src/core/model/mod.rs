@@ -42,7 +42,7 @@ pub use key_binding::KeyBinding;
 pub use language::Language;
 pub use locality::Locality;
 pub use name::{
-    CaveatName, CounterName, IdempotencyKey, NameError, ObjectId, PlaceName, PointName, RelationName, SourceName,
+    CaveatName, CounterName, IdempotencyKey, LocalityName, NameError, ObjectId, PointName, RelationName, SourceName,
     StoreName, TypeName,
 };
 pub use reference::{ObjectRef, SubjectRef};

@@ -181,9 +181,9 @@ name_type!(
 );
 name_type!(
     /// The name of a region or a zone. At most 63 bytes.
-    PlaceName,
-    check_place_name,
-    check_place_name,
+    LocalityName,
+    check_locality_name,
+    check_locality_name,
     EcoString::from
 );
 name_type!(
@@ -359,7 +359,7 @@ fn check_idempotency_key(text: &str) -> Result<(), NameError> {
     }
 }
 
-fn check_place_name(text: &str) -> Result<(), NameError> {
+fn check_locality_name(text: &str) -> Result<(), NameError> {
     const RULE: &str = "a region or a zone is 1 to 63 characters of a-z, A-Z, 0-9 and . _ -";
     let allowed = |b: u8| b.is_ascii_alphanumeric() || b"._-".contains(&b);
     let fits = (1..=limits::PLACE_NAME_BYTES).contains(&text.len());
@@ -414,17 +414,17 @@ pub(super) fn shared(text: &str) -> EcoString {
     }
     let bytes = text.as_bytes();
     let ends = bytes.first().zip(bytes.last()).map_or(0, |(first, last)| usize::from(*first) * 5 + usize::from(*last));
-    let place = (ends + bytes.len() * 3) % CACHE_SLOTS;
+    let slot = (ends + bytes.len() * 3) % CACHE_SLOTS;
     let find = |recent: &RefCell<[CacheSlot; CACHE_SLOTS]>| {
-        let place = &mut recent.borrow_mut()[place];
-        match place {
+        let slot = &mut recent.borrow_mut()[slot];
+        match slot {
             Some((known, uses)) if **known == *text && *uses > 0 => {
                 *uses -= 1;
                 known.clone()
             }
             _ => {
                 let new = EcoString::from(text);
-                *place = Some((new.clone(), MAX_REUSES));
+                *slot = Some((new.clone(), MAX_REUSES));
                 new
             }
         }
@@ -460,7 +460,7 @@ mod tests {
             assert!(TypeName::kept(bad).is_err(), "{bad:?}");
             assert!(RelationName::kept(bad).is_err() && ObjectId::kept(bad).is_err(), "{bad:?}");
         }
-        assert!(PlaceName::kept("a/b").is_err(), "it has no language but ours");
+        assert!(LocalityName::kept("a/b").is_err(), "it has no language but ours");
     }
 
     #[test]
@@ -529,10 +529,10 @@ mod tests {
     #[test]
     fn places_are_plain_and_bounded() {
         for good in ["n", "eu-north.1", "Rack_7", &"r".repeat(63)] {
-            assert!(PlaceName::new(good).is_ok(), "{good}");
+            assert!(LocalityName::new(good).is_ok(), "{good}");
         }
         for bad in ["", "eu north", "a/b", "é", "a\0", &"r".repeat(64)] {
-            assert!(PlaceName::new(bad).is_err(), "{bad:?}");
+            assert!(LocalityName::new(bad).is_err(), "{bad:?}");
         }
     }
 

@@ -145,14 +145,14 @@ impl Rollout {
     /// Whether an object belongs to the share of the new version. A lookup is decided by the object that it is asked
     /// for, a subject or a resource.
     pub fn has(&self, object: &ObjectRef) -> bool {
-        place(&self.version.to_string(), object) < self.share.0
+        rollout_bucket(&self.version.to_string(), object) < self.share.0
     }
 }
 
 /// The position of an object among [`RolloutShare::WHOLE`] parts of equal size. The position also depends on `divided`, the
 /// name of what is divided, so that not always the same objects come first. Enforcement points compute the same hash, so its
 /// input must never change.
-pub(super) fn place(divided: &str, object: &ObjectRef) -> u16 {
+pub(super) fn rollout_bucket(divided: &str, object: &ObjectRef) -> u16 {
     let mut hash = blake3::Hasher::new();
     for part in [divided, object.object_type.as_str(), object.object_id.as_str()] {
         hash.update(part.as_bytes()).update(&[0]);
@@ -253,9 +253,9 @@ mod tests {
     fn who_belongs_to_a_part_never_changes() {
         let version = rollout(RolloutBy::Subject, "0%").version;
         assert_eq!(version.to_string(), "41-6b04da1d");
-        let places =
-            ["user:tom", "user:amy", "document:plan", "user:*"].map(|text| place(&version.to_string(), &object(text)));
-        assert_eq!(places, [2331, 179, 6872, 6270]);
+        let rollout_buckets = ["user:tom", "user:amy", "document:plan", "user:*"]
+            .map(|text| rollout_bucket(&version.to_string(), &object(text)));
+        assert_eq!(rollout_buckets, [2331, 179, 6872, 6270]);
     }
 
     #[test]

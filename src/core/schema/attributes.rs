@@ -192,11 +192,11 @@ impl<'a> AttributeIndex<'a> {
         }
         for (parameter, argument) in arguments {
             let of = caveat.parameters().get(parameter).ok_or_else(|| format!("`{name}` lacks `{parameter}`"))?;
-            let place = || format!("parameter `{parameter}` of caveat `{name}`");
+            let label = || format!("parameter `{parameter}` of caveat `{name}`");
             match argument {
                 Argument::Context(_) => {}
                 Argument::Constant(json) => {
-                    ArgumentValue::from_constant(of, json).map_err(|reason| format!("{}: {reason}", place()))?;
+                    ArgumentValue::from_constant(of, json).map_err(|reason| format!("{}: {reason}", label()))?;
                 }
                 Argument::Attribute(attribute) => {
                     let has = self.type_of(definition, attribute)?;
@@ -204,7 +204,7 @@ impl<'a> AttributeIndex<'a> {
                         let needs = if has.is_set { format!("list<{}>", has.value) } else { has.to_string() };
                         return Err(format!(
                             "{} has type `{of}`, but `{attribute}` needs one of type `{needs}`",
-                            place()
+                            label()
                         ));
                     }
                 }

@@ -50,15 +50,17 @@ pub fn computable(
             member.attribute().is_some() && subject.1.is_none_or(|asked| asked == name.as_str())
         });
         let readers = own.filter_map(|(name, _)| edges.from_attribute.get(name)).flatten();
-        for place in edges.from_subject.get(&subject).into_iter().flatten().chain(everybody).chain(readers) {
-            if found.insert(*place) {
-                open.push((place.0.as_str(), Some(place.1.as_str())));
+        for type_member in edges.from_subject.get(&subject).into_iter().flatten().chain(everybody).chain(readers) {
+            if found.insert(*type_member) {
+                open.push((type_member.0.as_str(), Some(type_member.1.as_str())));
             }
         }
     }
-    let is_start = |place: &TypeMember<'_>| (place.0.as_str(), Some(place.1.as_str())) == start;
-    let wanted = found.into_iter().filter(|place| !is_start(place) && place.0.as_str().starts_with(definition_prefix));
-    Ok(wanted.filter_map(|place| member_ref(schema, place)).collect())
+    let is_start = |type_member: &TypeMember<'_>| (type_member.0.as_str(), Some(type_member.1.as_str())) == start;
+    let wanted = found
+        .into_iter()
+        .filter(|type_member| !is_start(type_member) && type_member.0.as_str().starts_with(definition_prefix));
+    Ok(wanted.filter_map(|type_member| member_ref(schema, type_member)).collect())
 }
 
 /// The types of the subjects that a member is meant for: those that relations and attributes lead from. If there are none, as
@@ -94,13 +96,13 @@ impl<'a> Edges<'a> {
     }
 
     fn add(&mut self, schema: &'a Schema, definition: &'a Definition, name: &'a RelationName, member: &'a Member) {
-        let place: TypeMember<'a> = (&definition.name, name);
-        let mut from = |subject: Subject<'a>| self.from_subject.entry(subject).or_default().push(place);
+        let type_member: TypeMember<'a> = (&definition.name, name);
+        let mut from = |subject: Subject<'a>| self.from_subject.entry(subject).or_default().push(type_member);
         for allowed in member.written().into_iter().flat_map(|relation| &relation.allowed) {
             match &allowed.subject {
                 AllowedSubject::Direct(t) => from((t.as_str(), None)),
                 AllowedSubject::Userset(t, r) => from((t.as_str(), Some(r.as_str()))),
-                AllowedSubject::Wildcard(t) => self.from_type.entry(t.as_str()).or_default().push(place),
+                AllowedSubject::Wildcard(t) => self.from_type.entry(t.as_str()).or_default().push(type_member),
             }
         }
         if let Member::Permission(permission) = member {
@@ -111,7 +113,7 @@ impl<'a> Edges<'a> {
                             match read.holder {
                                 AttributeHolder::Object => from((definition.name.as_str(), Some(read.name.as_str()))),
                                 AttributeHolder::Subject => {
-                                    self.from_attribute.entry(&read.name).or_default().push(place)
+                                    self.from_attribute.entry(&read.name).or_default().push(type_member)
                                 }
                             }
                         }
@@ -160,7 +162,11 @@ pub fn dependencies(schema: &Schema, definition: &str, name: &str) -> Result<Vec
     }
     let start: TypeMember<'_> = (&known.name, start);
     let found = met_from(schema, [start]).found;
-    Ok(found.into_iter().filter(|place| *place != start).filter_map(|place| member_ref(schema, place)).collect())
+    Ok(found
+        .into_iter()
+        .filter(|type_member| *type_member != start)
+        .filter_map(|type_member| member_ref(schema, type_member))
+        .collect())
 }
 
 /// The relations and permissions that some starts are computed from.
@@ -222,10 +228,10 @@ pub(super) fn met_from<'a>(schema: &'a Schema, starts: impl IntoIterator<Item = 
                 }
             }
         }
-        for place in next {
-            if walked.insert(place) {
-                met.found.insert(place);
-                open.push(place);
+        for type_member in next {
+            if walked.insert(type_member) {
+                met.found.insert(type_member);
+                open.push(type_member);
             }
         }
     }

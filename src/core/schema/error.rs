@@ -93,7 +93,7 @@ fn shortened(mut text: String) -> String {
 
 impl From<SchemaError> for Error {
     fn from(error: SchemaError) -> Self {
-        let (code, places) = match error.kind {
+        let (code, positions) = match error.kind {
             // As in SpiceDB, the range of a parse error counts from 0 on the wire, and the position of a type error
             // from 1.
             SchemaErrorKind::Parse => (
@@ -111,7 +111,7 @@ impl From<SchemaError> for Error {
             ),
         };
         let mut public = Self::new(code, error.to_string());
-        public.details = places.into_iter().map(|(name, value)| (name, value.to_string())).collect();
+        public.details = positions.into_iter().map(|(name, value)| (name, value.to_string())).collect();
         public.details.push(("source_code", error.source_code));
         public.details.extend(error.details);
         public

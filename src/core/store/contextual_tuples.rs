@@ -91,10 +91,10 @@ impl<'a> OverlayReader<'a> {
         let mut own = own.into_iter().peekable();
         let mut ended = false;
         stored(&mut |found| {
-            let place = [found.subject_type, found.subject_id, found.subject_relation.unwrap_or_default()];
+            let sort_key = [found.subject_type, found.subject_id, found.subject_relation.unwrap_or_default()];
             let mut replaced = false;
-            while let Some((subject, qualifiers)) = own.next_if(|(subject, _)| names(subject) <= place) {
-                replaced = names(subject) == place;
+            while let Some((subject, qualifiers)) = own.next_if(|(subject, _)| names(subject) <= sort_key) {
+                replaced = names(subject) == sort_key;
                 ended = visit(SubjectRow::of(subject, qualifiers)).is_break();
                 if ended {
                     return ControlFlow::Break(());

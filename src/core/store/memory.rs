@@ -212,10 +212,10 @@ impl StateBatch for MemoryBatch<'_> {
     }
 
     fn value(&mut self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let place = (store, key.to_vec());
-        match self.staged.key_values.get(&place) {
+        let map_key = (store, key.to_vec());
+        match self.staged.key_values.get(&map_key) {
             Some(own) => Ok(own.clone()),
-            None => Ok(read(&self.state).key_values.get(&place).cloned()),
+            None => Ok(read(&self.state).key_values.get(&map_key).cloned()),
         }
     }
 
@@ -248,10 +248,10 @@ impl StateBatch for MemoryBatch<'_> {
     }
 
     fn request(&mut self, store: StoreId, key: &IdempotencyKey) -> Result<Option<RequestRecord>, StoreError> {
-        let place = (store, key.clone());
-        match self.staged.requests.get(&place) {
+        let map_key = (store, key.clone());
+        match self.staged.requests.get(&map_key) {
             Some(own) => Ok(own.clone()),
-            None => Ok(read(&self.state).requests.get(&place).cloned()),
+            None => Ok(read(&self.state).requests.get(&map_key).cloned()),
         }
     }
 
@@ -260,10 +260,10 @@ impl StateBatch for MemoryBatch<'_> {
         from: Revision,
     ) -> Result<Option<(StoreId, IdempotencyKey, RequestRecord)>, StoreError> {
         let mut remembered = read(&self.state).requests.clone();
-        for (place, own) in &self.staged.requests {
+        for (map_key, own) in &self.staged.requests {
             match own {
-                Some(record) => drop(remembered.insert(place.clone(), record.clone())),
-                None => drop(remembered.remove(place)),
+                Some(record) => drop(remembered.insert(map_key.clone(), record.clone())),
+                None => drop(remembered.remove(map_key)),
             }
         }
         let there = remembered.into_iter().filter(|(_, record)| record.at >= from);
@@ -416,16 +416,16 @@ impl StateBatch for MemoryBatch<'_> {
         for (store, at, change) in self.staged.changes {
             state.stores.entry(store).or_default().changes.insert(at, change);
         }
-        for (place, record) in self.staged.requests {
+        for (map_key, record) in self.staged.requests {
             match record {
-                Some(record) => drop(state.requests.insert(place, record)),
-                None => drop(state.requests.remove(&place)),
+                Some(record) => drop(state.requests.insert(map_key, record)),
+                None => drop(state.requests.remove(&map_key)),
             }
         }
-        for (place, value) in self.staged.key_values {
+        for (map_key, value) in self.staged.key_values {
             match value {
-                Some(value) => drop(state.key_values.insert(place, value)),
-                None => drop(state.key_values.remove(&place)),
+                Some(value) => drop(state.key_values.insert(map_key, value)),
+                None => drop(state.key_values.remove(&map_key)),
             }
         }
         state.directory.extend(self.staged.directory);

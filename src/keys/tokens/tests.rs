@@ -171,10 +171,10 @@ fn an_issuer_can_be_limited_to_access_tokens() {
 #[test]
 fn limits_are_those_of_a_subject_whatever_token_it_has() {
     let setup = Setup::new(&format!("{ISSUER}concurrent = 1\n{READERS}")).expect("valid");
-    let place = |claims| setup.admit(claims, Scope::Read).expect("valid").usage.place();
-    let _held = place(json!({ "jti": 1 })).expect("the first");
-    assert_eq!(place(json!({ "jti": 2 })).expect_err("the same subject"), LimitExceeded::Concurrency);
-    place(json!({ "sub": "other" })).expect("another subject");
+    let permit = |claims| setup.admit(claims, Scope::Read).expect("valid").usage.permit();
+    let _held = permit(json!({ "jti": 1 })).expect("the first");
+    assert_eq!(permit(json!({ "jti": 2 })).expect_err("the same subject"), LimitExceeded::Concurrency);
+    permit(json!({ "sub": "other" })).expect("another subject");
 }
 
 #[test]

@@ -87,11 +87,11 @@ fn member(rng: &mut StdRng, schema: &Schema, is_wanted: impl Fn(&Member) -> bool
 fn change_relation(rng: &mut StdRng, schema: &mut Schema, features: &Features) -> Option<()> {
     let (object_type, name) = member(rng, schema, |it| it.written().is_some() && it.attribute().is_none())?;
     let mut relation = member_mut(schema, &object_type, &name).written()?.clone();
-    let place = rng.random_range(0..relation.allowed.len());
+    let index = rng.random_range(0..relation.allowed.len());
     match rng.random_range(0..8) {
         0..3 => relation.allowed.push(random_kind(rng, schema, features)),
-        3..5 => drop(relation.allowed.remove(place)),
-        5..7 => relation.allowed[place] = with_traits(rng, schema, features, relation.allowed[place].subject.clone()),
+        3..5 => drop(relation.allowed.remove(index)),
+        5..7 => relation.allowed[index] = with_traits(rng, schema, features, relation.allowed[index].subject.clone()),
         _ => {
             let name = type_name("robot");
             relation.allowed.push(TypeRestriction::plain(AllowedSubject::Direct(name.clone())));
@@ -205,9 +205,9 @@ fn rearranged(rng: &mut StdRng, schema: &Schema, object_type: &TypeName, old: Re
             Some(random_operator(rng, operands.pop()?, last))
         }
         Rewrite::Union(mut operands) => {
-            let place = operands.iter().position(|it| matches!(it, Rewrite::Exclusion(..)))?;
-            let Rewrite::Exclusion(base, removed) = operands[place].clone() else { return None };
-            operands[place] = *base;
+            let index = operands.iter().position(|it| matches!(it, Rewrite::Exclusion(..)))?;
+            let Rewrite::Exclusion(base, removed) = operands[index].clone() else { return None };
+            operands[index] = *base;
             Some(minus(Rewrite::Union(operands), *removed))
         }
         Rewrite::Intersection(mut operands) => {
@@ -230,7 +230,7 @@ fn spread(rng: &mut StdRng, union: Rewrite, guard: &dyn Fn(Rewrite) -> Rewrite) 
     let Rewrite::Union(operands) = union else { return None };
     let spared = [None, Some(0), Some(operands.len() - 1)].choose(rng).copied()?;
     let guarded =
-        operands.into_iter().enumerate().map(|(place, it)| if spared == Some(place) { it } else { guard(it) });
+        operands.into_iter().enumerate().map(|(index, it)| if spared == Some(index) { it } else { guard(it) });
     Some(Rewrite::Union(guarded.collect()))
 }
 

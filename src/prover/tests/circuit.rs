@@ -164,8 +164,8 @@ impl<'a> Circuit<'a> {
     /// The alternating fixpoint, as in the reference evaluator.
     pub(super) fn evaluate(&self, batch: &Batch) -> Bounds {
         let mut certain = vec![0; self.wires];
-        for (wire, places) in &self.inputs {
-            certain[*wire] = places.iter().fold(0, |lanes, place| lanes | batch[*place]);
+        for (wire, positions) in &self.inputs {
+            certain[*wire] = positions.iter().fold(0, |lanes, position| lanes | batch[*position]);
         }
         loop {
             let possible = self.grow(certain.clone(), &certain);
@@ -206,9 +206,9 @@ impl<'a> Circuit<'a> {
         wire
     }
 
-    fn input(&mut self, places: Vec<usize>) -> Wire {
+    fn input(&mut self, positions: Vec<usize>) -> Wire {
         let wire = self.wire();
-        self.inputs.push((wire, places));
+        self.inputs.push((wire, positions));
         wire
     }
 
@@ -374,9 +374,9 @@ impl<'a> Circuit<'a> {
                 states.push(sides.clone().map(state).collect());
             }
         }
-        let places = self.space.add(Some(name), alternatives);
+        let positions = self.space.add(Some(name), alternatives);
         let mut input = |side: usize, is_wanted: fn(Option<(bool, bool)>) -> bool| {
-            self.input(places.clone().zip(&states).filter(|(_, it)| is_wanted(it[side])).map(|it| it.0).collect())
+            self.input(positions.clone().zip(&states).filter(|(_, it)| is_wanted(it[side])).map(|it| it.0).collect())
         };
         let rows = sides.map(|side| Row {
             exists: input(side, |it| it.is_some()),
@@ -428,14 +428,14 @@ impl<'a> Circuit<'a> {
             Argument::Constant(json) => vec![(TRUE, from_json(json))],
             Argument::Context(name) => {
                 let sent = ids(of.value).iter().map(|id| Alternative::Sent(name.clone(), json_of(of.value, id)));
-                let places =
+                let positions =
                     self.parameters.entry(name.clone()).or_insert_with(|| self.space.add(None, sent.collect())).clone();
-                let value = |place: usize| {
-                    let Alternative::Sent(_, json) = &self.space.alternatives[place] else { panic!("it is sent") };
+                let value = |position: usize| {
+                    let Alternative::Sent(_, json) = &self.space.alternatives[position] else { panic!("it is sent") };
                     let value = from_json(json);
-                    (self.input(vec![place]), value)
+                    (self.input(vec![position]), value)
                 };
-                places.map(value).collect()
+                positions.map(value).collect()
             }
             Argument::Attribute(read) => self
                 .stored(at, read, |_, default, tuples| stored_value(of, default, tuples))
@@ -465,15 +465,15 @@ impl<'a> Circuit<'a> {
         let schema = self.schemas.all[at.side];
         let of = schema.attribute(holder.object_type.as_str(), read.name.as_str())?;
         let default = schema.attribute_default(holder.object_type.as_str(), read.name.as_str());
-        let places = self.attribute(holder, &read.name);
-        let each = |place: usize| {
-            let Alternative::Stored(mut tuples) = self.space.alternatives[place].clone() else {
+        let positions = self.attribute(holder, &read.name);
+        let each = |position: usize| {
+            let Alternative::Stored(mut tuples) = self.space.alternatives[position].clone() else {
                 panic!("it is stored")
             };
             tuples.retain(|it| !self.ignores_stale(at.side) || schema.check_tuple(it).is_ok());
-            (self.input(vec![place]), value(of, default, &tuples))
+            (self.input(vec![position]), value(of, default, &tuples))
         };
-        Some(places.map(each).collect())
+        Some(positions.map(each).collect())
     }
 
     /// An attribute has no value, one, two, or the mark, of its type in any of the schemas.

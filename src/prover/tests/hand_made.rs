@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use super::search::Case;
 use super::text::language;
 use super::trial::{Tally, Trial, false_warnings};
-use crate::{Budget, Reason, Verdict, compare};
+use crate::{Budget, ProofResult, Reason, compare};
 
 pub(super) struct HandMade {
     pub(super) title: &'static str,
@@ -51,16 +51,16 @@ pub(super) fn hand_made() -> Vec<HandMade> {
         let (assumed, asked): (Vec<_>, Vec<_>) = lines.partition(|(word, _)| *word == "assume");
         let [assumed, questions] = [&assumed, &asked].map(|lines| lines.iter().map(|it| it.1).collect::<Vec<_>>());
         let old = read(text, 0);
-        let (case, places): (Case, Vec<usize>) = if text.contains("<<") {
+        let (case, indexes): (Case, Vec<usize>) = if text.contains("<<") {
             let case = Case::of_change(old, read(text, 1));
-            let place = |name: &&str| case.questions.iter().position(|it| it.name == *name).expect(name);
-            let places = questions.iter().map(place).collect();
-            (case, places)
+            let index = |name: &&str| case.questions.iter().position(|it| it.name == *name).expect(name);
+            let indexes = questions.iter().map(index).collect();
+            (case, indexes)
         } else {
             let [claims, assumptions] = [&questions, &assumed].map(|texts| implications(&old, texts));
             (Case::of_claims(old, claims, assumptions), (0..questions.len()).collect())
         };
-        let expected = places.into_iter().zip(asked.iter().map(|it| it.0)).collect();
+        let expected = indexes.into_iter().zip(asked.iter().map(|it| it.0)).collect();
         HandMade { title, trial: Trial::new(case, &mut StdRng::seed_from_u64(1), 48), expected }
     };
     include_str!("cases.txt").split("\n== ").skip(1).map(one).collect()
@@ -76,18 +76,18 @@ fn each_case_has_its_verdicts() {
         for fault in trial.faults(&verdicts, tally).into_iter().chain(warned) {
             complaints.push(format!("{title}: {:?}: {}", fault.kind, fault.text));
         }
-        for (place, word) in expected {
-            let words: &[&str] = match &verdicts[place] {
-                Verdict::Proved => &["proved", "true"],
-                Verdict::Example(_) => &["example", "unproved"],
-                Verdict::NoExample { .. } => &["true", "unproved"],
-                Verdict::Undecided(Reason::ExcludesItself { .. }) => &["excludes itself", "unproved"],
-                Verdict::Undecided(Reason::ChangedCaveat(_)) => &["changed caveat", "unproved"],
-                Verdict::Undecided(Reason::OutOfBudget) => &[],
+        for (index, word) in expected {
+            let words: &[&str] = match &verdicts[index] {
+                ProofResult::Proved => &["proved", "true"],
+                ProofResult::Example(_) => &["example", "unproved"],
+                ProofResult::NoExample { .. } => &["true", "unproved"],
+                ProofResult::Undecided(Reason::ExcludesItself { .. }) => &["excludes itself", "unproved"],
+                ProofResult::Undecided(Reason::ChangedCaveat(_)) => &["changed caveat", "unproved"],
+                ProofResult::Undecided(Reason::OutOfBudget) => &[],
             };
             if !words.contains(&word) {
                 complaints
-                    .push(format!("{title}: {}: {:?}, not {word}", trial.case.questions[place].name, verdicts[place]));
+                    .push(format!("{title}: {}: {:?}, not {word}", trial.case.questions[index].name, verdicts[index]));
             }
         }
     }

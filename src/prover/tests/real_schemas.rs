@@ -18,7 +18,7 @@ use super::changes::changed_copy;
 use super::random::setting;
 use super::search::Case;
 use super::text::schema_text;
-use crate::{Budget, Reason, Verdict, compare};
+use crate::{Budget, ProofResult, Reason, compare};
 
 const STEPS_PER_SECOND: u64 = 10_000_000;
 
@@ -82,13 +82,13 @@ fn compare_all(pairs: impl Iterator<Item = (String, Schema, Schema)>, seconds: u
         assert!(steps <= seconds * STEPS_PER_SECOND, "{name}: {steps} steps in {time:?}\n{case}");
         let mut unproved = 0;
         for (question, verdict) in case.questions.iter().zip(&verdicts).filter(|(_, it)| !it.is_proved()) {
-            assert_ne!(*verdict, Verdict::Undecided(Reason::OutOfBudget), "{name}: {}\n{case}", question.name);
-            if matches!(verdict, Verdict::NoExample { .. }) {
+            assert_ne!(*verdict, ProofResult::Undecided(Reason::OutOfBudget), "{name}: {}\n{case}", question.name);
+            if matches!(verdict, ProofResult::NoExample { .. }) {
                 unsettled.push(format!("neither a proof nor an example: {name}: {}\n{case}", question.name));
             }
             unproved += 1;
             // The reference evaluator is slow on large schemas.
-            if unproved <= 2 || matches!(verdict, Verdict::Undecided(_)) {
+            if unproved <= 2 || matches!(verdict, ProofResult::Undecided(_)) {
                 assert_eq!(case.flaw(question, verdict), None, "{name}: {}\n{case}", question.name);
             }
         }
@@ -236,7 +236,7 @@ fn types_that_inherit_from_each_other_are_compared_within_five_seconds() {
             for member in &found.members {
                 let (never, perhaps) =
                     if is_wider { (&member.losses, &member.gains) } else { (&member.gains, &member.losses) };
-                let has_example = matches!(perhaps, Verdict::Example(it) if it.subject.relation.is_none());
+                let has_example = matches!(perhaps, ProofResult::Example(it) if it.subject.relation.is_none());
                 assert!(
                     never.is_proved() && (has_example || (perhaps.is_proved() && !member.is_edited)),
                     "{name}: {member:?}"

@@ -12,7 +12,7 @@ use super::generator::{member_mut, member_names};
 use super::search::{Case, Question, Refutation, Refutations, SubjectClass};
 use super::text::{claim_text, language};
 use super::worlds::World;
-use crate::{Budget, Example, Finding, FindingKind, Reason, Verdict, compare, decide_invariants, findings};
+use crate::{Budget, Example, Finding, FindingKind, ProofResult, Reason, compare, decide_invariants, findings};
 
 /// How often each thing happened.
 #[derive(Debug, Default)]
@@ -81,7 +81,7 @@ impl Case {
     }
 
     /// What the prover says of each question, and its steps.
-    pub(super) fn verdicts(&self, budget: &Budget) -> (Vec<Verdict>, u64) {
+    pub(super) fn verdicts(&self, budget: &Budget) -> (Vec<ProofResult>, u64) {
         if let [old, new] = &self.schemas[..] {
             let comparison = compare(old, new, budget);
             let names = comparison.members.iter().map(|it| format!("gains {}#{}", it.object_type, it.name));
@@ -99,10 +99,10 @@ impl Case {
     }
 
     /// What is wrong with an example or a reason by itself, without a search.
-    pub(super) fn flaw(&self, question: &Question, verdict: &Verdict) -> Option<(FaultKind, String)> {
+    pub(super) fn flaw(&self, question: &Question, verdict: &ProofResult) -> Option<(FaultKind, String)> {
         match verdict {
-            Verdict::Proved | Verdict::NoExample { .. } | Verdict::Undecided(Reason::OutOfBudget) => None,
-            Verdict::Example(example) => {
+            ProofResult::Proved | ProofResult::NoExample { .. } | ProofResult::Undecided(Reason::OutOfBudget) => None,
+            ProofResult::Example(example) => {
                 let shown = refutation_of(example);
                 let stored = &shown.world.relationships;
                 let keys: BTreeSet<_> = stored.iter().map(|it| &it.key).collect();
@@ -111,12 +111,12 @@ impl Case {
                 let is_true = keys.len() == stored.len() && is_accepted && self.is_example(question, &shown);
                 (!is_true).then(|| (FaultKind::FalseExample, shown.to_string()))
             }
-            Verdict::Undecided(reason @ Reason::ExcludesItself { object_type, name }) => {
+            ProofResult::Undecided(reason @ Reason::ExcludesItself { object_type, name }) => {
                 let member = (object_type.clone(), name.clone());
                 let is_fair = self.self_excluding().contains(&member);
                 (!is_fair).then(|| (FaultKind::UnfairReason, format!("{reason:?}")))
             }
-            Verdict::Undecided(reason @ Reason::ChangedCaveat(name)) => {
+            ProofResult::Undecided(reason @ Reason::ChangedCaveat(name)) => {
                 let caveats: Vec<_> = self.schemas.iter().filter_map(|it| it.caveats.get(name)).collect();
                 let is_fair = matches!(caveats[..], [old, new] if old != new);
                 (!is_fair).then(|| (FaultKind::UnfairReason, format!("{reason:?}")))
@@ -139,26 +139,26 @@ impl Trial {
     }
 
     /// The refutation of something that `verdict` says is proved.
-    pub(super) fn contradiction(&self, question: usize, verdict: &Verdict) -> Option<&Refutation> {
+    pub(super) fn contradiction(&self, question: usize, verdict: &ProofResult) -> Option<&Refutation> {
         let classes = match verdict {
-            Verdict::Proved => 3,
-            Verdict::Example(example) if example.is_only_for_unaccepted_usersets => 2,
-            Verdict::Example(example) if example.subject.relation.is_some() && !example.is_open_for_objects => 1,
-            Verdict::Example(_) | Verdict::NoExample { .. } | Verdict::Undecided(_) => 0,
+            ProofResult::Proved => 3,
+            ProofResult::Example(example) if example.is_only_for_unaccepted_usersets => 2,
+            ProofResult::Example(example) if example.subject.relation.is_some() && !example.is_open_for_objects => 1,
+            ProofResult::Example(_) | ProofResult::NoExample { .. } | ProofResult::Undecided(_) => 0,
         };
         let refutation = self.refutations[question][..classes].iter().flatten().next()?;
         assert!(self.case.confirms(&self.case.questions[question], refutation), "{refutation}\n{}", self.case);
         Some(refutation)
     }
 
-    pub(super) fn faults(&self, verdicts: &[Verdict], tally: &mut Tally) -> Vec<Fault> {
+    pub(super) fn faults(&self, verdicts: &[ProofResult], tally: &mut Tally) -> Vec<Fault> {
         tally.add("worlds", self.worlds);
         let mut faults = Vec::new();
-        for (place, (question, verdict)) in self.case.questions.iter().zip(verdicts).enumerate() {
-            tally.add(self.label(place, verdicts), 1);
-            let false_proof = self.contradiction(place, verdict).map(|it| (FaultKind::FalseProof, it.to_string()));
+        for (index, (question, verdict)) in self.case.questions.iter().zip(verdicts).enumerate() {
+            tally.add(self.label(index, verdicts), 1);
+            let false_proof = self.contradiction(index, verdict).map(|it| (FaultKind::FalseProof, it.to_string()));
             let fault =
-                false_proof.or_else(|| self.case.flaw(question, verdict)).or_else(|| self.shortfall(place, verdict));
+                false_proof.or_else(|| self.case.flaw(question, verdict)).or_else(|| self.shortfall(index, verdict));
             faults.extend(
                 fault.map(|(kind, text)| Fault { kind, text: format!("{}: {text}\n{}", question.name, self.case) }),
             );
@@ -167,19 +167,19 @@ impl Trial {
     }
 
     /// Whether a better example exists than the prover has given.
-    fn shortfall(&self, place: usize, verdict: &Verdict) -> Option<(FaultKind, String)> {
+    fn shortfall(&self, index: usize, verdict: &ProofResult) -> Option<(FaultKind, String)> {
         let case = &self.case;
-        let question = &case.questions[place];
-        let found = self.refutations[place].iter().flatten().next();
+        let question = &case.questions[index];
+        let found = self.refutations[index].iter().flatten().next();
         let rank = |it: &Refutation| (case.class(&it.subject), it.world.relationships.len());
         let (kind, better) = match verdict {
-            Verdict::Proved | Verdict::Undecided(_) => return None,
-            Verdict::NoExample { .. } => (FaultKind::MissedExample, vec![found?.clone()]),
-            Verdict::Example(example) => {
+            ProofResult::Proved | ProofResult::Undecided(_) => return None,
+            ProofResult::NoExample { .. } => (FaultKind::MissedExample, vec![found?.clone()]),
+            ProofResult::Example(example) => {
                 let shown = refutation_of(example);
-                let without = |place| {
+                let without = |index| {
                     let mut smaller = shown.clone();
-                    smaller.world.relationships.remove(place);
+                    smaller.world.relationships.remove(index);
                     smaller
                 };
                 match found.filter(|it| rank(it) <= rank(&shown)) {
@@ -204,7 +204,7 @@ impl Trial {
             return None;
         }
         let better = better.iter().find(|it| case.is_example(question, it))?;
-        let shown = if let Verdict::Example(example) = verdict {
+        let shown = if let ProofResult::Example(example) = verdict {
             refutation_of(example).to_string()
         } else {
             "nothing".to_owned()
@@ -212,22 +212,22 @@ impl Trial {
         Some((kind, format!("{shown}\nrather than {better}")))
     }
 
-    fn label(&self, question: usize, verdicts: &[Verdict]) -> &'static str {
+    fn label(&self, question: usize, verdicts: &[ProofResult]) -> &'static str {
         let is_refuted = self.refutations[question].iter().any(Option::is_some);
         match &verdicts[question] {
-            Verdict::Proved if !self.case.assumptions.is_empty() => "proved under assumptions",
-            Verdict::Proved if self.case.schemas.len() == 1 => "proved claim",
-            Verdict::Proved if verdicts[question ^ 1].is_proved() => "proved both ways",
-            Verdict::Proved => "proved one way",
-            Verdict::Example(_) if !is_refuted => "example that the search missed",
-            Verdict::Example(example) if example.subject.relation.is_some() => "example for a userset",
-            Verdict::Example(example) if example.relationships.len() > 3 => "example of four relationships or more",
-            Verdict::Example(_) => "example",
+            ProofResult::Proved if !self.case.assumptions.is_empty() => "proved under assumptions",
+            ProofResult::Proved if self.case.schemas.len() == 1 => "proved claim",
+            ProofResult::Proved if verdicts[question ^ 1].is_proved() => "proved both ways",
+            ProofResult::Proved => "proved one way",
+            ProofResult::Example(_) if !is_refuted => "example that the search missed",
+            ProofResult::Example(example) if example.subject.relation.is_some() => "example for a userset",
+            ProofResult::Example(example) if example.relationships.len() > 3 => "example of four relationships or more",
+            ProofResult::Example(_) => "example",
 
-            Verdict::NoExample { .. } => "no example",
-            Verdict::Undecided(Reason::ExcludesItself { .. }) => "undecided: excludes itself",
-            Verdict::Undecided(Reason::ChangedCaveat(_)) => "undecided: changed caveat",
-            Verdict::Undecided(Reason::OutOfBudget) => "undecided: out of budget",
+            ProofResult::NoExample { .. } => "no example",
+            ProofResult::Undecided(Reason::ExcludesItself { .. }) => "undecided: excludes itself",
+            ProofResult::Undecided(Reason::ChangedCaveat(_)) => "undecided: changed caveat",
+            ProofResult::Undecided(Reason::OutOfBudget) => "undecided: out of budget",
         }
     }
 }
@@ -274,19 +274,19 @@ pub(super) fn false_warnings(schema: &Schema, rng: &mut StdRng, batches: usize, 
 /// Takes the operand that begins at the leaf `first` out of `rewrite`, and says whether it was there.
 fn remove(rewrite: &mut Rewrite, operand: &Rewrite, mut first: usize) -> bool {
     let mut operands = operands_mut(rewrite);
-    let mut place = 0;
-    while let Some(leaves) = operands.get(place).map(|it| it.leaves().len()).filter(|leaves| *leaves <= first) {
+    let mut index = 0;
+    while let Some(leaves) = operands.get(index).map(|it| it.leaves().len()).filter(|leaves| *leaves <= first) {
         first -= leaves;
-        place += 1;
+        index += 1;
     }
-    match operands.get_mut(place) {
+    match operands.get_mut(index) {
         None => return false,
         Some(part) if first > 0 || **part != *operand => return remove(part, operand, first),
         Some(_) => {}
     }
     match rewrite {
-        Rewrite::Union(operands) | Rewrite::Intersection(operands) => drop(operands.remove(place)),
-        Rewrite::Exclusion(base, _) if place == 1 => *rewrite = (**base).clone(),
+        Rewrite::Union(operands) | Rewrite::Intersection(operands) => drop(operands.remove(index)),
+        Rewrite::Exclusion(base, _) if index == 1 => *rewrite = (**base).clone(),
         _ => return false,
     }
     true

@@ -41,7 +41,7 @@ pub(super) enum Alternative {
 
 struct Choice {
     /// Its alternatives, as places in [`Space::alternatives`]. The first stores nothing.
-    places: Range<usize>,
+    indexes: Range<usize>,
     /// The choices of one relation are equally likely in a random batch.
     relation: Option<RelationName>,
 }
@@ -58,10 +58,10 @@ pub(super) type Batch = Vec<Lanes>;
 impl Space {
     /// Adds a choice, and returns the places of its alternatives.
     pub(super) fn add(&mut self, relation: Option<&RelationName>, alternatives: Vec<Alternative>) -> Range<usize> {
-        let places = self.alternatives.len()..self.alternatives.len() + alternatives.len();
+        let indexes = self.alternatives.len()..self.alternatives.len() + alternatives.len();
         self.alternatives.extend(alternatives);
-        self.choices.push(Choice { places: places.clone(), relation: relation.cloned() });
-        places
+        self.choices.push(Choice { indexes: indexes.clone(), relation: relation.cloned() });
+        indexes
     }
 
     pub(super) fn world(&self, batch: &Batch, lane: u32) -> World {
@@ -91,7 +91,7 @@ impl Space {
 
     fn empty_batch(&self) -> Batch {
         let mut batch = vec![0; self.alternatives.len()];
-        self.choices.iter().for_each(|choice| batch[choice.places.start] = Lanes::MAX);
+        self.choices.iter().for_each(|choice| batch[choice.indexes.start] = Lanes::MAX);
         batch
     }
 
@@ -99,17 +99,17 @@ impl Space {
     pub(super) fn random_batch(&self, rng: &mut StdRng) -> Batch {
         let mut batch = vec![0; self.alternatives.len()];
         let mut halvings = BTreeMap::new();
-        for Choice { places, relation } in &self.choices {
+        for Choice { indexes, relation } in &self.choices {
             let halvings =
                 *halvings.entry(relation).or_insert_with(|| [1, 1, 2, 2, 2, 3, 3, 5][rng.random_range(0..8)]);
             let mut left = (0..halvings).fold(Lanes::MAX, |lanes, _| lanes & rng.random::<Lanes>());
-            batch[places.start] = Lanes::MAX;
-            let others = places.len() - 1;
+            batch[indexes.start] = Lanes::MAX;
+            let others = indexes.len() - 1;
             let first = rng.random_range(0..others.max(1));
             for turn in 0..others {
                 let taken = if turn + 1 == others { left } else { left & rng.random::<Lanes>() };
-                batch[places.start + 1 + (first + turn) % others] = taken;
-                batch[places.start] &= !taken;
+                batch[indexes.start + 1 + (first + turn) % others] = taken;
+                batch[indexes.start] &= !taken;
                 left &= !taken;
             }
         }
@@ -119,7 +119,7 @@ impl Space {
     /// All worlds, those with the fewest choices made first.
     pub(super) fn all_batches(&self) -> impl Iterator<Item = Batch> {
         let made =
-            self.choices.iter().flat_map(|it| it.places.clone().skip(1).map(move |place| (it.places.start, place)));
+            self.choices.iter().flat_map(|it| it.indexes.clone().skip(1).map(move |index| (it.indexes.start, index)));
         let made: Vec<(usize, usize)> = made.collect();
         let mut subset = Some(Vec::new());
         std::iter::from_fn(move || {
@@ -128,9 +128,9 @@ impl Space {
             let mut lane = 0;
             while let Some(chosen) = subset.as_mut().filter(|_| lane < Lanes::BITS) {
                 if chosen.windows(2).all(|pair: &[usize]| made[pair[0]].0 != made[pair[1]].0) {
-                    for (nothing, place) in chosen.iter().map(|at| made[*at]) {
+                    for (nothing, index) in chosen.iter().map(|at| made[*at]) {
                         batch[nothing] &= !(1 << lane);
-                        batch[place] |= 1 << lane;
+                        batch[index] |= 1 << lane;
                     }
                     lane += 1;
                 }

@@ -102,15 +102,15 @@ impl Elections {
         let cannot_lead = self.peers.cannot_lead();
         let able = self.leader.voters().into_iter().flatten().filter(|id| !cannot_lead.contains_key(id));
         let line = line(able, leader, |id| settings.is_home(id));
-        let Some(place) = line.iter().position(|id| *id == self.peers.node_id()) else { return Some(()) };
+        let Some(index) = line.iter().position(|id| *id == self.peers.node_id()) else { return Some(()) };
         if self.too_far().is_some_and(|found| found.fatal) {
             return Some(());
         }
         let round_trips = self.peers.round_trips();
         let slowest = line.iter().filter_map(|id| round_trips.get(id)).max().copied().unwrap_or_default();
         let pause = ATTEMPT_PAUSE + slowest;
-        let place = u32::try_from(place).expect("there are few voters");
-        tokio::time::sleep(pause * ATTEMPTS * place).await;
+        let index = u32::try_from(index).expect("there are few voters");
+        tokio::time::sleep(pause * ATTEMPTS * index).await;
         for _ in 0..ATTEMPTS {
             // Once this node has voted for another one, or is a candidate itself, another attempt would only interfere.
             if read_core(raft, move |state| *state.vote_ref() != vote).await? {

@@ -50,7 +50,7 @@ pub(super) struct LeaderLeases {
     /// The members that are being asked what their points confirm.
     asked: BTreeSet<NodeId>,
     /// The member that each point is connected to.
-    places: BTreeMap<u64, NodeId>,
+    point_nodes: BTreeMap<u64, NodeId>,
 }
 
 impl LeaderLeases {
@@ -86,7 +86,7 @@ impl EnforcementPoints {
         let now = self.now();
         if leader_leases.leases.term() != term || !Arc::ptr_eq(&leader_leases.table, &table) {
             leader_leases.leases.follow(term, table.registered().map(|(point, _)| point), now);
-            leader_leases.places.retain(|instance, _| table.get(*instance).is_some());
+            leader_leases.point_nodes.retain(|instance, _| table.get(*instance).is_some());
             leader_leases.table = table;
         }
         Ok(with(&mut leader_leases, now))
@@ -107,7 +107,7 @@ impl EnforcementPoints {
             let asked = Some(arrived).filter(|_| is_current && term == Some(leader_leases.leases.term()));
             let grant = |renewal: &Renewal| {
                 leader_leases.leases.confirm(renewal.instance, renewal.confirmed);
-                leader_leases.places.insert(renewal.instance, from);
+                leader_leases.point_nodes.insert(renewal.instance, from);
                 let Renewal { instance, registered_at, .. } = *renewal;
                 match leader_leases.leases.grant(instance, registered_at.index(), arrived, asked) {
                     true => RenewalResult::Granted,
@@ -217,7 +217,7 @@ impl EnforcementPoints {
             let of_store = leader_leases.table.registered().filter(|(_, point)| point.store == store);
             let state = |(point, _): (PointRegistration, _)| {
                 let (confirmed, lease_left) = leader_leases.leases.known(point, now);
-                let node = leader_leases.places.get(&point.instance).copied().unwrap_or_default();
+                let node = leader_leases.point_nodes.get(&point.instance).copied().unwrap_or_default();
                 (point.instance, PointState { confirmed, lease_left, node })
             };
             of_store.map(state).collect()

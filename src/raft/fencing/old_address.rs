@@ -45,7 +45,7 @@ impl Fencing {
             (Some(_), Some(_)) => Placement::Elsewhere,
             (None, _) | (_, None) => Placement::Verified,
         };
-        self.peers.standing().quorum_guard.place(placement);
+        self.peers.standing().quorum_guard.set_placement(placement);
         if placement == Placement::Elsewhere {
             tasks::spawn_until(&self.stopping, Arc::clone(self).watch_old_address());
         } else {

@@ -53,7 +53,7 @@ impl QuorumGuard {
         self.0.lock().placement
     }
 
-    pub(crate) fn place(&self, placement: Placement) {
+    pub(crate) fn set_placement(&self, placement: Placement) {
         *self.0.lock() = GuardState { placement, may_split: None };
     }
 

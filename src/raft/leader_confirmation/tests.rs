@@ -156,7 +156,7 @@ fn a_leader_that_may_be_a_copy_counts_no_asker() {
         let vote = cluster.node(2).proposer().confirmation().own_vote().await.unwrap();
         assert!(is_answered(&cluster.node(2).peers, vote).await);
         let guard = &cluster.node(1).peers.standing().quorum_guard;
-        guard.place(crate::fencing::quorum_guard::Placement::Elsewhere);
+        guard.set_placement(crate::fencing::quorum_guard::Placement::Elsewhere);
         assert!(!is_answered(&cluster.node(2).peers, vote).await);
     });
 }

@@ -52,7 +52,7 @@ impl SyncPosition {
 pub(super) struct SyncFile {
     file: File,
     /// The slot of the last record.
-    place: usize,
+    slot: usize,
     last: SyncPosition,
 }
 
@@ -64,23 +64,23 @@ impl SyncFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             content => content?,
         };
-        let places = content.chunks_exact(RECORD_BYTES).enumerate();
-        let records = places.filter_map(|(place, record)| Some((place, SyncPosition::decode(record)?)));
-        let (place, found) = records.max_by_key(|(_, synced)| synced.sequence).unzip();
+        let slots = content.chunks_exact(RECORD_BYTES).enumerate();
+        let records = slots.filter_map(|(slot, record)| Some((slot, SyncPosition::decode(record)?)));
+        let (slot, found) = records.max_by_key(|(_, synced)| synced.sequence).unzip();
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
         if found.is_none() {
             File::open(dir)?.sync_all()?;
         }
-        Ok((Self { file, place: place.unwrap_or(0), last: found.unwrap_or_default() }, found))
+        Ok((Self { file, slot: slot.unwrap_or(0), last: found.unwrap_or_default() }, found))
     }
 
     /// Records the position that a sync covered.
     pub(super) fn note(&mut self, synced: SyncPosition) -> io::Result<()> {
         // One record for each write number: so the highest number marks the last record.
         if synced.sequence != self.last.sequence {
-            self.place = (self.place + 1) % PLACES;
+            self.slot = (self.slot + 1) % PLACES;
         }
-        self.file.write_all_at(&synced.encode(), (self.place * RECORD_BYTES) as u64)?;
+        self.file.write_all_at(&synced.encode(), (self.slot * RECORD_BYTES) as u64)?;
         // Truncated entries must not be taken for lost ones when others follow. And without any record, damage by a
         // power cut would be taken for a loss.
         if synced.end < self.last.end || self.last == SyncPosition::default() {

@@ -191,7 +191,7 @@ impl Discovery {
         let guard = &self.peers.standing().quorum_guard;
         // Only a leader stores an address, after it has applied the same rule.
         if guard.placement() == Placement::Elsewhere && members.get(&me).is_some_and(|known| known == own) {
-            guard.place(Placement::Verified);
+            guard.set_placement(Placement::Verified);
         }
         let is_verified = guard.placement() == Placement::Verified;
         if is_verified {
@@ -313,16 +313,16 @@ impl Discovery {
     /// in `asked` are of interest.
     async fn survey(&self, members: &BTreeMap<NodeId, String>, asked: BTreeSet<NodeId>) -> Survey {
         let peers = &self.peers;
-        let mut places = peers.routes().claims();
-        let has_claims = !places.is_empty();
-        places.extend(members.clone().into_iter().filter(|(id, _)| has_claims || asked.contains(id)));
+        let mut addresses = peers.routes().claims();
+        let has_claims = !addresses.is_empty();
+        addresses.extend(members.clone().into_iter().filter(|(id, _)| has_claims || asked.contains(id)));
         let mut questions = Vec::new();
-        for (node_id, address) in &places {
+        for (node_id, address) in &addresses {
             questions.push(self.look_at(address, *node_id));
         }
         let answers = join_all(questions).await;
         let mut survey = Survey::default();
-        for ((node_id, address), answer) in places.into_iter().zip(answers) {
+        for ((node_id, address), answer) in addresses.into_iter().zip(answers) {
             match answer {
                 Occupant::Member { process } => {
                     survey.sightings.insert(Sighting { node_id, address, process });

@@ -292,8 +292,8 @@ mod tests {
     /// What the node at `own` does if all are empty, except for `others`.
     fn decided(own: &str, others: &[(usize, Result<Introduction, String>)]) -> Result<Opening, String> {
         let mut answers: Answers = LISTED.map(|at| (at.to_owned(), Ok(Introduction::Empty(node(at))))).to_vec();
-        for (place, answer) in others {
-            answers[*place].1.clone_from(answer);
+        for (position, answer) in others {
+            answers[*position].1.clone_from(answer);
         }
         opening(&node(own), &answers)
     }
@@ -314,8 +314,8 @@ mod tests {
             ((2, empty(node("b:1"))), "whose peer.advertise is b:1"),
             ((0, empty(EmptyNode { process: 2, ..node("a:1") })), "another process"),
         ] {
-            let said = decided("a:1", &[other]).unwrap_err();
-            assert!(said.contains(why), "{said}");
+            let message = decided("a:1", &[other]).unwrap_err();
+            assert!(message.contains(why), "{message}");
         }
     }
 
@@ -324,7 +324,7 @@ mod tests {
         let member = |lineage| Ok(Introduction::Member { lineage: Lineage(lineage) });
         let found = FoundCluster { lineage: Lineage(7), members: vec!["c:1".to_owned()] };
         assert_eq!(decided("a:1", &[(1, Err("silent".to_owned())), (2, member(7))]), Ok(Opening::Join(found)));
-        let said = decided("a:1", &[(1, member(7)), (2, member(8))]).unwrap_err();
-        assert!(said.contains("0000000000000007 at b:1; 0000000000000008 at c:1"), "{said}");
+        let message = decided("a:1", &[(1, member(7)), (2, member(8))]).unwrap_err();
+        assert!(message.contains("0000000000000007 at b:1; 0000000000000008 at c:1"), "{message}");
     }
 }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_core::model::{Backoff, Effect, Error, ErrorCode, PlaceName};
+use quorate_core::model::{Backoff, Effect, Error, ErrorCode, LocalityName};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
 
@@ -52,7 +52,7 @@ impl HandOvers {
 impl MemberChanges {
     /// Sets the home region; `None` for anywhere. Returns whether that changed anything, compared with what was committed
     /// before the call.
-    pub async fn set_home_region(&self, region: Option<PlaceName>, deadline: Instant) -> Result<bool, Error> {
+    pub async fn set_home_region(&self, region: Option<LocalityName>, deadline: Instant) -> Result<bool, Error> {
         let unchanged = |error: Error| {
             Error { message: format!("nothing was changed: {}", error.message), ..error }.with_effect(Effect::None)
         };

@@ -65,12 +65,15 @@ impl LocalityTask {
         }
         let heard = self.peers.heard();
         let own = &self.peers.announcement().locality;
-        let said = self.leader.members().into_iter().filter_map(|id| {
-            let said =
-                if id == self.peers.node_id() { Some(own) } else { heard.get(&id).map(|(_, said)| &said.locality) };
-            said.map(|locality| (id, locality.clone()))
+        let announced = self.leader.members().into_iter().filter_map(|id| {
+            let announced = if id == self.peers.node_id() {
+                Some(own)
+            } else {
+                heard.get(&id).map(|(_, announced)| &announced.locality)
+            };
+            announced.map(|locality| (id, locality.clone()))
         });
-        said.filter(|(id, said)| replicated(&settings, *id) != *said).collect()
+        announced.filter(|(id, announced)| replicated(&settings, *id) != *announced).collect()
     }
 
     async fn place_member(&self, node_id: NodeId, locality: Locality) {

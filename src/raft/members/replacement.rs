@@ -206,7 +206,7 @@ mod tests {
             (decided(4, &[1, 2, 3, 4], &[1, 2, 3, 4, 5], false), "none at 5"),
             (decided(3, &three, &[1, 2, 3, 6], false), "none at 6"),
         ] {
-            assert!(refused.as_ref().is_err_and(|said| said.contains(why)), "{refused:?}: {why}");
+            assert!(refused.as_ref().is_err_and(|message| message.contains(why)), "{refused:?}: {why}");
         }
     }
 }

@@ -129,7 +129,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_leader_that_does_not_know_of_a_change_is_told_from_one_that_is_not_there() {
         let nobody = MemberChangeError::NotLeader { leader: None };
-        for (said, expected) in [
+        for (message, expected) in [
             // The answer of a version that does not know this change, and of one that knows no changes at all.
             (Status::invalid_argument("an unknown variant"), MemberChangeError::LeaderTooOld { leader: NodeId(1) }),
             (Status::unimplemented("message kind 10"), MemberChangeError::LeaderTooOld { leader: NodeId(1) }),
@@ -139,8 +139,9 @@ mod tests {
             let options = quick_replica(dir.path(), NodeIdentity { lineage: Lineage(7), node_id: NodeId(2) });
             Replica::format(dir.path(), options.membership, &options.store).await.unwrap();
             // Every member answers with this status.
-            let says =
-                Answers(move |_, address, _| std::future::ready(Err(CallError::from_status(address, &said))).boxed());
+            let says = Answers(move |_, address, _| {
+                std::future::ready(Err(CallError::from_status(address, &message))).boxed()
+            });
             let replica = Replica::open(options, Arc::new(says)).await.unwrap();
             let change = MemberChange::RaiseLevel { to: FeatureLevel::LOCALITIES };
             let asked =

@@ -131,8 +131,8 @@ pub(super) fn supports(
     since: Instant,
 ) -> Result<(), MemberChangeError> {
     for node_id in membership.members.keys().copied() {
-        let said = heard.get(&node_id).filter(|(asked, _)| *asked >= since).map(|(_, said)| said.levels);
-        let supported = if node_id == membership.me { Some(own) } else { said };
+        let announced = heard.get(&node_id).filter(|(asked, _)| *asked >= since).map(|(_, announced)| announced.levels);
+        let supported = if node_id == membership.me { Some(own) } else { announced };
         let supported = supported.ok_or(MemberChangeError::NotAnswering { node_id })?;
         if !supported.include(level) {
             return Err(MemberChangeError::LevelUnsupported { node_id, supported, level });
@@ -400,23 +400,29 @@ mod tests {
         let before = asked.checked_sub(Duration::from_millis(1)).expect("the machine has run for so long");
         let two = FeatureLevel::LOCALITIES;
         let both = SupportedLevels { lowest: FeatureLevel::FIRST, highest: two };
-        let said = |at, levels| (at, Announcement { levels, ..Announcement::none() });
+        let announced = |at, levels| (at, Announcement { levels, ..Announcement::none() });
         let members = membership(&[(2, true, END, true), (3, false, END, true)]);
         let verdict = |own, others: &[(u64, (Instant, Announcement))]| {
-            supports(&members, own, &others.iter().cloned().map(|(id, said)| (NodeId(id), said)).collect(), two, asked)
+            supports(
+                &members,
+                own,
+                &others.iter().cloned().map(|(id, announced)| (NodeId(id), announced)).collect(),
+                two,
+                asked,
+            )
         };
-        assert_eq!(verdict(both, &[(2, said(asked, both)), (3, said(asked, both))]), Ok(()));
-        let silent = said(before, both);
-        let old = said(asked, SupportedLevels::UNANNOUNCED);
+        assert_eq!(verdict(both, &[(2, announced(asked, both)), (3, announced(asked, both))]), Ok(()));
+        let silent = announced(before, both);
+        let old = announced(asked, SupportedLevels::UNANNOUNCED);
         let silent_3 = Err(MemberChangeError::NotAnswering { node_id: NodeId(3) });
-        assert_eq!(verdict(both, &[(2, said(asked, both)), (3, silent)]), silent_3, "a learner counts too");
-        assert_eq!(verdict(both, &[(2, said(asked, both))]), silent_3);
+        assert_eq!(verdict(both, &[(2, announced(asked, both)), (3, silent)]), silent_3, "a learner counts too");
+        assert_eq!(verdict(both, &[(2, announced(asked, both))]), silent_3);
         let refused = |node_id| {
             Err(MemberChangeError::LevelUnsupported { node_id, supported: SupportedLevels::UNANNOUNCED, level: two })
         };
-        assert_eq!(verdict(both, &[(2, old.clone()), (3, said(asked, both))]), refused(NodeId(2)));
+        assert_eq!(verdict(both, &[(2, old.clone()), (3, announced(asked, both))]), refused(NodeId(2)));
         assert_eq!(
-            verdict(SupportedLevels::UNANNOUNCED, &[(2, said(asked, both)), (3, said(asked, both))]),
+            verdict(SupportedLevels::UNANNOUNCED, &[(2, announced(asked, both)), (3, announced(asked, both))]),
             refused(NodeId(1))
         );
         assert_eq!(

@@ -1,7 +1,7 @@
 //! The announcement that a node sends with every message and every reply: its supported feature levels, and its
 //! locality.
 
-use quorate_core::model::{Locality, PlaceName};
+use quorate_core::model::{Locality, LocalityName};
 use quorate_wire::quorate::peer::Announcement as Message;
 
 use crate::{FeatureLevel, SupportedLevels};
@@ -22,7 +22,7 @@ impl Announcement {
     }
 
     pub(super) fn to_message(&self) -> Message {
-        let text = |name: &Option<PlaceName>| name.as_ref().map_or_else(String::new, ToString::to_string);
+        let text = |name: &Option<LocalityName>| name.as_ref().map_or_else(String::new, ToString::to_string);
         Message {
             lowest_level: self.levels.lowest.number(),
             highest_level: self.levels.highest.number(),
@@ -41,7 +41,7 @@ impl Announcement {
         let Some(message) = message else { return Self::none() };
         let lowest = FeatureLevel::new(message.lowest_level);
         let highest = FeatureLevel::new(message.highest_level);
-        let name = |text: &str| PlaceName::new(text).ok();
+        let name = |text: &str| LocalityName::new(text).ok();
         Self {
             levels: SupportedLevels { lowest, highest },
             locality: Locality { region: name(&message.region), zone: name(&message.zone) },
@@ -55,8 +55,10 @@ mod tests {
 
     #[test]
     fn an_announcement_arrives_as_it_was_made() {
-        let place = |name| Some(PlaceName::new(name).unwrap());
-        for (region, zone) in [(None, None), (place("north"), place("n-1")), (None, place("n-1"))] {
+        let locality_name = |name| Some(LocalityName::new(name).unwrap());
+        for (region, zone) in
+            [(None, None), (locality_name("north"), locality_name("n-1")), (None, locality_name("n-1"))]
+        {
             let levels = SupportedLevels { lowest: FeatureLevel::new(2), highest: FeatureLevel::new(7) };
             let made = Announcement { levels, locality: Locality { region, zone } };
             assert_eq!(Announcement::from_message(Some(&made.to_message())), made);

@@ -318,7 +318,7 @@ fn classify(address: String, status: &Status) -> CallError {
         CallError::Lost { address, reason } => {
             CallError::Lost { address, reason: with_root(reason, causes(status).last()) }
         }
-        said => said,
+        reply => reply,
     }
 }
 

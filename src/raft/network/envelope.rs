@@ -230,9 +230,9 @@ mod tests {
     #[test]
     fn a_removal_is_heard_from_a_node_and_from_nothing_else() {
         let removal = NodeRemoval::new(Lineage(0xab), NodeId(3));
-        let said = removal.to_status();
-        assert_eq!(NodeRemoval::from_status(&said), Some(removal));
-        let info = said.get_details_error_info().expect("it has details");
+        let reply = removal.to_status();
+        assert_eq!(NodeRemoval::from_status(&reply), Some(removal));
+        let info = reply.get_details_error_info().expect("it has details");
         let with = |code, domain: &str, reason: &str| {
             Status::with_error_details(code, "", ErrorDetails::with_error_info(reason, domain, info.metadata.clone()))
         };

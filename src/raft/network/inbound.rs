@@ -238,7 +238,10 @@ impl PeerServer {
             replica.peers.standing().quorum_guard.note_call();
         }
         check_fence(replica, kind)?;
-        replica.peers.disks().record(from, envelope.announcement.as_ref().is_some_and(|said| said.below_reserve));
+        replica
+            .peers
+            .disks()
+            .record(from, envelope.announcement.as_ref().is_some_and(|announced| announced.below_reserve));
         replica.peers.clocks().note_jump(envelope.announcement.as_ref());
         Ok((replica, kind))
     }
@@ -283,7 +286,7 @@ fn check_fence(replica: &Replica, kind: MessageKind) -> Result<(), Status> {
 
 /// The number of the process that sent `envelope`.
 fn process_of(envelope: &Envelope) -> u64 {
-    envelope.announcement.as_ref().map_or(0, |said| said.process)
+    envelope.announcement.as_ref().map_or(0, |announced| announced.process)
 }
 
 /// Refuses a change from any process but the one that this node reaches as that member: a copy that advertises its

@@ -39,7 +39,7 @@ struct Failing {
     /// Whether the other side refused the call.
     refused: bool,
     reason: String,
-    said: Instant,
+    announced: Instant,
 }
 
 /// The span for a message to `to` on behalf of a request; none if that is not traced.
@@ -164,7 +164,7 @@ impl Peers {
 
     /// Whether the program of a member supports `level`; `None` if it has not answered yet.
     pub(crate) fn supports(&self, node_id: NodeId, level: FeatureLevel) -> Option<bool> {
-        self.heard.lock().get(&node_id).map(|(_, said)| said.levels.highest >= level)
+        self.heard.lock().get(&node_id).map(|(_, announced)| announced.levels.highest >= level)
     }
 
     /// Changes whenever the announcement of a member changes.
@@ -326,7 +326,7 @@ impl Peers {
     fn record_reply(&self, to: NodeId, asked: Instant, reply: Reply) -> Vec<u8> {
         self.record_process(to, asked, &reply);
         self.record_answer(to, asked, Announcement::from_message(reply.announcement.as_ref()));
-        self.disks.record(to, reply.announcement.as_ref().is_some_and(|said| said.below_reserve));
+        self.disks.record(to, reply.announcement.as_ref().is_some_and(|announced| announced.below_reserve));
         self.clocks.note_jump(reply.announcement.as_ref());
         self.clocks.record_answer(to, asked, reply.announcement.as_ref());
         reply.payload
@@ -340,7 +340,7 @@ impl Peers {
     /// The number of the process that answers as member `to` at exactly `address`, whatever route the member has.
     pub(crate) async fn ask_process(&self, address: &str, to: NodeId, timeout: Duration) -> Result<u64, CallError> {
         let reply = self.ask_at(Rpc::Status, address, to, MessageKind::Status, Vec::new(), timeout).await?;
-        Ok(reply.announcement.map_or(0, |said| said.process))
+        Ok(reply.announcement.map_or(0, |announced| announced.process))
     }
 
     /// Whether the program at `address` shows by `deadline` that it is neither a node nor a proxy in front of one.
@@ -377,7 +377,11 @@ impl Peers {
 
     fn record_process(&self, node_id: NodeId, asked: Instant, reply: &Reply) {
         if self.addresses.lock().contains_key(&node_id) {
-            self.routes.record_process(node_id, reply.announcement.as_ref().map_or(0, |said| said.process), asked);
+            self.routes.record_process(
+                node_id,
+                reply.announcement.as_ref().map_or(0, |announced| announced.process),
+                asked,
+            );
         }
     }
 
@@ -424,8 +428,8 @@ impl Peers {
         let measured = measured.entry(to).or_default();
         match reply {
             Ok(reply) => {
-                let said = reply.announcement.map_or(0, |said| said.clock_ms);
-                measured.clock_ahead = clock_ahead(said, own, took);
+                let announced = reply.announcement.map_or(0, |announced| announced.clock_ms);
+                measured.clock_ahead = clock_ahead(announced, own, took);
                 measured.answered(took, reply.cannot_lead);
             }
             Err(_) => measured.failed(),
@@ -434,7 +438,7 @@ impl Peers {
 
     /// Stores the announcement of `node_id`, in answer to a message sent at `asked`. Only for members, which bounds the
     /// number.
-    pub(super) fn record_answer(&self, node_id: NodeId, asked: Instant, said: Announcement) {
+    pub(super) fn record_answer(&self, node_id: NodeId, asked: Instant, announced: Announcement) {
         if self.address(node_id).is_none() {
             return;
         }
@@ -443,8 +447,8 @@ impl Peers {
         if known.is_some_and(|(at, _)| *at > asked) {
             return; // An answer that another one has overtaken.
         }
-        let is_new = known.is_none_or(|(_, known)| *known != said);
-        heard.insert(node_id, (asked, said));
+        let is_new = known.is_none_or(|(_, known)| *known != announced);
+        heard.insert(node_id, (asked, announced));
         drop(heard);
         if is_new {
             self.announcement_changes.send_modify(|count| *count += 1);
@@ -544,11 +548,11 @@ impl Peers {
         let now = monotonic();
         let reason = error.to_string();
         let is_known = failing.get(address).is_some_and(|known| {
-            known.refused == refused && (known.reason == reason || now.duration_since(known.said) < LOG_INTERVAL)
+            known.refused == refused && (known.reason == reason || now.duration_since(known.announced) < LOG_INTERVAL)
         });
         if !is_known {
             log_warn!(address, error = %reason, "a node does not answer as a member of this cluster");
-            failing.insert(address.to_owned(), Failing { refused, reason, said: now });
+            failing.insert(address.to_owned(), Failing { refused, reason, announced: now });
         }
     }
 }
@@ -577,14 +581,14 @@ pub(super) struct PeerMeasurements {
     pub(super) clock_ahead: Option<i64>,
 }
 
-/// How far a clock that reported `said` is at least ahead of this node's clock, which reads `own` now, in milliseconds.
+/// How far a clock that reported `announced` is at least ahead of this node's clock, which reads `own` now, in milliseconds.
 /// The answer took `took`, and may have been given at any time since the question. 0 stands for a time that is not
 /// known.
-pub(super) fn clock_ahead(said: u64, own: u64, took: Duration) -> Option<i64> {
-    if said == 0 || own == 0 {
+pub(super) fn clock_ahead(announced: u64, own: u64, took: Duration) -> Option<i64> {
+    if announced == 0 || own == 0 {
         return None;
     }
-    let ahead = i64::try_from(said).ok()?.checked_sub(i64::try_from(own).ok()?)?;
+    let ahead = i64::try_from(announced).ok()?.checked_sub(i64::try_from(own).ok()?)?;
     let took = i64::try_from(took.as_millis()).unwrap_or(i64::MAX);
     Some(if ahead < 0 { ahead.saturating_add(took).min(0) } else { ahead })
 }
@@ -693,7 +697,7 @@ mod tests {
 
     #[test]
     fn an_answer_that_took_long_does_not_make_a_clock_wrong() {
-        let ahead = |said, own| clock_ahead(said, own, Duration::from_millis(30));
+        let ahead = |announced, own| clock_ahead(announced, own, Duration::from_millis(30));
         assert_eq!((ahead(5_100, 5_000), ahead(5_000, 5_000)), (Some(100), Some(0)));
         assert_eq!((ahead(4_900, 5_000), ahead(4_980, 5_000)), (Some(-70), Some(0)));
         assert_eq!((ahead(0, 5_000), ahead(5_000, 0), ahead(u64::MAX, 5_000)), (None, None, None));

@@ -75,12 +75,12 @@ pub(super) async fn delegate(peers: &Peers, delegation: &Delegation) -> Result<O
 fn near(peers: &Peers, to: NodeId) -> Vec<NodeId> {
     let heard = peers.heard();
     let now = monotonic();
-    let region = heard.get(&to).and_then(|(_, said)| said.locality.region.clone());
+    let region = heard.get(&to).and_then(|(_, announced)| announced.locality.region.clone());
     if region.is_none() || region == peers.announcement().locality.region {
         return Vec::new();
     }
-    let near = heard.into_iter().filter(|(node_id, (asked, said))| {
-        *node_id != to && said.locality.region == region && now.saturating_duration_since(*asked) < MAX_SILENCE
+    let near = heard.into_iter().filter(|(node_id, (asked, announced))| {
+        *node_id != to && announced.locality.region == region && now.saturating_duration_since(*asked) < MAX_SILENCE
     });
     near.map(|(node_id, _)| node_id).collect()
 }
@@ -228,7 +228,7 @@ mod tests {
 
     use futures::FutureExt as _;
     use parking_lot::Mutex;
-    use quorate_core::model::{Locality, PlaceName};
+    use quorate_core::model::{Locality, LocalityName};
     use quorate_wire::quorate::peer::Reply;
 
     use super::super::announcement::Announcement;
@@ -238,8 +238,8 @@ mod tests {
     use crate::testing::Answers;
     use crate::{Lineage, NodeIdentity, SupportedLevels};
 
-    fn said(region: &str) -> Announcement {
-        let locality = Locality { region: PlaceName::new(region).ok(), zone: None };
+    fn announced(region: &str) -> Announcement {
+        let locality = Locality { region: LocalityName::new(region).ok(), zone: None };
         Announcement { levels: SupportedLevels::OURS, locality }
     }
 
@@ -251,7 +251,7 @@ mod tests {
         let noted = Arc::clone(&asked);
         let transport = Answers(move |_, address: String, envelope: quorate_wire::quorate::peer::Envelope| {
             // Each says with its reply where it is.
-            let announcement = Some(said("south").to_message());
+            let announcement = Some(announced("south").to_message());
             let told = match envelope.to {
                 3 => Some(Err(DelegationError::Unable("it has not applied as much".to_owned()))),
                 _ => match noted.lock().iter().filter(|asked| **asked == 4).count() {
@@ -265,12 +265,15 @@ mod tests {
             let unknown = CallError::NotSent { address, reason: String::new() };
             std::future::ready(if envelope.to == 6 { Err(unknown) } else { Ok(reply) }).boxed()
         });
-        let peers =
-            Peers::new(NodeIdentity { lineage: Lineage(7), node_id: NodeId(1) }, said("north"), Arc::new(transport));
+        let peers = Peers::new(
+            NodeIdentity { lineage: Lineage(7), node_id: NodeId(1) },
+            announced("north"),
+            Arc::new(transport),
+        );
         peers.learn((1..=6).map(|node_id| (NodeId(node_id), format!("node-{node_id}:1"))).collect::<BTreeMap<_, _>>());
         for node_id in 2..=6 {
             let region = ["north", "south", "south", "south", ""][node_id as usize - 2];
-            peers.record_answer(NodeId(node_id), monotonic(), said(region));
+            peers.record_answer(NodeId(node_id), monotonic(), announced(region));
         }
         let delegation = |to| Delegation { to: NodeId(to), vote: Vote::new_committed(1, NodeId(1)), covering: 9 };
         delegate(&peers, &delegation(5)).await.expect_err("to be asked again, and not to be done by another");

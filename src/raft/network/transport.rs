@@ -167,9 +167,9 @@ mod tests {
     fn who_does_not_understand_may_be_another_version_or_the_port_for_clients() {
         let address = "a:1".to_owned();
         let reason = "no such method".to_owned();
-        let said = CallError::NotUnderstood { address, reason }.to_string();
+        let reply = CallError::NotUnderstood { address, reason }.to_string();
         for part in ["a:1", "client address", "version", "no such method"] {
-            assert!(said.contains(part), "{said}");
+            assert!(reply.contains(part), "{reply}");
         }
     }
 }

@@ -24,7 +24,7 @@ use grantor::GrantorState;
 use messages::LeaseMessage;
 use parking_lot::Mutex;
 use quorate_core::enforcement::LeaseHolder;
-use quorate_core::model::{PlaceName, Revision};
+use quorate_core::model::{LocalityName, Revision};
 use quorate_runtime::clock::{BootInstant, WallClock, monotonic};
 use serde::de::DeserializeOwned;
 pub(crate) use stable_index::StableIndex;
@@ -82,7 +82,7 @@ pub struct ReadLeases {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LocalReadStatus {
     /// The regions whose nodes hold leases.
-    pub regions: BTreeSet<PlaceName>,
+    pub regions: BTreeSet<LocalityName>,
     /// The stable index.
     pub stable: Revision,
     /// For how long this node has had no usable lease, although it is in one of the regions and does not lead.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use quorate_core::model::{Effect, Error, ErrorCode, PlaceName, limits};
+use quorate_core::model::{Effect, Error, ErrorCode, LocalityName, limits};
 
 use super::ReadLeases;
 use crate::authors::authored;
@@ -12,7 +12,7 @@ use crate::{ChangeReadLeases, FeatureLevel, Propose as _};
 
 impl ReadLeases {
     /// Replaces the regions whose nodes hold read leases; none ends local reads. Returns whether that changed anything.
-    pub async fn set_local_reads(&self, regions: BTreeSet<PlaceName>, deadline: Instant) -> Result<bool, Error> {
+    pub async fn set_local_reads(&self, regions: BTreeSet<LocalityName>, deadline: Instant) -> Result<bool, Error> {
         let unchanged = |error: Error| {
             Error { message: format!("nothing was changed: {}", error.message), ..error }.with_effect(Effect::None)
         };
@@ -33,7 +33,7 @@ impl ReadLeases {
         let table = self.table();
         // A region that has lost its last member does not stand in the way of a change to the others.
         let members = self.node.leader.members();
-        let is_empty = |region: &&PlaceName| !members.iter().any(|id| settings.region_of(*id) == Some(*region));
+        let is_empty = |region: &&LocalityName| !members.iter().any(|id| settings.region_of(*id) == Some(*region));
         if let Some(region) = regions.difference(&table.regions).find(is_empty) {
             return refused(ErrorCode::WrongState, format!("no member is in region {region}; see `node.region`"));
         }

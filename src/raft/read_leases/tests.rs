@@ -51,7 +51,7 @@ async fn change(node: &Arc<Replica>, change: MemberChange) {
 }
 
 async fn name(cluster: &Cluster, regions: &[&str]) -> Result<bool, quorate_core::model::Error> {
-    let regions = regions.iter().map(|region| PlaceName::new(region).unwrap()).collect();
+    let regions = regions.iter().map(|region| LocalityName::new(region).unwrap()).collect();
     cluster.node(2).read_leases().set_local_reads(regions, monotonic() + LIMIT).await
 }
 

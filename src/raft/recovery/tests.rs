@@ -11,7 +11,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, Membership as Members};
-use quorate_core::model::{Locality, PlaceName, Revision, TimestampMs};
+use quorate_core::model::{Locality, LocalityName, Revision, TimestampMs};
 use quorate_storage::store::{CheckpointStore, RocksStore, StoreOptions};
 
 use super::*;
@@ -100,7 +100,7 @@ async fn the_whole_log_is_kept_and_the_members_are_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_regions_with_local_reads_stay_and_the_holders_do_not() {
     let (dir, into) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let far = PlaceName::new("far").unwrap();
+    let far = LocalityName::new("far").unwrap();
     let bodies = [
         RaiseLevel { to: FeatureLevel::LOCAL_READS, members: [1, 2, 3].map(NodeId).into() }.into(),
         CommandBody::PlaceNode { node_id: NodeId(2), locality: Locality { region: Some(far.clone()), zone: None } },
@@ -205,13 +205,13 @@ async fn a_restored_cluster_knows_whose_zookies_it_keeps_and_gives_no_id_again()
         state.checkpoint(&files).unwrap();
     };
     checkpoint();
-    let (said, inspection) = inspect_backup(&files, &|_, _| ()).unwrap();
-    assert_eq!((said.lineage, said.revision, said.term), (OLD.lineage, Revision::new(10), 4));
-    assert_eq!((said.chain, inspection.relationships), (old.chain, 0));
+    let (reported, inspection) = inspect_backup(&files, &|_, _| ()).unwrap();
+    assert_eq!((reported.lineage, reported.revision, reported.term), (OLD.lineage, Revision::new(10), 4));
+    assert_eq!((reported.chain, inspection.relationships), (old.chain, 0));
     std::fs::remove_dir_all(&files).unwrap();
 
     checkpoint();
-    let membership = Replay::open(&files, into.path(), said).unwrap().found(NEW, true, None).await.unwrap();
+    let membership = Replay::open(&files, into.path(), reported).unwrap().found(NEW, true, None).await.unwrap();
     assert_eq!(membership, NodeIdentity { lineage: NEW, node_id: old.next_node_id });
     let founded = state_in(into.path());
     assert_eq!(founded.retired, BTreeSet::from([1, 2, 3].map(NodeId)));
@@ -225,9 +225,9 @@ async fn a_restored_cluster_knows_whose_zookies_it_keeps_and_gives_no_id_again()
     let other = tempfile::tempdir().unwrap();
     let stranger = tempfile::tempdir().unwrap();
     checkpoint();
-    assert!(Replay::open(&files, other.path(), BackupInfo { term: 5, ..said }).is_err());
+    assert!(Replay::open(&files, other.path(), BackupInfo { term: 5, ..reported }).is_err());
     checkpoint();
-    Replay::open(&files, stranger.path(), said).unwrap().found(NEW, false, None).await.unwrap();
+    Replay::open(&files, stranger.path(), reported).unwrap().found(NEW, false, None).await.unwrap();
     assert!(kin(stranger.path()).is_empty());
 }
 

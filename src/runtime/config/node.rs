@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::error::ContextKind;
 use clap::{Args as _, Command, FromArgMatches as _};
-use quorate_core::model::{Locality, PlaceName};
+use quorate_core::model::{Locality, LocalityName};
 use quorate_core::text_encoding;
 use serde::{Deserialize, Serialize};
 
@@ -354,23 +354,23 @@ section! {
 impl NodeSection {
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
         for (key, text) in [("node.region", &self.region), ("node.zone", &self.zone)] {
-            place(text).map_err(|problem| invalid(key, format!("cannot be used: {problem}")))?;
+            locality_name(text).map_err(|problem| invalid(key, format!("cannot be used: {problem}")))?;
         }
         Ok(())
     }
 
     /// The location of the node.
     pub fn locality(&self) -> Locality {
-        let named = |text: &str| place(text).expect("the section was validated");
+        let named = |text: &str| locality_name(text).expect("the section was validated");
         Locality { region: named(&self.region), zone: named(&self.zone) }
     }
 }
 
-fn place(text: &str) -> Result<Option<PlaceName>, String> {
+fn locality_name(text: &str) -> Result<Option<LocalityName>, String> {
     if text.is_empty() {
         return Ok(None);
     }
-    PlaceName::new(text).map(Some).map_err(|error| error.to_string())
+    LocalityName::new(text).map(Some).map_err(|error| error.to_string())
 }
 
 /// Changes a command line so that empty variables count as not set.

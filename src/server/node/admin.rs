@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use quorate_core::model::{Effect, Error, ErrorCode, PlaceName, Revision, StoreRecord, StoreUlid, limits};
+use quorate_core::model::{Effect, Error, ErrorCode, LocalityName, Revision, StoreRecord, StoreUlid, limits};
 use quorate_raft::{
     FeatureLevel, Fence, LogExport, Replica, ReplicaStatus, Role, SourceSummary, StoreSize, SupportedLevels,
     disk_warning_bytes, read_backups, read_full_backups, spawn_for_call,
@@ -154,11 +154,15 @@ impl ClusterAdmin for Admin {
         .boxed()
     }
 
-    fn set_home_region(&self, region: Option<PlaceName>, deadline: Instant) -> BoxFuture<'_, Result<bool, Error>> {
+    fn set_home_region(&self, region: Option<LocalityName>, deadline: Instant) -> BoxFuture<'_, Result<bool, Error>> {
         async move { self.replica()?.members().set_home_region(region, deadline).await }.boxed()
     }
 
-    fn set_local_reads(&self, regions: BTreeSet<PlaceName>, deadline: Instant) -> BoxFuture<'_, Result<bool, Error>> {
+    fn set_local_reads(
+        &self,
+        regions: BTreeSet<LocalityName>,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<bool, Error>> {
         async move { self.replica()?.read_leases().set_local_reads(regions, deadline).await }.boxed()
     }
 
@@ -549,15 +553,15 @@ mod tests {
 
     #[test]
     fn a_backup_is_warned_of_after_two_minutes() {
-        let said = |through: Option<u64>, seconds| {
+        let message = |through: Option<u64>, seconds| {
             let (place, through, lag) = ("gs://b".to_owned(), through.map(Revision::new), Duration::from_secs(seconds));
             let backup =
                 ContinuousBackup { place, through, lag, reported_at: Revision::ZERO, is_stopped: false, full: None };
             backup_warning(&backup).map(|warning| warning.text)
         };
-        assert_eq!(said(Some(5), 119), None);
-        assert!(said(Some(5), 180).unwrap().contains("gs://b lacks the last 3 minutes"));
-        assert!(said(None, 180).unwrap().contains("no usable full backup"));
+        assert_eq!(message(Some(5), 119), None);
+        assert!(message(Some(5), 180).unwrap().contains("gs://b lacks the last 3 minutes"));
+        assert!(message(None, 180).unwrap().contains("no usable full backup"));
     }
 
     #[test]
@@ -571,9 +575,9 @@ mod tests {
 
     #[test]
     fn a_certificate_is_warned_of_in_its_last_week() {
-        let said = |days: f64| ends_soon("peer", "own", days * 86_400.0);
-        assert_eq!(said(7.1), None);
-        assert_eq!(said(2.0).as_deref(), Some("the certificate for other nodes ends in 48 hours: renew it"));
-        assert_eq!(said(-1.0).as_deref(), Some("the certificate for other nodes has ended: renew it"));
+        let message = |days: f64| ends_soon("peer", "own", days * 86_400.0);
+        assert_eq!(message(7.1), None);
+        assert_eq!(message(2.0).as_deref(), Some("the certificate for other nodes ends in 48 hours: renew it"));
+        assert_eq!(message(-1.0).as_deref(), Some("the certificate for other nodes has ended: renew it"));
     }
 }

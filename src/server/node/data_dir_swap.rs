@@ -78,18 +78,18 @@ impl DataDir {
         reached(SwapStep::Made)?;
         rename(&making, &made)?;
         reached(SwapStep::Decided)?;
-        self.place(reached)
+        self.install(reached)
     }
 
     /// Finishes a founding that was decided, and removes one that was not.
     pub(super) fn finish_founding(&self) -> Result<(), IdentityError> {
         if self.path().join(COMPLETE_DIR).exists() {
-            self.place(&mut |_| Ok(()))?;
+            self.install(&mut |_| Ok(()))?;
         }
         remove(&self.path().join(PARTIAL_DIR))
     }
 
-    fn place(&self, reached: StepHook<'_>) -> Result<(), IdentityError> {
+    fn install(&self, reached: StepHook<'_>) -> Result<(), IdentityError> {
         let dir = self.path();
         let made = self.path().join(COMPLETE_DIR);
         // The identities are exchanged last: until then, they show that old data is left to set aside, and its folder.
@@ -98,13 +98,13 @@ impl DataDir {
             None => None,
         };
         let set_aside = |name: &str| -> Result<(), IdentityError> {
-            let (Some(old), place) = (old, dir.join(name)) else { return Ok(()) };
-            if !place.exists() {
+            let (Some(old), path) = (old, dir.join(name)) else { return Ok(()) };
+            if !path.exists() {
                 return Ok(());
             }
             let aside = aside(dir, old);
             fs::create_dir_all(&aside).map_err(failed(&aside))?;
-            rename(&place, &aside.join(name))
+            rename(&path, &aside.join(name))
         };
         set_aside(SNAPSHOTS)?;
         reached(SwapStep::SnapshotsAside)?;
@@ -210,7 +210,7 @@ mod tests {
                     assert!(!made || stop != Some(SwapStep::Made), "not decided yet");
                     let data = DataDir::unfinished(home.path());
                     if made {
-                        let _ = data.place(&mut stop_at(again));
+                        let _ = data.install(&mut stop_at(again));
                     }
                 }
                 let data = DataDir::open(home.path()).unwrap();

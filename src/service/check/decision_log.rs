@@ -39,14 +39,14 @@ impl CheckService {
         let part = EvaluationContext(read_context.clone());
         let explain = move |cancel_token: &CancelToken| {
             let budget = Budget::on_behalf_of(cancel_token.clone());
-            let explained = |(place, item): &Unexplained| {
+            let explained = |(index, item): &Unexplained| {
                 let ready = part.ready(part.version(item)).ok()?;
-                Some((*place, part.explained(&ready, item, PATH_LIMITS, &budget).ok()?.explained?))
+                Some((*index, part.explained(&ready, item, PATH_LIMITS, &budget).ok()?.explained?))
             };
             Ok(questions.iter().filter_map(explained).collect::<Vec<_>>())
         };
         // Boxed, or this rare future would enlarge the future of every check.
         let found = Box::pin(self.backend.pool.evaluate(call.deadline, explain)).await.unwrap_or_default();
-        with_decisions(|decisions| found.iter().for_each(|(place, it)| decisions.explain(*place, &it.explanation)));
+        with_decisions(|decisions| found.iter().for_each(|(index, it)| decisions.explain(*index, &it.explanation)));
     }
 }

@@ -60,9 +60,9 @@ impl HistoryService {
             let ReadLog { consistency, filter, cursor } = request;
             validation::check_filter_shape(&filter)?;
             let digest = Digest::new(call.store, PagedRead::Export { filter: Some(&filter) }).at(call.past.at);
-            let (read_context, place) =
+            let (read_context, position) =
                 self.backend.resume_stream(call, &consistency, cursor.as_deref(), digest, scope(&filter)).await?;
-            let after = place.map(StreamPosition::tuple).transpose()?;
+            let after = position.map(StreamPosition::tuple).transpose()?;
             let read = move |cancel_token: &CancelToken| {
                 read_context.schema()?.schema().check_filter(&filter)?;
                 let (found, more) = rows(&read_context, &filter, after, PAGE_TUPLES, cancel_token)?;

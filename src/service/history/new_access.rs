@@ -154,7 +154,7 @@ impl<'a> Comparison<'a> {
         let States { before, planned, .. } = self.states;
         let mut positions: HashMap<Gain, usize> = HashMap::new();
         for key in keys {
-            let [old, new] = [self.place(before, key)?, self.place(planned, key)?];
+            let [old, new] = [self.stored_at(before, key)?, self.stored_at(planned, key)?];
             let Some(gain) = effects.gain(self.version, key, (&old, before), (&new, planned))? else { continue };
             if !positions.contains_key(&gain) {
                 for (member, id) in effects.targets(self.version, &gain)? {
@@ -172,7 +172,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// What stands in the place of `key`.
-    fn place(&self, state: &dyn TupleReader, key: &TupleKey) -> Result<Vec<Tuple>, StoreError> {
+    fn stored_at(&self, state: &dyn TupleReader, key: &TupleKey) -> Result<Vec<Tuple>, StoreError> {
         let attribute = self.version.schema.attribute(key.resource.object_type.as_str(), key.relation.as_str());
         if attribute.is_some_and(|of| !of.is_set) {
             return stored_values(state, key);
@@ -207,7 +207,7 @@ impl<'a> Comparison<'a> {
     fn examine(&mut self, reversal: &Reversal, is_strict: bool) -> Result<(), Unsafe> {
         let (effects, key) = (self.search.effects, reversal.key());
         let States { now, planned, .. } = self.states;
-        let [old, new] = [self.place(now, key)?, self.place(planned, key)?];
+        let [old, new] = [self.stored_at(now, key)?, self.stored_at(planned, key)?];
         let Some(gain) = effects.gain(self.version, key, (&old, now), (&new, planned))? else { return Ok(()) };
         if is_strict || (self.search.differences.is_none() && self.earlier.is_none()) {
             return effects

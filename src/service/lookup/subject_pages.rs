@@ -68,7 +68,7 @@ impl LookupService {
             validation::check_limit(limit, limits::LOOKUP_LIMIT)?;
             let digest = request.digest(call, limit);
             let scope = AnswerTypes::Type(&request.question.resource.object_type);
-            let (read_context, place) =
+            let (read_context, resume_position) =
                 self.backend.resume_stream(call, &request.consistency, cursor.as_deref(), digest, scope).await?;
             let read_context = self.backend.with_later_suspensions(call, read_context).await?;
             let read_context = self.backend.with_contextual(call, read_context, &request.contextual).await?;
@@ -80,7 +80,7 @@ impl LookupService {
             if Mutant::SuspendedAreListed.is_on() {
                 check_context.suspended = SuspendedSubjects::NONE;
             }
-            let (last_id, walked) = match place {
+            let (last_id, walked) = match resume_position {
                 None => (None, None),
                 Some(StreamPosition::Tuple(last)) => (Some(last.subject.object.object_id), None),
                 Some(other) => (None, Some(other.candidates()?)),

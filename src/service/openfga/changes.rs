@@ -183,7 +183,7 @@ impl Changelog {
     ) -> Result<ChangesSince, Error> {
         match from {
             ChangesStart::State(after) => self.state(read_context, Some(after), cancel_token).map(Ok),
-            ChangesStart::Changes(place) => self.read(place, None, cancel_token).map(Ok),
+            ChangesStart::Changes(position) => self.read(position, None, cancel_token).map(Ok),
             ChangesStart::Start(start) => {
                 for _ in 0..ATTEMPTS {
                     match self.since(start, read_context, cancel_token) {
@@ -277,7 +277,7 @@ impl Changelog {
 
     fn read(
         &self,
-        mut place: ChangePosition,
+        mut position: ChangePosition,
         start: Option<TimestampMs>,
         cancel_token: &CancelToken,
     ) -> Result<ChangeBatch, Error> {
@@ -286,7 +286,7 @@ impl Changelog {
         let mut items = Vec::new();
         let mut time = self.created_at;
         while cancel_token.waits() {
-            let part = self.source.changes(self.store, place.through, AT_ONCE)?;
+            let part = self.source.changes(self.store, position.through, AT_ONCE)?;
             for (at, (revision, record)) in part.records.iter().enumerate() {
                 let known = record.written_at();
                 if let Some(time) = known.filter(|_| start.is_some()) {
@@ -297,25 +297,25 @@ impl Changelog {
                 let next = || part.records[at + 1..].iter().find_map(|(_, later)| later.written_at());
                 let is_late = start.is_none_or(|start| known.or_else(next).is_none_or(|time| time >= start));
                 time = known.unwrap_or_else(|| time.max(start.filter(|_| is_late).unwrap_or_default()));
-                for update in record.updates.iter().skip(usize::try_from(place.reported).unwrap_or(usize::MAX)) {
+                for update in record.updates.iter().skip(usize::try_from(position.reported).unwrap_or(usize::MAX)) {
                     if items.len() == self.limit {
-                        return Ok(batch(items, place));
+                        return Ok(batch(items, position));
                     }
-                    place.reported += 1;
+                    position.reported += 1;
                     let key = &update.tuple.key;
                     if is_late && self.object_type.as_ref().is_none_or(|wanted| *wanted == key.resource.object_type) {
                         items.push(change(&update.tuple, update.kind, time));
                     }
                 }
-                place = ChangePosition { through: *revision, reported: 0 };
+                position = ChangePosition { through: *revision, reported: 0 };
             }
             if part.records.is_empty() {
-                place = ChangePosition { through: place.through.max(part.through), reported: 0 };
+                position = ChangePosition { through: position.through.max(part.through), reported: 0 };
                 break;
             }
         }
         // If time runs out, the next request continues.
-        Ok(batch(items, place))
+        Ok(batch(items, position))
     }
 }
 

@@ -96,7 +96,7 @@ impl OpenfgaService {
         let mut groups: Vec<(Vec<Tuple>, bool, Vec<IndexedCheck>)> = Vec::new();
         let mut group_of = HashMap::new();
         let mut answers: Vec<Option<Result<bool, OpenfgaError>>> = Vec::with_capacity(asked.len());
-        for (place, mut asked) in asked.into_iter().enumerate() {
+        for (index, mut asked) in asked.into_iter().enumerate() {
             let is_in = rollout.is_some_and(|it| it.covers_check(&asked.key.resource, &asked.key.subject.object));
             let chosen = if is_in { &rolled_out } else { &model_context };
             let fits = validation::question(chosen.ready.schema(), &asked.key);
@@ -108,24 +108,24 @@ impl OpenfgaService {
                     groups.push((contextual.clone(), is_in, Vec::new()));
                     groups.len() - 1
                 });
-                groups[found].2.push((place, item(asked)));
+                groups[found].2.push((index, item(asked)));
             }
         }
         let groups = groups.into_iter().map(|(contextual, is_in, items)| {
             let model_context = if is_in { rolled_out.clone() } else { model_context.clone() }.with(contextual);
             async move {
-                let (places, items): (Vec<usize>, Vec<CheckItem>) = items.into_iter().unzip();
+                let (indexes, items): (Vec<usize>, Vec<CheckItem>) = items.into_iter().unzip();
                 let answers = match model_context {
                     Ok(model_context) => self.check_group(call, model_context, items).await,
-                    Err(problem) => vec![Err(problem); places.len()],
+                    Err(problem) => vec![Err(problem); indexes.len()],
                 };
-                places.into_iter().zip(answers)
+                indexes.into_iter().zip(answers)
             }
         });
         let mut groups = groups.collect::<Vec<_>>().into_iter();
         while groups.len() > 0 {
-            for (place, answer) in join_all(groups.by_ref().take(CONCURRENT_GROUPS)).await.into_iter().flatten() {
-                answers[place] = Some(answer);
+            for (index, answer) in join_all(groups.by_ref().take(CONCURRENT_GROUPS)).await.into_iter().flatten() {
+                answers[index] = Some(answer);
             }
         }
         let answers = answers.into_iter().map(|answer| answer.expect("each question is in one group or has a fault"));

@@ -87,11 +87,11 @@ impl OpenfgaService {
         is_newest: bool,
         named: Option<ModelUlid>,
     ) -> Result<ModelContext, OpenfgaError> {
-        let mut found = self.place(&read_context, named)?;
+        let mut found = self.model_revision(&read_context, named)?;
         if found.is_none() && !is_newest {
             // This node may lack the entry that wrote the model.
             read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
-            found = self.place(&read_context, named)?;
+            found = self.model_revision(&read_context, named)?;
         }
         let Some(at) = found else {
             return Err(match named {
@@ -144,7 +144,11 @@ impl OpenfgaService {
     }
 
     /// The entry that wrote the model, if the state has it.
-    fn place(&self, read_context: &ReadContext, named: Option<ModelUlid>) -> Result<Option<Revision>, OpenfgaError> {
+    fn model_revision(
+        &self,
+        read_context: &ReadContext,
+        named: Option<ModelUlid>,
+    ) -> Result<Option<Revision>, OpenfgaError> {
         let found = match named {
             None => read_context.view.metadata().schema_revision(),
             Some(id) => match self.backend.schemas.named_model(read_context.store, id).and_then(|ready| ready.revision)

@@ -79,14 +79,14 @@ fn allowed<'s>(schema: &'s Schema, key: &TupleKey) -> Result<Vec<&'s TypeRestric
     if !allowed.is_empty() {
         return Ok(allowed);
     }
-    let place = format!("'{}#{relation}'", resource.object_type);
+    let label = format!("'{}#{relation}'", resource.object_type);
     Err(match &kind {
-        AllowedSubject::Direct(name) => format!("type '{name}' is not an allowed type restriction for {place}"),
+        AllowedSubject::Direct(name) => format!("type '{name}' is not an allowed type restriction for {label}"),
         AllowedSubject::Wildcard(name) => {
-            format!("the typed wildcard '{name}:*' is not an allowed type restriction for {place}")
+            format!("the typed wildcard '{name}:*' is not an allowed type restriction for {label}")
         }
         AllowedSubject::Userset(name, relation) => {
-            format!("'{name}#{relation}' is not an allowed type restriction for {place}")
+            format!("'{name}#{relation}' is not an allowed type restriction for {label}")
         }
     })
 }

@@ -63,7 +63,7 @@ impl MarkedAttributes {
             return Ok(Vec::new());
         }
         let known = || sent.tuples().chain(remainder.into_iter().flat_map(RowRemainder::tuples));
-        let mut lost: BTreeSet<(&ObjectRef, &RelationName)> = known().map(place).collect();
+        let mut lost: BTreeSet<(&ObjectRef, &RelationName)> = known().map(object_relation).collect();
         if let Some(remainder) = remainder.filter(|remainder| remainder.may_omit_values()) {
             let owned: Vec<&TypeRelation> = owned.iter().filter(|owned| self.0.contains_key(owned)).collect();
             let holders: HashSet<&ObjectRef> =
@@ -81,9 +81,9 @@ impl MarkedAttributes {
             }
         }
         for tuple in given {
-            lost.remove(&place(tuple));
+            lost.remove(&object_relation(tuple));
         }
-        lost.extend(remainder.into_iter().flat_map(|remainder| &remainder.marks).map(place));
+        lost.extend(remainder.into_iter().flat_map(|remainder| &remainder.marks).map(object_relation));
         let mark = |(holder, name): (&ObjectRef, &RelationName)| {
             let attribute = TypeRelation { object_type: holder.object_type.clone(), relation: name.clone() };
             Some(self.0.get(&attribute)?.mark(holder, name))
@@ -92,7 +92,7 @@ impl MarkedAttributes {
     }
 }
 
-fn place(tuple: &Tuple) -> (&ObjectRef, &RelationName) {
+fn object_relation(tuple: &Tuple) -> (&ObjectRef, &RelationName) {
     (&tuple.key.resource, &tuple.key.relation)
 }
 
@@ -171,11 +171,11 @@ fn may_have_lost(state: &RowState, attribute: &TypeRelation) -> bool {
     let is_of_it = |Tuple { key, .. }: &&Tuple| {
         key.resource.object_type == attribute.object_type && key.relation == attribute.relation
     };
-    let given: HashSet<_> = state.given().iter().filter(is_of_it).map(place).collect();
+    let given: HashSet<_> = state.given().iter().filter(is_of_it).map(object_relation).collect();
     match state {
         RowState::Applied(_) | RowState::Gone { .. } => false,
         RowState::Unaccepted { tuples, .. } => {
-            tuples.iter().filter(is_of_it).any(|tuple| !given.contains(&place(tuple)))
+            tuples.iter().filter(is_of_it).any(|tuple| !given.contains(&object_relation(tuple)))
         }
         RowState::Waits { .. } | RowState::Failed { .. } | RowState::Retried { .. } => given.is_empty(),
     }

@@ -346,13 +346,13 @@ impl SourceService {
         let find = move || {
             let (from, after) = match next {
                 SweepPosition::Row { after, strays } if state.counts.unsent > 0 => {
-                    let place = quorate_raft::SourceRows {
+                    let source_rows = quorate_raft::SourceRows {
                         key_values: views.key_values(),
                         store: call.store,
                         number: state.number,
                     };
                     let after = after.as_ref().map(RowName::as_str);
-                    let (rows, last) = quorate_raft::unsent_rows(place, after, state.round, ROWS, MAX_ROWS_READ)?;
+                    let (rows, last) = quorate_raft::unsent_rows(source_rows, after, state.round, ROWS, MAX_ROWS_READ)?;
                     let then = if strays { Some(SweepPosition::Stray(0, None)) } else { None };
                     return Ok((
                         rows,
@@ -401,8 +401,8 @@ fn visit_relations(
     visit: &mut dyn FnMut(&TupleKey, bool) -> bool,
 ) -> Result<Option<(usize, TupleKey)>, Error> {
     let mut left = MAX_ROWS_READ;
-    for (place, owned) in unsettled(state).filter(|(place, _)| *place >= from) {
-        let after = after.as_ref().filter(|_| place == from);
+    for (source_rows, owned) in unsettled(state).filter(|(source_rows, _)| *source_rows >= from) {
+        let after = after.as_ref().filter(|_| source_rows == from);
         let mut last = None;
         let more = view.tuples().scan_some(&filter(&owned.relation), after, left.max(1), &mut |row| {
             left = left.saturating_sub(1);
@@ -413,7 +413,7 @@ fn visit_relations(
             ControlFlow::Continue(())
         })?;
         if let Some(after) = last.or(more) {
-            return Ok(Some((place, after)));
+            return Ok(Some((source_rows, after)));
         }
     }
     Ok(None)

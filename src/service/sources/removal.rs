@@ -82,16 +82,16 @@ impl SourceService {
         let views = Arc::clone(self.backend.views()?);
         let number = *number;
         let find = move || {
-            let place = quorate_raft::SourceRows { key_values: views.key_values(), store: call.store, number };
+            let source_rows = quorate_raft::SourceRows { key_values: views.key_values(), store: call.store, number };
             let mut rows: Vec<RowName> = Vec::new();
             let mut relationships: usize = 0;
-            quorate_raft::rows(place, None, &mut |name, row| {
+            quorate_raft::rows(source_rows, None, &mut |name, row| {
                 relationships += row.state.given().len();
                 rows.push(name);
                 let is_full = rows.len() >= ROWS || relationships >= limits::IMPORT_ENTRY_TUPLES;
                 if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             })?;
-            let others = if rows.is_empty() { quorate_raft::leftovers(place, ROWS)? } else { Vec::new() };
+            let others = if rows.is_empty() { quorate_raft::leftovers(source_rows, ROWS)? } else { Vec::new() };
             let last = rows.is_empty() && others.is_empty();
             Ok(SourceChange::RemoveStep { rows, others, last })
         };

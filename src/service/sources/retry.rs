@@ -166,16 +166,16 @@ impl SourceService {
             let Some(state) = quorate_raft::find_source(views.key_values(), call.store, &name)? else {
                 return Ok(Vec::new());
             };
-            let place =
+            let source_rows =
                 quorate_raft::SourceRows { key_values: views.key_values(), store: call.store, number: state.number };
             // The oldest deletions come first: if one may be repeated, later ones may be, too.
-            for name in quorate_raft::tombstones(place, TimestampMs(until), 1)? {
+            for name in quorate_raft::tombstones(source_rows, TimestampMs(until), 1)? {
                 let row = quorate_raft::find_row(views.key_values(), call.store, state.number, &name)?;
                 if !by_age && row.is_some_and(|row| !state.is_settled(&row)) {
                     return Ok(Vec::new());
                 }
             }
-            Ok(quorate_raft::tombstones(place, TimestampMs(until), FORGOTTEN)?)
+            Ok(quorate_raft::tombstones(source_rows, TimestampMs(until), FORGOTTEN)?)
         };
         let rows = self.backend.pool.run(call.deadline, find).await?;
         if !rows.is_empty() {

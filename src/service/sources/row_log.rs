@@ -30,18 +30,18 @@ impl EntryRows {
     pub(super) fn from_ingest(ingest: &Ingest, remainders: &RowRemainders) -> Option<Self> {
         recording_policy().filter(|_| !ingest.changes.is_empty())?;
         let mut rows = Self::default();
-        for (place, change) in ingest.changes.iter().enumerate() {
+        for (index, change) in ingest.changes.iter().enumerate() {
             rows.names.push(change.row.clone());
             let remainder = remainders.get(&change.row).into_iter().flat_map(RowRemainder::tuples);
-            rows.gives.extend(change.state.tuples().chain(remainder).map(|tuple| (tuple.key.clone(), place)));
+            rows.gives.extend(change.state.tuples().chain(remainder).map(|tuple| (tuple.key.clone(), index)));
         }
         Some(rows)
     }
 
     /// Adds the marks, and whatever else validation has added to the rows of an ingest.
     pub(super) fn add_marks(&mut self, validated: &[RowChange]) {
-        for (place, change) in validated.iter().enumerate().filter(|(_, change)| change.state.is_partial()) {
-            self.gives.extend(change.state.tuples().map(|tuple| (tuple.key.clone(), place)));
+        for (index, change) in validated.iter().enumerate().filter(|(_, change)| change.state.is_partial()) {
+            self.gives.extend(change.state.tuples().map(|tuple| (tuple.key.clone(), index)));
         }
     }
 
@@ -115,12 +115,12 @@ impl SourceService {
             let views = Arc::clone(self.backend.views()?);
             let read = move || {
                 let mut gave = HashMap::default();
-                for (place, name) in names.iter().enumerate() {
+                for (index, name) in names.iter().enumerate() {
                     let state =
                         quorate_raft::find_row(views.key_values(), call.store, number, name)?.map(|row| row.state);
-                    gave.extend(state.iter().flat_map(RowState::given).map(|tuple| (tuple.key.clone(), place)));
+                    gave.extend(state.iter().flat_map(RowState::given).map(|tuple| (tuple.key.clone(), index)));
                     if let Some(RowState::Unaccepted { tuples, .. }) = state {
-                        gave.extend(tuples.into_iter().map(|tuple| (tuple.key, place)));
+                        gave.extend(tuples.into_iter().map(|tuple| (tuple.key, index)));
                     }
                 }
                 Ok(gave)

@@ -196,7 +196,8 @@ fn describe_command(command: &CommandBody) -> Option<(TrailEvent, Value)> {
             (Cluster, json!({ "action": "upgrade", "feature_level": raise.to.number(), "members": raise.members }))
         }
         CommandBody::PlaceNode { node_id, locality } => {
-            let [region, zone] = [&locality.region, &locality.zone].map(|place| place.as_ref().map(text));
+            let [region, zone] =
+                [&locality.region, &locality.zone].map(|locality_name| locality_name.as_ref().map(text));
             (Members, json!({ "action": "place", "node_id": node_id, "region": region, "zone": zone }))
         }
         CommandBody::SetHomeRegion { region } => {
@@ -220,8 +221,8 @@ fn describe_command(command: &CommandBody) -> Option<(TrailEvent, Value)> {
             }
             quorate_raft::StoreAlteration::Count { .. } => return None,
         },
-        CommandBody::ChangeBackups(quorate_raft::ChangeBackups::Forget { place }) => {
-            (Cluster, json!({ "action": "forget_backup", "place": place }))
+        CommandBody::ChangeBackups(quorate_raft::ChangeBackups::Forget { locality_name }) => {
+            (Cluster, json!({ "action": "forget_backup", "place": locality_name }))
         }
         CommandBody::SetShadow(_) => (Schema, json!({ "action": "stop_shadow" })),
         CommandBody::ChangeReleases(change) => (Schema, describe_release(&change.change)?),

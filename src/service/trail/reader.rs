@@ -28,7 +28,7 @@ const READ_UPDATES: usize = if cfg!(test) { 150 } else { 5_000 };
 
 /// How far a trail has come. Later places are greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-struct Place {
+struct Position {
     /// The number of foundings that have their line.
     foundings: usize,
     /// The changes up to this entry have all their lines, or a gap.
@@ -42,8 +42,8 @@ pub struct TrailReader {
     state: Arc<dyn StateStore>,
     lineage: Lineage,
     foundings: Vec<Founding>,
-    place: Place,
-    /// Whether `place` is that of a line which was written.
+    position: Position,
+    /// Whether `position` is that of a line which was written.
     is_resumed: bool,
 }
 
@@ -51,13 +51,13 @@ impl TrailReader {
     /// Reads the trail of `state`, of the cluster `lineage`, from its beginning.
     pub fn new(state: Arc<dyn StateStore>, lineage: Lineage) -> Result<Self, StoreError> {
         let foundings = Founding::read_all(&*state)?;
-        Ok(Self { state, lineage, foundings, place: Place::default(), is_resumed: false })
+        Ok(Self { state, lineage, foundings, position: Position::default(), is_resumed: false })
     }
 
     /// Goes on after the entry `after`, under the lineage that made it.
     pub(crate) fn seek(&mut self, after: Revision) {
         let foundings = self.foundings.partition_point(|founding| founding.through <= after);
-        self.place = Place { foundings, after, parts: 0 };
+        self.position = Position { foundings, after, parts: 0 };
     }
 
     /// Goes on after `line`, which was written, unless the reader is further. A line of a cluster that the state does not come
@@ -65,11 +65,11 @@ impl TrailReader {
     pub fn resume_after(&mut self, line: &TrailLine) {
         let mut lineages = self.foundings.iter().map(|founding| founding.from).chain([self.lineage]);
         let Some(foundings) = lineages.position(|lineage| lines::lineage_text(lineage) == line.lineage) else { return };
-        let place = match line.part < line.parts {
-            true => Place { foundings, after: Revision::new(line.previous), parts: line.part },
-            false => Place { foundings, after: Revision::new(line.index), parts: 0 },
+        let position = match line.part < line.parts {
+            true => Position { foundings, after: Revision::new(line.previous), parts: line.part },
+            false => Position { foundings, after: Revision::new(line.index), parts: 0 },
         };
-        self.place = self.place.max(place);
+        self.position = self.position.max(position);
         self.is_resumed = true;
     }
 
@@ -116,12 +116,14 @@ impl TrailReader {
     /// Whether the reader goes on after a line of this cluster, or of the one that it was founded from. Otherwise earlier lines
     /// of the trail may take it further.
     pub fn is_resumed(&self) -> bool {
-        self.is_resumed && self.place.foundings + 1 >= self.foundings.len()
+        self.is_resumed && self.position.foundings + 1 >= self.foundings.len()
     }
 
     /// The entry up to which this cluster's changes were read.
     pub fn index(&self) -> Revision {
-        self.foundings.get(self.place.foundings).map_or(self.place.after, |next| self.place.after.min(next.through))
+        self.foundings
+            .get(self.position.foundings)
+            .map_or(self.position.after, |next| self.position.after.min(next.through))
     }
 
     /// The next lines: those of at most `limit` changes, each with all its parts. Empty if the state has no more. Reads a disk.
@@ -139,13 +141,13 @@ impl TrailReader {
         // A batch is in the database a moment before `applied` says so; its changelog cannot be read until then.
         let applied = self.state.applied();
         let Some(head) = TrailHead::read(&*self.state)? else { return Ok(Vec::new()) };
-        let founding = self.foundings.get(self.place.foundings).copied();
+        let founding = self.foundings.get(self.position.foundings).copied();
         let lineage = founding.map_or(self.lineage, |founding| founding.from);
         let newest = founding.map_or(head.newest, |founding| founding.newest);
-        let after = self.place.after;
+        let after = self.position.after;
         if after >= newest {
             let Some(founding) = founding else { return Ok(Vec::new()) };
-            self.place = Place { foundings: self.place.foundings + 1, after: founding.through, parts: 0 };
+            self.position = Position { foundings: self.position.foundings + 1, after: founding.through, parts: 0 };
             return Ok(vec![lines::of_founding(&founding)]);
         }
         let oldest = self.state.oldest();
@@ -160,7 +162,7 @@ impl TrailReader {
                 true => (head.since, "older_than_feature_level"),
                 false => (missing_through, "history_ended"),
             };
-            self.place = Place { after: through, parts: 0, ..self.place };
+            self.position = Position { after: through, parts: 0, ..self.position };
             let gap = lines::bare(TrailEvent::Gap, wall_clock(), lineage, after, through);
             return Ok(vec![TrailLine { details: lines::fields(json!({ "cause": cause })), ..gap }]);
         }
@@ -175,8 +177,8 @@ impl TrailReader {
                 lines::push_change(&mut read, lineage, at, record, &updates.unwrap_or_default());
             }
         }
-        read.drain(..read.len().min(self.place.parts as usize));
-        self.place = Place { after: through, parts: 0, ..self.place };
+        read.drain(..read.len().min(self.position.parts as usize));
+        self.position = Position { after: through, parts: 0, ..self.position };
         Ok(read)
     }
 

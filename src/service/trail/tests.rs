@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_audit::{TrailEvent, TrailLine};
 use quorate_consistency::{ChangeSource as _, ViewSource as _};
 use quorate_core::model::{
-    Author, CaveatUse, IdempotencyKey, ObjectRef, PlaceName, Revision, StoreId, SuspensionScope, SuspensionTerms,
+    Author, CaveatUse, IdempotencyKey, LocalityName, ObjectRef, Revision, StoreId, SuspensionScope, SuspensionTerms,
     TimestampMs, TupleUpdate, UpdateKind,
 };
 use quorate_raft::{
@@ -48,7 +48,7 @@ fn rest(mut reader: TrailReader) -> Vec<TrailLine> {
     std::iter::from_fn(|| Some(reader.read(3).expect("readable")).filter(|lines| !lines.is_empty())).flatten().collect()
 }
 
-fn places(lines: &[TrailLine]) -> Vec<(TrailEvent, u64, u64)> {
+fn positions(lines: &[TrailLine]) -> Vec<(TrailEvent, u64, u64)> {
     lines.iter().map(|line| (line.event, line.previous, line.index)).collect()
 }
 
@@ -70,7 +70,7 @@ fn only_what_took_effect_has_a_line_and_no_line_has_values() {
 
     let lines = rest(reader(&node));
     use TrailEvent::{Cluster, Schema, Write};
-    assert_eq!(places(&lines), [(Cluster, 0, 1), (Schema, 1, 2), (Write, 2, 3), (Write, 3, 7)]);
+    assert_eq!(positions(&lines), [(Cluster, 0, 1), (Schema, 1, 2), (Write, 2, 3), (Write, 3, 7)]);
     let line = &lines[2];
     assert_eq!(line.relationships, ["touch document:a0#viewer@user:tom[on_call]"]);
     let named = [&line.key, &line.reason, &line.operation, &line.store_name].map(|text| text.as_deref());
@@ -110,16 +110,16 @@ fn what_is_older_than_the_level_or_than_history_is_a_gap() {
     node.apply(write(touches("b", 1)).into());
     node.apply(write(touches("b", 1)).into());
     let whole = rest(reader(&node));
-    assert_eq!(places(&whole), [(Gap, 0, 4), (Cluster, 4, 5), (Write, 5, 6)]);
+    assert_eq!(positions(&whole), [(Gap, 0, 4), (Cluster, 4, 5), (Write, 5, 6)]);
     assert_eq!(whole[0].details["cause"], "older_than_feature_level");
 
     node.apply(CommandBody::AdvanceWatermark { oldest: Revision::new(7) });
-    assert_eq!(places(&rest(reader(&node))), [(Gap, 0, 4), (Gap, 4, 6)]);
+    assert_eq!(positions(&rest(reader(&node))), [(Gap, 0, 4), (Gap, 4, 6)]);
     node.apply(write(touches("c", 1)).into());
     let after = |line: &TrailLine| {
         let mut reader = reader(&node);
         reader.resume_after(line);
-        places(&rest(reader))
+        positions(&rest(reader))
     };
     assert_eq!(after(&whole[1]), [(Gap, 5, 6), (Write, 6, 9)]);
     assert_eq!(after(&whole[2]), [(Write, 6, 9)], "history that had no change leaves no gap");
@@ -128,11 +128,11 @@ fn what_is_older_than_the_level_or_than_history_is_a_gap() {
 #[test]
 fn the_regions_with_local_reads_have_a_line_and_their_holders_none() {
     let node = node_at(FeatureLevel::LOCAL_READS);
-    let regions = ["south", "east"].map(|name| PlaceName::new(name).expect("valid")).into();
+    let regions = ["south", "east"].map(|name| LocalityName::new(name).expect("valid")).into();
     node.apply(ChangeReadLeases::SetRegions { regions }.into());
     assert_eq!(node.apply(ChangeReadLeases::Release { instance: 7 }.into()).outcome, Outcome::Done);
     let lines = rest(reader(&node));
-    assert_eq!(places(&lines[2..]), [(TrailEvent::Cluster, 2, 3)]);
+    assert_eq!(positions(&lines[2..]), [(TrailEvent::Cluster, 2, 3)]);
     let details = serde_json::json!(lines[2].details);
     assert_eq!(details, serde_json::json!({ "action": "local_reads", "regions": ["east", "south"] }));
 }

@@ -80,8 +80,9 @@ impl TupleService {
                 self.propose_delete(call, &request, after, keyed).await?;
             let DeletionResult { count, partial, last } = deleted;
             let partial = partial || (limit > 0 && count == limit as u64);
-            let place = last.map_or(StreamPosition::Deletion, StreamPosition::Tuple);
-            let cursor = (partial && limit > 0 && allow_partial).then(|| Cursor::after(zookie, digest, place).encode());
+            let position = last.map_or(StreamPosition::Deletion, StreamPosition::Tuple);
+            let cursor =
+                (partial && limit > 0 && allow_partial).then(|| Cursor::after(zookie, digest, position).encode());
             Ok(DeleteAnswer { zookie, count, partial, cursor, replayed })
         })
     }

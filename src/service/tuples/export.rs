@@ -60,7 +60,7 @@ impl TupleService {
                 Digest::new(call.store, PagedRead::Export { filter: request.filter.as_ref() }).at(call.past.at);
             let cursor = request.cursor.as_deref();
             let scope = request.filter.as_ref().map_or(AnswerTypes::Everything, scope);
-            let (read_context, place) =
+            let (read_context, position) =
                 self.backend.resume_stream(call, &request.consistency, cursor, digest, scope).await?;
             if let Some(filter) = request.filter.clone().filter(|filter| filter.subject.is_some()) {
                 let named_in = read_context.clone();
@@ -68,7 +68,7 @@ impl TupleService {
                 self.backend.pool.run(call.deadline, check).await?;
             }
             let ReadContext { view, zookie, raised, .. } = read_context;
-            let after = place.map(StreamPosition::tuple).transpose()?;
+            let after = position.map(StreamPosition::tuple).transpose()?;
             let page_tuples = if request.page_tuples == 0 { limits::EXPORT_PAGE } else { request.page_tuples };
             let shape = move |tuples: Vec<Tuple>| {
                 let last = tuples.last().expect("a page has tuples");

@@ -128,11 +128,11 @@ enum End {
 }
 
 impl Search<'_> {
-    /// Visits the matches of `filter` in the next `rows` stored rows after `place`, and says whether they have expired.
+    /// Visits the matches of `filter` in the next `rows` stored rows after `position`, and says whether they have expired.
     fn page(
         &self,
         filter: &TupleFilter,
-        place: &mut Option<TupleKey>,
+        position: &mut Option<TupleKey>,
         rows: usize,
         visit: &mut dyn FnMut(TupleKey, bool) -> ControlFlow<()>,
     ) -> Result<End, Error> {
@@ -142,12 +142,12 @@ impl Search<'_> {
             return Err(Error::new(ErrorCode::DeadlineExceeded, MESSAGE).with_effect(Effect::None));
         }
         let mut has_enough = false;
-        *place = self.view.tuples().scan_some(filter, place.as_ref(), rows, &mut |row| {
+        *position = self.view.tuples().scan_some(filter, position.as_ref(), rows, &mut |row| {
             let flow = visit(row.tuple.key, row.tuple.qualifiers.expired(self.now));
             has_enough = flow.is_break();
             flow
         })?;
-        Ok(match place {
+        Ok(match position {
             _ if has_enough => End::Enough,
             Some(_) => End::More,
             None => End::All,
@@ -158,11 +158,11 @@ impl Search<'_> {
     fn condition(&self, filter: &TupleFilter) -> Result<Option<FilterMatches>, Error> {
         let mut keys = Vec::new();
         let mut bytes = 0;
-        let mut place = None;
+        let mut position = None;
         let mut is_near = true;
         loop {
             let rows = if is_near { self.near_rows } else { PAGE_ROWS };
-            let end = self.page(filter, &mut place, rows, &mut |key, has_expired| {
+            let end = self.page(filter, &mut position, rows, &mut |key, has_expired| {
                 if !has_expired {
                     bytes += bytes_of(&key);
                     keys.push(key);
@@ -189,7 +189,7 @@ impl Search<'_> {
         let mut living = 0;
         let mut expired = 0;
         let mut bytes = 0;
-        let mut place = after.clone();
+        let mut position = after.clone();
         let mut rows = self.near_rows;
         let mut collect = |key: TupleKey, has_expired: bool| {
             let (count, max_count) = if has_expired {
@@ -206,13 +206,13 @@ impl Search<'_> {
                 || (*may_stop && (living == *limit || expired == DeleteTuples::MAX_EXPIRED_PER_DELETION));
             if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
-        let mut end = self.page(filter, &mut place, rows, &mut collect)?;
+        let mut end = self.page(filter, &mut position, rows, &mut collect)?;
         if !matches!(end, End::More) {
             return Ok(None);
         }
         while matches!(end, End::More) {
             rows += PAGE_ROWS;
-            end = self.page(filter, &mut place, PAGE_ROWS, &mut collect)?;
+            end = self.page(filter, &mut position, PAGE_ROWS, &mut collect)?;
         }
         if !may_stop && living > *limit {
             return Err(validation::too_many_deletes(*limit as u64, filter));

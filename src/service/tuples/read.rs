@@ -64,9 +64,9 @@ impl TupleService {
                 Digest::new(call.store, PagedRead::Read { consistency, filter, limit: *limit }).at(call.past.at);
             let cursor = request.cursor.as_deref();
             let scope = scope(&request.filter);
-            let (read_context, place) =
+            let (read_context, position) =
                 self.backend.resume_stream(call, &request.consistency, cursor, digest, scope).await?;
-            let after = place.map(StreamPosition::tuple).transpose()?;
+            let after = position.map(StreamPosition::tuple).transpose()?;
             let named_in = read_context.clone();
             let filter = request.filter.clone();
             self.backend.pool.run(call.deadline, move || named_in.schema()?.schema().check_filter(&filter)).await?;

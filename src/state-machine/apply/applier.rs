@@ -389,7 +389,7 @@ impl<S: StateStore> Applier<S> {
             }
             CommandBody::PlaceNode { node_id, locality } => {
                 let members = self.members();
-                cluster_settings::place(batch, &mut self.settings, &members, *node_id, locality)
+                cluster_settings::set_locality(batch, &mut self.settings, &members, *node_id, locality)
             }
             CommandBody::SetHomeRegion { region } => {
                 cluster_settings::set_home(batch, &mut self.settings, region.as_ref())

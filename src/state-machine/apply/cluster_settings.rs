@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_core::model::{Locality, PlaceName};
+use quorate_core::model::{Locality, LocalityName};
 use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ pub struct ClusterSettings {
     /// The localities of the members that have reported one.
     pub localities: BTreeMap<NodeId, Locality>,
     /// The home region, where the leader should be, if one is set.
-    pub home_region: Option<PlaceName>,
+    pub home_region: Option<LocalityName>,
 }
 
 impl Default for ClusterSettings {
@@ -34,7 +34,7 @@ impl ClusterSettings {
     }
 
     /// The region of a member, if it has reported one.
-    pub fn region_of(&self, node_id: NodeId) -> Option<&PlaceName> {
+    pub fn region_of(&self, node_id: NodeId) -> Option<&LocalityName> {
         self.localities.get(&node_id)?.region.as_ref()
     }
 
@@ -72,7 +72,7 @@ pub(super) fn raise<B: StateBatch>(
 }
 
 /// Sets the locality of a member.
-pub(super) fn place<B: StateBatch>(
+pub(super) fn set_locality<B: StateBatch>(
     batch: &mut B,
     settings: &mut Arc<ClusterSettings>,
     members: &BTreeSet<NodeId>,
@@ -95,7 +95,7 @@ pub(super) fn place<B: StateBatch>(
 pub(super) fn set_home<B: StateBatch>(
     batch: &mut B,
     settings: &mut Arc<ClusterSettings>,
-    region: Option<&PlaceName>,
+    region: Option<&LocalityName>,
 ) -> Result<Outcome, StoreError> {
     change(batch, settings, |settings| settings.home_region = region.cloned())
 }

@@ -13,19 +13,19 @@ pub(super) fn change<B: StateBatch>(
     change: &ChangeCounter,
 ) -> Result<Outcome, StoreError> {
     let mut counters = batch.counters(change.store)?;
-    let place = counters.binary_search_by(|counter| counter.name.cmp(&change.name));
-    match (&change.filter, place) {
+    let index = counters.binary_search_by(|counter| counter.name.cmp(&change.name));
+    match (&change.filter, index) {
         (Some(_), Ok(_)) => return Ok(Outcome::Refused(Refusal::CounterExists)),
         (None, Err(_)) => return Ok(Outcome::Refused(Refusal::UnknownCounter)),
         (Some(_), Err(_)) if counters.len() >= limits::COUNTERS_PER_STORE => {
             let limit = limits::COUNTERS_PER_STORE as u64;
             return Ok(Outcome::Refused(Refusal::TooManyCounters { limit }));
         }
-        (Some(filter), Err(place)) => {
-            counters.insert(place, Counter { name: change.name.clone(), filter: filter.clone() });
+        (Some(filter), Err(index)) => {
+            counters.insert(index, Counter { name: change.name.clone(), filter: filter.clone() });
         }
-        (None, Ok(place)) => {
-            counters.remove(place);
+        (None, Ok(index)) => {
+            counters.remove(index);
         }
     }
     batch.put_counters(change.store, at, &counters)?;

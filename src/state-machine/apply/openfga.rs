@@ -96,12 +96,12 @@ fn write_tuples<B: StateBatch>(
     }
     let first = updates.len();
     let mut own_times = Vec::new();
-    for (place, tuple) in writes.iter().enumerate() {
+    for (index, tuple) in writes.iter().enumerate() {
         let key = || tuple.key.clone();
         match batch.lookup(*store, &tuple.key)?.filter(counts) {
             None => {
                 updates.push(TupleUpdate { kind: UpdateKind::Touch, tuple: tuple.clone() });
-                own_times.push(times.get(place).copied().flatten());
+                own_times.push(times.get(index).copied().flatten());
             }
             Some(_) if !ignores_existing => {
                 idle.touches.push(&tuple.key);

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_core::enforcement::HolderRegistration;
-use quorate_core::model::{PlaceName, Revision, limits};
+use quorate_core::model::{LocalityName, Revision, limits};
 use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +30,7 @@ pub struct HolderRecord {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HolderTable {
     /// The regions whose nodes hold leases.
-    pub regions: BTreeSet<PlaceName>,
+    pub regions: BTreeSet<LocalityName>,
     /// The holders, by instance.
     pub holders: BTreeMap<u64, HolderRecord>,
 }

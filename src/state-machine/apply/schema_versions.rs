@@ -69,10 +69,10 @@ pub(super) fn change<S: StateStore>(
             if let Some(rollout) = releases.rollout.filter(|rollout| rollout.version == *version) {
                 return Ok(Outcome::Refused(Refusal::RolloutUnderWay { version: rollout.version }));
             }
-            let Some(place) = releases.kept.iter().position(|kept| kept.id == *version) else {
+            let Some(index) = releases.kept.iter().position(|kept| kept.id == *version) else {
                 return Ok(Outcome::Refused(Refusal::UnknownVersion));
             };
-            let KeptSchema { id, kept_at, .. } = releases.kept.remove(place);
+            let KeptSchema { id, kept_at, .. } = releases.kept.remove(index);
             releases.retired.push(RetiredSchema { id, retired_at: at, kept_at });
             let forgotten = releases.retired.len().saturating_sub(limits::RETIRED_SCHEMAS);
             releases.retired.drain(..forgotten);

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use feature_level::{home, raise};
 use proptest::prelude::*;
 use quorate_core::model::{
-    Counter, CounterName, Floor, IdempotencyKey, Locality, ObjectRef, PlaceName, Precondition, PreconditionKind,
+    Counter, CounterName, Floor, IdempotencyKey, Locality, LocalityName, ObjectRef, Precondition, PreconditionKind,
     Qualifiers, RelationName, Revision, SchemaReleases, StoreId, StoreRecord, SubjectRef, TimestampMs, Tuple,
     TupleFilter, TupleKey, TupleUpdate, TypeName, UpdateKind, limits,
 };

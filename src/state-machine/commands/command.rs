@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use quorate_core::model::{
-    CounterName, Floor, IdempotencyKey, Language, Locality, PlaceName, Precondition, Revision, SchemaVersionId,
+    CounterName, Floor, IdempotencyKey, Language, Locality, LocalityName, Precondition, Revision, SchemaVersionId,
     SourceName, StoreId, StoreName, StoreUlid, TimestampMs, TupleFilter, TupleKey, TupleUpdate, TypeName, TypeRelation,
 };
 use serde::{Deserialize, Serialize};
@@ -108,7 +108,7 @@ pub enum CommandBody {
     /// Replace the home region.
     SetHomeRegion {
         /// The region where the leader should be; `None` for anywhere.
-        region: Option<PlaceName>,
+        region: Option<LocalityName>,
     },
     /// Remove tuples that have expired.
     RemoveExpired(RemoveExpired),

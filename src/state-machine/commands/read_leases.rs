@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_core::model::{PlaceName, Revision};
+use quorate_core::model::{LocalityName, Revision};
 use serde::{Deserialize, Serialize};
 
 use crate::NodeId;
@@ -13,7 +13,7 @@ pub enum ChangeReadLeases {
     /// Replaces the regions. Holders elsewhere stay registered until they have released their leases, or are fenced.
     SetRegions {
         /// The regions whose nodes hold leases; empty for none.
-        regions: BTreeSet<PlaceName>,
+        regions: BTreeSet<LocalityName>,
     },
     /// Registers a holder: from now on, writes wait for it. Apply refuses a node that is in none of the regions.
     Register {

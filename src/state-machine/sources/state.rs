@@ -213,11 +213,11 @@ impl SourceState {
 
     /// The relation, if the source owns it.
     pub fn owned(&self, object_type: &str, relation: &str) -> Option<&OwnedRelation> {
-        let place = |owned: &OwnedRelation| {
+        let index = |owned: &OwnedRelation| {
             let TypeRelation { object_type: of, relation: name } = &owned.relation;
             (of.as_str(), name.as_str()).cmp(&(object_type, relation))
         };
-        self.relations.binary_search_by(place).ok().map(|at| &self.relations[at])
+        self.relations.binary_search_by(index).ok().map(|at| &self.relations[at])
     }
 }
 

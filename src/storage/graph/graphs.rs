@@ -53,7 +53,7 @@ pub struct Graphs {
     budget: usize,
     begin: Instant,
     reached: GraphRevision,
-    places: ArcSwap<HashMap<StoreId, Arc<StoreGraph>>>,
+    store_graphs: ArcSwap<HashMap<StoreId, Arc<StoreGraph>>>,
     maintained: Mutex<MaintainedGraphs>,
     wanted: Mutex<VecDeque<StoreId>>,
     /// Called when there is something to fill or to drop.
@@ -67,10 +67,10 @@ impl Graphs {
     pub fn follow(state: &dyn StateStore, budget: usize, wake: Box<dyn Fn() + Send + Sync>) -> Arc<Self> {
         let reached = GraphRevision::default();
         reached.advance(state.applied());
-        let places = ArcSwap::default();
+        let store_graphs = ArcSwap::default();
         let maintained = Mutex::default();
         let wanted = Mutex::default();
-        let graphs = Arc::new(Self { budget, begin: Instant::now(), reached, places, maintained, wanted, wake });
+        let graphs = Arc::new(Self { budget, begin: Instant::now(), reached, store_graphs, maintained, wanted, wake });
         if graphs.are_on() {
             state.observe(Arc::clone(&graphs) as _);
         }
@@ -106,17 +106,17 @@ impl Graphs {
         if !self.are_on() {
             return None;
         }
-        let places = self.places.load();
-        let Some(place) = places.get(&store) else {
+        let store_graphs = self.store_graphs.load();
+        let Some(store_graph) = store_graphs.get(&store) else {
             self.want(store);
             return None;
         };
         let now = self.now();
         // Written once a second, so that readers do not contend for the cache line.
-        if place.asked_at.load(Ordering::Relaxed) != now {
-            place.asked_at.store(now, Ordering::Relaxed);
+        if store_graph.asked_at.load(Ordering::Relaxed) != now {
+            store_graph.asked_at.store(now, Ordering::Relaxed);
         }
-        place.graph.as_ref()?.view(revision).ok()
+        store_graph.graph.as_ref()?.view(revision).ok()
     }
 
     /// Requests that the graph of `store` is filled.
@@ -136,16 +136,16 @@ impl Graphs {
 
     /// Changes what readers find: nothing, a graph that is yet to be filled (`Some(None)`), or a graph.
     fn show(&self, store: StoreId, found: Option<Option<Arc<Graph>>>) {
-        self.places.rcu(|places| {
-            let mut places = (**places).clone();
+        self.store_graphs.rcu(|store_graphs| {
+            let mut store_graphs = (**store_graphs).clone();
             match &found {
-                None => drop(places.remove(&store)),
+                None => drop(store_graphs.remove(&store)),
                 Some(graph) => {
-                    let place = StoreGraph { graph: graph.clone(), asked_at: AtomicU64::new(self.now()) };
-                    places.insert(store, Arc::new(place));
+                    let store_graph = StoreGraph { graph: graph.clone(), asked_at: AtomicU64::new(self.now()) };
+                    store_graphs.insert(store, Arc::new(store_graph));
                 }
             }
-            places
+            store_graphs
         });
     }
 
@@ -180,10 +180,11 @@ impl Graphs {
     /// Removes a graph that nobody has requested for `IDLE`, if there is one.
     pub(super) fn make_room(&self) -> bool {
         let mut maintained = self.maintained.lock();
-        let places = self.places.load();
+        let store_graphs = self.store_graphs.load();
         let now = self.now();
         let is_idle = |store: &StoreId| {
-            let asked_at = places.get(store).map_or(0, |place| place.asked_at.load(Ordering::Relaxed));
+            let asked_at =
+                store_graphs.get(store).map_or(0, |store_graph| store_graph.asked_at.load(Ordering::Relaxed));
             asked_at + IDLE.as_secs() < now
         };
         let idle = maintained.stores.keys().copied().find(is_idle);
@@ -270,10 +271,10 @@ impl CommitObserver for Graphs {
         for store in stores {
             self.drop_graph(&mut maintained, store);
         }
-        // Both under one lock, as in `want`: a store in `places` that is not in `wanted` would never be filled.
+        // Both under one lock, as in `want`: a store in `store_graphs` that is not in `wanted` would never be filled.
         let mut wanted = self.wanted.lock();
         wanted.clear();
-        self.places.store(Arc::default());
+        self.store_graphs.store(Arc::default());
         drop(wanted);
         self.reached.advance(applied);
         drop(maintained);

@@ -117,14 +117,14 @@ fn write<S: StateStore>(store: &S, entries: &[Entry]) {
 
 /// All answers of a reader, whether the graph can give them or not.
 fn answers(view: &dyn TupleReader) -> Vec<String> {
-    let mut said = Vec::new();
+    let mut reported = Vec::new();
     let mut aims = HashMap::new();
     for key in (0..KEYS).map(key) {
         let found = view.lookup(&key).unwrap();
-        let place = (key.resource.object_type.clone(), key.relation.clone(), key.subject.clone());
-        let aim = aims.entry(place).or_insert(ProbeHint::Unknown);
+        let member = (key.resource.object_type.clone(), key.relation.clone(), key.subject.clone());
+        let aim = aims.entry(member).or_insert(ProbeHint::Unknown);
         assert_eq!(view.probe(Probe::of(&key), aim).unwrap(), found, "{key} by {aim:?}");
-        said.push(format!("{key}: {found:?}"));
+        reported.push(format!("{key}: {found:?}"));
         let mut subjects = Vec::new();
         let visit = &mut |row: SubjectRow<'_>| {
             // Not all views have the id in memory.
@@ -134,7 +134,7 @@ fn answers(view: &dyn TupleReader) -> Vec<String> {
             ControlFlow::Continue(())
         };
         view.subjects(&key.resource, &key.relation, visit).unwrap();
-        said.push(format!("{key}: {subjects:?}"));
+        reported.push(format!("{key}: {subjects:?}"));
         let on_type = TupleFilter { resource_type: Some(key.resource.object_type.clone()), ..TupleFilter::default() };
         let of_relation = TupleFilter { relation: Some(key.relation.clone()), ..on_type.clone() };
         let named = TupleFilter { subject: Some(SubjectFilter::exactly(&key.subject)), ..of_relation.clone() };
@@ -146,10 +146,10 @@ fn answers(view: &dyn TupleReader) -> Vec<String> {
                 ControlFlow::Continue(())
             };
             view.scan(&filter, None, visit).unwrap();
-            said.push(format!("{filter:?}: {rows:?}"));
+            reported.push(format!("{filter:?}: {rows:?}"));
         }
     }
-    said
+    reported
 }
 
 fn agree<S: StateStore>(store: &GraphedStore<S>) {

@@ -76,23 +76,23 @@ pub(super) fn decode_releases(bytes: &[u8]) -> Result<SchemaReleases, StoreError
     decode("schema releases", bytes)
 }
 
-pub(super) fn encode(place: &'static str, record: &impl Serialize) -> Result<Vec<u8>, StoreError> {
-    encode_as(FORMAT, place, record)
+pub(super) fn encode(keyspace: &'static str, record: &impl Serialize) -> Result<Vec<u8>, StoreError> {
+    encode_as(FORMAT, keyspace, record)
 }
 
-fn encode_as(format: u8, place: &'static str, record: &impl Serialize) -> Result<Vec<u8>, StoreError> {
+fn encode_as(format: u8, keyspace: &'static str, record: &impl Serialize) -> Result<Vec<u8>, StoreError> {
     let mut bytes = vec![format];
     bincode::serde::encode_into_std_write(record, &mut bytes, config())
-        .map_err(|e| StoreError::Engine(format!("a record of {place} does not encode: {e}")))?;
+        .map_err(|e| StoreError::Engine(format!("a record of {keyspace} does not encode: {e}")))?;
     Ok(bytes)
 }
 
-pub(super) fn decode<T: DeserializeOwned>(place: &'static str, bytes: &[u8]) -> Result<T, StoreError> {
-    decode_as(FORMAT, place, bytes)
+pub(super) fn decode<T: DeserializeOwned>(keyspace: &'static str, bytes: &[u8]) -> Result<T, StoreError> {
+    decode_as(FORMAT, keyspace, bytes)
 }
 
-fn decode_as<T: DeserializeOwned>(known: u8, place: &'static str, bytes: &[u8]) -> Result<T, StoreError> {
-    let corrupt = |what: String| StoreError::Corrupt { place, what };
+fn decode_as<T: DeserializeOwned>(known: u8, keyspace: &'static str, bytes: &[u8]) -> Result<T, StoreError> {
+    let corrupt = |what: String| StoreError::Corrupt { place: keyspace, what };
     let (&format, body) = bytes.split_first().ok_or_else(|| corrupt("an empty value".into()))?;
     if format != known {
         return Err(corrupt(format!("format {format}, known is {known}")));

@@ -6,7 +6,7 @@ pub use model_file::model_text;
 use quorate_core::model::{Language, Tuple};
 use test_file::TestFile;
 
-use super::loaded_schema::{LoadedSchema, ModelPlace};
+use super::loaded_schema::{LoadedSchema, ModelLocation};
 use super::store_data::{check_as_sent, each_once};
 use super::{Environment, Evaluated, Files, Report, StoreData, ValidationProblem, yaml};
 
@@ -48,7 +48,7 @@ pub(super) fn load_model(
 ) -> Result<LoadedSchema, ValidationProblem> {
     let model = model_file::from_text(files, kind, path, text)?;
     let schema = model_file::compile(&model, path)?;
-    Ok(LoadedSchema::from_model(schema, model, ModelPlace::File(path.to_owned())))
+    Ok(LoadedSchema::from_model(schema, model, ModelLocation::File(path.to_owned())))
 }
 
 /// Runs the tests in a file and `check`, and adds to `report`.

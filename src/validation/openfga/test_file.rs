@@ -12,7 +12,7 @@ use quorate_core::schema::openfga::Model;
 use super::model_file;
 use super::tuples::{self, LocatedTuple, context, in_node, object, relation_name, subject, unknown};
 use crate::files::folder_of;
-use crate::loaded_schema::{LoadedSchema, ModelPlace};
+use crate::loaded_schema::{LoadedSchema, ModelLocation};
 use crate::proofs::Claims;
 use crate::yaml::{self, Node, Text};
 use crate::{Environment, ValidationProblem};
@@ -117,7 +117,7 @@ impl TestFile {
                     };
                     let (model, path) = model_file::load(environment.files, folder, &file).map_err(refuse)?;
                     let schema = model_file::compile(&model, &path).map_err(|problem| problem.in_file(&path))?;
-                    LoadedSchema::from_model(schema, model, ModelPlace::File(path))
+                    LoadedSchema::from_model(schema, model, ModelLocation::File(path))
                 }
                 (None, None) => {
                     return Err(ValidationProblem::whole("there is no model; give `model` or `model_file`"));
@@ -139,12 +139,12 @@ fn inline_schema(node: Node<'_>, file: &str) -> Result<LoadedSchema, ValidationP
     let first = text.lines().find(|line| !line.trim().is_empty()).unwrap_or_default().trim();
     let before = text.lines().take_while(|line| line.trim().is_empty()).count();
     let found = file.lines().skip(line.saturating_sub(1)).take(1_000).position(|line| line.trim() == first);
-    let first_line = found.map_or(line, |place| (line + place).saturating_sub(before));
-    let place = ModelPlace::Inline { first_line, last_line: node.end_line().saturating_sub(1).max(line) };
-    let at = |error: &SchemaError| place.problem(None, error.start, &error.message);
+    let first_line = found.map_or(line, |location| (line + location).saturating_sub(before));
+    let location = ModelLocation::Inline { first_line, last_line: node.end_line().saturating_sub(1).max(line) };
+    let at = |error: &SchemaError| location.problem(None, error.start, &error.message);
     let model = Model::read(&text).map_err(|error| at(&error))?;
     let schema = model.compile_new().map_err(|error| at(&error.error))?;
-    Ok(LoadedSchema::from_model(schema, model, place))
+    Ok(LoadedSchema::from_model(schema, model, location))
 }
 
 /// Adds the tuples in `node` if `name` is one of the names for tuples. Returns whether it is.

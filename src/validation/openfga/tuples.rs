@@ -84,8 +84,8 @@ fn shows_tuples(text: &str) -> bool {
 
 fn lines(text: &str) -> Result<Vec<LocatedTuple>, ValidationProblem> {
     let filled = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
-    let read = |(place, line): (usize, &str)| {
-        let line_number = place + 1;
+    let read = |(index, line): (usize, &str)| {
+        let line_number = index + 1;
         let tuple =
             yaml::read(line, tuple).map_err(|problem| ValidationProblem::at_line(line_number, problem.message))?;
         Ok(LocatedTuple { tuple, line: line_number, file: None })

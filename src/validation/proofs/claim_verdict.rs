@@ -1,6 +1,6 @@
 //! The four answers to a claim about all data, kept apart for people and for programs.
 
-use quorate_prover::{Example, Reason, Verdict};
+use quorate_prover::{Example, ProofResult, Reason};
 use serde_json::{Value, json};
 
 use super::Counterexample;
@@ -30,20 +30,20 @@ pub enum ClaimVerdict {
 
 impl ClaimVerdict {
     /// The prover's verdict; `describe` completes its example, if it has one.
-    pub(super) fn from_verdict(verdict: Verdict, describe: impl FnOnce(Example) -> Counterexample) -> Self {
+    pub(super) fn from_verdict(verdict: ProofResult, describe: impl FnOnce(Example) -> Counterexample) -> Self {
         let (reason, message) = match verdict {
-            Verdict::Proved => return Self::Proved,
-            Verdict::Example(example) => return Self::Example(Box::new(describe(*example))),
-            Verdict::NoExample { objects_per_type, lacks_values } => {
+            ProofResult::Proved => return Self::Proved,
+            ProofResult::Example(example) => return Self::Example(Box::new(describe(*example))),
+            ProofResult::NoExample { objects_per_type, lacks_values } => {
                 return Self::Bounded { objects_per_type, untried_values: lacks_values };
             }
-            Verdict::Undecided(Reason::ExcludesItself { object_type, name }) => {
+            ProofResult::Undecided(Reason::ExcludesItself { object_type, name }) => {
                 ("EXCLUDES_ITSELF", format!("it depends on `{object_type}#{name}`, which can exclude itself"))
             }
-            Verdict::Undecided(Reason::ChangedCaveat(name)) => {
+            ProofResult::Undecided(Reason::ChangedCaveat(name)) => {
                 ("CHANGED_CAVEAT", format!("it depends on the caveat `{name}`, which has changed"))
             }
-            Verdict::Undecided(Reason::OutOfBudget) => {
+            ProofResult::Undecided(Reason::OutOfBudget) => {
                 ("OUT_OF_BUDGET", "the steps or the time for a proof ran out".to_owned())
             }
         };

@@ -124,7 +124,7 @@ fn vacuity_warning(
     language: Language,
 ) -> Option<ValidationProblem> {
     let nobody = format!("nobody can have `{:.200}`", part.to_text(language));
-    let Some(place) = claim.checked_sub(assumptions.len()) else {
+    let Some(index) = claim.checked_sub(assumptions.len()) else {
         let Text { line, text } = &assumptions[*claim];
         let message = format!(
             "assumption `{:.200}`: {nobody} while all assumptions hold, so no proof covers data in which somebody has; \
@@ -133,7 +133,7 @@ fn vacuity_warning(
         );
         return Some(ValidationProblem::at_line(*line, message));
     };
-    let InvariantVerdict { line, text, verdict } = &invariants[place];
+    let InvariantVerdict { line, text, verdict } = &invariants[index];
     let advice = if assumptions.is_empty() {
         "; correct it or the schema"
     } else {

@@ -94,17 +94,17 @@ impl SandboxData<'_> {
     }
 
     /// Checks without a context.
-    pub(super) fn decide(&self, place: &ObjectRelation, subject: &SubjectRef) -> Result<Decision, Error> {
-        let resource = place.object.clone();
-        let permission = place.relation.clone();
+    pub(super) fn decide(&self, userset: &ObjectRelation, subject: &SubjectRef) -> Result<Decision, Error> {
+        let resource = userset.object.clone();
+        let permission = userset.relation.clone();
         let subject = subject.clone();
         self.check(&CheckItem { resource, permission, subject, context: CaveatContext::new() })
     }
 
-    /// Whether a call in the permission at `place` holds, without a context.
-    pub(super) fn call(&self, place: &ObjectRelation, call: &Call, subject: &SubjectRef) -> Result<Verdict, Error> {
-        let resource = place.object.clone();
-        let permission = place.relation.clone();
+    /// Whether a call in the permission at `userset` holds, without a context.
+    pub(super) fn call(&self, userset: &ObjectRelation, call: &Call, subject: &SubjectRef) -> Result<Verdict, Error> {
+        let resource = userset.object.clone();
+        let permission = userset.relation.clone();
         let subject = subject.clone();
         let item = CheckItem { resource, permission, subject, context: CaveatContext::new() };
         Ok(engine::check_call(self.plan, self.tuples, &item, call, self.now)?)
@@ -126,19 +126,19 @@ impl SandboxData<'_> {
     }
 
     /// The relation or permission in the schema, if its object type has it.
-    pub(super) fn member(&self, place: &ObjectRelation) -> Option<&Member> {
-        self.plan.schema().definitions.get(&place.object.object_type)?.members.get(&place.relation)
+    pub(super) fn member(&self, userset: &ObjectRelation) -> Option<&Member> {
+        self.plan.schema().definitions.get(&userset.object.object_type)?.members.get(&userset.relation)
     }
 
-    /// The subjects of the relationships at `place` that have not expired.
-    pub(super) fn subjects(&self, place: &ObjectRelation) -> Result<Vec<SubjectRef>, Error> {
-        Ok(self.rows(place)?.into_iter().map(|(subject, _)| subject).collect())
+    /// The subjects of the relationships at `userset` that have not expired.
+    pub(super) fn subjects(&self, userset: &ObjectRelation) -> Result<Vec<SubjectRef>, Error> {
+        Ok(self.rows(userset)?.into_iter().map(|(subject, _)| subject).collect())
     }
 
     /// The same, each with whether its relationship has a caveat.
-    pub(super) fn rows(&self, place: &ObjectRelation) -> Result<Vec<(SubjectRef, bool)>, Error> {
+    pub(super) fn rows(&self, userset: &ObjectRelation) -> Result<Vec<(SubjectRef, bool)>, Error> {
         let mut found = Vec::new();
-        self.tuples.subjects(&place.object, &place.relation, &mut |row| {
+        self.tuples.subjects(&userset.object, &userset.relation, &mut |row| {
             if !row.qualifiers.expired(self.now) {
                 let relation = row.subject_relation.unwrap_or_default();
                 let subject = SubjectRef::kept(row.subject_type, row.subject_id, relation);

@@ -19,7 +19,7 @@ pub struct Membership {
     /// The exceptions, if the subject is a wildcard.
     pub excluded: Vec<WildcardException>,
     /// The relations whose relationships name the subject.
-    pub places: BTreeSet<ObjectRelation>,
+    pub usersets: BTreeSet<ObjectRelation>,
 }
 
 /// An exception from a wildcard.
@@ -31,10 +31,10 @@ pub struct WildcardException {
     pub conditional: bool,
 }
 
-/// Returns all members of `place` that relationships name, in the order of their names. Caveats are not evaluated.
-pub(super) fn members(facts: &SandboxData<'_>, place: &ObjectRelation) -> Result<Vec<Membership>, Error> {
-    facts.plan.schema().check_member(&place.object.object_type, &place.relation)?;
-    let named = named_below(facts, place)?;
+/// Returns all members of `userset` that relationships name, in the order of their names. Caveats are not evaluated.
+pub(super) fn members(facts: &SandboxData<'_>, userset: &ObjectRelation) -> Result<Vec<Membership>, Error> {
+    facts.plan.schema().check_member(&userset.object.object_type, &userset.relation)?;
+    let named = named_below(facts, userset)?;
     let mut members = Vec::new();
     for subject in &named {
         let who = if subject.is_wildcard() {
@@ -42,16 +42,16 @@ pub(super) fn members(facts: &SandboxData<'_>, place: &ObjectRelation) -> Result
         } else {
             TracedSubject::One(subject.clone())
         };
-        let trace = MembershipTracer::new(facts, &who).at(place)?;
+        let trace = MembershipTracer::new(facts, &who).at(userset)?;
         if trace.holds == MembershipAnswer::No || !trace.named {
             continue;
         }
         let conditional = trace.holds == MembershipAnswer::Perhaps;
         let excluded = match who {
-            TracedSubject::Everyone { .. } => excluded(facts, place, &named, subject, conditional)?,
+            TracedSubject::Everyone { .. } => excluded(facts, userset, &named, subject, conditional)?,
             TracedSubject::One(_) => Vec::new(),
         };
-        members.push(Membership { subject: subject.clone(), conditional, excluded, places: trace.places });
+        members.push(Membership { subject: subject.clone(), conditional, excluded, usersets: trace.usersets });
     }
     Ok(members)
 }
@@ -69,7 +69,7 @@ fn anyone_else(named: &BTreeSet<SubjectRef>, everyone: &SubjectRef) -> SubjectRe
 /// Returns the named subjects that do not have what the wildcard grants.
 fn excluded(
     facts: &SandboxData<'_>,
-    place: &ObjectRelation,
+    userset: &ObjectRelation,
     named: &BTreeSet<SubjectRef>,
     everyone: &SubjectRef,
     conditional_for_all: bool,
@@ -80,7 +80,7 @@ fn excluded(
         if subject.is_wildcard() || subject.relation.is_some() || subject.object.object_type != *object_type {
             continue;
         }
-        let conditional = match facts.decide(place, subject)? {
+        let conditional = match facts.decide(userset, subject)? {
             Decision::Allowed => continue,
             Decision::Conditional { .. } if conditional_for_all => continue,
             Decision::Conditional { .. } => true,
@@ -102,8 +102,8 @@ pub(super) fn named_below(facts: &SandboxData<'_>, start: &ObjectRelation) -> Re
     let mut walk =
         SubjectSearch { facts, has_calls: false, named: BTreeSet::new(), seen: HashSet::new(), waiting: Vec::new() };
     walk.visit(start.clone());
-    while let Some(place) = walk.waiting.pop() {
-        walk.member(&place)?;
+    while let Some(userset) = walk.waiting.pop() {
+        walk.member(&userset)?;
     }
     // A call can grant to everyone.
     if walk.has_calls {
@@ -123,28 +123,28 @@ struct SubjectSearch<'a> {
 }
 
 impl SubjectSearch<'_> {
-    fn visit(&mut self, place: ObjectRelation) {
-        if self.seen.insert(place.clone()) {
-            self.waiting.push(place);
+    fn visit(&mut self, userset: ObjectRelation) {
+        if self.seen.insert(userset.clone()) {
+            self.waiting.push(userset);
         }
     }
 
-    fn member(&mut self, place: &ObjectRelation) -> Result<(), Error> {
+    fn member(&mut self, userset: &ObjectRelation) -> Result<(), Error> {
         if self.seen.len() > MAX_PLACES {
             let message = format!("more than {MAX_PLACES} relations of objects contribute; test a smaller part");
             return Err(Error::new(ErrorCode::ResourceExhausted, message));
         }
         let facts = self.facts;
-        match facts.member(place) {
+        match facts.member(userset) {
             // An object type without this relation contributes nothing.
             None => Ok(()),
-            Some(Member::Relation(_)) => self.relation(place),
-            Some(Member::Permission(permission)) => self.rewrite(place, &permission.rewrite),
+            Some(Member::Relation(_)) => self.relation(userset),
+            Some(Member::Permission(permission)) => self.rewrite(userset, &permission.rewrite),
         }
     }
 
-    fn relation(&mut self, place: &ObjectRelation) -> Result<(), Error> {
-        for subject in self.facts.subjects(place)? {
+    fn relation(&mut self, userset: &ObjectRelation) -> Result<(), Error> {
+        for subject in self.facts.subjects(userset)? {
             if let Some(relation) = &subject.relation {
                 self.visit(ObjectRelation { object: subject.object.clone(), relation: relation.clone() });
             }

@@ -51,7 +51,7 @@ pub(super) struct MembershipTrace {
     pub(super) holds: MembershipAnswer,
     /// Whether tuples name the subject itself. If not, only a wildcard can include it.
     pub(super) named: bool,
-    pub(super) places: BTreeSet<ObjectRelation>,
+    pub(super) usersets: BTreeSet<ObjectRelation>,
     /// If the branch includes everyone else but not the subject: the places that exclude it by name. If the whole
     /// branch is then excluded from another one, these places are the reason that the subject remains.
     spared: BTreeSet<ObjectRelation>,
@@ -59,11 +59,11 @@ pub(super) struct MembershipTrace {
 
 impl MembershipTrace {
     fn nothing(holds: MembershipAnswer) -> Self {
-        Self { holds, named: false, places: BTreeSet::new(), spared: BTreeSet::new() }
+        Self { holds, named: false, usersets: BTreeSet::new(), spared: BTreeSet::new() }
     }
 
-    fn here(place: &ObjectRelation, named: bool) -> Self {
-        Self { named, places: BTreeSet::from([place.clone()]), ..Self::nothing(MembershipAnswer::Yes) }
+    fn here(userset: &ObjectRelation, named: bool) -> Self {
+        Self { named, usersets: BTreeSet::from([userset.clone()]), ..Self::nothing(MembershipAnswer::Yes) }
     }
 
     /// Combines several branches with the result `holds`. Only branches that include the subject count; if any names
@@ -75,7 +75,7 @@ impl MembershipTrace {
             if holds == MembershipAnswer::No {
                 joined.spared.extend(branch.spared);
             } else if branch.holds > MembershipAnswer::No && branch.named == joined.named {
-                joined.places.extend(branch.places);
+                joined.usersets.extend(branch.usersets);
             }
         }
         joined
@@ -97,17 +97,17 @@ impl MembershipTrace {
             MembershipAnswer::No
                 if self.holds > MembershipAnswer::No && !self.named && !taken_away.spared.is_empty() =>
             {
-                Self { named: true, places: taken_away.spared, ..self }
+                Self { named: true, usersets: taken_away.spared, ..self }
             }
             MembershipAnswer::No => self,
             MembershipAnswer::Perhaps if taken_away.named => {
                 let mut left = Self { holds: self.holds.min(MembershipAnswer::Perhaps), ..self };
-                left.places.extend(taken_away.places);
+                left.usersets.extend(taken_away.usersets);
                 left
             }
             MembershipAnswer::Perhaps => Self { holds: self.holds.min(MembershipAnswer::Perhaps), ..self },
             MembershipAnswer::Yes if self.holds > MembershipAnswer::No && !self.named && taken_away.named => {
-                Self { spared: taken_away.places, ..Self::nothing(MembershipAnswer::No) }
+                Self { spared: taken_away.usersets, ..Self::nothing(MembershipAnswer::No) }
             }
             MembershipAnswer::Yes => Self::nothing(MembershipAnswer::No),
         }
@@ -133,27 +133,27 @@ impl<'a> MembershipTracer<'a> {
         Self { facts, who, known: HashMap::new(), depth: 0 }
     }
 
-    /// Traces the subject at `place`.
+    /// Traces the subject at `userset`.
     ///
     /// The recursion is as deep as the longest chain of places, which is limited.
-    pub(super) fn at(&mut self, place: &ObjectRelation) -> Result<MembershipTrace, Error> {
-        if let Some(known) = self.known.get(place) {
+    pub(super) fn at(&mut self, userset: &ObjectRelation) -> Result<MembershipTrace, Error> {
+        if let Some(known) = self.known.get(userset) {
             return Ok(known.clone());
         }
         let facts = self.facts;
-        let Some(member) = facts.member(place) else { return Ok(MembershipTrace::nothing(MembershipAnswer::No)) };
-        let holds = match facts.decide(place, self.who.asked())? {
+        let Some(member) = facts.member(userset) else { return Ok(MembershipTrace::nothing(MembershipAnswer::No)) };
+        let holds = match facts.decide(userset, self.who.asked())? {
             Decision::Denied => MembershipAnswer::No,
             Decision::Conditional { .. } => MembershipAnswer::Perhaps,
             Decision::Allowed => MembershipAnswer::Yes,
         };
-        self.known.insert(place.clone(), MembershipTrace::nothing(holds));
+        self.known.insert(userset.clone(), MembershipTrace::nothing(holds));
         let found = match member {
-            Member::Relation(_) => self.below(|tracer| tracer.relation(place))?,
-            Member::Permission(permission) => self.rewrite(place, &permission.rewrite)?,
+            Member::Relation(_) => self.below(|tracer| tracer.relation(userset))?,
+            Member::Permission(permission) => self.rewrite(userset, &permission.rewrite)?,
         };
         let found = MembershipTrace { holds, ..found };
-        self.known.insert(place.clone(), found.clone());
+        self.known.insert(userset.clone(), found.clone());
         Ok(found)
     }
 
@@ -173,15 +173,15 @@ impl<'a> MembershipTracer<'a> {
         traced
     }
 
-    fn relation(&mut self, place: &ObjectRelation) -> Result<MembershipTrace, Error> {
+    fn relation(&mut self, userset: &ObjectRelation) -> Result<MembershipTrace, Error> {
         let mut branches = Vec::new();
-        for (subject, conditional) in self.facts.rows(place)? {
+        for (subject, conditional) in self.facts.rows(userset)? {
             let mut branch = if subject == *self.who.named() {
-                MembershipTrace::here(place, true)
+                MembershipTrace::here(userset, true)
             } else if let Some(relation) = subject.relation {
                 self.at(&ObjectRelation { object: subject.object, relation })?
             } else if subject.is_wildcard() && self.is_object_of_type(&subject.object) {
-                MembershipTrace::here(place, false)
+                MembershipTrace::here(userset, false)
             } else {
                 continue;
             };
@@ -194,25 +194,25 @@ impl<'a> MembershipTracer<'a> {
     }
 
     /// A call names a subject by the attributes that it has, and everyone by the permission itself.
-    fn call(&self, place: &ObjectRelation, call: &Call) -> Result<MembershipTrace, Error> {
-        let holds = match self.facts.call(place, call, self.who.asked())? {
+    fn call(&self, userset: &ObjectRelation, call: &Call) -> Result<MembershipTrace, Error> {
+        let holds = match self.facts.call(userset, call, self.who.asked())? {
             Verdict::False => return Ok(MembershipTrace::nothing(MembershipAnswer::No)),
             Verdict::Open => MembershipAnswer::Perhaps,
             Verdict::True => MembershipAnswer::Yes,
         };
         let TracedSubject::One(subject) = self.who else {
-            return Ok(MembershipTrace { holds, ..MembershipTrace::here(place, true) });
+            return Ok(MembershipTrace { holds, ..MembershipTrace::here(userset, true) });
         };
-        let mut places = BTreeSet::new();
+        let mut usersets = BTreeSet::new();
         for read in
             call.attributes().filter(|read| read.holder == AttributeHolder::Subject && subject.relation.is_none())
         {
             let own = ObjectRelation { object: subject.object.clone(), relation: read.name.clone() };
             if !self.facts.subjects(&own)?.is_empty() {
-                places.insert(own);
+                usersets.insert(own);
             }
         }
-        Ok(MembershipTrace { named: !places.is_empty(), places, ..MembershipTrace::nothing(holds) })
+        Ok(MembershipTrace { named: !usersets.is_empty(), usersets, ..MembershipTrace::nothing(holds) })
     }
 
     fn is_object_of_type(&self, wildcard: &ObjectRef) -> bool {
@@ -220,24 +220,24 @@ impl<'a> MembershipTracer<'a> {
         named.relation.is_none() && named.object.object_type == wildcard.object_type
     }
 
-    fn rewrite(&mut self, place: &ObjectRelation, rewrite: &Rewrite) -> Result<MembershipTrace, Error> {
-        self.below(|tracer| tracer.operator(place, rewrite))
+    fn rewrite(&mut self, userset: &ObjectRelation, rewrite: &Rewrite) -> Result<MembershipTrace, Error> {
+        self.below(|tracer| tracer.operator(userset, rewrite))
     }
 
-    fn operator(&mut self, place: &ObjectRelation, rewrite: &Rewrite) -> Result<MembershipTrace, Error> {
+    fn operator(&mut self, userset: &ObjectRelation, rewrite: &Rewrite) -> Result<MembershipTrace, Error> {
         match rewrite {
             Rewrite::Nil => Ok(MembershipTrace::nothing(MembershipAnswer::No)),
-            Rewrite::Itself if *self.who.named() == SubjectRef::direct(place.object.clone()) => {
-                Ok(MembershipTrace::here(place, true))
+            Rewrite::Itself if *self.who.named() == SubjectRef::direct(userset.object.clone()) => {
+                Ok(MembershipTrace::here(userset, true))
             }
             Rewrite::Itself => Ok(MembershipTrace::nothing(MembershipAnswer::No)),
-            Rewrite::Written => self.relation(place),
-            Rewrite::Call(call) => self.call(place, call),
+            Rewrite::Written => self.relation(userset),
+            Rewrite::Call(call) => self.call(userset, call),
             Rewrite::Computed(relation) => {
-                self.at(&ObjectRelation { object: place.object.clone(), relation: relation.clone() })
+                self.at(&ObjectRelation { object: userset.object.clone(), relation: relation.clone() })
             }
             Rewrite::Arrow { tupleset, target, kind } => {
-                let through = ObjectRelation { object: place.object.clone(), relation: tupleset.clone() };
+                let through = ObjectRelation { object: userset.object.clone(), relation: tupleset.clone() };
                 let subjects = self.facts.subjects(&through)?;
                 let targets =
                     subjects.into_iter().map(|s| ObjectRelation { object: s.object, relation: target.clone() });
@@ -247,15 +247,15 @@ impl<'a> MembershipTracer<'a> {
                     ArrowKind::All => MembershipTrace::all_of(branches),
                 })
             }
-            Rewrite::Union(operands) => Ok(MembershipTrace::any_of(self.rewrites(place, operands)?)),
-            Rewrite::Intersection(operands) => Ok(MembershipTrace::all_of(self.rewrites(place, operands)?)),
+            Rewrite::Union(operands) => Ok(MembershipTrace::any_of(self.rewrites(userset, operands)?)),
+            Rewrite::Intersection(operands) => Ok(MembershipTrace::all_of(self.rewrites(userset, operands)?)),
             Rewrite::Exclusion(kept, taken_away) => {
-                Ok(self.rewrite(place, kept)?.except(self.rewrite(place, taken_away)?))
+                Ok(self.rewrite(userset, kept)?.except(self.rewrite(userset, taken_away)?))
             }
         }
     }
 
-    fn rewrites(&mut self, place: &ObjectRelation, operands: &[Rewrite]) -> Result<Vec<MembershipTrace>, Error> {
-        operands.iter().map(|operand| self.rewrite(place, operand)).collect()
+    fn rewrites(&mut self, userset: &ObjectRelation, operands: &[Rewrite]) -> Result<Vec<MembershipTrace>, Error> {
+        operands.iter().map(|operand| self.rewrite(userset, operand)).collect()
     }
 }

@@ -131,8 +131,8 @@ impl<'a> Sandbox<'a> {
 
     /// Returns all members of a relation or permission, with the relations that name them. After
     /// [`Self::leave_caveats_open`], a member under a caveat is conditional whatever its context, as in SpiceDB.
-    pub fn members(&self, place: &ObjectRelation) -> Result<Vec<Membership>, Error> {
-        self.ask(|facts| membership::members(facts, place))
+    pub fn members(&self, userset: &ObjectRelation) -> Result<Vec<Membership>, Error> {
+        self.ask(|facts| membership::members(facts, userset))
     }
 
     /// Returns all objects on which a subject has a relation or permission, in the order of their ids. No result is a

@@ -326,7 +326,7 @@ mod tests {
 
     #[test]
     fn every_part_finds_its_place() {
-        assert!(NAMES.iter().enumerate().all(|(place, (part, _))| *part as usize == place));
+        assert!(NAMES.iter().enumerate().all(|(index, (part, _))| *part as usize == index));
         let resource = [("Resource Type", "doc"), ("resource.objectId", "1"), ("RELATION", "viewer")];
         let user = [("subject_object_type", "user"), ("subject-id", " emil ")];
         let with = |more: &[(&str, &str)]| read(&[&resource[..], &user, more].concat());

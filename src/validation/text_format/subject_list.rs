@@ -52,14 +52,14 @@ impl Columns {
         let part = |name: &str| RelationshipField::named(&plain(name)).filter(|_| !name.contains(':'));
         let mut cells = Cells::new(divider);
         let parts: Vec<Option<RelationshipField>> = cells.cut(line.as_bytes()).map(part).collect();
-        let place = |wanted| parts.iter().position(|part| *part == Some(wanted));
-        let (of, id) = match place(RelationshipField::Subject) {
+        let index = |wanted| parts.iter().position(|part| *part == Some(wanted));
+        let (of, id) = match index(RelationshipField::Subject) {
             Some(whole) => (None, whole),
-            None => (Some(place(RelationshipField::SubjectType)?), place(RelationshipField::SubjectId)?),
+            None => (Some(index(RelationshipField::SubjectType)?), index(RelationshipField::SubjectId)?),
         };
-        let is_repeated = |place: usize| parts[place + 1..].contains(&parts[place]);
+        let is_repeated = |index: usize| parts[index + 1..].contains(&parts[index]);
         let is_ambiguous = is_repeated(id) || of.is_some_and(is_repeated);
-        let relation = place(RelationshipField::SubjectRelation);
+        let relation = index(RelationshipField::SubjectRelation);
         let [store, origin] =
             ["store", "origin"].map(|wanted| cells.cut(line.as_bytes()).position(|it| plain(it) == wanted));
         Some(Self { cells, divider, of, id, relation, store, origin, width: parts.len(), is_ambiguous })
@@ -83,7 +83,7 @@ impl Columns {
             Err(problem) => return Some(Err(problem)),
         };
         let cells: Vec<&str> = self.cells.cut(row.as_bytes()).map(str::trim).collect();
-        let cell = |place: usize| cells.get(place).copied().unwrap_or_default();
+        let cell = |index: usize| cells.get(index).copied().unwrap_or_default();
         // A first column with notes may look like a comment, as the ticket `#123` does.
         if may_be_comment && row == line && cell(self.id).is_empty() {
             return None;
@@ -94,13 +94,13 @@ impl Columns {
             _ if last >= self.width => {
                 Err("it has more cells than the header; quote those with a separator".to_owned())
             }
-            _ if self.relation.is_some_and(|place| !matches!(cell(place), "" | "...")) => Err(NOT_SINGLE.to_owned()),
+            _ if self.relation.is_some_and(|index| !matches!(cell(index), "" | "...")) => Err(NOT_SINGLE.to_owned()),
             (_, "") => Err("the subject is missing".to_owned()),
             (_, id) if is_shortened(id) => Err(format!("{id:?} is a long number that a spreadsheet has shortened")),
             (None, whole) => single(whole, rules),
             (Some(of), id) => rules.object_of(cell(of), id),
         };
-        let [store, origin] = [self.store, self.origin].map(|place| place.map(|place| cell(place).to_owned()));
+        let [store, origin] = [self.store, self.origin].map(|index| index.map(|index| cell(index).to_owned()));
         Some(subject.map(|subject| ListedSubject { line: number, subject, store, origin, is_row: true }))
     }
 }

@@ -176,8 +176,8 @@ fn whole(text: &str) -> Option<Tuple> {
 impl Columns {
     fn read(&mut self, text: &str) -> Result<FieldValues, String> {
         let mut parts = FieldValues::default();
-        for (place, cell) in self.cells.cut(text.as_bytes()).enumerate() {
-            match self.parts.get(place) {
+        for (position, cell) in self.cells.cut(text.as_bytes()).enumerate() {
+            match self.parts.get(position) {
                 _ if cell.trim().is_empty() => {}
                 Some((_, Some(_))) if is_shortened(cell) => {
                     return Err(format!(
@@ -188,7 +188,7 @@ impl Columns {
                 Some((_, Some(part))) => parts.add(*part, cell).map_err(|error| error.to_string())?,
                 Some((name, None)) if is_for_people(name) => {}
                 // Data frames are saved with the numbers of their rows.
-                Some((name, None)) if place == 0 && name.trim().is_empty() && is_number(cell) => {}
+                Some((name, None)) if position == 0 && name.trim().is_empty() && is_number(cell) => {}
                 // The column might contain a condition, which must not be ignored.
                 Some((name, None)) if !name.trim().is_empty() => {
                     let remedy = if is_date(cell.trim()) {
@@ -226,7 +226,7 @@ impl<R: BufRead> Rows<R> {
         self.text.clear();
         let first = self.line + 1;
         self.first = first;
-        let mut place = CellState::CellStart;
+        let mut position = CellState::CellStart;
         let mut is_open = false;
         let dividers = self.divider.map_or(DIVIDERS.to_vec(), |divider| vec![divider]);
         loop {
@@ -243,11 +243,11 @@ impl<R: BufRead> Rows<R> {
             }
             (self.line, self.bytes) = (self.line + 1, self.bytes + read);
             for byte in &self.text[from..] {
-                place = place.after(*byte, *byte == b'\n' || dividers.contains(byte));
+                position = position.after(*byte, *byte == b'\n' || dividers.contains(byte));
             }
             // The condition of a relationship may have quotes behind separators. It never continues on the next line.
-            is_open =
-                place == CellState::Quoted && !(from == 0 && self.text(first).is_ok_and(|line| whole(line).is_some()));
+            is_open = position == CellState::Quoted
+                && !(from == 0 && self.text(first).is_ok_and(|line| whole(line).is_some()));
             if !is_open {
                 return Ok(Some(first));
             }
@@ -270,14 +270,15 @@ pub(super) fn whole_row<'a>(
     mut lines: impl Iterator<Item = &'a str>,
     divider: u8,
 ) -> Result<String, String> {
-    let after =
-        |place: CellState, line: &str| line.bytes().fold(place, |place, byte| place.after(byte, byte == divider));
+    let after = |position: CellState, line: &str| {
+        line.bytes().fold(position, |position, byte| position.after(byte, byte == divider))
+    };
     let mut row = first.to_owned();
-    let mut place = after(CellState::CellStart, first);
-    while place == CellState::Quoted {
+    let mut position = after(CellState::CellStart, first);
+    while position == CellState::Quoted {
         let line = lines.next().ok_or(NOT_CLOSED)?;
         row.extend(["\n", line]);
-        place = after(place, line);
+        position = after(position, line);
     }
     Ok(row)
 }

@@ -6,7 +6,7 @@ use futures::future::{LocalBoxFuture, join_all};
 use serde_json::{Value, json};
 use tonic::Request;
 
-use super::{CHECK, TUPLE, form, lease_end, place, state, switch_on};
+use super::{CHECK, TUPLE, form, lease_end, set_locality, state, switch_on};
 use crate::edges::process::Edge;
 use crate::harness::wire::authzed::{CheckPermissionRequest, Consistency};
 use crate::harness::{
@@ -59,7 +59,7 @@ async fn behind_proxy(mutant: Option<&str>) -> (Cluster, Proxy) {
     let holder = cluster.prepare_one_more();
     let node = &mut cluster.nodes[holder];
     let proxy = Proxy::to(&node.peer_address).await;
-    place(node, "south");
+    set_locality(node, "south");
     node.variables.extend(mutant.map(|name| ("QUORATE_MUTANT", name.into())));
     node.flags.extend([format!("--peer-advertise={}", proxy.address), "--gateway-listen=127.0.0.1:0".to_owned()]);
     assert_eq!(node.start().await, "waiting");

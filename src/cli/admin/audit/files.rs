@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use quorate_audit::{ChainReport, ChainVerifier, FindingKind, LinePlace};
+use quorate_audit::{ChainReport, ChainVerifier, FindingKind, LineLocation};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::input_file::open_bytes;
 use quorate_cli_common::output::note;
@@ -149,7 +149,7 @@ pub(super) struct FileReport {
 }
 
 /// Calls `visit` with each line that is not empty.
-pub(super) fn read(files: &[PathBuf], visit: impl FnMut(&LinePlace, &str)) -> FileReport {
+pub(super) fn read(files: &[PathBuf], visit: impl FnMut(&LineLocation, &str)) -> FileReport {
     let mut report = read_with(ChainVerifier::default(), files, visit);
     let has_repetition = report.chains.faults().any(|fault| fault.kind == FindingKind::Repeated);
     if has_repetition && files.iter().all(|path| is_on_disk(path)) {
@@ -167,14 +167,14 @@ pub(super) fn is_on_disk(path: &Path) -> bool {
     path != Path::new("-") && (path.is_file() || path.is_dir())
 }
 
-fn read_with(mut verifier: ChainVerifier, files: &[PathBuf], mut visit: impl FnMut(&LinePlace, &str)) -> FileReport {
+fn read_with(mut verifier: ChainVerifier, files: &[PathBuf], mut visit: impl FnMut(&LineLocation, &str)) -> FileReport {
     let mut unread = Vec::new();
     for path in files {
         verifier.begin_file(&path.display().to_string());
         let add_line = |text: &str| {
             verifier.add_line(text);
             if !text.is_empty() {
-                visit(verifier.place(), text);
+                visit(verifier.location(), text);
             }
         };
         let read = open_bytes(path).and_then(|(input, _)| {
@@ -185,7 +185,7 @@ fn read_with(mut verifier: ChainVerifier, files: &[PathBuf], mut visit: impl FnM
     }
     let mut chains = verifier.finish();
     for finding in chains.findings.iter_mut().filter(|finding| finding.kind == FindingKind::MissingFiles) {
-        if !has_whole_folder(files, folder(&finding.place)) {
+        if !has_whole_folder(files, folder(&finding.location)) {
             finding.kind = FindingKind::NotGiven;
         }
     }
@@ -200,10 +200,10 @@ fn has_whole_folder(files: &[PathBuf], folder: &str) -> bool {
 }
 
 /// The folder of the file of a line; `-` for standard input.
-pub(super) fn folder(place: &LinePlace) -> &str {
-    match Path::new(&*place.file).parent().and_then(Path::to_str) {
-        Some("") if &*place.file != "-" => ".",
-        Some("") | None => &place.file,
+pub(super) fn folder(location: &LineLocation) -> &str {
+    match Path::new(&*location.file).parent().and_then(Path::to_str) {
+        Some("") if &*location.file != "-" => ".",
+        Some("") | None => &location.file,
         Some(folder) => folder,
     }
 }

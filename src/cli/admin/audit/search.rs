@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use quorate_audit::{
-    ChainReport, CheckAnswer, GatewayRequest, LineHead, LinePlace, RequestSummary, StoredCall, StoredLine, TRAIL_KIND,
-    TrailEvent, TrailLine,
+    ChainReport, CheckAnswer, GatewayRequest, LineHead, LineLocation, RequestSummary, StoredCall, StoredLine,
+    TRAIL_KIND, TrailEvent, TrailLine,
 };
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, counted, note, table};
@@ -59,7 +59,7 @@ struct Founding {
     index: u64,
     /// What the trail that lacks the least does not know, and where that says so.
     lost: LostTime,
-    place: LinePlace,
+    location: LineLocation,
 }
 
 /// The lines that match so far, and what may hide others.
@@ -80,7 +80,7 @@ struct Matches {
     /// The newest restores and recoveries by their times.
     foundings: BTreeMap<Timestamp, Founding>,
     /// The last line of a trail that was read, with its time, unless it was a gap.
-    last_change: Option<(LinePlace, Timestamp)>,
+    last_change: Option<(LineLocation, Timestamp)>,
     /// For each store, when a wanted relationship was first written, also before `--since`.
     first_grants: HashMap<String, Timestamp>,
     /// The newest changes of schemas, each with its time and its store. They match only after such a write.
@@ -101,22 +101,22 @@ struct Matches {
 
 impl Matches {
     /// Compares a line with the query; `None` if it is not one of an audit log.
-    fn add_line(&mut self, args: &SearchArgs, place: &LinePlace, text: &str) -> Option<()> {
+    fn add_line(&mut self, args: &SearchArgs, location: &LineLocation, text: &str) -> Option<()> {
         let head = LineHead::parse(text)?;
         let query = &args.query;
         let time = head.time()?;
         if query.since.is_some() {
-            let oldest = self.oldest.entry(files::folder(place).to_owned()).or_insert(time);
+            let oldest = self.oldest.entry(files::folder(location).to_owned()).or_insert(time);
             *oldest = time.min(*oldest);
         }
         let is_break = text.contains("\"gap\"") || text.contains("\"from_lineage\"");
         let trail_line = is_break.then(|| TrailLine::parse(text)).flatten();
         if let Some(founding) = trail_line.as_ref().filter(|line| is_founding(line)) {
-            self.add_founding(place, founding);
+            self.add_founding(location, founding);
         }
         if text.contains(r#""kind":"trail""#) {
             let is_gap = trail_line.as_ref().is_some_and(|line| line.event == TrailEvent::Gap);
-            self.last_change = (!is_gap).then(|| (place.clone(), time));
+            self.last_change = (!is_gap).then(|| (location.clone(), time));
         }
         if let Some(gap) = trail_line.filter(|line| line.event == TrailEvent::Gap) {
             // A gap has the time at which it was noticed. Its changes may be of any earlier one.
@@ -124,7 +124,7 @@ impl Matches {
                 self.trail_gap_count += 1;
                 let lacking =
                     || format!("the trail has a gap from index {} to {}", gap.previous.saturating_add(1), gap.index);
-                let text = format!("{place}: {}", gap.replaced_history().unwrap_or_else(lacking));
+                let text = format!("{location}: {}", gap.replaced_history().unwrap_or_else(lacking));
                 self.trail_gaps.extend((self.trail_gaps.len() < MAX_GAPS).then_some(text));
             }
             return Some(());
@@ -180,11 +180,11 @@ impl Matches {
         }
     }
 
-    fn add_founding(&mut self, place: &LinePlace, line: &TrailLine) {
-        let last = self.last_change.as_ref().filter(|(last, _)| files::folder(last) == files::folder(place));
+    fn add_founding(&mut self, location: &LineLocation, line: &TrailLine) {
+        let last = self.last_change.as_ref().filter(|(last, _)| files::folder(last) == files::folder(location));
         let Some(lost) = LostTime::before(line, last.map(|(_, time)| *time)) else { return };
         if self.foundings.get(&lost.before).is_none_or(|known| known.lost.after < lost.after) {
-            self.foundings.insert(lost.before, Founding { index: line.index, lost, place: place.clone() });
+            self.foundings.insert(lost.before, Founding { index: line.index, lost, location: location.clone() });
         }
         if self.foundings.len() > MAX_FOUNDINGS {
             self.foundings.pop_first();
@@ -238,10 +238,10 @@ impl Matches {
                 self.trail_gap_count
             ));
         }
-        for (time, Founding { index, lost, place }) in &self.foundings {
+        for (time, Founding { index, lost, location }) in &self.foundings {
             let ends_earlier = query.until.zip(lost.after).is_some_and(|(until, after)| until <= after);
             if !ends_earlier && query.since.is_none_or(|since| since < *time) {
-                note(format_args!("{place}: {lost}"));
+                note(format_args!("{location}: {lost}"));
             }
             if self.oldest_change.is_some_and(|oldest| oldest < *time) {
                 note(format_args!(
@@ -268,7 +268,7 @@ impl Matches {
     fn note_late_beginnings(&self, since: Timestamp, chains: &ChainReport) {
         let folders = self.oldest.iter().map(|(folder, time)| (folder.as_str(), *time));
         let shortened = chains.chains.iter().filter(|chain| chain.first_number > 1);
-        let shortened = shortened.filter_map(|chain| Some((files::folder(&chain.last_place), chain.first_time?)));
+        let shortened = shortened.filter_map(|chain| Some((files::folder(&chain.last_location), chain.first_time?)));
         for (folder, time) in folders.chain(shortened).filter(|(_, time)| *time > since).collect::<BTreeSet<_>>() {
             note(format_args!("files in {folder} begin at {time}, after --since: what came before is not in them"));
         }
@@ -302,9 +302,9 @@ pub(super) fn run(args: &SearchArgs, as_json: bool) -> Result<Exit, Failure> {
     args.files.iter().try_for_each(|path| refuse_relationship(path))?;
     let mut matches = Matches::default();
     let files = files::list(&args.files)?;
-    let FileReport { chains, unread } = files::read(&files, |place, text| {
-        if matches.add_line(args, place, text).is_none() {
-            *matches.foreign.entry(Arc::clone(&place.file)).or_default() += 1;
+    let FileReport { chains, unread } = files::read(&files, |location, text| {
+        if matches.add_line(args, location, text).is_none() {
+            *matches.foreign.entry(Arc::clone(&location.file)).or_default() += 1;
         }
     });
     matches.keep_schema_changes(args.limit);
@@ -339,7 +339,7 @@ fn rows(query: &Query, call: &StoredCall) -> Vec<[String; 8]> {
     fn or_dash(value: Option<impl ToString>) -> String {
         value.map_or_else(|| "-".to_owned(), |value| value.to_string())
     }
-    let place = match &call.edge {
+    let location = match &call.edge {
         _ if call.kind.as_deref() == Some(TRAIL_KIND) => TRAIL_KIND.to_owned(),
         Some(edge) => format!("edge {edge}"),
         None => call.json["instance"].as_str().map_or_else(|| format!("node {}", or_dash(call.node)), str::to_owned),
@@ -362,7 +362,7 @@ fn rows(query: &Query, call: &StoredCall) -> Vec<[String; 8]> {
         let result = or_dash(fact.answer.as_ref().map(CheckAnswer::name).or(outcome)) + &marks;
         [
             call.time.clone(),
-            place.clone(),
+            location.clone(),
             store.clone(),
             who.clone(),
             result,
@@ -404,8 +404,8 @@ mod tests {
         let args = Command::parse_from(["search", "-", "--resource", "document:199"]).args;
         let line = json!({ "time": "2026-12-01T10:00:00Z", "kind": "change", "what": what, "answer": answer });
         let mut matches = Matches::default();
-        let place = LinePlace { file: "-".into(), line: 1 };
-        matches.add_line(&args, &place, &line.to_string()).expect("a line of an audit log");
+        let location = LineLocation { file: "-".into(), line: 1 };
+        matches.add_line(&args, &location, &line.to_string()).expect("a line of an audit log");
         [matches.count, matches.cut, matches.unknown]
     }
 

@@ -9,7 +9,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::ops::RangeInclusive;
 
 use jiff::Timestamp;
-use quorate_audit::{LinePlace, TrailEvent, TrailLine};
+use quorate_audit::{LineLocation, TrailEvent, TrailLine};
 
 use super::finding::{Finding, Severity};
 
@@ -22,7 +22,7 @@ struct Position {
 
 struct LineDigest {
     digest: u64,
-    place: LinePlace,
+    location: LineLocation,
 }
 
 /// Changes that a trail states that it lacks.
@@ -30,7 +30,7 @@ struct Gap {
     lineage: String,
     indexes: RangeInclusive<u64>,
     digest: u64,
-    place: LinePlace,
+    location: LineLocation,
 }
 
 /// The lines of one folder, or those that the cluster has sent.
@@ -44,7 +44,7 @@ pub(super) struct Trail {
     /// The changes up to this index are not known, in any lineage.
     forgotten_through: Option<u64>,
     /// The line that was added first.
-    first: Option<(TrailLine, LinePlace)>,
+    first: Option<(TrailLine, LineLocation)>,
     /// The line that was added last.
     last: Option<TrailLine>,
     /// What the trail shows by itself.
@@ -75,7 +75,7 @@ impl Trail {
     }
 
     /// Adds the next line. One that the trail has already is from a copy of a file, and says nothing about where the trail ends.
-    pub(super) fn add_line(&mut self, place: &LinePlace, line: TrailLine) {
+    pub(super) fn add_line(&mut self, location: &LineLocation, line: TrailLine) {
         let digest = self.hasher.hash_one(line.to_bytes());
         let position = Position { index: line.index, part: line.part };
         let known = self.lineages.get(&line.lineage).and_then(|lines| lines.get(&position));
@@ -85,17 +85,17 @@ impl Trail {
         {
             return;
         }
-        self.findings.extend(new_beginning(self.last.as_ref(), &line, place));
-        self.first.get_or_insert_with(|| (line.clone(), place.clone()));
+        self.findings.extend(new_beginning(self.last.as_ref(), &line, location));
+        self.first.get_or_insert_with(|| (line.clone(), location.clone()));
         if is_founding(&line) {
             let after =
                 self.last.as_ref().filter(|last| last.event != TrailEvent::Gap).and_then(|last| last.time.parse().ok());
-            let text = LostTime::before(&line, after).map(|lost| format!("{place}: {lost}"));
-            self.findings.extend(text.map(|text| Finding::at(Severity::Note, "gap", place, text)));
+            let text = LostTime::before(&line, after).map(|lost| format!("{location}: {lost}"));
+            self.findings.extend(text.map(|text| Finding::at(Severity::Note, "gap", location, text)));
         }
         if self.lacks_changes_before(&line) {
-            let text = format!("{place}: changes are missing before index {}, and no gap states that", line.index);
-            self.findings.push(Finding::at(Severity::Fault, "missing_change", place, text));
+            let text = format!("{location}: changes are missing before index {}, and no gap states that", line.index);
+            self.findings.push(Finding::at(Severity::Fault, "missing_change", location, text));
         }
         let whole_through = if line.part < line.parts { line.previous } else { line.index };
         let end = self.ends.entry(line.lineage.clone()).or_default();
@@ -106,17 +106,18 @@ impl Trail {
                 lineage: line.lineage.clone(),
                 indexes: first..=line.index,
                 digest,
-                place: place.clone(),
+                location: location.clone(),
             });
             let lacking = || format!("the trail states a gap from index {first} to {}", line.index);
-            let text = format!("{place}: {}", line.replaced_history().unwrap_or_else(lacking));
-            self.findings.push(Finding::at(Severity::Note, "gap", place, text));
+            let text = format!("{location}: {}", line.replaced_history().unwrap_or_else(lacking));
+            self.findings.push(Finding::at(Severity::Note, "gap", location, text));
         } else {
             let lines = self.lineages.entry(line.lineage.clone()).or_default();
-            let known = lines.entry(position).or_insert_with(|| LineDigest { digest, place: place.clone() });
+            let known = lines.entry(position).or_insert_with(|| LineDigest { digest, location: location.clone() });
             if known.digest != digest {
-                let text = format!("{place}: the change at index {} differs from that in {}", line.index, known.place);
-                self.findings.push(Finding::at(Severity::Fault, "different_change", place, text));
+                let text =
+                    format!("{location}: the change at index {} differs from that in {}", line.index, known.location);
+                self.findings.push(Finding::at(Severity::Fault, "different_change", location, text));
             }
         }
         self.last = Some(line);
@@ -167,8 +168,8 @@ impl Trail {
                 false if is_known(gap) => "changes in it: it is forged, or newer than the backup".to_owned(),
                 false => return None,
             };
-            let text = format!("{}: a gap up to index {end}, but the cluster has {what}", gap.place);
-            Some(Finding::at(Severity::Fault, "false_gap", &gap.place, text))
+            let text = format!("{}: a gap up to index {end}, but the cluster has {what}", gap.location);
+            Some(Finding::at(Severity::Fault, "false_gap", &gap.location, text))
         };
         self.gaps.iter().filter_map(finding).collect()
     }
@@ -195,16 +196,16 @@ impl Trail {
         let more = and_more(pairs.count());
         let text = format!(
             "{}: the change at index {index} differs from that in {}{more}",
-            line.place,
+            line.location,
             other.place_of(theirs)
         );
-        Some(Finding::at(Severity::Fault, "different_change", &line.place, text))
+        Some(Finding::at(Severity::Fault, "different_change", &line.location, text))
     }
 
     /// Finds the lines of this trail that `other` lacks after its first one. In the `current` lineage, `other` has
     /// all changes but for its gaps, also the newest.
     pub(super) fn absent_from(&self, other: &Self, current: Option<&str>) -> Vec<Finding> {
-        let [mut missing, mut in_gaps, mut later] = <[Vec<(u64, &LinePlace)>; 3]>::default();
+        let [mut missing, mut in_gaps, mut later] = <[Vec<(u64, &LineLocation)>; 3]>::default();
         for (lineage, position, line) in self.lines() {
             let Some(theirs) = other.lineages.get(lineage).filter(|theirs| !theirs.contains_key(&position)) else {
                 continue;
@@ -219,21 +220,21 @@ impl Trail {
                 false if follows_some => &mut later,
                 false => continue,
             };
-            list.push((position.index, &line.place));
+            list.push((position.index, &line.location));
         }
         let lists = [
             (missing, Severity::Fault, "missing_change", "is missing in"),
             (in_gaps, Severity::Note, "change_in_gap", "is in a gap of"),
             (later, Severity::Note, "later_change", "is after the end of"),
         ];
-        let finding = |(list, severity, kind, what): (Vec<(u64, &LinePlace)>, Severity, &'static str, &str)| {
-            let (index, place) = *list.first()?;
+        let finding = |(list, severity, kind, what): (Vec<(u64, &LineLocation)>, Severity, &'static str, &str)| {
+            let (index, location) = *list.first()?;
             let more = and_more(list.iter().map(|(index, _)| *index).collect::<BTreeSet<u64>>().len() - 1);
-            let at = if place.line == 0 { self.name.clone() } else { place.to_string() };
+            let at = if location.line == 0 { self.name.clone() } else { location.to_string() };
             Some(Finding::at(
                 severity,
                 kind,
-                place,
+                location,
                 format!("{at}: the change at index {index} {what} {}{more}", other.name),
             ))
         };
@@ -252,16 +253,16 @@ impl Trail {
 
     /// Says so if the trail begins after `oldest`, the oldest line that the cluster has. A node copies all that it can get.
     pub(super) fn cut_beginning(&self, oldest: &TrailLine) -> Option<Finding> {
-        let (first, place) = self.first.as_ref()?;
+        let (first, location) = self.first.as_ref()?;
         let position = Position { index: oldest.index, part: oldest.part };
         let has_it = self.lineages.get(&oldest.lineage).is_some_and(|lines| lines.contains_key(&position));
         let begins_later = oldest.index <= first.previous || (oldest.index == first.index && first.part > 1);
         let text = format!(
-            "{place}: the beginning of the trail was cut off: the cluster has changes from index {} on",
+            "{location}: the beginning of the trail was cut off: the cluster has changes from index {} on",
             oldest.index
         );
         let is_cut = begins_later && !has_it && !self.has_gap_at(&oldest.lineage, oldest.index);
-        is_cut.then(|| Finding::at(Severity::Fault, "cut_beginning", place, text))
+        is_cut.then(|| Finding::at(Severity::Fault, "cut_beginning", location, text))
     }
 
     /// Says so unless the trail has all of the cluster's newest change, or states a gap there.
@@ -294,7 +295,7 @@ impl Trail {
 
     /// The lines of the cluster are in no file.
     fn place_of(&self, line: &LineDigest) -> String {
-        if line.place.line == 0 { self.name.clone() } else { line.place.to_string() }
+        if line.location.line == 0 { self.name.clone() } else { line.location.to_string() }
     }
 }
 
@@ -332,7 +333,7 @@ impl fmt::Display for LostTime {
 }
 
 /// Says so if `line` does not go on from the `last` one, or from the cluster's beginning. No comparison by position sees that.
-fn new_beginning(last: Option<&TrailLine>, line: &TrailLine, place: &LinePlace) -> Option<Finding> {
+fn new_beginning(last: Option<&TrailLine>, line: &TrailLine, location: &LineLocation) -> Option<Finding> {
     let (kind, what) = match last {
         None if line.previous > 0 => ("late_start", format!("the changes up to index {} are not here", line.previous)),
         Some(last) if last.lineage != line.lineage && !is_founding(line) => {
@@ -340,7 +341,7 @@ fn new_beginning(last: Option<&TrailLine>, line: &TrailLine, place: &LinePlace) 
         }
         None | Some(_) => return None,
     };
-    Some(Finding::at(Severity::Note, kind, place, format!("{place}: {what}")))
+    Some(Finding::at(Severity::Note, kind, location, format!("{location}: {what}")))
 }
 
 /// Whether lines must have stood between two of one lineage that follow each other.
@@ -376,7 +377,7 @@ mod tests {
             // Whoever makes a new chain would adapt `previous`, which must not be what gives it away here.
             let previous = std::mem::replace(&mut previous, index) * u64::from(event == TrailEvent::Gap);
             let change = TrailLine { lineage, index, previous, part: 1, parts: 1, event, key, ..TrailLine::default() };
-            trail.add_line(&LinePlace { file: "changes.log".into(), line }, change);
+            trail.add_line(&LineLocation { file: "changes.log".into(), line }, change);
         }
         trail
     }
@@ -420,7 +421,7 @@ mod tests {
             [(line(3, 1, 1), false), (line(5, 3, 1), false), (line(5, 3, 2), true), (line(7, 5, 1), true)]
         {
             let mut trail = Trail::new("trail", &RandomState::new());
-            trail.add_line(&LinePlace { file: "changes.log".into(), line: 1 }, first.clone());
+            trail.add_line(&LineLocation { file: "changes.log".into(), line: 1 }, first.clone());
             assert_eq!(trail.cut_beginning(&line(5, 3, 1)).is_some(), is_cut, "{first:?}");
         }
     }

@@ -7,7 +7,7 @@ use std::hash::RandomState;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_audit::{ChainReport, ChainSummary, FindingKind, LinePlace, TRAIL_KIND, TrailLine};
+use quorate_audit::{ChainReport, ChainSummary, FindingKind, LineLocation, TRAIL_KIND, TrailLine};
 use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, counted};
@@ -62,18 +62,18 @@ async fn read_files(given: &[PathBuf], hasher: &RandomState) -> Result<Contents,
         let mut trails: BTreeMap<String, Trail> = BTreeMap::new();
         // A trail whose files were emptied is still one.
         for path in files.iter().filter(|path| files::is_of_trail(path)) {
-            let place = LinePlace { file: path.display().to_string().into(), line: 0 };
-            let folder = files::folder(&place);
+            let location = LineLocation { file: path.display().to_string().into(), line: 0 };
+            let folder = files::folder(&location);
             trails.insert(folder.to_owned(), Trail::new(folder, &hasher));
         }
-        let report = files::read(files, |place, text| {
+        let report = files::read(files, |location, text| {
             if let Some(line) = text.contains(TRAIL_KIND).then(|| TrailLine::parse(text)).flatten() {
-                let folder = files::folder(place);
-                trails.entry(folder.to_owned()).or_insert_with(|| Trail::new(folder, &hasher)).add_line(place, line);
+                let folder = files::folder(location);
+                trails.entry(folder.to_owned()).or_insert_with(|| Trail::new(folder, &hasher)).add_line(location, line);
             }
         });
         let removals = report.chains.notes().filter(|note| note.kind == FindingKind::Retention);
-        let mut shortened: BTreeSet<String> = removals.map(|note| files::folder(&note.place).to_owned()).collect();
+        let mut shortened: BTreeSet<String> = removals.map(|note| files::folder(&note.location).to_owned()).collect();
         shortened.extend(trails.keys().filter(|folder| files::has_older_trail_file(files, folder)).cloned());
         Contents { report, trails: trails.into_values().collect(), shortened }
     };
@@ -115,7 +115,7 @@ pub(super) async fn run(args: VerifyArgs, as_json: bool) -> Result<Exit, Failure
         }
     }
     let (faults, notes) = findings.into_iter().partition(|finding| finding.severity == Severity::Fault);
-    let verdict = Verdict { chains, trails, faults, notes, is_complete: unread.is_empty() };
+    let verdict = Verification { chains, trails, faults, notes, is_complete: unread.is_empty() };
     let has_lines = !verdict.chains.chains.is_empty() || verdict.notes.iter().any(|it| it.kind == "earlier_build");
     if verdict.faults.is_empty() && !has_lines && unread.is_empty() {
         return Err(Failure::new("nothing was verified: these files have no line of an audit log"));
@@ -170,7 +170,7 @@ async fn compare_with_cluster(
     let mut after = indexes().map(|indexes| indexes.start().saturating_sub(1)).min().unwrap_or(end.index);
     let last = indexes().map(|indexes| *indexes.end()).max().unwrap_or_default();
     let mut history = Trail::new("the cluster", hasher);
-    let nowhere = LinePlace { file: "".into(), line: 0 };
+    let nowhere = LineLocation { file: "".into(), line: 0 };
     // Asked after the files were read, so that it covers each gap that a node has stated in them.
     let mut known_after = read_trail(cluster, 0, 0).await?.known_after_index;
     while after < last {
@@ -197,7 +197,7 @@ async fn compare_with_cluster(
     Ok(findings)
 }
 
-struct Verdict {
+struct Verification {
     chains: ChainReport,
     trails: Vec<Trail>,
     faults: Vec<Finding>,
@@ -206,7 +206,7 @@ struct Verdict {
     is_complete: bool,
 }
 
-impl Verdict {
+impl Verification {
     fn print(&self, output: &mut Output) -> Result<(), Failure> {
         for (word, findings) in [("fault", &self.faults), ("note", &self.notes)] {
             for finding in findings.iter().take(MAX_SHOWN) {
@@ -216,11 +216,12 @@ impl Verdict {
                 output.line(format_args!("{word}: and {} more; --json lists all", findings.len() - MAX_SHOWN))?;
             }
         }
-        for ChainSummary { id, first_number, last_number, last_time, last_place, last_hash, .. } in &self.chains.chains
+        for ChainSummary { id, first_number, last_number, last_time, last_location, last_hash, .. } in
+            &self.chains.chains
         {
             let time = last_time.map(|time| format!(" of {time}")).unwrap_or_default();
             output.line(format_args!(
-                "chain {id}: lines {first_number} to {last_number}; the last is {last_place}{time}, with the hash {last_hash}"
+                "chain {id}: lines {first_number} to {last_number}; the last is {last_location}{time}, with the hash {last_hash}"
             ))?;
         }
         for trail in &self.trails {
@@ -246,7 +247,7 @@ impl Verdict {
                 "id": chain.id.to_string(), "first_number": chain.first_number, "last_number": chain.last_number,
                 "first_time": chain.first_time.map(|time| time.to_string()),
                 "last_time": chain.last_time.map(|time| time.to_string()),
-                "last_file": &*chain.last_place.file, "last_hash": chain.last_hash.to_string(),
+                "last_file": &*chain.last_location.file, "last_hash": chain.last_hash.to_string(),
             })
         });
         let trails = self.trails.iter().flat_map(|trail| {

@@ -50,7 +50,7 @@ impl Cluster for Nodes {
     type Files = (Manifest, FileStream, TemporaryFolder);
 
     async fn overview(&self) -> Result<Overview, BackupError> {
-        let said = self
+        let response = self
             .calls
             .read(async |node| node.backups().list_backups(ListBackupsRequest {}).await)
             .await
@@ -63,10 +63,10 @@ impl Cluster for Nodes {
             is_stopped: backup.stopped,
         };
         Ok(Overview {
-            cluster: cluster(&said.lineage)?,
-            ancestors: said.ancestors.iter().map(cluster).collect::<Result<_, _>>()?,
-            now_ms: said.now_ms,
-            locations: said.backups.into_iter().map(status).collect(),
+            cluster: cluster(&response.lineage)?,
+            ancestors: response.ancestors.iter().map(cluster).collect::<Result<_, _>>()?,
+            now_ms: response.now_ms,
+            locations: response.backups.into_iter().map(status).collect(),
         })
     }
 
@@ -107,11 +107,11 @@ impl Cluster for Nodes {
     async fn read_log(&self, cluster: ClusterId, reader: u64, after: Option<Position>) -> Result<LogRead, BackupError> {
         let after = after.map(|Position { index, hash }| wire::LogPosition { index, hash });
         let request = ReadLogRequest { lineage: cluster.to_string(), after, reader };
-        let said =
+        let response =
             self.calls.read(async |node| node.backups().read_log(request.clone()).await).await.map_err(failed)?;
-        match (said.outcome(), said.end) {
+        match (response.outcome(), response.end) {
             (Outcome::Read, Some(wire::LogPosition { index, hash })) => {
-                let wire::ReadLogResponse { records, until_ms, has_more, has_changes, .. } = said;
+                let wire::ReadLogResponse { records, until_ms, has_more, has_changes, .. } = response;
                 Ok(LogRead::Piece(LogPiece { records, end: Position { index, hash }, until_ms, has_more, has_changes }))
             }
             (Outcome::Purged, _) => Ok(LogRead::Purged),

@@ -222,11 +222,11 @@ mod tests {
 
     #[test]
     fn who_stops_a_backup_hears_what_it_is_good_for() {
-        let said = |files, wanted| {
+        let message = |files, wanted| {
             stopped(&BackupProgress { files, bytes: 820_000, wanted }, Exit::Interrupted).message().to_owned()
         };
-        assert_eq!(said(0, 0), "stopped before anything was fetched; no backup was created");
-        assert_eq!(said(3, 13), "stopped after 3 of 13 files were fetched (820.00 kB); no backup was created");
+        assert_eq!(message(0, 0), "stopped before anything was fetched; no backup was created");
+        assert_eq!(message(3, 13), "stopped after 3 of 13 files were fetched (820.00 kB); no backup was created");
     }
 
     #[test]

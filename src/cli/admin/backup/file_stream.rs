@@ -91,11 +91,11 @@ impl FileStream {
     ) -> Result<(Manifest, Option<bool>, Self), Failure> {
         let request = CreateBackupRequest { have: known.iter().map(|hash| hash.0.to_vec()).collect(), allow_stale };
         let mut stream = cluster.read(async |node| node.backups().create_backup(request.clone()).await).await?;
-        let Some(Part::Manifest(said)) = next(&mut stream).await? else {
+        let Some(Part::Manifest(received)) = next(&mut stream).await? else {
             return Err(Failure::new("the node did not begin with the list of files"));
         };
-        let confirmed = said.confirmed;
-        Ok((manifest(said)?, confirmed, Self { stream, chunk: Vec::new(), at: 0 }))
+        let confirmed = received.confirmed;
+        Ok((manifest(received)?, confirmed, Self { stream, chunk: Vec::new(), at: 0 }))
     }
 
     /// The next bytes of a file that lacks `left` more.
@@ -133,7 +133,7 @@ async fn next(stream: &mut Streaming<BackupPart>) -> Result<Option<Part>, Failur
     Ok(message.map_err(CallError::in_stream)?.and_then(|message| message.part))
 }
 
-fn manifest(said: BackupManifest) -> Result<Manifest, Failure> {
+fn manifest(received: BackupManifest) -> Result<Manifest, Failure> {
     let odd = |what: &str| Failure::new(format!("the node's list of files has {what}"));
     let file = |file: quorate_wire::quorate::v1::BackupFile| {
         let blake3 = file.blake3.try_into().map_err(|_| odd("a hash of the wrong length"))?;
@@ -141,17 +141,17 @@ fn manifest(said: BackupManifest) -> Result<Manifest, Failure> {
         if file.has_plain_name() { Ok(file) } else { Err(odd("an invalid file name")) }
     };
     let state = StateInfo {
-        lineage: said.lineage.parse().map_err(|_| odd("an invalid lineage"))?,
-        index: said.index,
-        term: said.term,
-        state_hash: Digest::try_from(said.state_hash).map_err(|_| odd("an invalid hash"))?,
-        node_id: said.node_id,
-        oldest_index: said.oldest_index,
-        version: said.version,
+        lineage: received.lineage.parse().map_err(|_| odd("an invalid lineage"))?,
+        index: received.index,
+        term: received.term,
+        state_hash: Digest::try_from(received.state_hash).map_err(|_| odd("an invalid hash"))?,
+        node_id: received.node_id,
+        oldest_index: received.oldest_index,
+        version: received.version,
         created_ms: jiff::Timestamp::now().as_millisecond(),
-        stale: said.confirmed == Some(false),
+        stale: received.confirmed == Some(false),
         sequence: 0,
     };
-    let files = said.files.into_iter().map(file).collect::<Result<_, Failure>>()?;
+    let files = received.files.into_iter().map(file).collect::<Result<_, Failure>>()?;
     Ok(Manifest { name: state.name(), state, encrypted_to: Vec::new(), files, predecessors: None })
 }

@@ -137,9 +137,9 @@ fn waits_for(step: &JoinProgress) -> String {
 async fn note_former_id(connection: &ConnectionArgs, node_id: u64) {
     // Ignore errors: the node has joined anyway.
     let Ok(node) = connection.open(DEFAULT_TIMEOUT) else { return };
-    let Ok(said) = ask(&node).await else { return };
-    let Some(own) = said.members.iter().find(|member| member.node_id == node_id) else { return };
-    for former in said.members.iter().filter(|member| member.node_id != node_id) {
+    let Ok(status) = ask(&node).await else { return };
+    let Some(own) = status.members.iter().find(|member| member.node_id == node_id) else { return };
+    for former in status.members.iter().filter(|member| member.node_id != node_id) {
         if former.peer_address == own.peer_address {
             note(format_args!(
                 "note: node {0} is a member with the same address. If this node was node {0} before it lost its data, \

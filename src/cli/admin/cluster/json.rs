@@ -10,7 +10,7 @@ use super::problems::problems;
 pub(super) fn to_json(view: &ClusterOverview) -> Value {
     let members: Vec<_> = view
         .rows()
-        .map(|(member, said)| {
+        .map(|(member, status)| {
             json!({
                 "node_id": member.node_id,
                 "client_address": member.client_address,
@@ -20,9 +20,9 @@ pub(super) fn to_json(view: &ClusterOverview) -> Value {
                 "zone": member.zone,
                 "matched_index": member.matched_index,
                 "round_trip_ms": member.round_trip_ms,
-                "lag": said.and_then(|said| view.lag(said)),
+                "lag": status.and_then(|status| view.lag(status)),
                 "waiting_to_join": view.is_empty(member.node_id),
-                "status": said.map(status_json),
+                "status": status.map(status_json),
             })
         })
         .collect();
@@ -32,49 +32,49 @@ pub(super) fn to_json(view: &ClusterOverview) -> Value {
     json
 }
 
-fn status_json(said: &StatusResponse) -> Value {
+fn status_json(status: &StatusResponse) -> Value {
     json!({
-        "node_id": said.node_id,
-        "state": state_name(said.state()),
-        "lineage": said.lineage,
-        "term": said.term,
-        "leader_id": said.leader_id,
-        "last_log_index": said.last_log_index,
-        "committed_index": said.committed_index,
-        "oldest_index": said.oldest_index,
-        "applied_index": said.applied_index,
-        "snapshot_index": said.snapshot_index,
-        "purged_index": said.purged_index,
-        "state_hash": said.state_hash,
-        "log_entries_appended": said.log_entries_appended,
-        "log_fsyncs": said.log_fsyncs,
-        "version": said.version,
-        "state_age_ms": said.state_age_ms,
-        "checks_answered": said.checks_answered,
-        "writes_committed": said.writes_committed,
-        "leader_changes": said.leader_changes,
-        "feature_level": said.feature_level,
-        "highest_feature_level": said.highest_feature_level,
-        "home_region": said.home_region,
-        "local_reads": said.local_reads.as_ref().map(local_reads_json),
-        "backups": Vec::from_iter(said.backups.iter().map(|backup| {
+        "node_id": status.node_id,
+        "state": state_name(status.state()),
+        "lineage": status.lineage,
+        "term": status.term,
+        "leader_id": status.leader_id,
+        "last_log_index": status.last_log_index,
+        "committed_index": status.committed_index,
+        "oldest_index": status.oldest_index,
+        "applied_index": status.applied_index,
+        "snapshot_index": status.snapshot_index,
+        "purged_index": status.purged_index,
+        "state_hash": status.state_hash,
+        "log_entries_appended": status.log_entries_appended,
+        "log_fsyncs": status.log_fsyncs,
+        "version": status.version,
+        "state_age_ms": status.state_age_ms,
+        "checks_answered": status.checks_answered,
+        "writes_committed": status.writes_committed,
+        "leader_changes": status.leader_changes,
+        "feature_level": status.feature_level,
+        "highest_feature_level": status.highest_feature_level,
+        "home_region": status.home_region,
+        "local_reads": status.local_reads.as_ref().map(local_reads_json),
+        "backups": Vec::from_iter(status.backups.iter().map(|backup| {
             json!({ "place": backup.place, "index": backup.index, "lag_ms": backup.lag_ms, "stopped": backup.stopped, "full_backup_age_ms": backup.full_backup_age_ms })
         })),
-        "confirmed_ms": said.confirmed_ms,
-        "warnings": said.warnings,
-        "warning_codes": said.warning_codes,
+        "confirmed_ms": status.confirmed_ms,
+        "warnings": status.warnings,
+        "warning_codes": status.warning_codes,
     })
 }
 
-fn local_reads_json(said: &LocalReads) -> Value {
-    let awaited = said.awaited.iter().map(|it| json!({ "node_id": it.node_id, "applied_index": it.applied_index }));
+fn local_reads_json(status: &LocalReads) -> Value {
+    let awaited = status.awaited.iter().map(|it| json!({ "node_id": it.node_id, "applied_index": it.applied_index }));
     json!({
-        "regions": said.regions,
-        "lease_ms": said.lease_ms,
-        "lease_missing_ms": said.lease_missing_ms,
-        "stable_index": said.stable_index,
-        "reads_by_lease": said.reads_by_lease,
-        "reads_by_read_index": said.reads_by_read_index,
+        "regions": status.regions,
+        "lease_ms": status.lease_ms,
+        "lease_missing_ms": status.lease_missing_ms,
+        "stable_index": status.stable_index,
+        "reads_by_lease": status.reads_by_lease,
+        "reads_by_read_index": status.reads_by_read_index,
         "awaited": awaited.collect::<Vec<_>>(),
     })
 }

@@ -19,7 +19,7 @@ pub(super) struct LeaseHolders<'a> {
 /// A member that should hold a lease, or may still hold one.
 pub(super) struct Holder<'a> {
     pub(super) member: &'a Member,
-    pub(super) said: Option<&'a StatusResponse>,
+    pub(super) status: Option<&'a StatusResponse>,
     pub(super) leads: bool,
     /// The round trip between the leader and it.
     pub(super) round_trip_ms: Option<u64>,
@@ -29,14 +29,14 @@ pub(super) struct Holder<'a> {
 
 impl Holder<'_> {
     fn local_reads(&self) -> Option<&LocalReads> {
-        self.said?.local_reads.as_ref()
+        self.status?.local_reads.as_ref()
     }
 
     fn lease_text(&self) -> String {
         match self.local_reads().and_then(|own| own.lease_ms) {
             Some(ms) => format!("{}.{}s", ms / 1_000, ms % 1_000 / 100),
             None if self.leads => "none: it leads".to_owned(),
-            None if self.said.is_some() => "none".to_owned(),
+            None if self.status.is_some() => "none".to_owned(),
             None => "no answer".to_owned(),
         }
     }
@@ -52,8 +52,8 @@ impl Holder<'_> {
 impl<'a> LeaseHolders<'a> {
     /// The holders by the setting that the leader reports, or else the asked node.
     pub(super) fn of(view: &'a ClusterOverview) -> Self {
-        let answers = view.rows().filter_map(|(_, said)| said);
-        let leader = answers.filter(|said| said.state() == State::Leader).max_by_key(|said| said.term);
+        let answers = view.rows().filter_map(|(_, status)| status);
+        let leader = answers.filter(|status| status.state() == State::Leader).max_by_key(|status| status.term);
         // A deposed leader may not know it.
         let leader = leader.filter(|leader| leader.term >= view.asked().term);
         let setting = leader.unwrap_or(view.asked()).local_reads.as_ref();
@@ -72,12 +72,12 @@ impl<'a> LeaseHolders<'a> {
 
     /// The holders, in the order of the members.
     pub(super) fn rows(&self) -> Vec<Holder<'a>> {
-        let holder = |(member, said): (&'a Member, Option<&'a StatusResponse>)| {
+        let holder = |(member, status): (&'a Member, Option<&'a StatusResponse>)| {
             let id = member.node_id;
             let from_leader = self.leader.and_then(|leader| leader.members.iter().find(|other| other.node_id == id));
             Holder {
                 member,
-                said,
+                status,
                 leads: self.leader.is_some_and(|leader| leader.node_id == id),
                 round_trip_ms: from_leader.and_then(|member| member.round_trip_ms),
                 is_awaited: self.awaited().map(|awaited| awaited.iter().any(|holder| holder.node_id == id)),
@@ -135,7 +135,7 @@ impl<'a> LeaseHolders<'a> {
             json!({
                 "node_id": holder.member.node_id,
                 "region": holder.member.region,
-                "answers": holder.said.is_some(),
+                "answers": holder.status.is_some(),
                 "leads": holder.leads,
                 "lease_ms": own.and_then(|own| own.lease_ms),
                 "awaited": holder.is_awaited,
@@ -169,7 +169,7 @@ pub(super) mod tests {
         });
         let setting =
             LocalReads { regions: regions.iter().map(ToString::to_string).collect(), ..LocalReads::default() };
-        let said = |node_id, state: State, own: LocalReads| StatusResponse {
+        let status = |node_id, state: State, own: LocalReads| StatusResponse {
             node_id,
             state: state.into(),
             members: members.to_vec(),
@@ -177,13 +177,13 @@ pub(super) mod tests {
             ..StatusResponse::default()
         };
         let awaited = awaited.iter().map(|id| LeaseHolder { node_id: *id, applied_index: 7 }).collect();
-        let leader = said(1, State::Leader, LocalReads { awaited, ..setting.clone() });
+        let leader = status(1, State::Leader, LocalReads { awaited, ..setting.clone() });
         let held = LocalReads { lease_ms: Some(2_460), reads_by_lease: 999, reads_by_read_index: 1, ..setting.clone() };
         let each = vec![
             Some(leader.clone()),
-            Some(said(2, State::Learner, held)),
+            Some(status(2, State::Learner, held)),
             None,
-            Some(said(4, State::Learner, setting)),
+            Some(status(4, State::Learner, setting)),
         ];
         ClusterOverview::new(leader, each)
     }
@@ -203,7 +203,7 @@ pub(super) mod tests {
     #[test]
     fn a_deposed_leader_does_not_say_whom_writes_wait_for() {
         let old = cluster(&["south"], &[2]);
-        let each = old.rows().map(|(_, said)| said.cloned()).collect();
+        let each = old.rows().map(|(_, status)| status.cloned()).collect();
         let view = ClusterOverview::new(StatusResponse { term: 1, ..old.asked().clone() }, each);
         let holders = LeaseHolders::of(&view);
         assert_eq!(holders.summary().as_deref(), Some("local reads in south; no leader says whom writes wait for"));

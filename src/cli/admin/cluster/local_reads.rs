@@ -5,7 +5,7 @@ use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note, print_answer};
-use quorate_core::model::PlaceName;
+use quorate_core::model::LocalityName;
 use quorate_wire::quorate::v1::SetLocalReadsRequest;
 use quorate_wire::quorate::v1::status_response::State;
 use serde_json::json;
@@ -51,7 +51,7 @@ fn parse_region(text: &str) -> Result<String, String> {
     if text.contains(',') {
         return Err("separate regions by spaces".to_owned());
     }
-    PlaceName::new(text).map(String::from).map_err(|error| error.to_string())
+    LocalityName::new(text).map(String::from).map_err(|error| error.to_string())
 }
 
 pub(super) async fn run(connection: &ConnectionArgs, args: LocalReadsArgs) -> Result<Exit, Failure> {
@@ -159,7 +159,7 @@ fn warnings(before: &ClusterOverview, regions: &[String]) -> Vec<String> {
             found.push(format!(
                 "node {id} leads, so it holds no lease, and asks a majority for each fully consistent read"
             ));
-        } else if holder.said.is_none() {
+        } else if holder.status.is_none() {
             let address = &holder.member.client_address;
             found.push(format!(
                 "node {id} does not answer at {address}; it gets a lease only while it keeps up with the log"

@@ -31,13 +31,17 @@ impl ClusterOverview {
     /// `None` if there was no answer.
     pub(super) fn new(asked: StatusResponse, members: Vec<Option<StatusResponse>>) -> Self {
         assert_eq!(asked.members.len(), members.len(), "one answer, or its absence, for each member");
-        let waits = |said: &StatusResponse| said.state() == State::Waiting;
+        let waits = |node_status: &StatusResponse| node_status.state() == State::Waiting;
         let each = asked.members.iter().zip(&members);
-        let empty = each.filter(|(_, said)| said.as_ref().is_some_and(waits)).map(|(member, _)| member.node_id);
+        let empty =
+            each.filter(|(_, node_status)| node_status.as_ref().is_some_and(waits)).map(|(member, _)| member.node_id);
         let empty = empty.collect();
         Self {
             asked,
-            members: members.into_iter().map(|said| said.filter(|said| !waits(said))).collect(),
+            members: members
+                .into_iter()
+                .map(|node_status| node_status.filter(|node_status| !waits(node_status)))
+                .collect(),
             empty,
             unreached: BTreeMap::new(),
             reported: Vec::new(),
@@ -62,9 +66,9 @@ impl ClusterOverview {
     /// The answer of each member or of the node that waits at its address, or why there is none.
     pub(super) fn reports(&self) -> Vec<MemberReport> {
         let waiting = || StatusResponse { state: State::Waiting.into(), ..StatusResponse::default() };
-        let reports = self.rows().map(|(&Member { node_id, .. }, said)| MemberReport {
+        let reports = self.rows().map(|(&Member { node_id, .. }, node_status)| MemberReport {
             node_id,
-            status: said.cloned().or_else(|| self.is_empty(node_id).then(waiting)),
+            status: node_status.cloned().or_else(|| self.is_empty(node_id).then(waiting)),
             failure: self.unreached.get(&node_id).cloned().unwrap_or_default(),
         });
         reports.collect()
@@ -76,9 +80,9 @@ impl ClusterOverview {
     }
 
     /// The state of a member, for people.
-    pub(super) fn state_text(&self, member: &Member, said: Option<&StatusResponse>) -> &'static str {
-        match said {
-            Some(said) => state_name(said.state()),
+    pub(super) fn state_text(&self, member: &Member, node_status: Option<&StatusResponse>) -> &'static str {
+        match node_status {
+            Some(node_status) => state_name(node_status.state()),
             None if self.is_empty(member.node_id) => "waiting to join",
             None => "no answer",
         }
@@ -96,7 +100,7 @@ impl ClusterOverview {
 
     /// The highest committed index that any node reports.
     pub(super) fn committed(&self) -> u64 {
-        let known = self.members.iter().flatten().map(|said| said.committed_index);
+        let known = self.members.iter().flatten().map(|node_status| node_status.committed_index);
         known.chain([self.asked.committed_index]).max().unwrap_or(0)
     }
 
@@ -105,7 +109,9 @@ impl ClusterOverview {
     fn is_current(&self) -> bool {
         let heard = |ms: Option<u64>| ms.is_some_and(|ms| ms < HEARD_MS);
         let mut answers = self.members.iter().flatten().chain([&self.asked]);
-        answers.any(|said| heard(said.state_age_ms) || (said.state() == State::Leader && heard(said.confirmed_ms)))
+        answers.any(|node_status| {
+            heard(node_status.state_age_ms) || (node_status.state() == State::Leader && heard(node_status.confirmed_ms))
+        })
     }
 
     /// The number of committed entries after `index`; `None` if nobody knows.
@@ -114,14 +120,14 @@ impl ClusterOverview {
     }
 
     /// The number of committed entries that a member has not applied yet; `None` if nobody knows.
-    pub(super) fn lag(&self, said: &StatusResponse) -> Option<u64> {
-        self.missing_after(said.applied_index)
+    pub(super) fn lag(&self, node_status: &StatusResponse) -> Option<u64> {
+        self.missing_after(node_status.applied_index)
     }
 
     /// The same as text. For a member that does not answer, it is what the leader knows of its log.
-    pub(super) fn lag_text(&self, member: &Member, said: Option<&StatusResponse>) -> String {
-        let lag = match (said, member.matched_index) {
-            (Some(said), _) => self.lag(said).map(|lag| lag.to_string()),
+    pub(super) fn lag_text(&self, member: &Member, node_status: Option<&StatusResponse>) -> String {
+        let lag = match (node_status, member.matched_index) {
+            (Some(node_status), _) => self.lag(node_status).map(|lag| lag.to_string()),
             (None, Some(matched)) => self.missing_after(matched).map(|lag| format!("{lag} (log)")),
             (None, None) => None,
         };
@@ -136,7 +142,7 @@ impl ClusterOverview {
     /// The leader, as the asked node knows it: it may not have noticed yet that the leader is gone.
     pub(super) fn leader(&self) -> String {
         let id = self.asked.leader_id;
-        let answers = self.rows().any(|(member, said)| member.node_id == id && said.is_some());
+        let answers = self.rows().any(|(member, node_status)| member.node_id == id && node_status.is_some());
         match id {
             0 if self.asked.state() == State::Fenced => "the asked node is fenced, and follows no leader".to_owned(),
             0 => "no leader is known".to_owned(),
@@ -153,7 +159,10 @@ impl ClusterOverview {
             return "feature level unknown: this node runs an earlier version".to_owned();
         }
         let mut text = format!("feature level {level}");
-        let everybody = self.members.iter().map(|said| said.as_ref().map(|said| said.highest_feature_level));
+        let everybody = self
+            .members
+            .iter()
+            .map(|node_status| node_status.as_ref().map(|node_status| node_status.highest_feature_level));
         let supported = everybody.min().flatten().unwrap_or(level);
         if supported > level {
             text += &format!("; every member supports {supported}: `quorate cluster upgrade` raises it");
@@ -198,19 +207,19 @@ impl ClusterOverview {
             columns.extend(["REGION", "ZONE"]);
         }
         let mut rows = table(&columns);
-        for (member, said) in self.rows() {
-            let of = |value: fn(&StatusResponse) -> String| said.map_or_else(|| "-".to_owned(), value);
+        for (member, node_status) in self.rows() {
+            let of = |value: fn(&StatusResponse) -> String| node_status.map_or_else(|| "-".to_owned(), value);
             let mut row = vec![
                 member.node_id.to_string(),
-                self.state_text(member, said).to_owned(),
+                self.state_text(member, node_status).to_owned(),
                 if member.voter { "yes" } else { "no" }.to_owned(),
                 member.client_address.clone(),
                 member.peer_address.clone(),
-                of(|said| said.term.to_string()),
-                of(|said| said.oldest_index.to_string()),
-                of(|said| said.applied_index.to_string()),
-                self.lag_text(member, said),
-                of(|said| said.snapshot_index.to_string()),
+                of(|node_status| node_status.term.to_string()),
+                of(|node_status| node_status.oldest_index.to_string()),
+                of(|node_status| node_status.applied_index.to_string()),
+                self.lag_text(member, node_status),
+                of(|node_status| node_status.snapshot_index.to_string()),
                 of(short_hash),
             ];
             if placed {
@@ -229,8 +238,8 @@ impl ClusterOverview {
 }
 
 /// The beginning of the state hash.
-pub(super) fn short_hash(said: &StatusResponse) -> String {
-    said.state_hash.chars().take(HASH_SHOWN).collect()
+pub(super) fn short_hash(node_status: &StatusResponse) -> String {
+    node_status.state_hash.chars().take(HASH_SHOWN).collect()
 }
 
 /// The state of a node, for people.
@@ -260,7 +269,7 @@ mod tests {
     use super::super::json::to_json;
     use super::*;
 
-    fn said(node_id: u64, applied_index: u64, state_hash: &str) -> StatusResponse {
+    fn node_status(node_id: u64, applied_index: u64, state_hash: &str) -> StatusResponse {
         StatusResponse {
             node_id,
             applied_index,
@@ -273,22 +282,23 @@ mod tests {
 
     fn view(members: Vec<Option<StatusResponse>>) -> ClusterOverview {
         let named = members.iter().zip(1..).map(|(_, node_id)| Member { node_id, ..Member::default() });
-        let asked = StatusResponse { members: named.collect(), ..said(1, 10, "aa") };
+        let asked = StatusResponse { members: named.collect(), ..node_status(1, 10, "aa") };
         ClusterOverview::new(asked, members)
     }
 
     #[test]
     fn different_hashes_count_at_the_same_index_only() {
-        assert_eq!(view(vec![Some(said(1, 10, "aa")), Some(said(2, 9, "bb")), None]).divergence(), None);
-        assert_eq!(view(vec![Some(said(1, 10, "aa")), Some(said(2, 10, "aa"))]).divergence(), None);
-        let problem = view(vec![Some(said(1, 10, "aa")), None, Some(said(3, 10, "bb"))]).divergence().unwrap();
+        assert_eq!(view(vec![Some(node_status(1, 10, "aa")), Some(node_status(2, 9, "bb")), None]).divergence(), None);
+        assert_eq!(view(vec![Some(node_status(1, 10, "aa")), Some(node_status(2, 10, "aa"))]).divergence(), None);
+        let problem =
+            view(vec![Some(node_status(1, 10, "aa")), None, Some(node_status(3, 10, "bb"))]).divergence().unwrap();
         assert!(problem.contains("nodes 1 and 3 have different data at log index 10"), "{problem}");
     }
 
     #[test]
     fn a_leader_that_does_not_answer_is_not_called_one() {
         for (leader_id, expected) in [(0, "no leader"), (1, "node 1 leads"), (2, "does not answer")] {
-            let mut view = view(vec![Some(said(1, 10, "aa")), None]);
+            let mut view = view(vec![Some(node_status(1, 10, "aa")), None]);
             view.asked.leader_id = leader_id;
             assert!(view.leader().contains(expected), "{leader_id}: {}", view.leader());
         }
@@ -297,8 +307,8 @@ mod tests {
     #[test]
     fn an_upgrade_is_proposed_when_every_member_is_known_to_be_ready_for_it() {
         let at = |highest: &[Option<u32>]| {
-            let said = |highest| StatusResponse { highest_feature_level: highest, ..said(1, 10, "aa") };
-            let mut view = view(highest.iter().map(|highest| highest.map(said)).collect());
+            let node_status = |highest| StatusResponse { highest_feature_level: highest, ..node_status(1, 10, "aa") };
+            let mut view = view(highest.iter().map(|highest| highest.map(node_status)).collect());
             view.asked.feature_level = 1;
             view.settings()
         };
@@ -310,7 +320,7 @@ mod tests {
 
     #[test]
     fn lag_is_measured_against_the_highest_known_commit() {
-        let json = to_json(&view(vec![Some(said(1, 10, "aa")), Some(said(2, 25, "bb")), None]));
+        let json = to_json(&view(vec![Some(node_status(1, 10, "aa")), Some(node_status(2, 25, "bb")), None]));
         let lags: Vec<_> = json["members"].as_array().unwrap().iter().map(|m| m["lag"].clone()).collect();
         assert_eq!(lags, [json!(15), json!(0), Value::Null]);
     }
@@ -318,16 +328,17 @@ mod tests {
     #[test]
     fn what_a_node_lacks_that_is_cut_off_is_not_known() {
         let at = |state: State, age: Option<u64>, confirmed: Option<u64>| {
-            let said = |node_id| StatusResponse {
+            let node_status = |node_id| StatusResponse {
                 state: state.into(),
                 state_age_ms: age,
                 confirmed_ms: confirmed,
-                ..said(node_id, 10, "aa")
+                ..node_status(node_id, 10, "aa")
             };
             let member = |node_id| Member { node_id, matched_index: Some(4), ..Member::default() };
-            let asked = StatusResponse { members: vec![member(1), member(2)], ..said(1) };
-            let view = ClusterOverview::new(asked, vec![Some(said(1)), None]);
-            let shown: Vec<String> = view.rows().map(|(member, said)| view.lag_text(member, said)).collect();
+            let asked = StatusResponse { members: vec![member(1), member(2)], ..node_status(1) };
+            let view = ClusterOverview::new(asked, vec![Some(node_status(1)), None]);
+            let shown: Vec<String> =
+                view.rows().map(|(member, node_status)| view.lag_text(member, node_status)).collect();
             (to_json(&view)["members"][0]["lag"].clone(), shown.join(" "))
         };
         let known = (json!(0), "0 6 (log)".to_owned());

@@ -33,16 +33,16 @@ mod tests {
 
     #[test]
     fn the_list_of_the_node_is_added_to_what_the_command_sees() {
-        let said = |node_id, state: State| StatusResponse {
+        let status = |node_id, state: State| StatusResponse {
             node_id,
             state: state.into(),
             leader_id: 1,
             ..StatusResponse::default()
         };
         let members = (1..=7).map(|node_id| Member { node_id, voter: true, ..Member::default() });
-        let asked = StatusResponse { members: members.collect(), ..said(1, State::Leader) };
-        let mut each = vec![Some(asked.clone()), None, Some(said(0, State::Waiting))];
-        each.extend((4..=7).map(|id| Some(said(id, State::Follower))));
+        let asked = StatusResponse { members: members.collect(), ..status(1, State::Leader) };
+        let mut each = vec![Some(asked.clone()), None, Some(status(0, State::Waiting))];
+        each.extend((4..=7).map(|id| Some(status(id, State::Follower))));
         let view = ClusterOverview::new(asked, each).with_unreached([(2, "certificate expired".to_owned())].into());
         let codes = |view: &ClusterOverview| -> Vec<String> {
             problems(view).iter().map(|it| format!("{} {}", it.code, it.node_id.unwrap_or(0))).collect()

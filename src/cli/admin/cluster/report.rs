@@ -57,9 +57,9 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ReportArgs) -> Result
     let view = survey(connection).await?;
     let mut versions = format!("this command: {}\n", env!("CARGO_PKG_VERSION"));
     let mut nodes = Vec::new();
-    for (member, said) in view.rows() {
+    for (member, status) in view.rows() {
         let name = format!("node-{}", member.node_id);
-        versions += &format!("{name}: {}\n", said.map_or("unknown", |said| &said.version));
+        versions += &format!("{name}: {}\n", status.map_or("unknown", |status| &status.version));
         // The address that a node advertises may not be reachable from here.
         let is_only_endpoint = member.node_id == view.asked().node_id && connection.require_one_endpoint().is_ok();
         let node = if is_only_endpoint {

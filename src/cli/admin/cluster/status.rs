@@ -98,7 +98,8 @@ pub(super) async fn run(connection: &ConnectionArgs, args: StatusArgs) -> Result
     if !connection.json {
         // The error says that states differ, and the table is followed by what the nodes warn of.
         let is_shown = |problem: &Problem| {
-            let answers = view.rows().any(|(member, said)| Some(member.node_id) == problem.node_id && said.is_some());
+            let answers =
+                view.rows().any(|(member, status)| Some(member.node_id) == problem.node_id && status.is_some());
             problem.code == ProblemKind::StatesDiffer.code()
                 || (problem.code == ProblemKind::NodeWarns.code() && answers)
         };
@@ -151,19 +152,21 @@ async fn ask_member(
     let node = connection.open_at(&member.client_address, MEMBER_TIMEOUT).map_err(|_| None)?;
     let answer = node.read(async |node| node.cluster().status(StatusRequest {}).await);
     let answer = tokio::time::timeout(MEMBER_TIMEOUT, answer).await.map_err(|_| None)?;
-    let said = answer.map_err(|error| error.no_connection())?;
+    let status = answer.map_err(|error| error.no_connection())?;
     // Another node may now use this address, or this node may have lost its data.
-    let is_same_node = said.node_id == member.node_id && said.lineage == asked.lineage;
-    if is_same_node || said.state() == State::Waiting {
-        return Ok(said);
+    let is_same_node = status.node_id == member.node_id && status.lineage == asked.lineage;
+    if is_same_node || status.state() == State::Waiting {
+        return Ok(status);
     }
-    Err((said.lineage != asked.lineage).then(|| format!("a node of another cluster, {}, answers there", said.lineage)))
+    Err((status.lineage != asked.lineage)
+        .then(|| format!("a node of another cluster, {}, answers there", status.lineage)))
 }
 
 /// Asks the first endpoint that is a member, or, if none is, the first that answers. A node that lost its data waits,
 /// and does not know the cluster of the others; a removed or fenced node knows only an old state.
 async fn ask_a_member(connection: &ConnectionArgs) -> Result<(Connection, StatusResponse), Failure> {
-    let is_member = |said: &StatusResponse| !matches!(said.state(), State::Waiting | State::Removed | State::Fenced);
+    let is_member =
+        |status: &StatusResponse| !matches!(status.state(), State::Waiting | State::Removed | State::Fenced);
     let any = connection.open(DEFAULT_TIMEOUT)?;
     let first = ask(&any).await?;
     if is_member(&first) {
@@ -171,7 +174,7 @@ async fn ask_a_member(connection: &ConnectionArgs) -> Result<(Connection, Status
     }
     for node in connection.open_each(MEMBER_TIMEOUT)? {
         match ask(&node).await {
-            Ok(said) if is_member(&said) => return Ok((node, said)),
+            Ok(status) if is_member(&status) => return Ok((node, status)),
             _ => {}
         }
     }

@@ -63,11 +63,11 @@ pub(super) async fn run(args: HealthArgs) -> Result<Exit, Failure> {
     let warnings = if args.local { None } else { warnings(&args.connection, limit).await };
     let mut output = Output::new();
     if args.connection.json {
-        let mut said = json!({ "live": true, "ready": ready });
+        let mut response = json!({ "live": true, "ready": ready });
         if let Some(warnings) = warnings {
-            said["warnings"] = warnings.into();
+            response["warnings"] = warnings.into();
         }
-        output.json(&said)?;
+        output.json(&response)?;
     } else {
         output.line(if ready { "ready" } else { "not ready" })?;
         for warning in warnings.unwrap_or_default() {

@@ -63,9 +63,9 @@ impl PastQuestion {
     pub(super) fn confirm<T>(&self, answer: Response<T>) -> Result<Response<T>, Status> {
         const IGNORED: &str = "the server ignored that the question is about the past, so its answer is not shown; \
                                upgrade it, or ask another node";
-        let said = |name: &str| answer.metadata().get(name).and_then(|value| value.to_str().ok());
-        let at = said(AT).and_then(|time| parse_time(time).ok());
-        if at != self.at || (self.is_declared() && said(PAST) != Some("true")) {
+        let header = |name: &str| answer.metadata().get(name).and_then(|value| value.to_str().ok());
+        let at = header(AT).and_then(|time| parse_time(time).ok());
+        if at != self.at || (self.is_declared() && header(PAST) != Some("true")) {
             return Err(Status::failed_precondition(IGNORED));
         }
         if !self.is_announced.swap(true, Ordering::SeqCst) {
@@ -104,15 +104,15 @@ mod tests {
             (Some(1500), true, &[(AT, time)], false),
             (Some(1500), true, &[(AT, other), (PAST, "true")], false),
         ];
-        for (at, is_declared, said, counts) in cases {
+        for (at, is_declared, header, counts) in cases {
             let is_declared = AtomicBool::new(*is_declared);
             let is_announced = AtomicBool::new(true);
             let question = PastQuestion { at: at.map(TimestampMs), is_declared, is_announced, _backup: Box::new(()) };
             let mut answer = Response::new(());
-            for (name, value) in *said {
+            for (name, value) in *header {
                 answer.metadata_mut().insert(*name, value.parse().expect("plain text"));
             }
-            assert_eq!(question.confirm(answer).is_ok(), *counts, "{question:?} {said:?}");
+            assert_eq!(question.confirm(answer).is_ok(), *counts, "{question:?} {header:?}");
         }
     }
 }

@@ -38,39 +38,43 @@ enum FormationPlan {
 }
 
 /// Makes all nodes voters of one cluster, and returns the number of its leader.
-pub(super) async fn form(places: &[NodeLayout], key: &str, folder: &Path) -> Result<u16, Failure> {
-    let mut said = Vec::new();
-    for place in places {
-        said.push(status(place, key).await?);
+pub(super) async fn form(node_layouts: &[NodeLayout], key: &str, folder: &Path) -> Result<u16, Failure> {
+    let mut node_status = Vec::new();
+    for node_layout in node_layouts {
+        node_status.push(status(node_layout, key).await?);
     }
-    let to_join = match plan(&said).map_err(|problem| start_over(&problem, folder))? {
+    let to_join = match plan(&node_status).map_err(|problem| start_over(&problem, folder))? {
         FormationPlan::Found => {
-            init_cluster(&places[0], key).await?;
-            (1..places.len()).collect()
+            init_cluster(&node_layouts[0], key).await?;
+            (1..node_layouts.len()).collect()
         }
         FormationPlan::Complete(missing) => missing,
     };
-    let settled: Vec<_> = (0..places.len()).filter(|at| !to_join.contains(at)).map(|at| &places[at]).collect();
+    let settled: Vec<_> =
+        (0..node_layouts.len()).filter(|at| !to_join.contains(at)).map(|at| &node_layouts[at]).collect();
     let leader = wait_for_leader(&settled, key, folder).await?;
     if let [only] = settled.as_slice() {
         finish_forming(only, key).await?;
     }
-    let mut peers: Vec<_> = settled.iter().map(|place| place.peer.to_string()).collect();
+    let mut peers: Vec<_> = settled.iter().map(|node_layout| node_layout.peer.to_string()).collect();
     for at in to_join {
-        if said[at].state() == State::Waiting {
-            remove_lost_member(settled[0], &places[at], key).await?;
+        if node_status[at].state() == State::Waiting {
+            remove_lost_member(settled[0], &node_layouts[at], key).await?;
         }
-        join(&places[at], &peers, key).await?;
-        peers.push(places[at].peer.to_string());
+        join(&node_layouts[at], &peers, key).await?;
+        peers.push(node_layouts[at].peer.to_string());
     }
-    let voters = counted(places.len() as u64, "node votes", "nodes vote");
+    let voters = counted(node_layouts.len() as u64, "node votes", "nodes vote");
     print_line(format_args!("{voters}; node {leader} leads"))?;
     Ok(leader)
 }
 
-fn plan(said: &[StatusResponse]) -> Result<FormationPlan, String> {
-    let mut lineages: Vec<_> =
-        said.iter().filter(|s| s.state() != State::Waiting && !s.lineage.is_empty()).map(|s| &s.lineage).collect();
+fn plan(node_status: &[StatusResponse]) -> Result<FormationPlan, String> {
+    let mut lineages: Vec<_> = node_status
+        .iter()
+        .filter(|s| s.state() != State::Waiting && !s.lineage.is_empty())
+        .map(|s| &s.lineage)
+        .collect();
     lineages.dedup();
     match lineages.as_slice() {
         [] => return Ok(FormationPlan::Found),
@@ -78,7 +82,7 @@ fn plan(said: &[StatusResponse]) -> Result<FormationPlan, String> {
         _ => return Err("the nodes belong to different clusters".to_owned()),
     }
     let mut missing = Vec::new();
-    for (at, node) in said.iter().enumerate() {
+    for (at, node) in node_status.iter().enumerate() {
         match node.state() {
             State::Waiting | State::Learner => missing.push(at),
             State::Follower | State::Candidate | State::Leader => {}
@@ -87,7 +91,7 @@ fn plan(said: &[StatusResponse]) -> Result<FormationPlan, String> {
             }
         }
     }
-    if missing.len() == said.len() {
+    if missing.len() == node_status.len() {
         return Err("no node has a vote".to_owned());
     }
     Ok(FormationPlan::Complete(missing))
@@ -95,25 +99,25 @@ fn plan(said: &[StatusResponse]) -> Result<FormationPlan, String> {
 
 /// Forms a cluster of this node. On a busy machine, the call may fail before the node has elected itself; the node goes on
 /// with that.
-async fn init_cluster(place: &NodeLayout, key: &str) -> Result<(), Failure> {
-    let node = connect(place, key, CALL_TIMEOUT)?;
+async fn init_cluster(node_layout: &NodeLayout, key: &str) -> Result<(), Failure> {
+    let node = connect(node_layout, key, CALL_TIMEOUT)?;
     let lineage = match node.write(async |node| node.cluster().init(InitRequest {}).await).await {
         Ok(formed) => formed.lineage,
         Err(error) => {
-            let lineage = status(place, key).await?.lineage;
+            let lineage = status(node_layout, key).await?.lineage;
             if lineage.is_empty() {
                 return Err(error.into());
             }
             lineage
         }
     };
-    print_line(format_args!("Formed cluster {lineage} on node {}", place.number))
+    print_line(format_args!("Formed cluster {lineage} on node {}", node_layout.number))
 }
 
 /// Raises the feature level if forming the cluster was interrupted before that: it would refuse edges, for example.
-async fn finish_forming(place: &NodeLayout, key: &str) -> Result<(), Failure> {
-    if status(place, key).await?.feature_level == FIRST_LEVEL {
-        let node = connect(place, key, CALL_TIMEOUT)?;
+async fn finish_forming(node_layout: &NodeLayout, key: &str) -> Result<(), Failure> {
+    if status(node_layout, key).await?.feature_level == FIRST_LEVEL {
+        let node = connect(node_layout, key, CALL_TIMEOUT)?;
         node.write(async |node| node.cluster().upgrade(UpgradeRequest { to: 0 }).await).await?;
     }
     Ok(())
@@ -121,10 +125,10 @@ async fn finish_forming(place: &NodeLayout, key: &str) -> Result<(), Failure> {
 
 /// Removes the old id of a node that lost its data, for example because its folder was deleted. The node can join only
 /// as a new member, and only after the old id is removed.
-async fn remove_lost_member(settled: &NodeLayout, place: &NodeLayout, key: &str) -> Result<(), Failure> {
-    let peer = place.peer.to_string();
+async fn remove_lost_member(settled: &NodeLayout, node_layout: &NodeLayout, key: &str) -> Result<(), Failure> {
+    let peer = node_layout.peer.to_string();
     for lost in status(settled, key).await?.members.iter().filter(|member| member.peer_address == peer) {
-        let number = place.number;
+        let number = node_layout.number;
         let node_id = lost.node_id;
         print_line(format_args!(
             "Node {number} has lost its data: node id {node_id} is removed, and node {number} joins with a new id"
@@ -136,9 +140,9 @@ async fn remove_lost_member(settled: &NodeLayout, place: &NodeLayout, key: &str)
     Ok(())
 }
 
-async fn join(place: &NodeLayout, peers: &[String], key: &str) -> Result<(), Failure> {
-    let number = place.number;
-    let node = connect(place, key, JOIN_TIMEOUT)?;
+async fn join(node_layout: &NodeLayout, peers: &[String], key: &str) -> Result<(), Failure> {
+    let number = node_layout.number;
+    let node = connect(node_layout, key, JOIN_TIMEOUT)?;
     let request = JoinRequest { peers: peers.to_vec(), learner: false };
     let mut stream = node
         .read(async |node| node.cluster().join(request.clone()).await)
@@ -149,15 +153,18 @@ async fn join(place: &NodeLayout, peers: &[String], key: &str) -> Result<(), Fai
             return print_line(format_args!("Node {number} joined as node id {}", step.node_id));
         }
     }
-    Err(Failure::new(format!("node {number} stopped joining before it had a vote; its log is {}", place.log.display()))
-        .hint("start again to continue the join"))
+    Err(Failure::new(format!(
+        "node {number} stopped joining before it had a vote; its log is {}",
+        node_layout.log.display()
+    ))
+    .hint("start again to continue the join"))
 }
 
-async fn wait_for_leader(places: &[&NodeLayout], key: &str, folder: &Path) -> Result<u16, Failure> {
+async fn wait_for_leader(node_layouts: &[&NodeLayout], key: &str, folder: &Path) -> Result<u16, Failure> {
     let leader = poll(LEADER_TIMEOUT, || async {
-        for place in places {
-            if status(place, key).await?.state() == State::Leader {
-                return Ok(Some(place.number));
+        for node_layout in node_layouts {
+            if status(node_layout, key).await?.state() == State::Leader {
+                return Ok(Some(node_layout.number));
             }
         }
         Ok(None)
@@ -192,20 +199,20 @@ where
     }
 }
 
-async fn status(place: &NodeLayout, key: &str) -> Result<StatusResponse, Failure> {
-    let node = connect(place, key, CALL_TIMEOUT)?;
+async fn status(node_layout: &NodeLayout, key: &str) -> Result<StatusResponse, Failure> {
+    let node = connect(node_layout, key, CALL_TIMEOUT)?;
     Ok(node.read(async |node| node.cluster().status(StatusRequest {}).await).await?)
 }
 
-fn connect(place: &NodeLayout, key: &str, timeout: Duration) -> Result<Connection, Failure> {
-    Connection::new(&[place.client.to_string()], &TlsArgs::default(), Some(key), timeout)
+fn connect(node_layout: &NodeLayout, key: &str, timeout: Duration) -> Result<Connection, Failure> {
+    Connection::new(&[node_layout.client.to_string()], &TlsArgs::default(), Some(key), timeout)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn said(state: State, lineage: &str) -> StatusResponse {
+    fn node_status(state: State, lineage: &str) -> StatusResponse {
         StatusResponse { state: state.into(), lineage: lineage.to_owned(), ..StatusResponse::default() }
     }
 
@@ -223,7 +230,7 @@ mod tests {
             (vec![(Learner, "a"), (Waiting, "")], None),
             (vec![(Leader, "a"), (Faulted, "a")], None),
         ] {
-            let nodes: Vec<_> = states.iter().map(|(state, lineage)| said(*state, lineage)).collect();
+            let nodes: Vec<_> = states.iter().map(|(state, lineage)| node_status(*state, lineage)).collect();
             assert_eq!(plan(&nodes).ok(), expected, "{states:?}");
         }
     }

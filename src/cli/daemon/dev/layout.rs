@@ -63,7 +63,7 @@ pub(super) struct NodeLayout {
 }
 
 impl Layout {
-    pub(super) fn places(self, folder: &Path, fronts: OptionalServices) -> impl Iterator<Item = NodeLayout> {
+    pub(super) fn node_layouts(self, folder: &Path, fronts: OptionalServices) -> impl Iterator<Item = NodeLayout> {
         let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         (1..=self.nodes).map(move |number| NodeLayout {
             number,
@@ -146,8 +146,8 @@ impl Folder {
         self.layout
     }
 
-    pub(super) fn places(&self) -> impl Iterator<Item = NodeLayout> {
-        self.layout.places(&self.path, self.fronts)
+    pub(super) fn node_layouts(&self) -> impl Iterator<Item = NodeLayout> {
+        self.layout.node_layouts(&self.path, self.fronts)
     }
 
     /// The file that exists while the example is being loaded.
@@ -215,7 +215,7 @@ fn read_record(folder: &Path) -> Result<Option<Layout>, String> {
     }
 }
 
-/// Whether a file is `node-1` or `node-1.log`, as [`Layout::places`] names them.
+/// Whether a file is `node-1` or `node-1.log`, as [`Layout::node_layouts`] names them.
 fn is_of_a_node(name: &str) -> bool {
     let number = name.strip_prefix("node-").map(|rest| rest.strip_suffix(".log").unwrap_or(rest));
     number.is_some_and(|number| !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit()))
@@ -246,13 +246,13 @@ fn lock(folder: &Path) -> Result<File, String> {
 // Checks that all ports are free before any node starts, so that no partial cluster is started.
 
 /// Fails with the first port that is in use.
-pub(super) fn check_free(places: impl Iterator<Item = NodeLayout>) -> Result<(), Failure> {
-    for place in places {
-        let needed = [(place.client, "clients"), (place.peer, "the other nodes")];
-        let gateway = place.gateway.map(|address| (address, "its JSON gateway"));
-        let console = place.console.map(|address| (address, "its web console"));
+pub(super) fn check_free(node_layouts: impl Iterator<Item = NodeLayout>) -> Result<(), Failure> {
+    for node_layout in node_layouts {
+        let needed = [(node_layout.client, "clients"), (node_layout.peer, "the other nodes")];
+        let gateway = node_layout.gateway.map(|address| (address, "its JSON gateway"));
+        let console = node_layout.console.map(|address| (address, "its web console"));
         for (address, purpose) in needed.into_iter().chain(gateway).chain(console) {
-            check(address, place.number, purpose)?;
+            check(address, node_layout.number, purpose)?;
         }
     }
     Ok(())
@@ -300,14 +300,15 @@ mod tests {
     #[test]
     fn nodes_have_folders_and_ports_of_their_own() {
         let layout = Layout { nodes: 2, base_port: 7000 };
-        let places = layout.places(Path::new("/d"), OptionalServices::default());
-        let shown = places.map(|p| format!("{} {} {} {}", p.number, p.client, p.peer, p.data.display()));
+        let node_layouts = layout.node_layouts(Path::new("/d"), OptionalServices::default());
+        let shown = node_layouts.map(|p| format!("{} {} {} {}", p.number, p.client, p.peer, p.data.display()));
         assert_eq!(
             shown.collect::<Vec<_>>(),
             ["1 127.0.0.1:7000 127.0.0.1:7100 /d/node-1", "2 127.0.0.1:7001 127.0.0.1:7101 /d/node-2"]
         );
-        let both = layout.places(Path::new("/d"), OptionalServices { gateway: true, console: true });
-        let ports = both.map(|place| [place.gateway, place.console].map(|at| at.expect("wanted").port()));
+        let both = layout.node_layouts(Path::new("/d"), OptionalServices { gateway: true, console: true });
+        let ports =
+            both.map(|node_layout| [node_layout.gateway, node_layout.console].map(|at| at.expect("wanted").port()));
         assert_eq!(ports.collect::<Vec<_>>(), [[7050, 7070], [7051, 7071]]);
     }
 
@@ -367,7 +368,7 @@ mod tests {
     #[test]
     fn a_taken_port_is_named() {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-        let place = |client, peer, gateway| NodeLayout {
+        let node_layout = |client, peer, gateway| NodeLayout {
             number: 2,
             client,
             peer,
@@ -378,13 +379,13 @@ mod tests {
         };
         let free = "127.0.0.1:0".parse().unwrap();
         let taken = taken.local_addr().unwrap();
-        check_free([place(free, free, free)].into_iter()).unwrap();
-        for (place, purpose) in [
-            (place(taken, free, free), "clients"),
-            (place(free, taken, free), "the other nodes"),
-            (place(free, free, taken), "its JSON gateway"),
+        check_free([node_layout(free, free, free)].into_iter()).unwrap();
+        for (node_layout, purpose) in [
+            (node_layout(taken, free, free), "clients"),
+            (node_layout(free, taken, free), "the other nodes"),
+            (node_layout(free, free, taken), "its JSON gateway"),
         ] {
-            let failure = check_free([place].into_iter()).unwrap_err();
+            let failure = check_free([node_layout].into_iter()).unwrap_err();
             let expected = format!("port {} is taken; node 2 needs it for {purpose}", taken.port());
             assert_eq!(failure.message(), expected);
         }

@@ -74,7 +74,7 @@ pub(super) async fn run(args: DevArgs) -> Result<Exit, Failure> {
     let openfga = args.openfga.clone().validated().map_err(|error| Failure::usage(error.to_string()))?;
     let fronts = OptionalServices { gateway: args.gateway, console: args.console };
     let folder = Folder::open(&args.dir, args.nodes, args.base_port, args.fresh)?.with_fronts(fronts);
-    layout::check_free(folder.places())?;
+    layout::check_free(folder.node_layouts())?;
     if args.fresh && folder.clear()? {
         print_line(format_args!("Removed the data of an earlier start from {}", folder.path().display()))?;
     }
@@ -105,18 +105,21 @@ async fn make_ready(folder: &Folder, args: &DevArgs, nodes: &mut Nodes) -> Resul
     let nodes_here = counted(layout.nodes.into(), "node", "nodes");
     print_line(format_args!("Starting {nodes_here}, with all data in {}", folder.path().display()))?;
     nodes.wait_until_they_listen().await?;
-    let places: Vec<_> = folder.places().collect();
+    let node_layouts: Vec<_> = folder.node_layouts().collect();
     let work = async {
-        let leader = formation::form(&places, &args.key, folder.path()).await?;
-        Ok::<_, Failure>((leader, quickstart::walk(&places, &args.key, args.no_example, &folder.loading()).await?))
+        let leader = formation::form(&node_layouts, &args.key, folder.path()).await?;
+        Ok::<_, Failure>((
+            leader,
+            quickstart::walk(&node_layouts, &args.key, args.no_example, &folder.loading()).await?,
+        ))
     };
     let (leader, example) = tokio::select! {
         done = work => done?,
         exited = nodes.exits.recv() => return Err(nodes.explain_early_exit(exited)),
     };
-    let leader = nodes.running.iter().find(|node| node.place().number == leader);
-    let victim = leader.filter(|_| places.len() >= FEWEST_TO_SPARE_ONE).and_then(NodeProcess::victim);
-    quickstart::print_next_steps(&places, &args.key, example, victim)?;
+    let leader = nodes.running.iter().find(|node| node.node_layout().number == leader);
+    let victim = leader.filter(|_| node_layouts.len() >= FEWEST_TO_SPARE_ONE).and_then(NodeProcess::victim);
+    quickstart::print_next_steps(&node_layouts, &args.key, example, victim)?;
     print_line("cluster ready")
 }
 
@@ -151,8 +154,8 @@ impl Nodes {
         let (sender, exits) = mpsc::channel(folder.layout().nodes.into());
         let key_file = folder.write_key_file(key)?;
         let mut running = Vec::new();
-        for place in folder.places() {
-            running.push(NodeProcess::start(place, &key_file, flags, sender.clone())?);
+        for node_layout in folder.node_layouts() {
+            running.push(NodeProcess::start(node_layout, &key_file, flags, sender.clone())?);
         }
         Ok(Self { running, exits })
     }
@@ -184,9 +187,10 @@ impl Nodes {
     }
 
     fn describe(&self, exited: &NodeExit) -> String {
-        let place = self.running.iter().map(NodeProcess::place).find(|place| place.number == exited.number);
-        let (log, tail) = match place {
-            Some(place) => (place.log.display().to_string(), process::tail(&place.log)),
+        let node_layout =
+            self.running.iter().map(NodeProcess::node_layout).find(|node_layout| node_layout.number == exited.number);
+        let (log, tail) = match node_layout {
+            Some(node_layout) => (node_layout.log.display().to_string(), process::tail(&node_layout.log)),
             None => (String::new(), String::new()),
         };
         note(format_args!("--- the last lines of {log}:\n{tail}---"));

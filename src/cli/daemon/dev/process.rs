@@ -47,7 +47,7 @@ pub(super) struct KillTarget {
 
 /// A running node.
 pub(super) struct NodeProcess {
-    place: NodeLayout,
+    node_layout: NodeLayout,
     /// `None` if the process ended before its id was read.
     process: Option<u32>,
     listening: Option<oneshot::Receiver<()>>,
@@ -59,13 +59,13 @@ pub(super) struct NodeProcess {
 impl NodeProcess {
     /// Starts the node, with further `flags`. If it ends unexpectedly, this is sent to `exits`.
     pub(super) fn start(
-        place: NodeLayout,
+        node_layout: NodeLayout,
         key_file: &Path,
         flags: &[String],
         exits: mpsc::Sender<NodeExit>,
     ) -> Result<Self, Failure> {
-        let number = place.number;
-        let mut child = spawn(&place, key_file, flags)
+        let number = node_layout.number;
+        let mut child = spawn(&node_layout, key_file, flags)
             .map_err(|error| Failure::new(format!("cannot start node {number}: {error}")))?;
         let process = child.id();
         let stdout = child.stdout.take().expect("standard output was asked for as a pipe");
@@ -73,16 +73,16 @@ impl NodeProcess {
         tokio::spawn(follow(stdout, listens));
         let (stop, asked) = oneshot::channel();
         let watcher = tokio::spawn(watch(child, number, asked, exits));
-        Ok(Self { place, process, listening: Some(listening), stop, watcher })
+        Ok(Self { node_layout, process, listening: Some(listening), stop, watcher })
     }
 
-    pub(super) fn place(&self) -> &NodeLayout {
-        &self.place
+    pub(super) fn node_layout(&self) -> &NodeLayout {
+        &self.node_layout
     }
 
     /// The process for the user to kill.
     pub(super) fn victim(&self) -> Option<KillTarget> {
-        Some(KillTarget { number: self.place.number, process: self.process? })
+        Some(KillTarget { number: self.node_layout.number, process: self.process? })
     }
 
     /// Waits until the node accepts requests. If the node ends before, this never returns; its end is sent to `exits`.
@@ -94,8 +94,8 @@ impl NodeProcess {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => std::future::pending().await,
             Err(_) => {
-                let number = self.place.number;
-                let log = self.place.log.display();
+                let number = self.node_layout.number;
+                let log = self.node_layout.log.display();
                 let seconds = START_TIMEOUT.as_secs();
                 Err(Failure::new(format!("node {number} did not start within {seconds} s; its log is {log}")))
             }
@@ -110,21 +110,21 @@ impl NodeProcess {
     }
 }
 
-fn spawn(place: &NodeLayout, key_file: &Path, flags: &[String]) -> io::Result<Child> {
-    let log = OpenOptions::new().create(true).append(true).open(&place.log)?;
+fn spawn(node_layout: &NodeLayout, key_file: &Path, flags: &[String]) -> io::Result<Child> {
+    let log = OpenOptions::new().create(true).append(true).open(&node_layout.log)?;
     let mut command = Command::new(std::env::current_exe()?);
     command
         .arg("serve")
         .arg("--exit-with-parent")
         .args(flags)
         .arg("--data-dir")
-        .arg(&place.data)
-        .args(["--client-listen", &place.client.to_string()])
-        .args(["--peer-listen", &place.peer.to_string()]);
-    if let Some(gateway) = place.gateway {
+        .arg(&node_layout.data)
+        .args(["--client-listen", &node_layout.client.to_string()])
+        .args(["--peer-listen", &node_layout.peer.to_string()]);
+    if let Some(gateway) = node_layout.gateway {
         command.args(["--gateway-listen", &gateway.to_string()]);
     }
-    if let Some(console) = place.console {
+    if let Some(console) = node_layout.console {
         command.args(["--console-listen", &console.to_string()]);
     }
     // Remove settings that are meant for commands or for another node. Keep those for logs.

@@ -30,8 +30,13 @@ const PERMISSION: &str = "view";
 ///
 /// An existing schema means that the data belongs to the user, even if it is the example: a revoked relationship must
 /// stay revoked. Then nothing is written or checked. Only while the file `loading` exists, the example is not complete yet.
-pub(super) async fn walk(places: &[NodeLayout], key: &str, no_example: bool, loading: &Path) -> Result<bool, Failure> {
-    let (Some(first), Some(last)) = (places.first(), places.last()) else {
+pub(super) async fn walk(
+    node_layouts: &[NodeLayout],
+    key: &str,
+    no_example: bool,
+    loading: &Path,
+) -> Result<bool, Failure> {
+    let (Some(first), Some(last)) = (node_layouts.first(), node_layouts.last()) else {
         return Ok(false);
     };
     if no_example {
@@ -109,23 +114,29 @@ async fn check(node: &Connection, key: &TupleKey, zookie: ZedToken) -> Result<bo
     Ok(answer.permissionship() == Permissionship::HasPermission)
 }
 
-fn connect(place: &NodeLayout, key: &str) -> Result<Connection, Failure> {
-    Connection::new(&[place.client.to_string()], &TlsArgs::default(), Some(key), CALL_TIMEOUT)
+fn connect(node_layout: &NodeLayout, key: &str) -> Result<Connection, Failure> {
+    Connection::new(&[node_layout.client.to_string()], &TlsArgs::default(), Some(key), CALL_TIMEOUT)
 }
 
 /// Prints commands to try next, which can be pasted as they are.
 pub(super) fn print_next_steps(
-    places: &[NodeLayout],
+    node_layouts: &[NodeLayout],
     key: &str,
     example: bool,
     victim: Option<KillTarget>,
 ) -> Result<(), Failure> {
     let program = std::env::args().next().unwrap_or_else(|| "quorate".to_owned());
-    print_line(next_steps(&program, places, key, example, victim))
+    print_line(next_steps(&program, node_layouts, key, example, victim))
 }
 
-fn next_steps(program: &str, places: &[NodeLayout], key: &str, example: bool, victim: Option<KillTarget>) -> String {
-    let endpoints: Vec<_> = places.iter().map(|place| place.client.to_string()).collect();
+fn next_steps(
+    program: &str,
+    node_layouts: &[NodeLayout],
+    key: &str,
+    example: bool,
+    victim: Option<KillTarget>,
+) -> String {
+    let endpoints: Vec<_> = node_layouts.iter().map(|node_layout| node_layout.client.to_string()).collect();
     let all = endpoints.join(",");
     let program = shell_word(program);
     let word = shell_word(key);
@@ -164,7 +175,7 @@ The example's relationships prevent most other schemas. To use your own schema, 
                  with --fresh --no-example.
 ";
     }
-    if let Some(gateway) = places.first().and_then(|place| place.gateway) {
+    if let Some(gateway) = node_layouts.first().and_then(|node_layout| node_layout.gateway) {
         let header = shell_word(&format!("Authorization: Bearer {key}"));
         text += &format!(
             "
@@ -175,7 +186,7 @@ As JSON over HTTP:
 "
         );
     }
-    if let Some(console) = places.first().and_then(|place| place.console) {
+    if let Some(console) = node_layouts.first().and_then(|node_layout| node_layout.console) {
         text += &format!("\nOpen http://{console}/ in a browser, with the key {key}\n");
     }
     if example {
@@ -287,9 +298,9 @@ mod tests {
     fn every_line_can_be_pasted() {
         use clap::Parser as _;
         let layout = Layout { nodes: 3, base_port: 7000 };
-        let places: Vec<_> =
-            layout.places(Path::new("/d"), OptionalServices { gateway: true, console: true }).collect();
-        let text = next_steps("quorate", &places, "secret", true, Some(KillTarget { number: 2, process: 4711 }));
+        let node_layouts: Vec<_> =
+            layout.node_layouts(Path::new("/d"), OptionalServices { gateway: true, console: true }).collect();
+        let text = next_steps("quorate", &node_layouts, "secret", true, Some(KillTarget { number: 2, process: 4711 }));
         let lines: Vec<&str> = text.lines().filter(|line| line.starts_with("  quorate ")).collect();
         assert!(lines.len() >= 6, "{text}");
         for line in lines {
@@ -303,10 +314,10 @@ mod tests {
 
     #[test]
     fn a_key_of_several_words_is_one_word_for_the_shell() {
-        let places: Vec<_> = Layout { nodes: 1, base_port: 7000 }
-            .places(Path::new("/d"), OptionalServices { gateway: true, console: false })
+        let node_layouts: Vec<_> = Layout { nodes: 1, base_port: 7000 }
+            .node_layouts(Path::new("/d"), OptionalServices { gateway: true, console: false })
             .collect();
-        let text = next_steps("quorate", &places, "emil's key", true, None);
+        let text = next_steps("quorate", &node_layouts, "emil's key", true, None);
         for expected in [
             r"export QUORATE_KEY='emil'\''s key' QUORATE_ENDPOINT=127.0.0.1:7000",
             r"-H 'Authorization: Bearer emil'\''s key'",

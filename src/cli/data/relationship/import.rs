@@ -326,9 +326,9 @@ mod tests {
         for (has_begun, is_written) in [(false, false), (true, true)] {
             let error = CallError::new(CallKind::KeyedWrite, "a:1", Status::new(Code::InvalidArgument, "said"));
             let stop = ImportStop::Refused(RefusedBatch { line: Some(2), done: 1, has_begun, error });
-            let said = stop.explain(&args, "line", &ImportStats::new(0)).whole();
-            assert!(said.starts_with("line 2: said"), "{said}");
-            assert_eq!(said.contains("everything up to line 1 is written"), is_written, "{said}");
+            let message = stop.explain(&args, "line", &ImportStats::new(0)).whole();
+            assert!(message.starts_with("line 2: said"), "{message}");
+            assert_eq!(message.contains("everything up to line 1 is written"), is_written, "{message}");
         }
     }
 }

@@ -22,7 +22,7 @@ pub(super) async fn run(connection: &ConnectionArgs, file: RelationshipFile) -> 
     let (language, schema) = store_schema::read(connection).await?;
     let unit = file.unit;
     let validated = tokio::task::spawn_blocking(move || validate(language, &schema, file)).await;
-    let Verdict { mut valid, mut faults, expired, written } =
+    let CheckSummary { mut valid, mut faults, expired, written } =
         validated.map_err(|error| Failure::new(format!("the file could not be read: {error}")))?;
     for Conflict { line, problem } in written.conflicts(connection).await?.into_iter().take(MAX_FAULTS - faults.len()) {
         faults.push(format!("{unit} {line}: {problem}"));
@@ -46,7 +46,7 @@ pub(super) async fn run(connection: &ConnectionArgs, file: RelationshipFile) -> 
 }
 
 /// The number of valid relationships, those of them that have expired, and what is wrong with the others.
-struct Verdict {
+struct CheckSummary {
     valid: u64,
     expired: Expired,
     faults: Vec<String>,
@@ -57,7 +57,7 @@ fn validate(
     language: Language,
     schema: &Schema,
     RelationshipFile { mut records, unit, .. }: RelationshipFile,
-) -> Verdict {
+) -> CheckSummary {
     let mut valid = 0;
     let mut expired = Expired::default();
     let mut faults = Vec::new();
@@ -92,5 +92,5 @@ fn validate(
             }
         }
     }
-    Verdict { valid, expired, faults, written }
+    CheckSummary { valid, expired, faults, written }
 }

@@ -309,9 +309,9 @@ impl StoreCopy {
                 parts.extend([rest, part]);
                 continue;
             }
-            for place in 1..self.models.len() {
-                if refused.is_some() && self.put_under(destination, place, &part).await?.is_none() {
-                    self.earlier.store(place, Ordering::Relaxed);
+            for index in 1..self.models.len() {
+                if refused.is_some() && self.put_under(destination, index, &part).await?.is_none() {
+                    self.earlier.store(index, Ordering::Relaxed);
                     refused = None;
                 }
             }
@@ -322,15 +322,15 @@ impl StoreCopy {
         Ok(())
     }
 
-    /// Writes tuples under the model at `place` in `models`. Returns the error if the model refuses them.
+    /// Writes tuples under the model at `index` in `models`. Returns the error if the model refuses them.
     async fn put_under(
         &self,
         destination: &OpenfgaEndpoint,
-        place: usize,
+        index: usize,
         tuples: &[Dated],
     ) -> Result<Option<CallError>, Failure> {
         // An empty id means the latest model, also if a newer one exists by now.
-        let model = if place == 0 { "" } else { self.models.get(place).map_or("", String::as_str) };
+        let model = if index == 0 { "" } else { self.models.get(index).map_or("", String::as_str) };
         let (keys, times): (Vec<TupleKey>, Vec<Option<Timestamp>>) = tuples.iter().cloned().unzip();
         let write = || self.request(model, Vec::new(), keys.clone());
         let written = match destination.write(&write(), &times).await {
@@ -373,8 +373,8 @@ fn final_changes(changes: Vec<TupleChange>) -> (Vec<TupleKey>, Vec<Dated>) {
     for (at, change) in changes.into_iter().enumerate() {
         let is_deleted = change.operation() == TupleOperation::Delete;
         let Some(key) = change.tuple_key else { continue };
-        let place = (key.user.clone(), key.relation.clone(), key.object.clone());
-        last.insert(place, (at, is_deleted, (key, change.timestamp)));
+        let index = (key.user.clone(), key.relation.clone(), key.object.clone());
+        last.insert(index, (at, is_deleted, (key, change.timestamp)));
     }
     let mut last: Vec<_> = last.into_values().collect();
     last.sort_unstable_by_key(|(at, _, _)| *at);

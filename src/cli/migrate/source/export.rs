@@ -58,7 +58,7 @@ pub(crate) struct ExportPosition {
 pub(crate) struct Page {
     pub(crate) relationships: Vec<Relationship>,
     /// The position after this page.
-    pub(crate) place: ExportPosition,
+    pub(crate) position: ExportPosition,
 }
 
 enum Stream {
@@ -72,7 +72,7 @@ pub(crate) struct Pages {
     connection: Arc<Connection>,
     token: String,
     state: ExportState,
-    place: ExportPosition,
+    position: ExportPosition,
     /// The types that remain to be read, if pages are read type by type.
     types: VecDeque<String>,
     stream: Option<Stream>,
@@ -84,19 +84,19 @@ impl Pages {
         connection: Arc<Connection>,
         token: &str,
         types: &[String],
-        place: Option<ExportPosition>,
+        position: Option<ExportPosition>,
     ) -> Self {
-        let place =
-            place.unwrap_or(ExportPosition { method: ExportMethod::ExportBulk, object_type: None, cursor: None });
+        let position =
+            position.unwrap_or(ExportPosition { method: ExportMethod::ExportBulk, object_type: None, cursor: None });
         let mut types: VecDeque<String> = types.iter().cloned().collect();
-        if let Some(at) = &place.object_type {
+        if let Some(at) = &position.object_type {
             while types.pop_front().is_some_and(|read| read != *at) {}
         }
         Self {
             connection,
             token: token.to_owned(),
             state: ExportState::Exact,
-            place,
+            position,
             types,
             stream: None,
             ended: false,
@@ -142,7 +142,7 @@ impl Pages {
             };
             match read {
                 // Some servers report an unsupported call only here.
-                Err(status) if status.code() == Code::Unimplemented && self.place.cursor.is_none() => {
+                Err(status) if status.code() == Code::Unimplemented && self.position.cursor.is_none() => {
                     self.fall_back(CallError::in_stream(status))?;
                 }
                 Err(status) => {
@@ -151,9 +151,9 @@ impl Pages {
                 }
                 Ok(None) => self.end_of_stream(),
                 Ok(Some((relationships, cursor))) => {
-                    self.place.cursor = cursor.map(|cursor| cursor.token);
+                    self.position.cursor = cursor.map(|cursor| cursor.token);
                     if !relationships.is_empty() {
-                        return Ok(Some(Page { relationships, place: self.place.clone() }));
+                        return Ok(Some(Page { relationships, position: self.position.clone() }));
                     }
                 }
             }
@@ -163,7 +163,7 @@ impl Pages {
 
     fn end_of_stream(&mut self) {
         self.stream = None;
-        if self.place.method == ExportMethod::ByType {
+        if self.position.method == ExportMethod::ByType {
             self.next_type();
         } else {
             self.ended = true;
@@ -171,18 +171,18 @@ impl Pages {
     }
 
     fn next_type(&mut self) {
-        self.place.cursor = None;
-        self.place.object_type = self.types.pop_front();
-        self.ended = self.place.object_type.is_none();
+        self.position.cursor = None;
+        self.position.object_type = self.types.pop_front();
+        self.ended = self.position.object_type.is_none();
     }
 
     /// Switches to the next call after an unsupported one. Returns `error` if there is none.
     fn fall_back(&mut self, error: CallError) -> Result<(), CallError> {
         self.stream = None;
-        match self.place.method {
-            ExportMethod::ExportBulk => self.place.method = ExportMethod::BulkExport,
+        match self.position.method {
+            ExportMethod::ExportBulk => self.position.method = ExportMethod::BulkExport,
             ExportMethod::BulkExport => {
-                self.place.method = ExportMethod::ByType;
+                self.position.method = ExportMethod::ByType;
                 self.next_type();
             }
             ExportMethod::ByType => return Err(error),
@@ -195,8 +195,8 @@ impl Pages {
             ExportState::Exact | ExportState::ExactOrLater => exactly(&self.token),
             ExportState::Later | ExportState::Found => at_least(&self.token),
         });
-        let optional_cursor = self.place.cursor.clone().map(|token| Cursor { token });
-        let opened = match self.place.method {
+        let optional_cursor = self.position.cursor.clone().map(|token| Cursor { token });
+        let opened = match self.position.method {
             ExportMethod::ExportBulk => {
                 let request = ExportBulkRelationshipsRequest {
                     consistency,
@@ -228,7 +228,7 @@ impl Pages {
             }
             ExportMethod::ByType => {
                 let relationship_filter = Some(RelationshipFilter {
-                    resource_type: self.place.object_type.clone().unwrap_or_default(),
+                    resource_type: self.position.object_type.clone().unwrap_or_default(),
                     ..RelationshipFilter::default()
                 });
                 let request = ReadRelationshipsRequest {
@@ -247,7 +247,9 @@ impl Pages {
                 self.stream = Some(stream);
                 Ok(())
             }
-            Err(error) if error.code() == Code::Unimplemented && self.place.cursor.is_none() => self.fall_back(error),
+            Err(error) if error.code() == Code::Unimplemented && self.position.cursor.is_none() => {
+                self.fall_back(error)
+            }
             Err(error)
                 if self.state == ExportState::ExactOrLater && error.reason().as_deref() == Some("BELOW_FLOOR") =>
             {

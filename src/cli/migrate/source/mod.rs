@@ -69,9 +69,9 @@ impl Source {
         }
     }
 
-    /// Reads all relationships of these types at exactly `token`, from `place` on.
-    pub(super) fn export(&self, token: &str, types: &[String], place: Option<ExportPosition>) -> Pages {
-        Pages::new(Arc::clone(&self.streams), token, types, place)
+    /// Reads all relationships of these types at exactly `token`, from `position` on.
+    pub(super) fn export(&self, token: &str, types: &[String], position: Option<ExportPosition>) -> Pages {
+        Pages::new(Arc::clone(&self.streams), token, types, position)
     }
 
     /// Watches the changes after `token`, transaction by transaction. This may return only after the first change.

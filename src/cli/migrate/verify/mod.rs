@@ -189,12 +189,12 @@ fn report(
         (true, settled) => output.line(format_args!("relationships: the same, once {settled} had arrived"))?,
         (false, _) => output.line("relationships: NOT the same")?,
     }
-    for (place, texts) in [("only there", &differences.only_source), ("only here", &differences.only_here)] {
+    for (side, texts) in [("only there", &differences.only_source), ("only here", &differences.only_here)] {
         for text in texts.iter().take(SHOWN) {
-            output.line(format_args!("  {place}: {text}"))?;
+            output.line(format_args!("  {side}: {text}"))?;
         }
         if texts.len() > SHOWN {
-            output.line(format_args!("  {place}: {} more", texts.len() - SHOWN))?;
+            output.line(format_args!("  {side}: {} more", texts.len() - SHOWN))?;
         }
     }
     if differences.more {

@@ -27,7 +27,7 @@ permission and kind, and 100 in total.";
 
 pub(super) async fn run(connection: &ConnectionArgs) -> Result<Exit, Failure> {
     let nodes = ShadowNodes::find(connection).await?;
-    if nodes.said.shadow.is_none() {
+    if nodes.response.shadow.is_none() {
         note(NONE);
         return Ok(Exit::Done);
     }
@@ -35,8 +35,13 @@ pub(super) async fn run(connection: &ConnectionArgs) -> Result<Exit, Failure> {
         let request = ProofForm::Typed.request(ListShadowDifferencesRequest {});
         node.schema_shadows().list_shadow_differences(request).await
     };
-    let mut found: Vec<SchemaDifference> =
-        nodes.ask(list).await.into_iter().filter_map(|(_, said)| said).flat_map(|said| said.differences).collect();
+    let mut found: Vec<SchemaDifference> = nodes
+        .ask(list)
+        .await
+        .into_iter()
+        .filter_map(|(_, response)| response)
+        .flat_map(|response| response.differences)
+        .collect();
     // Several nodes may report the same check.
     found.sort_by_cached_key(|one| (question(one), one.would));
     found.dedup_by_key(|one| (question(one), one.would));
@@ -134,8 +139,8 @@ pub(super) fn print(
         }
         return output.json(&document);
     }
-    let place = line.map(|line| format!("  (line {line})")).unwrap_or_default();
-    output.line(format_args!("would {would}  {check}{place}"))?;
+    let line_note = line.map(|line| format!("  (line {line})")).unwrap_or_default();
+    output.line(format_args!("would {would}  {check}{line_note}"))?;
     output.text(format_args!("  now:  {}", now.text()))?;
     output.text(format_args!("  then: {}", then.text()))
 }

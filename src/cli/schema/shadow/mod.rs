@@ -134,18 +134,18 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct ShadowNodes {
     first: Connection,
     /// The answer of the first node.
-    pub(super) said: GetShadowResponse,
+    pub(super) response: GetShadowResponse,
     others: Vec<(u64, Result<Connection, Failure>)>,
 }
 
 impl ShadowNodes {
     pub(super) async fn find(connection: &ConnectionArgs) -> Result<Self, Failure> {
         let first = connection.open(DEFAULT_TIMEOUT)?;
-        let said = first.read(async |node| node.schema_shadows().get_shadow(GetShadowRequest {}).await).await?;
-        let others = said.nodes.iter().filter(|node| node.node_id != said.node_id);
+        let response = first.read(async |node| node.schema_shadows().get_shadow(GetShadowRequest {}).await).await?;
+        let others = response.nodes.iter().filter(|node| node.node_id != response.node_id);
         let others =
             others.map(|node| (node.node_id, connection.open_at(&node.client_address, MEMBER_TIMEOUT))).collect();
-        Ok(Self { first, said, others })
+        Ok(Self { first, response, others })
     }
 
     /// Makes `call` on each member, and returns the answers by node id. Notes the members without an answer on standard
@@ -156,7 +156,7 @@ impl ShadowNodes {
         Answer: Future<Output = Result<Response<T>, Status>>,
     {
         let call = &call;
-        let first = async { (self.said.node_id, self.first.read(call).await.map_err(Failure::from)) };
+        let first = async { (self.response.node_id, self.first.read(call).await.map_err(Failure::from)) };
         let others = self.others.iter().map(|(node_id, node)| async move {
             let answer = match node {
                 Ok(node) => tokio::time::timeout(MEMBER_TIMEOUT, node.read(call)).await,

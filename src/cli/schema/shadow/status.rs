@@ -35,11 +35,11 @@ pub(super) struct StatusArgs {
 pub(super) async fn run(connection: &ConnectionArgs, args: StatusArgs) -> Result<Exit, Failure> {
     loop {
         let nodes = ShadowNodes::find(connection).await?;
-        let answers = match &nodes.said.shadow {
+        let answers = match &nodes.response.shadow {
             Some(_) => nodes.ask(async |node| node.schema_shadows().get_shadow(GetShadowRequest {}).await).await,
             None => Vec::new(),
         };
-        let picture = ShadowStatus::new(nodes.said.shadow.clone(), answers);
+        let picture = ShadowStatus::new(nodes.response.shadow.clone(), answers);
         let mut output = Output::new();
         if connection.json {
             output.json(&picture.json())?
@@ -63,19 +63,19 @@ struct ShadowStatus {
     differences: BTreeMap<ShadowDifferenceKind, u64>,
 }
 
-fn different(said: &GetShadowResponse) -> u64 {
-    said.differences.iter().map(|count| count.checks).sum()
+fn different(response: &GetShadowResponse) -> u64 {
+    response.differences.iter().map(|count| count.checks).sum()
 }
 
 impl ShadowStatus {
     /// Combines the answers. Ignores the counts of a node that does not know this shadow yet, or runs another one.
     fn new(shadow: Option<Shadow>, mut nodes: Vec<(u64, Option<GetShadowResponse>)>) -> Self {
         let mut differences = BTreeMap::new();
-        for (_, said) in &mut nodes {
-            if let Some(other) = said.take_if(|said| said.shadow != shadow) {
-                *said = Some(GetShadowResponse { node_id: other.node_id, ..GetShadowResponse::default() });
+        for (_, response) in &mut nodes {
+            if let Some(other) = response.take_if(|response| response.shadow != shadow) {
+                *response = Some(GetShadowResponse { node_id: other.node_id, ..GetShadowResponse::default() });
             }
-            for count in said.iter().flat_map(|said| &said.differences) {
+            for count in response.iter().flat_map(|response| &response.differences) {
                 let what = format!("{}#{}", count.object_type, count.permission);
                 *differences.entry((what, count.would())).or_default() += count.checks;
             }
@@ -84,12 +84,12 @@ impl ShadowStatus {
     }
 
     fn json(&self) -> Value {
-        let node = |(node_id, said): &(u64, Option<GetShadowResponse>)| match said {
-            Some(said) => json!({
+        let node = |(node_id, response): &(u64, Option<GetShadowResponse>)| match response {
+            Some(response) => json!({
                 "node_id": node_id,
-                "compared": said.compared,
-                "different": different(said),
-                "dropped": said.dropped,
+                "compared": response.compared,
+                "different": different(response),
+                "dropped": response.dropped,
             }),
             None => json!({ "node_id": node_id, "compared": null, "different": null, "dropped": null }),
         };
@@ -108,11 +108,12 @@ impl ShadowStatus {
         let Some(shadow) = &self.shadow else { return output.line(NONE) };
         output.line(to_text(shadow))?;
         let mut rows = table(&["NODE", "COMPARED", "DIFFERENT", "DROPPED"]);
-        for (node_id, said) in &self.nodes {
-            let number =
-                |of: fn(&GetShadowResponse) -> u64| said.as_ref().map_or("-".to_owned(), |said| of(said).to_string());
-            let compared = number(|said| said.compared);
-            let dropped = number(|said| said.dropped);
+        for (node_id, response) in &self.nodes {
+            let number = |of: fn(&GetShadowResponse) -> u64| {
+                response.as_ref().map_or("-".to_owned(), |response| of(response).to_string())
+            };
+            let compared = number(|response| response.compared);
+            let dropped = number(|response| response.dropped);
             rows.add_row([node_id.to_string(), compared, number(different), dropped]);
         }
         output.table(&rows)?;
@@ -133,7 +134,7 @@ mod tests {
 
     use super::*;
 
-    fn said(node_id: u64, since: u64, would: Would, checks: u64) -> (u64, Option<GetShadowResponse>) {
+    fn response(node_id: u64, since: u64, would: Would, checks: u64) -> (u64, Option<GetShadowResponse>) {
         let count = ShadowCount { object_type: "doc".into(), permission: "view".into(), would: would.into(), checks };
         let shadow = Some(Shadow { name: "next.zed".into(), share: 500, since });
         (
@@ -151,9 +152,13 @@ mod tests {
 
     #[test]
     fn all_nodes_are_one_picture_and_another_shadow_is_none_of_it() {
-        let nodes =
-            vec![said(1, 7, Would::Deny, 2), said(2, 7, Would::Deny, 3), said(3, 4, Would::Allow, 9), (4, None)];
-        let shadow = nodes[0].1.clone().and_then(|said| said.shadow);
+        let nodes = vec![
+            response(1, 7, Would::Deny, 2),
+            response(2, 7, Would::Deny, 3),
+            response(3, 4, Would::Allow, 9),
+            (4, None),
+        ];
+        let shadow = nodes[0].1.clone().and_then(|response| response.shadow);
         let json = ShadowStatus::new(shadow, nodes).json();
         assert_eq!(json["shadow"], json!({ "schema": "next.zed", "share": "5%", "since": 7 }));
         let expected = json!([{ "type": "doc", "permission": "view", "would": "deny", "checks": 5 }]);

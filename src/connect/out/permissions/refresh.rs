@@ -144,8 +144,8 @@ impl<'w> Worker<'w> {
     }
 
     fn is_membership(&self, key: &TupleKey) -> bool {
-        let place = (key.resource.object_type.clone(), key.relation.clone());
-        key.subject.relation.is_none() && self.table_plans.sets.contains(&place)
+        let member = (key.resource.object_type.clone(), key.relation.clone());
+        key.subject.relation.is_none() && self.table_plans.sets.contains(&member)
     }
 
     /// Sends all rows of some objects.

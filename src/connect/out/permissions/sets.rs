@@ -203,8 +203,8 @@ impl<'s> Sets<'s> {
         }
         let mut links = Links::default();
         let (object, name) = node;
-        let place = (object.object_type.clone(), name.clone());
-        if let Some(relation) = written(self.schema, &place) {
+        let member = (object.object_type.clone(), name.clone());
+        if let Some(relation) = written(self.schema, &member) {
             self.subjects(node, &relation.allowed, &mut links)?;
         }
         if let Some(Member::Permission(permission)) = self.schema.member(object.object_type.as_str(), name.as_str()) {

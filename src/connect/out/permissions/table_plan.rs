@@ -85,7 +85,7 @@ enum Dependent {
 /// What a permission depends on.
 #[derive(Default)]
 struct Dependencies {
-    places: BTreeSet<TypeMember>,
+    type_members: BTreeSet<TypeMember>,
     is_union: bool,
     expires: bool,
     everyone: bool,
@@ -126,8 +126,8 @@ impl TablePlans {
             terms(schema, definition, &member, has_only_unions).map(TableKind::Exclusions)
         };
         if let Some(kind) = by_sets {
-            let is_relation = |place: &&TypeMember| written(schema, place).is_some();
-            self.sets.extend(met.places.iter().filter(is_relation).cloned());
+            let is_relation = |type_member: &&TypeMember| written(schema, type_member).is_some();
+            self.sets.extend(met.type_members.iter().filter(is_relation).cloned());
             return Ok(TablePlan { definition: definition.clone(), member, kind });
         }
         let subjects = subject_types(schema, definition, &member).into_iter().cloned().collect();
@@ -139,41 +139,42 @@ impl TablePlans {
     fn collect_dependencies(&mut self, schema: &Schema, start: TypeMember) -> Dependencies {
         let mut met = Dependencies { is_union: true, ..Dependencies::default() };
         let mut open = vec![start.clone()];
-        met.places.insert(start);
-        while let Some(place) = open.pop() {
+        met.type_members.insert(start);
+        while let Some(type_member) = open.pop() {
             let mut below = Vec::new();
-            if let Some(relation) = written(schema, &place) {
+            if let Some(relation) = written(schema, &type_member) {
                 met.expires |= relation.allowed.iter().any(|allowed| allowed.expires);
                 met.everyone |=
                     relation.allowed.iter().any(|allowed| matches!(allowed.subject, AllowedSubject::Wildcard(_)));
                 for allowed in &relation.allowed {
                     if let AllowedSubject::Userset(object_type, member) = &allowed.subject {
-                        let (of, relation) = place.clone();
+                        let (of, relation) = type_member.clone();
                         let subject_relation = Some(member.clone());
                         let up = Dependent::Named { of, relation: relation.clone(), subject_relation, to: relation };
                         below.push(((object_type.clone(), member.clone()), up));
                     }
                 }
             }
-            if let Some(Member::Permission(permission)) = schema.member(place.0.as_str(), place.1.as_str()) {
+            if let Some(Member::Permission(permission)) = schema.member(type_member.0.as_str(), type_member.1.as_str())
+            {
                 met.is_union &= is_union(&permission.rewrite);
                 for leaf in permission.rewrite.leaves() {
                     match leaf {
                         Rewrite::Computed(name) => {
-                            below.push(((place.0.clone(), name.clone()), Dependent::Same(place.1.clone())));
+                            below.push(((type_member.0.clone(), name.clone()), Dependent::Same(type_member.1.clone())));
                         }
                         Rewrite::Arrow { tupleset, target, .. } => {
-                            self.arrow(schema, &place, tupleset, target, &mut below, &mut met);
+                            self.arrow(schema, &type_member, tupleset, target, &mut below, &mut met);
                         }
                         Rewrite::Call(call) => {
                             met.everyone = true;
                             for read in call.attributes() {
-                                let attribute = (place.0.clone(), read.name.clone());
+                                let attribute = (type_member.0.clone(), read.name.clone());
                                 match read.holder {
                                     AttributeHolder::Subject => met.of_subject = Some(read.clone()),
                                     AttributeHolder::Object => {
                                         self.followed.insert(attribute.clone());
-                                        below.push((attribute, Dependent::Same(place.1.clone())));
+                                        below.push((attribute, Dependent::Same(type_member.1.clone())));
                                     }
                                 }
                             }
@@ -192,7 +193,7 @@ impl TablePlans {
                 if !ups.contains(&up) {
                     ups.push(up);
                 }
-                if met.places.insert(child.clone()) {
+                if met.type_members.insert(child.clone()) {
                     open.push(child);
                 }
             }
@@ -237,8 +238,8 @@ impl TablePlans {
 
     /// Whether a relationship affects other subjects, and not only its own.
     pub(super) fn affects_other_subjects(&self, key: &TupleKey) -> bool {
-        let place = (key.resource.object_type.clone(), key.relation.clone());
-        key.subject.relation.is_some() || self.followed.contains(&place)
+        let type_member = (key.resource.object_type.clone(), key.relation.clone());
+        key.subject.relation.is_some() || self.followed.contains(&type_member)
     }
 
     /// Everything that depends on `starts`, including `starts`.

@@ -120,8 +120,8 @@ fn transactions_are_gathered_while_nobody_takes_them() {
 fn a_mapped_column_that_is_gone_stops_the_feed() {
     let mut builder = builder();
     let ends = recorded()["column gone"].iter().find_map(|message| builder.read(message).err());
-    let said = ends.expect("it does not fit").to_string();
-    assert!(said.contains("has no column \"parent\""), "{said}");
+    let text = ends.expect("it does not fit").to_string();
+    assert!(text.contains("has no column \"parent\""), "{text}");
 }
 
 #[test]
@@ -172,14 +172,14 @@ fn a_change_that_does_not_say_its_row_makes_all_be_read_again() {
         builder.read(&message).err()
     });
     let ends = ends.expect("the row is unknown");
-    assert!(matches!(&ends, PostgresError::Altered(said) if said.contains("public.folders")), "{ends}");
+    assert!(matches!(&ends, PostgresError::Altered(text) if text.contains("public.folders")), "{ends}");
 }
 
 #[test]
 fn rows_that_take_over_keys_make_all_be_read_again() {
     let mut builder = builder();
     let ends = recorded()["shifted"].iter().find_map(|message| builder.read(message).err());
-    assert!(matches!(&ends, Some(PostgresError::Altered(said)) if said.contains("public.whole")), "{ends:?}");
+    assert!(matches!(&ends, Some(PostgresError::Altered(text)) if text.contains("public.whole")), "{ends:?}");
 }
 
 #[test]

@@ -285,7 +285,7 @@ struct PartDelivery {
     /// Up to here, the log was read for the point.
     read: u64,
     /// The last index that was reported for it.
-    said: u64,
+    reported: u64,
 }
 
 impl Parts {
@@ -308,14 +308,14 @@ impl World {
         if above(who.point).is_none() {
             self.parts
                 .told
-                .insert(who.instance, PartDelivery { who, told: DeliveryState::from(index), read: index, said: 0 });
+                .insert(who.instance, PartDelivery { who, told: DeliveryState::from(index), read: index, reported: 0 });
         }
     }
 
     /// Lets the nodes read on, and report to the leader by which states the points decide.
     pub(super) fn read_for_points(&mut self) {
         let mut news = Vec::new();
-        for PartDelivery { who, told, read, said } in self.parts.told.values_mut() {
+        for PartDelivery { who, told, read, reported } in self.parts.told.values_mut() {
             let new = self.parts.changed.range(*read + 1..);
             for (index, _) in new.filter(|(_, part)| **part != lacks(who.point)) {
                 told.read(index - 1);
@@ -323,9 +323,9 @@ impl World {
             }
             *read = self.log.index.max(*read);
             told.read(*read);
-            if told.decides_by() > *said {
-                *said = told.decides_by();
-                news.push((*who, *said));
+            if told.decides_by() > *reported {
+                *reported = told.decides_by();
+                news.push((*who, *reported));
             }
         }
         for (who, decides_by) in news {

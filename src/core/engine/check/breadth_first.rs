@@ -105,8 +105,8 @@ impl<'a> BreadthFirstSearch<'_, 'a> {
             return Ok(None);
         }
         let waiting = self.search.steps[*looked..].iter().map(|step| step.node);
-        let place = first_held(self.reader, self.knowledge, waiting)?;
-        let found = place.map(|place| *looked + place);
+        let index = first_held(self.reader, self.knowledge, waiting)?;
+        let found = index.map(|index| *looked + index);
         *looked = self.search.steps.len();
         Ok(found)
     }

@@ -85,8 +85,8 @@ impl<'a> Evaluation<'a> {
             let holds = values.iter().flatten().any(|flag| flag.as_bool() == Some(true));
             return Ok(Some(Ok(if holds { CaveatOutcome::True } else { CaveatOutcome::False })));
         };
-        if let Some((place, reason)) = invalid {
-            return Ok(Some(Err(wrong_type(call, &call.operands[place], reason))));
+        if let Some((index, reason)) = invalid {
+            return Ok(Some(Err(wrong_type(call, &call.operands[index], reason))));
         }
         let outcome = self.reader.meter.spend_on_caveat(|steps| caveat.call(values, steps))?;
         Ok(Some(outcome.map(|outcome| match outcome {

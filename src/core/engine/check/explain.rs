@@ -555,11 +555,11 @@ impl ExplanationBuilder {
         if proof.verdict != Verdict::Open || proof.condition.is_some() {
             return;
         }
-        let place = (proof.resource.clone(), proof.permission.clone());
+        let key = (proof.resource.clone(), proof.permission.clone());
         let mut below = proof.steps.iter().filter_map(|step| step.proof.as_ref()?.condition.as_ref());
-        let found = known.get(&place).or_else(|| below.next()).cloned();
+        let found = known.get(&key).or_else(|| below.next()).cloned();
         let condition = self.write(found.unwrap_or_else(|| Condition::cut(String::new())));
-        known.entry(place).or_insert_with(|| condition.clone());
+        known.entry(key).or_insert_with(|| condition.clone());
         proof.condition = Some(condition);
     }
 }

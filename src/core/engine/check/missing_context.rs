@@ -29,22 +29,22 @@ const MAX_SHARED_PARAMETERS: usize = 16;
 struct ConditionalTuples {
     edges_taken: Vec<(Node, Option<usize>)>,
     open: Vec<Qualifiers>,
-    places: HashMap<CaveatUse, usize>,
+    indexes: HashMap<CaveatUse, usize>,
 }
 
 impl ConditionalTuples {
     fn add(&mut self, way: &TupleEdge<'_>) {
         let Some(to) = way.to.filter(|_| way.verdict != Verdict::False) else { return };
         let caveat = way.qualifiers.caveat.as_ref().filter(|_| way.verdict == Verdict::Open);
-        let place = caveat.map(|caveat| match self.places.get(caveat) {
-            Some(place) => *place,
+        let index = caveat.map(|caveat| match self.indexes.get(caveat) {
+            Some(index) => *index,
             None => {
-                self.places.insert(caveat.clone(), self.open.len());
+                self.indexes.insert(caveat.clone(), self.open.len());
                 self.open.push(way.qualifiers.clone());
                 self.open.len() - 1
             }
         });
-        self.edges_taken.push((to, place));
+        self.edges_taken.push((to, index));
     }
 }
 
@@ -162,8 +162,8 @@ impl<'a> Evaluation<'a> {
             if value == Verdict::False {
                 continue;
             }
-            if let Some(place) = open.filter(|place| !mem::replace(&mut asked[*place], true)) {
-                walk.add(self.reader.missing(&leads.open[place])?);
+            if let Some(index) = open.filter(|index| !mem::replace(&mut asked[*index], true)) {
+                walk.add(self.reader.missing(&leads.open[index])?);
             }
             if value == Verdict::Open {
                 walk.enqueue(to);

@@ -381,10 +381,10 @@ pub(super) fn first_held(
     for (member, objects) in wanted {
         reader.read_held(member, objects, &knowledge.subject)?;
     }
-    for (place, node) in waiting.enumerate() {
+    for (index, node) in waiting.enumerate() {
         for own in suffices(node) {
             if reader.is_named(own)? {
-                return Ok(Some(place));
+                return Ok(Some(index));
             }
         }
     }

@@ -22,7 +22,7 @@ pub(in crate::engine) struct Residual {
     member: MemberId,
     object: ObjectId,
     /// Which operand the way leads through, if the whole is a union.
-    place: usize,
+    index: usize,
     above: Option<Arc<Residual>>,
     rewrites: usize,
 }
@@ -39,14 +39,14 @@ impl Residual {
     pub(in crate::engine) fn of(
         member: MemberId,
         object: &ObjectId,
-        place: usize,
+        index: usize,
         above: Option<&Arc<Self>>,
     ) -> Option<Self> {
         let rewrites = above.map_or(0, |above| above.rewrites) + 1;
         (rewrites <= MAX_REWRITES).then(|| Self {
             member,
             object: object.clone(),
-            place,
+            index,
             above: above.cloned(),
             rewrites,
         })
@@ -80,7 +80,7 @@ impl Evaluation<'_> {
             Node { member: rest.member, object: self.reader.objects.intern(&rest.object), mode: TruthBound::Certain };
         let plan = self.reader.plan;
         let mut part = match &plan.member(rest.member).body {
-            Body::Rewrite(Expr::Union(operands)) => &operands[rest.place],
+            Body::Rewrite(Expr::Union(operands)) => &operands[rest.index],
             Body::Rewrite(expr) => expr,
             Body::Relation(_) | Body::Union(_) => return Ok(true),
         };

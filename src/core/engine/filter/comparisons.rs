@@ -67,8 +67,8 @@ pub(super) fn of_call(
     // With what is open, a call holds wherever it is not false.
     let Some(partial) = caveat.partially(&arguments, !counts_open) else { return Ok(None) };
     let Some(condition) = of_formula(partial.formula, &columns) else { return Ok(None) };
-    if let Some(places) = partial.undecided {
-        let names = places.into_iter().filter_map(|place| match &call.operands[place] {
+    if let Some(indexes) = partial.undecided {
+        let names = indexes.into_iter().filter_map(|index| match &call.operands[index] {
             Operand::Context(name, _) => Some(name.clone()),
             Operand::Attribute(..) | Operand::Presence(_) | Operand::Constant(_) => None,
         });
@@ -90,8 +90,8 @@ fn of_formula(formula: Formula, columns: &[Option<Column>]) -> Option<RowConditi
             let parts: Option<Vec<_>> = parts.into_iter().map(|part| of_formula(part, columns)).collect();
             Some(RowCondition::join(is_all, parts?))
         }
-        Formula::Test { place, test, wanted, holds_by_default } => {
-            let column = columns[place].clone()?;
+        Formula::Test { index, test, wanted, holds_by_default } => {
+            let column = columns[index].clone()?;
             let comparison = comparison(column.value_type(), &test)?;
             let or_null = holds_by_default && !has_bug("filter-forgets-defaults");
             let test = RowCondition::test(column, comparison, or_null == wanted);

@@ -104,9 +104,9 @@ impl RowCondition {
                 Self::All(inner) if is_all => waiting.extend(inner.into_iter().rev()),
                 Self::Any(inner) if !is_all => waiting.extend(inner.into_iter().rev()),
                 Self::Test(test) => {
-                    let place =
+                    let index =
                         joined.iter().position(|it| matches!(it, Self::Test(other) if other.merges_with(&test)));
-                    match place.map(|place| joined.remove(place)) {
+                    match index.map(|index| joined.remove(index)) {
                         Some(Self::Test(other)) if is_all => waiting.push(other.and(test)),
                         Some(Self::Test(other)) => waiting.push(other.negated().and(test.negated()).negated()),
                         Some(_) | None => joined.push(Self::Test(test)),

@@ -259,8 +259,8 @@ impl SubjectWalk {
             Body::Relation(relation) => self.scan_subjects(plan, relation, node),
             Body::Union(edges) => edges.iter().for_each(|edge| self.edge(plan, edge, node, &node.status)),
             Body::Rewrite(Expr::Union(operands)) => {
-                for (place, operand) in operands.iter().enumerate() {
-                    self.operand(with, operand, node, place)?;
+                for (index, operand) in operands.iter().enumerate() {
+                    self.operand(with, operand, node, index)?;
                 }
             }
             Body::Rewrite(expr) => self.operand(with, expr, node, 0)?,
@@ -268,20 +268,20 @@ impl SubjectWalk {
         Ok(())
     }
 
-    /// Follows the operand at `place` of the union that defines the member of `at`, or the member's whole rewrite if the
+    /// Follows the operand at `index` of the union that defines the member of `at`, or the member's whole rewrite if the
     /// rewrite is not a union.
     fn operand<'a>(
         &mut self,
         with: &mut Turn<'_, 'a>,
         expr: &'a Expr,
         at: &Node,
-        place: usize,
+        index: usize,
     ) -> Result<(), LookupError> {
         match expr {
             Expr::Intersection(_) | Expr::Exclusion(_) => {
                 let above = at.status.rest.as_ref();
                 let may_split = self.goal.splits && at.status.certain > CertainUntil::NEVER;
-                let first = match may_split.then(|| Residual::of(at.member, &at.object, place, above)).flatten() {
+                let first = match may_split.then(|| Residual::of(at.member, &at.object, index, above)).flatten() {
                     Some(rest) => Status { rest: Some(Arc::new(rest)), ..at.status.clone() },
                     None => at.status.doubtful(),
                 };

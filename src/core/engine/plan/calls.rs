@@ -139,7 +139,7 @@ fn equality(caveat: &Caveat, operands: &[Operand]) -> Option<[Operand; 2]> {
     let mut types = caveat.parameters().values();
     let of = types.next().filter(|first| types.all(|other| other == *first)).and_then(AttributeType::of_parameter)?;
     let [left, right] = caveat.equality()?.map(|side| match side {
-        EqualitySide::Parameter(place) => operands.get(place).cloned(),
+        EqualitySide::Parameter(index) => operands.get(index).cloned(),
         EqualitySide::Constant(value) => value.spelling(of.value).map(|_| Operand::Constant(value)),
     });
     Some([left?, right?])
@@ -150,7 +150,7 @@ fn membership(caveat: &Caveat, operands: &[Operand]) -> Option<[Operand; 2]> {
     let mut types = caveat.parameters().values().map(|of| Some(AttributeType::of_parameter(of)?.value));
     let of = types.next().filter(|first| types.all(|other| other == *first))??;
     let [element, list] = caveat.membership()?.map(|side| match side {
-        EqualitySide::Parameter(place) => operands.get(place).cloned(),
+        EqualitySide::Parameter(index) => operands.get(index).cloned(),
         EqualitySide::Constant(value) => {
             value.elements().iter().all(|it| it.spelling(of).is_some()).then_some(Operand::Constant(value))
         }

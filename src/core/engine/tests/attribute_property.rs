@@ -213,16 +213,16 @@ proptest! {
     fn the_engine_agrees_with_the_reference(case in raw_case(), choices in choices()) {
         let (schema, tuples) = world(&case, &choices);
         let asked = QueriedSchema::in_force(schema);
-        let (place, view) = &views(&tuples)[choices[0] % 2];
-        compare(&asked, &tuples, &**view, case.context).map_err(|error| failed(place, &error, &asked, &tuples))?;
+        let (backend, view) = &views(&tuples)[choices[0] % 2];
+        compare(&asked, &tuples, &**view, case.context).map_err(|error| failed(backend, &error, &asked, &tuples))?;
     }
 
     #[test]
     fn the_lookups_agree_with_the_checks(case in raw_case(), choices in choices()) {
         let (schema, tuples) = world(&case, &choices);
         let asked = QueriedSchema::in_force(schema);
-        for (place, view) in views(&tuples) {
-            compare_lookups(&asked, &*view, &case.context).map_err(|error| failed(place, &error, &asked, &tuples))?;
+        for (backend, view) in views(&tuples) {
+            compare_lookups(&asked, &*view, &case.context).map_err(|error| failed(backend, &error, &asked, &tuples))?;
         }
     }
 
@@ -230,10 +230,10 @@ proptest! {
     fn so_they_do_beside_the_active_version(case in raw_case(), choices in choices(), traits in raw_traits()) {
         let (schema, tuples) = world(&case, &choices);
         let asked = QueriedSchema::beside(schema, &tuples, &traits);
-        let [(place, view), _] = views(&tuples);
+        let [(backend, view), _] = views(&tuples);
         let compared = compare(&asked, &tuples, &*view, case.context);
         let compared = compared.and_then(|()| compare_lookups(&asked, &*view, &case.context));
-        compared.map_err(|error| failed(place, &error, &asked, &tuples))?;
+        compared.map_err(|error| failed(backend, &error, &asked, &tuples))?;
     }
 
     #[test]

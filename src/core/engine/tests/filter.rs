@@ -105,8 +105,8 @@ fn sql(question: &FilterQuestion, json: &str, dialect: SqlDialect) -> Sql {
 /// The SQL for PostgreSQL with its parameters in place, without quotes and casts.
 fn shown(question: &FilterQuestion, json: &str) -> String {
     let Sql { mut condition, parameters } = sql(question, json, SqlDialect::Postgresql);
-    for (place, parameter) in parameters.iter().enumerate() {
-        condition = condition.replace(&format!("${}", place + 1), parameter);
+    for (index, parameter) in parameters.iter().enumerate() {
+        condition = condition.replace(&format!("${}", index + 1), parameter);
     }
     condition.replace("::text COLLATE \"default\"", "").replace("::text[]", "").replace('"', "")
 }

@@ -112,7 +112,7 @@ fn compare(
     tuples: &Tuples,
     columns: &Columns,
     case: &RawCase,
-    place: usize,
+    index: usize,
 ) -> Result<(), String> {
     let universe: BTreeSet<ObjectRef> = OBJECTS.iter().chain(&STRANGERS).map(|text| object(text)).collect();
     let held: Vec<_> = tuples.iter().filter_map(|(key, raw)| Some((key.clone(), holds(raw, &case.context)?))).collect();
@@ -131,9 +131,9 @@ fn compare(
         let truths: Vec<_> = spots.map(|spot| (reference.truth(&spot, &subject), spot)).collect();
         let resources = ResourceQuestion { resource_type: resource_type.clone(), permission, subject };
         let question = FilterQuestion { resources, columns: columns[&resource_type].clone(), escaped_ids: false };
-        let ask = |place: usize| filter(&plan, &*views[place].1, &question, &check_context, &CancelToken::default());
+        let ask = |index: usize| filter(&plan, &*views[index].1, &question, &check_context, &CancelToken::default());
         // No graph has all tuples of a relation in one place; a node reads those from its store.
-        let answer = match ask(place % 2) {
+        let answer = match ask(index % 2) {
             Err(FilterError::Lookup(LookupError::Store(StoreError::NotInMemory))) => ask(0),
             answer => answer,
         };
@@ -157,8 +157,8 @@ fn compare(
                 (Truth::True, _) => is_selected,
                 (Truth::False | Truth::Undefined, _) => !is_selected,
                 (Truth::Open(_), None) => false,
-                (Truth::Open(names), Some(said)) => {
-                    !is_selected && (names.contains(FAILED) || !said.is_empty() || has_failure(asked, tuples))
+                (Truth::Open(names), Some(message)) => {
+                    !is_selected && (names.contains(FAILED) || !message.is_empty() || has_failure(asked, tuples))
                 }
             };
             if !fits {

@@ -49,7 +49,7 @@ fn definition() -> impl Strategy<Value = Definition> {
 }
 
 fn written((written, _): &Definition) -> Vec<&'static str> {
-    let mut written: Vec<&str> = written.iter().map(|place| WRITABLE[*place]).chain(["user"]).collect();
+    let mut written: Vec<&str> = written.iter().map(|index| WRITABLE[*index]).chain(["user"]).collect();
     written.sort_unstable();
     written.dedup();
     written

@@ -437,7 +437,7 @@ pub(in crate::engine) fn views(
 }
 
 pub(in crate::engine) fn failed(
-    place: &str,
+    backend: &str,
     error: &str,
     asked: &QueriedSchema,
     tuples: &BTreeMap<TupleKey, RawQualifiers>,
@@ -448,7 +448,7 @@ pub(in crate::engine) fn failed(
     });
     let schema = &asked.schema.definitions;
     let shown = shown.collect::<Vec<_>>();
-    TestCaseError::fail(format!("{place}: {error}\n{schema:#?}\n{shown:#?}"))
+    TestCaseError::fail(format!("{backend}: {error}\n{schema:#?}\n{shown:#?}"))
 }
 
 proptest! {
@@ -459,9 +459,9 @@ proptest! {
         let schema = schema(&case);
         let tuples = tuples(&case, &schema);
         let asked = QueriedSchema::in_force(schema);
-        for (place, view) in views(&tuples) {
+        for (backend, view) in views(&tuples) {
             let compared = compare(&asked, &tuples, &*view, case.context);
-            compared.map_err(|error| failed(place, &error, &asked, &tuples))?;
+            compared.map_err(|error| failed(backend, &error, &asked, &tuples))?;
         }
     }
 
@@ -471,10 +471,10 @@ proptest! {
         let schema = schema(&case);
         let tuples = tuples(&case, &schema);
         let asked = QueriedSchema::beside(schema, &tuples, &traits);
-        let [(place, view), _] = views(&tuples);
+        let [(backend, view), _] = views(&tuples);
         let compared = compare(&asked, &tuples, &*view, case.context);
         let compared = compared.and_then(|()| compare_lookups(&asked, &*view, &case.context));
-        compared.map_err(|error| failed(place, &error, &asked, &tuples))?;
+        compared.map_err(|error| failed(backend, &error, &asked, &tuples))?;
     }
 
     #[test]
@@ -482,9 +482,9 @@ proptest! {
         let schema = schema(&case);
         let tuples = tuples(&case, &schema);
         let asked = QueriedSchema::in_force(schema);
-        for (place, view) in views(&tuples) {
+        for (backend, view) in views(&tuples) {
             let compared = compare_lookups(&asked, &*view, &case.context);
-            compared.map_err(|error| failed(place, &error, &asked, &tuples))?;
+            compared.map_err(|error| failed(backend, &error, &asked, &tuples))?;
         }
     }
 }
@@ -642,13 +642,13 @@ pub(in crate::engine) fn holds((caveat, expires): &RawQualifiers, asked: &RawCon
 fn overlaid(tuples: &BTreeMap<TupleKey, RawQualifiers>, from: &[u8]) -> Arc<dyn TupleReader> {
     let mut below = Vec::new();
     let mut above = Vec::new();
-    for ((key, raw), place) in tuples.iter().zip(from.iter().cycle()) {
+    for ((key, raw), backend) in tuples.iter().zip(from.iter().cycle()) {
         let tuple = Tuple { key: key.clone(), qualifiers: qualifiers(raw) };
-        match place % 3 {
+        match backend % 3 {
             0 => below.push(tuple),
             1 => above.push(tuple),
             _ => {
-                let expires_at = Some(TimestampMs(NOW.0 + u64::from(place % 2)));
+                let expires_at = Some(TimestampMs(NOW.0 + u64::from(backend % 2)));
                 below.push(Tuple { key: key.clone(), qualifiers: Qualifiers { caveat: None, expires_at } });
                 above.push(tuple);
             }

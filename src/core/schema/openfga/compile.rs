@@ -63,7 +63,7 @@ impl Model {
             for (parameter, of) in &condition.parameters {
                 if parameters.insert(parameter.value.clone(), of.clone()).is_some() {
                     let message = format!("parameter `{}` of condition `{name}` is defined twice", parameter.value);
-                    return Err(RuleViolation::new(ModelRule::Duplicate, parameter.place, message).locate(&self.files));
+                    return Err(RuleViolation::new(ModelRule::Duplicate, parameter.span, message).locate(&self.files));
                 }
             }
             let caveat = Caveat::compile_in(Dialect::Openfga, name, &parameters, &condition.expression.value)
@@ -74,7 +74,7 @@ impl Model {
                     "from here on, the patterns of `matches` use more than {MAX_PATTERNS_BYTES} bytes of memory: shorten \
                      their repetitions of Unicode classes"
                 );
-                return Err(RuleViolation::new(ModelRule::TooLarge, condition.key.place, message).locate(&self.files));
+                return Err(RuleViolation::new(ModelRule::TooLarge, condition.key.span, message).locate(&self.files));
             }
             caveats.insert(name.clone(), Arc::new(caveat));
         }
@@ -82,14 +82,14 @@ impl Model {
     }
 
     fn not_compiled(&self, condition: &Condition, error: &CompileError) -> ModelError {
-        let place = condition.expression.place;
-        ModelError::of(&self.files, place.file, |text| {
-            let stands = text.get(place.start..place.end).unwrap_or_default();
+        let span = condition.expression.span;
+        ModelError::of(&self.files, span.file, |text| {
+            let stands = text.get(span.start..span.end).unwrap_or_default();
             // JSON escapes line breaks and quotation marks, so the error can only point to the whole expression.
             let within = if is_json(text) { 0 } else { place_in(stands, &condition.expression.value, error.offset) };
             let why = &error.message;
             let message = format!("the expression of condition `{}` is not valid: {why}", condition.name);
-            SchemaError::parse(text, place.start + within, message).with_source(text, place.end, stands)
+            SchemaError::parse(text, span.start + within, message).with_source(text, span.end, stands)
         })
     }
 }

@@ -13,7 +13,7 @@ pub(super) fn circle(names: &Names<'_>) -> Option<(RelationId, TextRange)> {
     let computed = |id: RelationId| {
         let named = &names.relations[id];
         named.relation.userset.leaves().into_iter().filter_map(move |leaf| match leaf {
-            Userset::Computed(name) => Some((names.relation_id(&named.of.name.value, &name.value)?, name.place)),
+            Userset::Computed(name) => Some((names.relation_id(&named.of.name.value, &name.value)?, name.span)),
             Userset::This(_)
             | Userset::From { .. }
             | Userset::Union(..)
@@ -40,9 +40,9 @@ pub(super) fn circle(names: &Names<'_>) -> Option<(RelationId, TextRange)> {
     let mut at = (0..count).find(|id| left[*id] > 0)?;
     let mut seen = vec![false; count];
     loop {
-        let (next, place) = computed(at).find(|(target, _)| left[*target] > 0)?;
+        let (next, span) = computed(at).find(|(target, _)| left[*target] > 0)?;
         if seen[at] {
-            return Some((at, place));
+            return Some((at, span));
         }
         seen[at] = true;
         at = next;

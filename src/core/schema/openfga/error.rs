@@ -54,24 +54,24 @@ impl ModelRule {
 #[derive(Debug)]
 pub(super) struct RuleViolation {
     pub(super) rule: ModelRule,
-    pub(super) place: TextRange,
+    pub(super) span: TextRange,
     pub(super) message: String,
 }
 
 impl RuleViolation {
-    pub(super) fn new(rule: ModelRule, place: TextRange, message: impl Into<String>) -> Self {
-        Self { rule, place, message: message.into() }
+    pub(super) fn new(rule: ModelRule, span: TextRange, message: impl Into<String>) -> Self {
+        Self { rule, span, message: message.into() }
     }
 
     pub(super) fn locate(self, files: &[File]) -> ModelError {
-        let Self { rule, place, message } = self;
+        let Self { rule, span, message } = self;
         let error = |text: &str| {
-            let source = text.get(place.start..place.end).unwrap_or_default();
-            SchemaError::type_check(text, place.start, message.clone())
-                .with_source(text, place.end, source)
+            let source = text.get(span.start..span.end).unwrap_or_default();
+            SchemaError::type_check(text, span.start, message.clone())
+                .with_source(text, span.end, source)
                 .with_details(vec![("rule", rule.name().to_owned())])
         };
-        ModelError::of(files, place.file, error)
+        ModelError::of(files, span.file, error)
     }
 }
 

@@ -25,12 +25,12 @@ pub fn implications(schema: &Schema, claims: &[&str]) -> Vec<Result<Implication,
 
 /// Reading limits the depth of a userset, which bounds the recursion.
 fn rewrite(claim: &str, definition: &Definition, userset: &Userset) -> Result<Rewrite, SchemaError> {
-    let name = |At { value, place }: &At<String>| {
-        RelationName::kept(value).map_err(|error| SchemaError::parse(claim, place.start, error.to_string()))
+    let name = |At { value, span }: &At<String>| {
+        RelationName::kept(value).map_err(|error| SchemaError::parse(claim, span.start, error.to_string()))
     };
     let inner = |operand: &Userset| rewrite(claim, definition, operand);
     Ok(match userset {
-        Userset::This(place) => return Err(SchemaError::parse(claim, place.start, FORM)),
+        Userset::This(span) => return Err(SchemaError::parse(claim, span.start, FORM)),
         Userset::Computed(it) if it.value == "nil" && !definition.members.contains_key("nil") => Rewrite::Nil,
         Userset::Computed(it) => Rewrite::Computed(name(it)?),
         Userset::From { target, tupleset } => {

@@ -63,14 +63,14 @@ impl<'t> Node<'t> {
         Self { value: value.get(), ..self }
     }
 
-    pub(super) fn place(self) -> TextRange {
+    pub(super) fn span(self) -> TextRange {
         let start = self.value.as_ptr().addr() - self.whole.as_ptr().addr();
         TextRange { file: 0, start, end: start + self.value.len() }
     }
 
     pub(super) fn refuse(self, message: impl Into<String>) -> SchemaError {
-        let place = self.place();
-        SchemaError::parse(self.whole, place.start, message).with_source(self.whole, place.end, self.value)
+        let span = self.span();
+        SchemaError::parse(self.whole, span.start, message).with_source(self.whole, span.end, self.value)
     }
 
     /// The members of an object, without those that are null: null means absent.
@@ -90,6 +90,6 @@ impl<'t> Node<'t> {
 
     pub(super) fn text(self, what: &str) -> Result<At<String>, SchemaError> {
         let value = serde_json::from_str(self.value).map_err(|_| self.refuse(format!("{what} must be a string")))?;
-        Ok(At { value, place: self.place() })
+        Ok(At { value, span: self.span() })
     }
 }

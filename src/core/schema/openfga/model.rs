@@ -34,7 +34,7 @@ pub(super) struct TextRange {
 #[derive(Debug, Clone)]
 pub(super) struct At<T> {
     pub(super) value: T,
-    pub(super) place: TextRange,
+    pub(super) span: TextRange,
 }
 
 #[derive(Debug, Clone)]
@@ -122,9 +122,9 @@ impl Model {
     ) -> Option<(Option<&str>, Position)> {
         let of = self.types.iter().find(|it| it.name.value == definition.as_str())?;
         let relation = of.relations.iter().find(|it| it.name.value == member.as_str())?;
-        let file = self.files.get(relation.name.place.file)?;
+        let file = self.files.get(relation.name.span.file)?;
         let start = leaf.and_then(|leaf| Some(relation.userset.leaves().get(leaf)?.start()));
-        Some((file.name.as_deref(), position(&file.text, start.unwrap_or(relation.name.place.start))))
+        Some((file.name.as_deref(), position(&file.text, start.unwrap_or(relation.name.span.start))))
     }
 }
 
@@ -132,8 +132,8 @@ impl Userset {
     /// The offset at which it begins in its file.
     pub(super) fn start(&self) -> usize {
         match self {
-            Self::This(place) | Self::Union(_, place) | Self::Intersection(_, place) => place.start,
-            Self::Computed(name) | Self::From { target: name, .. } => name.place.start,
+            Self::This(span) | Self::Union(_, span) | Self::Intersection(_, span) => span.start,
+            Self::Computed(name) | Self::From { target: name, .. } => name.span.start,
             Self::Difference(base, _) => base.start(),
         }
     }

@@ -33,7 +33,7 @@ impl Model {
             );
             return Err(ModelError::of(&files, 0, |text| SchemaError::parse(text, 0, message)));
         }
-        let schema_version = At { value: schema_version.to_owned(), place: TextRange::default() };
+        let schema_version = At { value: schema_version.to_owned(), span: TextRange::default() };
         let mut model = Self { files: Vec::new(), schema_version, types: Vec::new(), conditions: Vec::new() };
         let mut extensions = Vec::new();
         for (number, file) in files.iter().enumerate() {
@@ -43,7 +43,7 @@ impl Model {
             if let Header::Model(version) = header {
                 let message = "this is a whole model: a module begins with `module` and a name";
                 return Err(ModelError::of(&files, number, |text| {
-                    SchemaError::parse(text, version.place.start, message)
+                    SchemaError::parse(text, version.span.start, message)
                 }));
             }
             for parsed in types {
@@ -61,18 +61,18 @@ impl Model {
                 model.conditions.push(condition);
             }
         }
-        let known = model.types.iter().enumerate().map(|(place, of)| (of.name.value.clone(), place));
+        let known = model.types.iter().enumerate().map(|(span, of)| (of.name.value.clone(), span));
         let known: HashMap<String, usize> = known.collect();
         let mut extended = HashSet::new();
         for (number, extension) in extensions {
-            let At { value: name, place } = extension.name;
+            let At { value: name, span } = extension.name;
             let Some(of) = known.get(&name) else {
                 let message = format!("type `{name}` is extended here, but no module defines it");
-                return Err(RuleViolation::new(ModelRule::Missing, place, message).locate(&files));
+                return Err(RuleViolation::new(ModelRule::Missing, span, message).locate(&files));
             };
             if !extended.insert((number, *of)) {
                 let message = format!("type `{name}` is extended twice in this file: put its relations together");
-                return Err(RuleViolation::new(ModelRule::Duplicate, place, message).locate(&files));
+                return Err(RuleViolation::new(ModelRule::Duplicate, span, message).locate(&files));
             }
             model.types[*of].relations.extend(extension.relations);
         }

@@ -45,8 +45,8 @@ impl<'m> Names<'m> {
     }
 
     fn add_type(&mut self, of: &'m TypeDefinition) -> Result<(), RuleViolation> {
-        let At { value: name, place } = &of.name;
-        let refuse = |rule, message: String| Err(RuleViolation::new(rule, *place, message));
+        let At { value: name, span } = &of.name;
+        let refuse = |rule, message: String| Err(RuleViolation::new(rule, *span, message));
         if is_reserved(name) {
             return refuse(ModelRule::ReservedType, "a type cannot be named `self` or `this`".to_owned());
         }
@@ -63,8 +63,8 @@ impl<'m> Names<'m> {
 
     fn add_relation(&mut self, of: &'m TypeDefinition, relation: &'m Relation) -> Result<(), RuleViolation> {
         let type_name = of.name.value.as_str();
-        let At { value: name, place } = &relation.name;
-        let refuse = |rule, message: String| Err(RuleViolation::new(rule, *place, message));
+        let At { value: name, span } = &relation.name;
+        let refuse = |rule, message: String| Err(RuleViolation::new(rule, *span, message));
         if is_reserved(name) {
             return refuse(ModelRule::ReservedRelation, "a relation cannot be named `self` or `this`".to_owned());
         }
@@ -81,8 +81,8 @@ impl<'m> Names<'m> {
     }
 
     fn add_condition(&mut self, condition: &'m Condition) -> Result<(), RuleViolation> {
-        let At { value: key, place } = &condition.key;
-        let refuse = |rule, message: String| Err(RuleViolation::new(rule, *place, message));
+        let At { value: key, span } = &condition.key;
+        let refuse = |rule, message: String| Err(RuleViolation::new(rule, *span, message));
         if condition.name != *key {
             let message = format!("condition `{key}` also has the name `{}`: use one name", condition.name);
             return refuse(ModelRule::ConditionName, message);

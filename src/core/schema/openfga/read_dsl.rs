@@ -42,12 +42,12 @@ pub(super) fn read(text: &str) -> Result<Model, SchemaError> {
                  model",
                 name.value
             );
-            return Err(SchemaError::parse(text, name.place.start, message));
+            return Err(SchemaError::parse(text, name.span.start, message));
         }
     };
     if let Some(extension) = types.iter().find(|it| it.extends) {
         let message = "only modules can extend a type: write the relations where the type is defined";
-        return Err(SchemaError::parse(text, extension.definition.name.place.start, message));
+        return Err(SchemaError::parse(text, extension.definition.name.span.start, message));
     }
     let types = types.into_iter().map(|it| it.definition).collect();
     Ok(Model { files: vec![File { name: None, text: text.to_owned() }], schema_version, types, conditions })
@@ -156,7 +156,7 @@ impl Reader<'_> {
             return Err(cursor.unexpected("a version of the language, such as 1.1"));
         }
         cursor.at += version.len();
-        Ok(Header::Model(At { value: version.to_owned(), place: cursor.since(start) }))
+        Ok(Header::Model(At { value: version.to_owned(), span: cursor.since(start) }))
     }
 
     fn type_definition(&mut self) -> Result<ParsedType, SchemaError> {
@@ -261,10 +261,10 @@ impl Reader<'_> {
             operands.push(self.operand(definition, false)?);
         }
         definition.depth -= 1;
-        let place = self.cursor.since(start);
+        let span = self.cursor.since(start);
         Ok(match found {
-            Some(Operator::Or) => Userset::Union(operands, place),
-            Some(Operator::And) => Userset::Intersection(operands, place),
+            Some(Operator::Or) => Userset::Union(operands, span),
+            Some(Operator::And) => Userset::Intersection(operands, span),
             Some(Operator::ButNot) => {
                 let removed = operands.pop().expect("an operator is followed by an operand");
                 let base = operands.pop().expect("the first operand came before the operator");
@@ -343,7 +343,7 @@ impl Reader<'_> {
                 None
             };
             let value = Restriction { subject_type, subjects, condition };
-            found.push(At { value, place: self.cursor.since(start) });
+            found.push(At { value, span: self.cursor.since(start) });
             self.cursor.space();
             if !self.cursor.take(',') {
                 return self.cursor.expect(']');
@@ -384,11 +384,11 @@ impl Reader<'_> {
         }
         let value = caveat_text::without_comments(&self.cursor.rest()[expression.clone()]);
         self.cursor.at = begin + expression.end;
-        let place = self.cursor.since(begin + expression.start);
+        let span = self.cursor.since(begin + expression.start);
         self.cursor.at = begin + close + 1;
         let name = key.value.clone();
         let origin = Origin { module: self.module.clone(), file: None };
-        Ok(Condition { key, name, parameters, expression: At { value, place }, origin })
+        Ok(Condition { key, name, parameters, expression: At { value, span }, origin })
     }
 
     /// `name: type`.

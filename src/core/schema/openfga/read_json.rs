@@ -32,7 +32,7 @@ pub(super) fn read(text: &str) -> Result<Model, SchemaError> {
         }
     }
     // A model without a version counts as 1.1, the default from the time when there was only one version.
-    let schema_version = schema_version.unwrap_or_else(|| At { value: "1.1".to_owned(), place: root.place() });
+    let schema_version = schema_version.unwrap_or_else(|| At { value: "1.1".to_owned(), span: root.span() });
     Ok(Model { files: vec![File { name: None, text: text.to_owned() }], schema_version, types, conditions })
 }
 
@@ -54,7 +54,7 @@ fn is(name: &str, wanted: &str) -> bool {
 fn text_of(members: &[(String, Node<'_>)], wanted: &str, whole: Node<'_>) -> Result<At<String>, SchemaError> {
     match members.iter().find(|(name, _)| is(name, wanted)) {
         Some((_, node)) => node.text(wanted),
-        None => Ok(At { value: String::new(), place: whole.place() }),
+        None => Ok(At { value: String::new(), span: whole.span() }),
     }
 }
 
@@ -80,7 +80,7 @@ fn type_definition(node: Node<'_>) -> Result<TypeDefinition, SchemaError> {
                 Some((_, list)) => list.items("the types")?.into_iter().map(restriction).collect::<Result<_, _>>()?,
                 None => Vec::new(),
             };
-            let name = At { value: relation, place: node.place() };
+            let name = At { value: relation, span: node.span() };
             relations.push(Relation { name, userset: userset(node, 1)?, restrictions, origin: origin_of(&about)? });
         }
     }
@@ -114,7 +114,7 @@ fn restriction(node: Node<'_>) -> Result<At<Restriction>, SchemaError> {
         (false, false) => Subjects::Userset(relation),
         (false, true) => Subjects::Objects,
     };
-    Ok(At { value: Restriction { subject_type, subjects, condition }, place: node.place() })
+    Ok(At { value: Restriction { subject_type, subjects, condition }, span: node.span() })
 }
 
 /// Reads a userset that is nested `depth` operators deep.
@@ -122,23 +122,23 @@ fn userset(node: Node<'_>, depth: usize) -> Result<Userset, SchemaError> {
     if depth > limits::REWRITE_DEPTH {
         return Err(node.refuse(format!("the relation is nested more than {} levels deep", limits::REWRITE_DEPTH)));
     }
-    let place = node.place();
+    let span = node.span();
     for (name, inner) in node.members("the definition of a relation")? {
         if name == "this" {
-            return Ok(Userset::This(place));
+            return Ok(Userset::This(span));
         } else if is(&name, "computed_userset") {
             return Ok(Userset::Computed(relation_of(inner)?));
         } else if is(&name, "tuple_to_userset") {
             let members = inner.members("`tupleToUserset`")?;
             let part = |wanted: &str| {
                 let found = members.iter().find(|(name, _)| is(name, wanted));
-                found.map_or_else(|| Ok(At { value: String::new(), place }), |(_, node)| relation_of(*node))
+                found.map_or_else(|| Ok(At { value: String::new(), span }), |(_, node)| relation_of(*node))
             };
             return Ok(Userset::From { target: part("computed_userset")?, tupleset: part("tupleset")? });
         } else if name == "union" {
-            return Ok(Userset::Union(children(inner, depth)?, place));
+            return Ok(Userset::Union(children(inner, depth)?, span));
         } else if name == "intersection" {
-            return Ok(Userset::Intersection(children(inner, depth)?, place));
+            return Ok(Userset::Intersection(children(inner, depth)?, span));
         } else if name == "difference" {
             let members = inner.members("`difference`")?;
             let side = |wanted: &str| match members.iter().find(|(name, _)| name == wanted) {
@@ -167,7 +167,7 @@ fn condition(key: String, node: Node<'_>) -> Result<Condition, SchemaError> {
     let parameters = match members.iter().find(|(name, _)| name == "parameters") {
         Some((_, all)) => {
             let of = |(name, node): (String, Node<'_>)| {
-                Ok((At { value: name, place: node.place() }, parameter_type(node, 0)?))
+                Ok((At { value: name, span: node.span() }, parameter_type(node, 0)?))
             };
             all.members("the parameters")?.into_iter().map(of).collect::<Result<_, SchemaError>>()?
         }
@@ -179,7 +179,7 @@ fn condition(key: String, node: Node<'_>) -> Result<Condition, SchemaError> {
     };
     let name = text_of(&members, "name", node)?.value;
     let expression = text_of(&members, "expression", node)?;
-    Ok(Condition { key: At { value: key, place: node.place() }, name, parameters, expression, origin })
+    Ok(Condition { key: At { value: key, span: node.span() }, name, parameters, expression, origin })
 }
 
 fn parameter_type(node: Node<'_>, depth: usize) -> Result<ParameterType, SchemaError> {
@@ -188,7 +188,7 @@ fn parameter_type(node: Node<'_>, depth: usize) -> Result<ParameterType, SchemaE
         return Err(node.refuse("lists and maps are nested too deeply"));
     }
     let members = node.members("the type of a parameter")?;
-    let At { value: name, place: _ } = text_of(&members, "type_name", node)?;
+    let At { value: name, span: _ } = text_of(&members, "type_name", node)?;
     let inner = match members.iter().find(|(name, _)| is(name, "generic_types")) {
         Some((_, list)) => list.items("the generic types")?,
         None => Vec::new(),

@@ -178,6 +178,6 @@ impl<'t> TextCursor<'t> {
             return Err(self.refuse(start, format!("`{word}` is a reserved word; expected the name of {what}")));
         }
         self.at += word.len();
-        Ok(At { value: word.to_owned(), place: self.since(start) })
+        Ok(At { value: word.to_owned(), span: self.since(start) })
     }
 }

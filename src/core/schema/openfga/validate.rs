@@ -13,14 +13,14 @@ use crate::model::limits;
 
 /// The names of `model`, if it is valid. Otherwise the error is about the first faulty relation in the text.
 pub(super) fn validate(model: &Model) -> Result<Names<'_>, RuleViolation> {
-    let At { value: version, place } = &model.schema_version;
+    let At { value: version, span } = &model.schema_version;
     if !["1.1", "1.2"].contains(&version.as_str()) {
         let shown: String = version.chars().take(80).collect();
         let message = format!("schema version {shown:?} is not supported: write 1.1 or 1.2");
-        return Err(RuleViolation::new(ModelRule::SchemaVersion, *place, message));
+        return Err(RuleViolation::new(ModelRule::SchemaVersion, *span, message));
     }
     if model.types.is_empty() {
-        return Err(RuleViolation::new(ModelRule::Missing, *place, "the model has no types: define at least one"));
+        return Err(RuleViolation::new(ModelRule::Missing, *span, "the model has no types: define at least one"));
     }
     let names = Names::of(model)?;
     let validator = Validator { tuplesets: tuplesets(&names), names: &names };
@@ -34,15 +34,15 @@ pub(super) fn validate(model: &Model) -> Result<Names<'_>, RuleViolation> {
                      `from`",
                     limits::ARROW_TARGETS
                 );
-                return Err(RuleViolation::new(ModelRule::TooLarge, named.relation.name.place, message));
+                return Err(RuleViolation::new(ModelRule::TooLarge, named.relation.name.span, message));
             }
         }
         operators(named, &named.relation.userset)?;
         validator.restrictions(id, named)?;
     }
-    if let Some((id, place)) = cycles::circle(&names) {
+    if let Some((id, span)) = cycles::circle(&names) {
         let message = format!("relation {} is computed from itself (a potential loop)", shown(&names.relations[id]));
-        return Err(RuleViolation::new(ModelRule::Entrypoint, place, message));
+        return Err(RuleViolation::new(ModelRule::Entrypoint, span, message));
     }
     if let Some(named) = cycles::without_entry(&names).map(|id| &names.relations[id]) {
         let message = format!(
@@ -50,7 +50,7 @@ pub(super) fn validate(model: &Model) -> Result<Names<'_>, RuleViolation> {
              from",
             shown(named)
         );
-        return Err(RuleViolation::new(ModelRule::Entrypoint, named.relation.name.place, message));
+        return Err(RuleViolation::new(ModelRule::Entrypoint, named.relation.name.span, message));
     }
     Ok(names)
 }
@@ -78,10 +78,10 @@ fn operators(named: &NamedRelation<'_>, userset: &Userset) -> Result<(), RuleVio
     while let Some(next) = open.pop() {
         match next {
             Userset::This(_) | Userset::Computed(_) | Userset::From { .. } => {}
-            Userset::Union(operands, place) | Userset::Intersection(operands, place) => {
+            Userset::Union(operands, span) | Userset::Intersection(operands, span) => {
                 if operands.len() < 2 {
                     let message = format!("relation {} has an operator with less than two operands", shown(named));
-                    return Err(RuleViolation::new(ModelRule::Userset, *place, message));
+                    return Err(RuleViolation::new(ModelRule::Userset, *span, message));
                 }
                 open.extend(operands);
             }
@@ -104,13 +104,13 @@ impl Validator<'_, '_> {
             self.names.relation(of, &name.value).ok_or_else(|| {
                 let hint = self.names.suggest_relation(of, &name.value);
                 let message = format!("relation `{}` is not defined in type `{of}`{hint}", quoted(&name.value));
-                RuleViolation::new(ModelRule::Missing, name.place, message)
+                RuleViolation::new(ModelRule::Missing, name.span, message)
             })
         };
         match leaf {
             Userset::Computed(name) if name.value == named.relation.name.value => {
                 let message = format!("relation {} is defined as itself", shown(named));
-                Err(RuleViolation::new(ModelRule::Userset, name.place, message))
+                Err(RuleViolation::new(ModelRule::Userset, name.span, message))
             }
             Userset::Computed(name) => known(name).map(|_| 0).map_err(|fault| self.with_brackets(fault, &name.value)),
             Userset::From { target, tupleset } => {
@@ -120,11 +120,11 @@ impl Validator<'_, '_> {
                         "relation {} is used after `from`, so it must have types and cannot be computed",
                         shown(followed)
                     );
-                    return Err(RuleViolation::new(ModelRule::TuplesetNotDirect, tupleset.place, message));
+                    return Err(RuleViolation::new(ModelRule::TuplesetNotDirect, tupleset.span, message));
                 }
                 match self.names.followed(of, &tupleset.value, &target.value).count() {
                     0 => {
-                        let at = target.place;
+                        let at = target.span;
                         let target = quoted(&target.value);
                         let message = format!("no type that {} allows has a relation `{target}`", shown(followed));
                         Err(RuleViolation::new(ModelRule::Target, at, message))
@@ -147,7 +147,7 @@ impl Validator<'_, '_> {
     fn restrictions(&self, id: RelationId, named: &NamedRelation<'_>) -> Result<(), RuleViolation> {
         let relation = named.relation;
         let written = relation.userset.leaves().into_iter().find_map(|leaf| match leaf {
-            Userset::This(place) => Some(*place),
+            Userset::This(span) => Some(*span),
             Userset::Computed(_)
             | Userset::From { .. }
             | Userset::Union(..)
@@ -155,13 +155,13 @@ impl Validator<'_, '_> {
             | Userset::Difference(..) => None,
         });
         match (written, relation.restrictions.first()) {
-            (Some(place), None) => {
+            (Some(span), None) => {
                 let message = format!("relation {} can be written, but has no types: name at least one", shown(named));
-                return Err(RuleViolation::new(ModelRule::WithoutTypes, place, message));
+                return Err(RuleViolation::new(ModelRule::WithoutTypes, span, message));
             }
             (None, Some(restriction)) => {
                 let message = format!("relation {} is only computed, but has types", shown(named));
-                return Err(RuleViolation::new(ModelRule::WithoutTypes, restriction.place, message));
+                return Err(RuleViolation::new(ModelRule::WithoutTypes, restriction.span, message));
             }
             (Some(_), Some(_)) | (None, None) => {}
         }
@@ -176,7 +176,7 @@ impl Validator<'_, '_> {
         is_tupleset: bool,
     ) -> Result<(), RuleViolation> {
         let Restriction { subject_type, subjects, condition } = &at.value;
-        let refuse = |rule, message: String| Err(RuleViolation::new(rule, at.place, message));
+        let refuse = |rule, message: String| Err(RuleViolation::new(rule, at.span, message));
         if self.names.type_name(subject_type).is_none() {
             let hint = self.names.suggest_type(subject_type);
             return refuse(ModelRule::Type, format!("type `{}` is not defined{hint}", quoted(subject_type)));

@@ -91,8 +91,8 @@ fn write_userset(userset: &Userset, of: &Relation, inside: bool, text: &mut Stri
     let (operands, operator): (Vec<&Userset>, &str) = match userset {
         Userset::This(_) => {
             text.push('[');
-            for (place, restriction) in of.restrictions.iter().enumerate() {
-                text.push_str(if place == 0 { "" } else { ", " });
+            for (span, restriction) in of.restrictions.iter().enumerate() {
+                text.push_str(if span == 0 { "" } else { ", " });
                 write_restriction(&restriction.value, text)?;
             }
             text.push(']');
@@ -111,8 +111,8 @@ fn write_userset(userset: &Userset, of: &Relation, inside: bool, text: &mut Stri
         Userset::Difference(base, removed) => (vec![base, removed], " but not "),
     };
     text.push_str(if inside { "(" } else { "" });
-    for (place, operand) in operands.into_iter().enumerate() {
-        text.push_str(if place == 0 { "" } else { operator });
+    for (span, operand) in operands.into_iter().enumerate() {
+        text.push_str(if span == 0 { "" } else { operator });
         write_userset(operand, of, true, text)?;
     }
     text.push_str(if inside { ")" } else { "" });
@@ -121,8 +121,8 @@ fn write_userset(userset: &Userset, of: &Relation, inside: bool, text: &mut Stri
 
 fn this_first(operands: &[Userset]) -> Vec<&Userset> {
     let mut ordered: Vec<&Userset> = operands.iter().collect();
-    if let Some(place) = operands.iter().position(Userset::is_this) {
-        ordered[..=place].rotate_right(1);
+    if let Some(span) = operands.iter().position(Userset::is_this) {
+        ordered[..=span].rotate_right(1);
     }
     ordered
 }

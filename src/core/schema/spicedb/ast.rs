@@ -10,7 +10,7 @@ use crate::schema::{Argument, ArrowKind, AttributeDefault, AttributeRef, Attribu
 #[derive(Debug)]
 pub(super) struct At<T> {
     pub(super) value: T,
-    pub(super) place: Range<usize>,
+    pub(super) span: Range<usize>,
 }
 
 /// A whole text.
@@ -29,7 +29,7 @@ pub(super) struct File {
 pub(super) struct Statement {
     pub(super) kind: StatementKind,
     /// From its first word to its end.
-    pub(super) place: Range<usize>,
+    pub(super) span: Range<usize>,
     /// The offset of the first comment before it; without comments, its own offset.
     pub(super) lead: usize,
 }

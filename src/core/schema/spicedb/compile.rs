@@ -34,18 +34,18 @@ pub fn parse(text: &str) -> Result<Schema, SchemaError> {
     }
     let mut first: Option<(Range<usize>, SchemaViolation)> = None;
     let mut report = |fault: SchemaViolation| {
-        let place = compiler.place_of(&fault);
-        if first.as_ref().is_none_or(|(earliest, _)| place.start < earliest.start) {
-            first = Some((place, fault));
+        let span = compiler.place_of(&fault);
+        if first.as_ref().is_none_or(|(earliest, _)| span.start < earliest.start) {
+            first = Some((span, fault));
         }
     };
     find_faults(&compiler.schema, &mut report);
     incomplete_annotations(&compiler.schema, &annotations, &mut report);
     match first {
-        Some((place, fault)) => {
+        Some((span, fault)) => {
             let message = fault.message + &compiler.schema.suggestion(&fault.details);
-            Err(SchemaError::type_check(text, place.start, message)
-                .with_source(text, place.end, fault.source_code)
+            Err(SchemaError::type_check(text, span.start, message)
+                .with_source(text, span.end, fault.source_code)
                 .with_details(fault.details))
         }
         None => Ok(compiler.schema),
@@ -66,7 +66,7 @@ pub fn warnings(text: &str, schema: &Schema) -> Vec<SchemaWarning> {
     let mut found: Vec<(usize, String)> = doubtful.collect();
     // The permission of a partial has one place, however many definitions use it.
     let mut seen = BTreeSet::new();
-    for (definition, members) in &compiler.places {
+    for (definition, members) in &compiler.spans {
         for (name, SourcePositions { mixed, .. }) in members {
             if let Some(offset) = *mixed
                 && let Some(Member::Permission(permission)) = schema.member(definition.as_str(), name.as_str())
@@ -119,7 +119,7 @@ fn compile(text: &str) -> Result<(Compiler<'_>, Annotations), SchemaError> {
     let mut compiler = Compiler {
         text,
         schema: Schema::default(),
-        places: BTreeMap::new(),
+        spans: BTreeMap::new(),
         partials: Partials::collect(text, partials)?,
         annotations: Annotations::new(),
         unfit: None,
@@ -130,8 +130,8 @@ fn compile(text: &str) -> Result<(Compiler<'_>, Annotations), SchemaError> {
     compiler.schema.outline.prefixed_annotation = prefixed_annotation;
     for statement in statements {
         match statement {
-            Named::Definition(name, block, place) => compiler.define(name, block, place)?,
-            Named::Caveat(node, place) => compiler.define_caveat(node, place)?,
+            Named::Definition(name, block, span) => compiler.define(name, block, span)?,
+            Named::Caveat(node, span) => compiler.define_caveat(node, span)?,
         }
     }
     define_value_types(&mut compiler.schema);
@@ -187,15 +187,15 @@ type Partial = (String, Block);
 fn split(text: &str, statements: Vec<Statement>) -> Result<(Vec<Partial>, Vec<Named>), SchemaError> {
     let mut partials = Vec::new();
     let mut named = Vec::new();
-    for Statement { kind, place, lead: _ } in statements {
+    for Statement { kind, span, lead: _ } in statements {
         match kind {
             StatementKind::Partial(name, block) => partials.push((name, block)),
-            StatementKind::Definition(name, block) => named.push(Named::Definition(name, block, place)),
-            StatementKind::Caveat(node) => named.push(Named::Caveat(node, place)),
+            StatementKind::Definition(name, block) => named.push(Named::Definition(name, block, span)),
+            StatementKind::Caveat(node) => named.push(Named::Caveat(node, span)),
             StatementKind::Import(_) => {
                 let message = "`import` is not allowed here, since a server cannot read your files; `quorate schema \
                                write` and the `schemaFile` of a validation file resolve imports";
-                return Err(SchemaError::parse(text, place.start, message).with_source(text, place.end, ""));
+                return Err(SchemaError::parse(text, span.start, message).with_source(text, span.end, ""));
             }
         }
     }
@@ -214,7 +214,7 @@ struct SourcePositions {
 struct Compiler<'a> {
     text: &'a str,
     schema: Schema,
-    places: BTreeMap<TypeName, BTreeMap<RelationName, SourcePositions>>,
+    spans: BTreeMap<TypeName, BTreeMap<RelationName, SourcePositions>>,
     partials: Partials<'a>,
     annotations: Annotations,
     /// The error of the first caveat with an unused parameter or an invalid pattern. The text can still be read.
@@ -225,10 +225,10 @@ struct Compiler<'a> {
 }
 
 impl Compiler<'_> {
-    fn define(&mut self, name: TypeName, block: Block, place: Range<usize>) -> Result<(), SchemaError> {
-        self.claim(name.as_str(), &place)?;
+    fn define(&mut self, name: TypeName, block: Block, span: Range<usize>) -> Result<(), SchemaError> {
+        self.claim(name.as_str(), &span)?;
         let mut members = BTreeMap::new();
-        let mut places = BTreeMap::new();
+        let mut spans = BTreeMap::new();
         let mut outline = DefinitionLayout { comment: block.comment, members: Vec::new() };
         let nodes = self.partials.members_of(block.items)?;
         let attributes = nodes.iter().filter(|node| matches!(node.body, MemberBody::Attribute(..)));
@@ -239,27 +239,26 @@ impl Compiler<'_> {
             let (member, parts) = lower(body, &scope);
             match members.entry(member_name.value.clone()) {
                 Entry::Vacant(free) => free.insert(member),
-                Entry::Occupied(_) => return Err(self.member_twice(&name, &member_name.value, &member_name.place)),
+                Entry::Occupied(_) => return Err(self.member_twice(&name, &member_name.value, &member_name.span)),
             };
             if let MemberBody::Permission { annotation: Some(types), .. } = body {
                 self.annotations.insert((name.clone(), member_name.value.clone()), types.clone());
             }
             outline.members.push((member_name.value.clone(), comment.clone()));
             let mixed = if let MemberBody::Permission { mixed, .. } = body { *mixed } else { None };
-            places
-                .insert(member_name.value.clone(), SourcePositions { whole: member_name.place.clone(), parts, mixed });
+            spans.insert(member_name.value.clone(), SourcePositions { whole: member_name.span.clone(), parts, mixed });
         }
-        self.places.insert(name.clone(), places);
+        self.spans.insert(name.clone(), spans);
         self.schema.outline.definitions.insert(name.clone(), outline);
         self.schema.definitions.insert(name.clone(), Definition { name, members });
         Ok(())
     }
 
-    fn define_caveat(&mut self, node: CaveatNode, place: Range<usize>) -> Result<(), SchemaError> {
-        self.claim(node.name.as_str(), &place)?;
+    fn define_caveat(&mut self, node: CaveatNode, span: Range<usize>) -> Result<(), SchemaError> {
+        self.claim(node.name.as_str(), &span)?;
         let caveat = compile_caveat(self.text, &node)?;
         if self.unfit.is_none() {
-            self.unfit = unused_parameter(self.text, &caveat, &place)
+            self.unfit = unused_parameter(self.text, &caveat, &span)
                 .or_else(|| bad_pattern(self.text, &caveat, &node.expression));
         }
         self.pattern_bytes += caveat.pattern_bytes();
@@ -268,7 +267,7 @@ impl Compiler<'_> {
                 "from here on, the patterns of `matches` use more than {MAX_PATTERNS_BYTES} bytes of memory: shorten \
                  their repetitions of Unicode classes"
             );
-            return Err(SchemaError::parse(self.text, place.start, message).with_source(self.text, place.end, ""));
+            return Err(SchemaError::parse(self.text, span.start, message).with_source(self.text, span.end, ""));
         }
         self.schema.outline.caveats.insert(node.name.clone(), node.comment);
         self.schema.caveats.insert(node.name, caveat);
@@ -276,7 +275,7 @@ impl Compiler<'_> {
     }
 
     /// Definitions, caveats and partials share one name space.
-    fn claim(&self, name: &str, place: &Range<usize>) -> Result<(), SchemaError> {
+    fn claim(&self, name: &str, span: &Range<usize>) -> Result<(), SchemaError> {
         let taken_by = if self.schema.definitions.contains_key(name) {
             "a definition"
         } else if self.schema.caveats.contains_key(name) {
@@ -289,13 +288,13 @@ impl Compiler<'_> {
             return Ok(());
         };
         let message = format!("the name `{name}` is already used by {taken_by}");
-        Err(SchemaError::parse(self.text, place.start, message).with_source(self.text, place.end, name))
+        Err(SchemaError::parse(self.text, span.start, message).with_source(self.text, span.end, name))
     }
 
-    fn member_twice(&self, definition: &TypeName, member: &RelationName, place: &Range<usize>) -> SchemaError {
+    fn member_twice(&self, definition: &TypeName, member: &RelationName, span: &Range<usize>) -> SchemaError {
         let message = format!("relation or permission `{member}` is defined twice under definition `{definition}`");
-        SchemaError::type_check(self.text, place.start, message)
-            .with_source(self.text, place.end, member.as_str())
+        SchemaError::type_check(self.text, span.start, message)
+            .with_source(self.text, span.end, member.as_str())
             .with_details(vec![
                 ("definition_name", definition.to_string()),
                 ("relation_or_permission_name", member.to_string()),
@@ -307,8 +306,8 @@ impl Compiler<'_> {
     }
 
     fn place_of_part(&self, SchemaPart { definition, member, leaf }: SchemaPart<'_>) -> Range<usize> {
-        let places = self.places.get(definition).and_then(|members| members.get(member));
-        let Some(SourcePositions { whole, parts, mixed: _ }) = places else { return 0..0 };
+        let spans = self.spans.get(definition).and_then(|members| members.get(member));
+        let Some(SourcePositions { whole, parts, mixed: _ }) = spans else { return 0..0 };
         match leaf.and_then(|part| parts.get(part)) {
             Some(start) => *start..whole.end.max(*start),
             None => whole.clone(),
@@ -326,7 +325,7 @@ fn lower(body: &MemberBody, scope: &Scope<'_>) -> (Member, Vec<usize>) {
     let mut parts = Vec::new();
     let member = match body {
         MemberBody::Relation(subjects) => {
-            parts.extend(subjects.iter().map(|subject| subject.place.start));
+            parts.extend(subjects.iter().map(|subject| subject.span.start));
             let allowed = subjects.iter().map(|subject| subject.value.clone()).collect();
             Member::Relation(Relation::of(allowed))
         }
@@ -362,7 +361,7 @@ fn lower_expression(expr: &Expr, scope: &Scope<'_>, parts: &mut Vec<usize>) -> R
             Rewrite::Call(Box::new(Call::Flag(flag.clone())))
         }
         Expr::Call { caveat, arguments } => {
-            parts.push(caveat.place.start);
+            parts.push(caveat.span.start);
             if let (Call::HAS, [Argument::Attribute(read)]) = (caveat.value.as_str(), &arguments[..])
                 && !scope.parameters.contains_key(&caveat.value)
             {
@@ -374,16 +373,16 @@ fn lower_expression(expr: &Expr, scope: &Scope<'_>, parts: &mut Vec<usize>) -> R
             Rewrite::Call(Box::new(Call::Caveat { name: caveat.value.clone(), arguments }))
         }
         Expr::Name(name) if scope.attributes.contains(&name.value) => {
-            parts.push(name.place.start);
+            parts.push(name.span.start);
             let flag = AttributeRef { holder: AttributeHolder::Object, name: name.value.clone() };
             Rewrite::Call(Box::new(Call::Flag(flag)))
         }
         Expr::Name(name) => {
-            parts.push(name.place.start);
+            parts.push(name.span.start);
             Rewrite::Computed(name.value.clone())
         }
         Expr::Arrow { tupleset, target, kind } => {
-            parts.push(tupleset.place.start);
+            parts.push(tupleset.span.start);
             Rewrite::Arrow { tupleset: tupleset.value.clone(), target: target.clone(), kind: *kind }
         }
     }
@@ -396,7 +395,7 @@ pub(super) fn compile_caveat(text: &str, node: &CaveatNode) -> Result<Arc<Caveat
     let mut parameters = BTreeMap::new();
     for ParameterNode { name, type_text } in &node.parameters {
         let refused = |message: String| {
-            SchemaError::parse(text, name.place.start, message).with_source(text, name.place.end, name.value.as_str())
+            SchemaError::parse(text, name.span.start, message).with_source(text, name.span.end, name.value.as_str())
         };
         let parameter_type = ParameterType::parse(type_text).map_err(|error| {
             refused(format!("parameter {} of caveat `{}`: {error}", quoted(&name.value), node.name))
@@ -415,14 +414,12 @@ pub(super) fn compile_caveat(text: &str, node: &CaveatNode) -> Result<Arc<Caveat
 
 /// The error if the expression does not use a parameter: a schema with such a caveat cannot be written. SpiceDB finds
 /// this only when it checks types.
-pub(super) fn unused_parameter(text: &str, caveat: &Caveat, place: &Range<usize>) -> Option<SchemaError> {
+pub(super) fn unused_parameter(text: &str, caveat: &Caveat, span: &Range<usize>) -> Option<SchemaError> {
     let parameter = caveat.unused_parameter()?;
     let message = format!("parameter {parameter} is never used: remove it or use it");
     let details = vec![("caveat_name", caveat.name().to_string()), ("parameter_name", parameter.to_owned())];
     Some(
-        SchemaError::type_check(text, place.start, message)
-            .with_source(text, place.end, parameter)
-            .with_details(details),
+        SchemaError::type_check(text, span.start, message).with_source(text, span.end, parameter).with_details(details),
     )
 }
 

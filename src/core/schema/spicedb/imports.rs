@@ -102,7 +102,7 @@ fn read(path: &str, text: &str) -> Result<ParsedFile, ImportError> {
             StatementKind::Definition(..) | StatementKind::Partial(..) | StatementKind::Caveat(_) => {
                 line += text[counted..statement.lead].matches('\n').count();
                 counted = statement.lead;
-                let text = text[statement.lead..statement.place.end].to_owned();
+                let text = text[statement.lead..statement.span.end].to_owned();
                 pieces.push(CommentedStatement { file: path.to_owned(), first_line: line, text });
             }
         }
@@ -129,9 +129,9 @@ impl Merger<'_> {
                 continue;
             };
             let refuse = |message: String| {
-                let error = SchemaError::parse(&file.text, target.place.start, message).with_source(
+                let error = SchemaError::parse(&file.text, target.span.start, message).with_source(
                     &file.text,
-                    target.place.end,
+                    target.span.end,
                     target.value.as_str(),
                 );
                 failed(&file.path, error)
@@ -141,9 +141,9 @@ impl Merger<'_> {
                 if open.iter().any(|above| above.path == path) {
                     let message = format!("`{path}` imports itself through other files");
                     let Some(file) = open.last() else { return Ok(()) };
-                    let error = SchemaError::parse(&file.text, target.place.start, message).with_source(
+                    let error = SchemaError::parse(&file.text, target.span.start, message).with_source(
                         &file.text,
-                        target.place.end,
+                        target.span.end,
                         target.value.as_str(),
                     );
                     return Err(failed(&file.path, error));

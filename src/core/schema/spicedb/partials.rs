@@ -59,7 +59,7 @@ impl<'a> Partials<'a> {
             let (_, reference) = all.first_missing(&waiting.items, waiting.missing)?;
             Some((waiting, reference))
         });
-        match stuck.min_by_key(|(_, reference)| reference.place.start) {
+        match stuck.min_by_key(|(_, reference)| reference.span.start) {
             None => {}
             Some((PendingPartial { name, .. }, reference)) => {
                 let message = format!(
@@ -118,7 +118,7 @@ impl<'a> Partials<'a> {
 }
 
 fn refused(text: &str, reference: &At<String>, message: String) -> SchemaError {
-    SchemaError::parse(text, reference.place.start, message).with_source(text, reference.place.end, "")
+    SchemaError::parse(text, reference.span.start, message).with_source(text, reference.span.end, "")
 }
 
 fn share(items: Vec<Item>) -> Vec<SharedItem> {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_core::model::{Locality, PlaceName, Revision, TimestampMs};
+use quorate_core::model::{Locality, LocalityName, Revision, TimestampMs};
 use quorate_runtime::clock::{WallClock, monotonic};
 use quorate_storage::store::MemoryStore;
 use quorate_wire::quorate::peer::peer_service_server::PeerService;
@@ -90,7 +90,7 @@ impl Cluster {
         let mut cluster = Self { net, nodes: Vec::new(), clock: Arc::clone(&clock), dir: tempfile::tempdir().unwrap() };
         for (node_id, member) in (1..).zip(members) {
             let dir = cluster.dir.path().join(node_id.to_string());
-            let region = member.region.map(|region| PlaceName::new(region).unwrap());
+            let region = member.region.map(|region| LocalityName::new(region).unwrap());
             let options = ReplicaOptions {
                 heartbeat: Duration::from_millis(100),
                 election_timeout: (Duration::from_secs(1), Duration::from_secs(2)),

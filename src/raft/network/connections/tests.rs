@@ -13,7 +13,7 @@ use crate::{Lineage, NodeId};
 
 #[test]
 fn a_refusal_says_of_which_kind_it_is() {
-    let said = |code| CallError::from_status("a:1".to_owned(), &Status::new(code, "why"));
+    let reply = |code| CallError::from_status("a:1".to_owned(), &Status::new(code, "why"));
     let address = "a:1".to_owned();
     let reason = "why".to_owned();
     let refused = CallError::Refused { address: address.clone(), reason: reason.clone() };
@@ -28,16 +28,16 @@ fn a_refusal_says_of_which_kind_it_is() {
         (Code::Unavailable, &lost, false),
         (Code::Unknown, &lost, false),
     ] {
-        let found = said(code);
+        let found = reply(code);
         assert_eq!((&found, found.is_refusal()), (expected, is_refusal), "{code:?}");
     }
 }
 
 #[test]
 fn what_stands_between_two_nodes_removes_none() {
-    let said = |status: &Status| CallError::from_status("a:1".to_owned(), status);
+    let reply = |status: &Status| CallError::from_status("a:1".to_owned(), status);
     let removal = NodeRemoval::new(Lineage(0xfeed), NodeId(3));
-    assert_eq!(said(&removal.to_status()), CallError::Removed { address: "a:1".to_owned(), removal });
+    assert_eq!(reply(&removal.to_status()), CallError::Removed { address: "a:1".to_owned(), removal });
     let who = [("lineage", "feed"), ("node_id", "3")].map(|(name, value)| (name.to_owned(), value.to_owned()));
     let forbidden = ErrorDetails::with_error_info("FORBIDDEN", "proxy", HashMap::from(who));
     let proof = removal.to_status().details().to_vec();
@@ -47,7 +47,7 @@ fn what_stands_between_two_nodes_removes_none() {
         Status::with_details(Code::Unavailable, "", proof.into()),
         Status::with_error_details(Code::PermissionDenied, "", forbidden),
     ] {
-        assert!(matches!(said(&status), CallError::Lost { .. }), "{status:?}");
+        assert!(matches!(reply(&status), CallError::Lost { .. }), "{status:?}");
     }
 }
 

@@ -214,8 +214,8 @@ async fn a_stream_keeps_the_order_of_appends_only_if_its_replies_say_so() {
         let (stream, queue) = MessageStream::new("a:1".to_owned());
         let first = stream.enqueue(message(b"1"));
         assert!(!stream.keeps_order(), "nothing was said yet");
-        let said = stream::iter([Ok(StreamReply { keeps_order, ..reply(1, Ok(Reply::default())) })]);
-        tokio::spawn(stream.receive(said.chain(stream::pending()), CancellationToken::new()));
+        let reply = stream::iter([Ok(StreamReply { keeps_order, ..reply(1, Ok(Reply::default())) })]);
+        tokio::spawn(stream.receive(reply.chain(stream::pending()), CancellationToken::new()));
         first.await.unwrap();
         assert_eq!(stream.keeps_order(), keeps_order);
         drop(queue);

@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use quorate_consistency::ViewSource as _;
-use quorate_core::model::{Error, ErrorCode, Locality, PlaceName};
+use quorate_core::model::{Error, ErrorCode, Locality, LocalityName};
 use quorate_raft::{NodeId, SupportedLevels};
 use quorate_service::{
     BackupRequest, BackupStream, ClusterAdmin, ClusterFormed, ClusterStatus, JoinAs, JoinProgress, MemberChange,
@@ -99,7 +99,7 @@ impl ClusterAdmin for StoreAdmin {
         refuse()
     }
 
-    fn set_home_region(&self, _: Option<PlaceName>, _: Instant) -> BoxFuture<'_, Result<bool, Error>> {
+    fn set_home_region(&self, _: Option<LocalityName>, _: Instant) -> BoxFuture<'_, Result<bool, Error>> {
         refuse()
     }
 

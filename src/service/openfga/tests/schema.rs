@@ -141,7 +141,7 @@ async fn a_text_in_the_other_language_is_told_apart_from_a_mistake() {
     const SCHEMA: &str = "definition user {}";
     let world = World::new().await;
     let broken = MODEL.replace("or owner", "or author");
-    for (call, text, expected, said) in [
+    for (call, text, expected, message) in [
         (world.call, SCHEMA, ErrorCode::WrongState, "SpiceDB's language"),
         (call(), MODEL, ErrorCode::WrongState, "an OpenFGA model"),
         (world.call, "model\n  schema 1.1\ntype user\ntipe doc", ErrorCode::SchemaParse, "line 4"),
@@ -154,7 +154,7 @@ async fn a_text_in_the_other_language_is_told_apart_from_a_mistake() {
             world.services.releases.keep_schema(call, text.to_owned()).await.map(drop).expect_err(text),
         ] {
             assert_eq!(error.code, expected, "{text}: {error}");
-            assert!(error.message.contains(said), "{text}: {error}");
+            assert!(error.message.contains(message), "{text}: {error}");
         }
     }
 }

@@ -13,14 +13,14 @@ pub(super) fn raise(to: u32, members: &[u64]) -> CommandBody {
 }
 
 pub(super) fn home(region: Option<&str>) -> CommandBody {
-    CommandBody::SetHomeRegion { region: region.map(|region| PlaceName::new(region).unwrap()) }
+    CommandBody::SetHomeRegion { region: region.map(|region| LocalityName::new(region).unwrap()) }
 }
 
 fn at(region: &str) -> Locality {
-    Locality { region: PlaceName::new(region).ok(), zone: None }
+    Locality { region: LocalityName::new(region).ok(), zone: None }
 }
 
-pub(super) fn place(node_id: u64, region: &str) -> CommandBody {
+pub(super) fn set_locality(node_id: u64, region: &str) -> CommandBody {
     CommandBody::PlaceNode { node_id: NodeId(node_id), locality: at(region) }
 }
 
@@ -39,14 +39,14 @@ fn what_a_level_brings_is_refused_below_it_and_a_level_is_never_lowered() {
     let log = [
         members(1, &[1, 2]),
         entry(2, home(Some("north"))),
-        entry(3, place(1, "north")),
+        entry(3, set_locality(1, "north")),
         entry(4, raise(2, &[1])),
         entry(5, raise(2, &[1, 2, 3])),
         entry(6, raise(1, &[1, 2])),
         entry(7, raise(2, &[1, 2])),
-        entry(8, place(1, "north")),
-        entry(9, place(3, "north")),
-        entry(10, place(2, "south")),
+        entry(8, set_locality(1, "north")),
+        entry(9, set_locality(3, "north")),
+        entry(10, set_locality(2, "south")),
         entry(11, home(Some("north"))),
         members(12, &[1, 4]),
         entry(13, CommandBody::PlaceNode { node_id: NodeId(4), locality: Locality::default() }),

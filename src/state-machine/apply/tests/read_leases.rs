@@ -1,11 +1,11 @@
 //! The holders of read leases: who may register, and that only a holder's own word or a fence of the right term removes it.
 
-use super::feature_level::{members, place};
+use super::feature_level::{members, set_locality};
 use super::*;
 use crate::{ChangeReadLeases, HolderTable};
 
 fn regions(names: &[&str]) -> CommandBody {
-    ChangeReadLeases::SetRegions { regions: names.iter().map(|name| PlaceName::new(name).unwrap()).collect() }.into()
+    ChangeReadLeases::SetRegions { regions: names.iter().map(|name| LocalityName::new(name).unwrap()).collect() }.into()
 }
 
 fn register(instance: u64, node_id: u64) -> CommandBody {
@@ -18,7 +18,7 @@ fn give_up(instance: u64, registered_at: u64, term: u64) -> CommandBody {
 
 /// Three members at `level`, of which the last two are far away.
 fn cluster(level: u32) -> Vec<Entry> {
-    let bodies = [raise(level, &[1, 2, 3]), place(1, "home"), place(2, "far"), place(3, "far")];
+    let bodies = [raise(level, &[1, 2, 3]), set_locality(1, "home"), set_locality(2, "far"), set_locality(3, "far")];
     [members(1, &[1, 2, 3])].into_iter().chain((2..).zip(bodies).map(|(index, body)| entry(index, body))).collect()
 }
 
@@ -32,7 +32,7 @@ fn a_holder_outlasts_its_region_its_membership_and_the_setting() {
         (entry(9, register(20, 2)), Outcome::Done, &[20]),
         (entry(10, register(20, 3)), refused(Refusal::PointTaken), &[20]),
         (entry(11, register(30, 3)), Outcome::Done, &[20, 30]),
-        (entry(12, place(2, "home")), Outcome::Done, &[20, 30]),
+        (entry(12, set_locality(2, "home")), Outcome::Done, &[20, 30]),
         (members(13, &[1, 2]), Outcome::Done, &[20, 30]),
         (entry(14, register(31, 3)), refused(Refusal::MembersChanged), &[20, 30]),
         (entry(15, regions(&[])), Outcome::Done, &[20, 30]),

@@ -246,29 +246,30 @@ impl StateBatch for RocksBatch<'_> {
     }
 
     fn value(&mut self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let place = key_values::place(store, key);
-        if let Some(known) = self.key_values.get(&place) {
+        let disk_key = key_values::disk_key(store, key);
+        if let Some(known) = self.key_values.get(&disk_key) {
             return Ok(known.clone());
         }
-        let found = key_values::get(&self.generation, &place)?;
-        self.key_values.insert(place, found.clone());
+        let found = key_values::get(&self.generation, &disk_key)?;
+        self.key_values.insert(disk_key, found.clone());
         Ok(found)
     }
 
     fn prefetch_values(&mut self, store: StoreId, keys: Vec<Vec<u8>>) -> Result<(), StoreError> {
-        let places = keys.iter().map(|key| key_values::place(store, key));
-        let mut places: Vec<Vec<u8>> = places.filter(|place| !self.key_values.contains_key(place)).collect();
-        places.sort_unstable();
-        places.dedup();
-        let found = key_values::get_all(&self.generation, &places)?;
-        self.key_values.extend(places.into_iter().zip(found));
+        let disk_keys = keys.iter().map(|key| key_values::disk_key(store, key));
+        let mut disk_keys: Vec<Vec<u8>> =
+            disk_keys.filter(|disk_key| !self.key_values.contains_key(disk_key)).collect();
+        disk_keys.sort_unstable();
+        disk_keys.dedup();
+        let found = key_values::get_all(&self.generation, &disk_keys)?;
+        self.key_values.extend(disk_keys.into_iter().zip(found));
         Ok(())
     }
 
     fn put_value(&mut self, store: StoreId, key: &[u8], value: Option<&[u8]>) -> Result<(), StoreError> {
-        let place = key_values::place(store, key);
-        key_values::put(&self.generation, &mut self.batch, &place, value);
-        self.key_values.insert(place, value.map(<[u8]>::to_vec));
+        let disk_key = key_values::disk_key(store, key);
+        key_values::put(&self.generation, &mut self.batch, &disk_key, value);
+        self.key_values.insert(disk_key, value.map(<[u8]>::to_vec));
         Ok(())
     }
 

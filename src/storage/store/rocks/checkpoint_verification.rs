@@ -83,7 +83,7 @@ pub fn inspect_checkpoint(dir: &Path, progress: &dyn Fn(u64, u64)) -> Result<Ins
         }
     })?;
     let mut requests = 0_u64;
-    let mut places = 0_u64;
+    let mut tuple_keys = 0_u64;
     scan.walk(Family::Requests, &mut |key, value| {
         if key_values::is_entry(key) {
             return Ok(()); // Its owner validates it.
@@ -92,11 +92,11 @@ pub fn inspect_checkpoint(dir: &Path, progress: &dyn Fn(u64, u64)) -> Result<Ins
         values::decode_request(value).map(drop)
     })?;
     scan.walk(Family::RequestOrder, &mut |key, _| {
-        places += 1;
+        tuple_keys += 1;
         keys::decode_request_order_key(key).map(drop)
     })?;
-    if requests != places {
-        let what = format!("{requests} are remembered, and {places} have a place in their order");
+    if requests != tuple_keys {
+        let what = format!("{requests} are remembered, and {tuple_keys} have a place in their order");
         return Err(StoreError::Corrupt { place: "requests", what });
     }
     Ok(Inspection {
@@ -117,7 +117,7 @@ fn tuples(scan: &Scan<'_>, order: ScanOrder) -> Result<Totals, StoreError> {
         let (tuple, at) = keys::split_version(order, key)?;
         let names = keys::decode_names(order, tuple)?;
         names.to_key(order)?;
-        let is_live = values::decode_tuple(keys::place(order), value)?.is_some();
+        let is_live = values::decode_tuple(keys::keyspace(order), value)?.is_some();
         let is_newest = newest != tuple;
         if is_newest {
             newest.clear();

@@ -191,7 +191,7 @@ pub(super) fn backfill_step(generation: &DatabaseInstance) -> Result<bool, Store
             }
             tuple.clear();
             tuple.extend_from_slice(of);
-            let newest = values::decode_tuple(keys::place(ORDER), value)?;
+            let newest = values::decode_tuple(keys::keyspace(ORDER), value)?;
             if let Some(expires_at) = newest.and_then(|qualifiers| qualifiers.expires_at) {
                 batch.put_cf(meta, entry(expires_at, key), []);
             }

@@ -319,7 +319,7 @@ fn versions_from(iterator: &mut RawIterator<'_>, tuple: &Prefix, newest: Revisio
         if of != tuple.bytes() {
             break;
         }
-        let (qualifiers, written) = values::decode_version(keys::place(ScanOrder::ByResource), value)?;
+        let (qualifiers, written) = values::decode_version(keys::keyspace(ScanOrder::ByResource), value)?;
         versions.push(Version { at, qualifiers, written });
         iterator.next();
     }

@@ -21,12 +21,12 @@ const KEY_PREFIX: [u8; 4] = [u8::MAX; 4];
 const FAMILY: Family = Family::Requests;
 
 /// The on-disk key for `key` of `store`.
-pub(super) fn place(store: StoreId, key: &[u8]) -> Vec<u8> {
-    let mut place = Vec::with_capacity(KEY_PREFIX.len() + 4 + key.len());
-    place.extend_from_slice(&KEY_PREFIX);
-    place.extend_from_slice(&store.get().to_be_bytes());
-    place.extend_from_slice(key);
-    place
+pub(super) fn disk_key(store: StoreId, key: &[u8]) -> Vec<u8> {
+    let mut disk_key = Vec::with_capacity(KEY_PREFIX.len() + 4 + key.len());
+    disk_key.extend_from_slice(&KEY_PREFIX);
+    disk_key.extend_from_slice(&store.get().to_be_bytes());
+    disk_key.extend_from_slice(key);
+    disk_key
 }
 
 /// Whether a key among the requests belongs to a key-value table.
@@ -34,14 +34,17 @@ pub(super) fn is_entry(key: &[u8]) -> bool {
     key.starts_with(&KEY_PREFIX)
 }
 
-/// The value at `place`.
-pub(super) fn get(generation: &DatabaseInstance, place: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-    generation.db().get_cf(generation.handle(FAMILY), place).map_err(engine)
+/// The value at `disk_key`.
+pub(super) fn get(generation: &DatabaseInstance, disk_key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    generation.db().get_cf(generation.handle(FAMILY), disk_key).map_err(engine)
 }
 
-/// The value at each of `places`, which must be sorted.
-pub(super) fn get_all(generation: &DatabaseInstance, places: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
-    let found = generation.db().batched_multi_get_cf(generation.handle(FAMILY), places, true);
+/// The value at each of `disk_keys`, which must be sorted.
+pub(super) fn get_all(
+    generation: &DatabaseInstance,
+    disk_keys: &[Vec<u8>],
+) -> Result<Vec<Option<Vec<u8>>>, StoreError> {
+    let found = generation.db().batched_multi_get_cf(generation.handle(FAMILY), disk_keys, true);
     found.into_iter().map(|value| Ok(value.map_err(engine)?.map(|value| value.to_vec()))).collect()
 }
 
@@ -53,11 +56,11 @@ pub(super) fn visit(
     until: &[u8],
     visit: KeyValueVisitor<'_>,
 ) -> Result<(), StoreError> {
-    let from = place(store, from);
-    let in_front = place(store, &[]).len();
+    let from = disk_key(store, from);
+    let in_front = disk_key(store, &[]).len();
     let mut options = ReadOptions::default();
     options.fill_cache(false);
-    options.set_iterate_upper_bound(place(store, until));
+    options.set_iterate_upper_bound(disk_key(store, until));
     let mut iterator = generation.db().raw_iterator_cf_opt(generation.handle(FAMILY), options);
     iterator.seek(from);
     while let Some((key, value)) = iterator.item() {
@@ -69,12 +72,12 @@ pub(super) fn visit(
     iterator.status().map_err(engine)
 }
 
-/// Stores `value` at `place`, or deletes the entry if `value` is `None`.
-pub(super) fn put(generation: &DatabaseInstance, batch: &mut WriteBatch, place: &[u8], value: Option<&[u8]>) {
+/// Stores `value` at `disk_key`, or deletes the entry if `value` is `None`.
+pub(super) fn put(generation: &DatabaseInstance, batch: &mut WriteBatch, disk_key: &[u8], value: Option<&[u8]>) {
     let family = generation.handle(FAMILY);
     match value {
-        Some(value) => batch.put_cf(family, place, value),
-        None => batch.delete_cf(family, place),
+        Some(value) => batch.put_cf(family, disk_key, value),
+        None => batch.delete_cf(family, disk_key),
     }
 }
 
@@ -101,7 +104,7 @@ pub(super) fn remove_range(
         std::ops::ControlFlow::Break(())
     })?;
     if any {
-        batch.delete_range_cf(generation.handle(FAMILY), place(store, from), place(store, until));
+        batch.delete_range_cf(generation.handle(FAMILY), disk_key(store, from), disk_key(store, until));
     }
     Ok(())
 }
@@ -112,8 +115,8 @@ mod tests {
 
     #[test]
     fn the_bytes_are_as_documented() {
-        let place = place(StoreId::new(7), b"sx");
-        assert_eq!(place, b"\xff\xff\xff\xff\0\0\0\x07sx");
-        assert!(is_entry(&place) && !is_entry(b"\xff\xff\xff\xfe\0\0\0\x07sx"));
+        let disk_key = disk_key(StoreId::new(7), b"sx");
+        assert_eq!(disk_key, b"\xff\xff\xff\xff\0\0\0\x07sx");
+        assert!(is_entry(&disk_key) && !is_entry(b"\xff\xff\xff\xfe\0\0\0\x07sx"));
     }
 }

@@ -138,7 +138,7 @@ impl<'a> TupleNames<'a> {
 }
 
 /// The name of a keyspace in errors.
-pub(super) fn place(order: ScanOrder) -> &'static str {
+pub(super) fn keyspace(order: ScanOrder) -> &'static str {
     match order {
         ScanOrder::ByResource => "tuples by resource",
         ScanOrder::BySubject => "tuples by subject",
@@ -146,7 +146,7 @@ pub(super) fn place(order: ScanOrder) -> &'static str {
 }
 
 fn corrupt(order: ScanOrder, what: String) -> StoreError {
-    StoreError::Corrupt { place: place(order), what }
+    StoreError::Corrupt { place: keyspace(order), what }
 }
 
 /// The beginning of a key, grown name by name.
@@ -289,13 +289,13 @@ pub(super) fn version_key(store: StoreId, at: Revision) -> Vec<u8> {
 }
 
 /// The revision in a key from [`version_key`].
-pub(super) fn decode_version_key(place: &'static str, key: &[u8]) -> Result<Revision, StoreError> {
-    split_version_key(place, key).map(|(_, at)| at)
+pub(super) fn decode_version_key(keyspace: &'static str, key: &[u8]) -> Result<Revision, StoreError> {
+    split_version_key(keyspace, key).map(|(_, at)| at)
 }
 
 /// Store and revision in a key from [`version_key`].
-pub(super) fn split_version_key(place: &'static str, key: &[u8]) -> Result<(StoreId, Revision), StoreError> {
-    decode_plain(place, key).map(|(store, index)| (store, Revision::new(!index)))
+pub(super) fn split_version_key(keyspace: &'static str, key: &[u8]) -> Result<(StoreId, Revision), StoreError> {
+    decode_plain(keyspace, key).map(|(store, index)| (store, Revision::new(!index)))
 }
 
 /// The key of a changelog record.
@@ -340,12 +340,14 @@ pub(super) fn split_change_key(key: &[u8]) -> Result<(StoreId, Revision), StoreE
     decode_plain("changelog", key).map(|(store, index)| (store, Revision::new(index)))
 }
 
-fn decode_plain(place: &'static str, key: &[u8]) -> Result<(StoreId, u64), StoreError> {
+fn decode_plain(keyspace: &'static str, key: &[u8]) -> Result<(StoreId, u64), StoreError> {
     let parts =
         key.split_first_chunk::<STORE_BYTES>().map(|(store, index)| (store, <[u8; INDEX_BYTES]>::try_from(index)));
     match parts {
         Some((store, Ok(index))) => Ok((StoreId::new(u32::from_be_bytes(*store)), u64::from_be_bytes(index))),
-        Some((_, Err(_))) | None => Err(StoreError::Corrupt { place, what: format!("a key of {} bytes", key.len()) }),
+        Some((_, Err(_))) | None => {
+            Err(StoreError::Corrupt { place: keyspace, what: format!("a key of {} bytes", key.len()) })
+        }
     }
 }
 

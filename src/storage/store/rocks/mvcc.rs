@@ -35,7 +35,7 @@ pub(super) struct StoredVersion<'a> {
 impl<'a> StoredVersion<'a> {
     /// The names and qualifiers of the tuple; `None` for a tombstone.
     pub(super) fn live(self) -> Result<Option<(TupleNames<'a>, Qualifiers)>, StoreError> {
-        let Some(qualifiers) = values::decode_tuple(keys::place(self.order), self.value)? else { return Ok(None) };
+        let Some(qualifiers) = values::decode_tuple(keys::keyspace(self.order), self.value)? else { return Ok(None) };
         Ok(Some((keys::decode_names(self.order, self.tuple)?, qualifiers)))
     }
 }
@@ -128,7 +128,7 @@ pub(super) fn last_change(
     iterator.seek(keys::versioned(tuple.bytes(), revision));
     match iterator.item() {
         Some((key, value)) => {
-            Ok(Some((keys::split_version(order, key)?.1, values::decode_tuple(keys::place(order), value)?)))
+            Ok(Some((keys::split_version(order, key)?.1, values::decode_tuple(keys::keyspace(order), value)?)))
         }
         None => iterator.status().map_err(engine).map(|()| None),
     }
@@ -136,7 +136,7 @@ pub(super) fn last_change(
 
 /// Decodes the tuple version written at `at`.
 pub(super) fn live(order: ScanOrder, at: Revision, value: &[u8]) -> Result<Option<LiveVersion>, StoreError> {
-    Ok(values::decode_tuple(keys::place(order), value)?.map(|qualifiers| (at, qualifiers)))
+    Ok(values::decode_tuple(keys::keyspace(order), value)?.map(|qualifiers| (at, qualifiers)))
 }
 
 /// The newest version at or below `revision`, in a family with one value per store.

@@ -62,8 +62,8 @@ pub(super) fn put(
     id: ModelUlid,
     text: &str,
 ) {
-    let place = key(BY_ID, store, id.to_bytes());
-    batch.put_cf(generation.handle(Family::Meta), place, values::encode_revision(at));
+    let disk_key = key(BY_ID, store, id.to_bytes());
+    batch.put_cf(generation.handle(Family::Meta), disk_key, values::encode_revision(at));
     batch.put_cf(
         generation.handle(Family::Schemas),
         keys::version_key(store, at),
@@ -135,9 +135,13 @@ mod tests {
     fn the_bytes_are_as_documented() {
         let store = StoreId::new(7);
         let id = ModelUlid::new(TimestampMs(1), 2);
-        let place = key(BY_ID, store, id.to_bytes());
-        assert_eq!(place, b"\x46\0\0\0\x07\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\0\x02");
-        assert!(check(&place, &[0; 8]).is_ok() && check(&place, b"x").is_err() && check(&place[..9], &[0; 8]).is_err());
+        let disk_key = key(BY_ID, store, id.to_bytes());
+        assert_eq!(disk_key, b"\x46\0\0\0\x07\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\0\x02");
+        assert!(
+            check(&disk_key, &[0; 8]).is_ok()
+                && check(&disk_key, b"x").is_err()
+                && check(&disk_key[..9], &[0; 8]).is_err()
+        );
     }
 
     #[test]

@@ -64,19 +64,19 @@ impl<'a> SharedIterator<'a> {
         wanted: &[(StoreId, &TupleKey)],
         visit: &mut dyn FnMut(usize, Option<LiveVersion>),
     ) -> Result<(), StoreError> {
-        let place = |(number, &(store, key))| (keys::tuple_key(store, self.order, key, LATEST), number);
-        let mut places: Vec<(Vec<u8>, usize)> = wanted.iter().enumerate().map(place).collect();
-        places.sort_unstable();
-        let done = if places.len() < MIN_BATCH { 0 } else { self.lookup_adjacent(&places, wanted, visit)? };
+        let disk_key = |(number, &(store, key))| (keys::tuple_key(store, self.order, key, LATEST), number);
+        let mut disk_keys: Vec<(Vec<u8>, usize)> = wanted.iter().enumerate().map(disk_key).collect();
+        disk_keys.sort_unstable();
+        let done = if disk_keys.len() < MIN_BATCH { 0 } else { self.lookup_adjacent(&disk_keys, wanted, visit)? };
         let mut sought: Option<&[u8]> = None;
-        for (place, number) in &places[done..] {
-            let same_group = sought.is_some_and(|sought| keys::group(sought) == keys::group(place));
-            if !same_group || !is_behind(&self.iterator, place) {
-                self.iterator.seek(place);
-                sought = Some(place);
+        for (disk_key, number) in &disk_keys[done..] {
+            let same_group = sought.is_some_and(|sought| keys::group(sought) == keys::group(disk_key));
+            if !same_group || !is_behind(&self.iterator, disk_key) {
+                self.iterator.seek(disk_key);
+                sought = Some(disk_key);
             }
             let (store, key) = wanted[*number];
-            visit(*number, self.found(&self.iterator, place, store, key, LATEST)?);
+            visit(*number, self.found(&self.iterator, disk_key, store, key, LATEST)?);
         }
         Ok(())
     }
@@ -85,24 +85,24 @@ impl<'a> SharedIterator<'a> {
     /// one seek serves all tuples in such a gap, whatever their groups. Returns how many tuples were looked up.
     fn lookup_adjacent(
         &self,
-        places: &[(Vec<u8>, usize)],
+        disk_keys: &[(Vec<u8>, usize)],
         wanted: &[(StoreId, &TupleKey)],
         visit: &mut dyn FnMut(usize, Option<LiveVersion>),
     ) -> Result<usize, StoreError> {
         let mut iterator = mvcc::iterate_tuples(self.db, self.order, SeekRange::Any, MAX_SKIPPED_DELETIONS, self.reach);
         let mut searches = 0;
-        for (done, (place, number)) in places.iter().enumerate() {
-            if searches == 0 || !is_behind(&iterator, place) {
+        for (done, (disk_key, number)) in disk_keys.iter().enumerate() {
+            if searches == 0 || !is_behind(&iterator, disk_key) {
                 if searches >= TRIAL_SEEKS && done < searches * MIN_TUPLES_PER_SEEK {
                     return Ok(done);
                 }
-                iterator.seek(place);
+                iterator.seek(disk_key);
                 searches += 1;
             }
             let (store, key) = wanted[*number];
-            visit(*number, self.found(&iterator, place, store, key, LATEST)?);
+            visit(*number, self.found(&iterator, disk_key, store, key, LATEST)?);
         }
-        Ok(places.len())
+        Ok(disk_keys.len())
     }
 
     /// Visits the tuples of one group from `from` on, as [`mvcc::pass`] does.
@@ -140,10 +140,10 @@ impl<'a> SharedIterator<'a> {
     }
 }
 
-/// Whether `iterator`, after a search for an earlier key, is at the first key from `place` on, or has no more keys.
-fn is_behind(iterator: &RawIterator<'_>, place: &[u8]) -> bool {
+/// Whether `iterator`, after a search for an earlier key, is at the first key from `disk_key` on, or has no more keys.
+fn is_behind(iterator: &RawIterator<'_>, disk_key: &[u8]) -> bool {
     match iterator.key() {
-        Some(found) => found >= place,
+        Some(found) => found >= disk_key,
         None => iterator.status().is_ok(),
     }
 }

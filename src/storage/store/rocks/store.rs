@@ -127,7 +127,7 @@ impl KeyValues for RocksStore {
     }
 
     fn stored_value(&self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        key_values::get(&self.generation(), &key_values::place(store, key))
+        key_values::get(&self.generation(), &key_values::disk_key(store, key))
     }
 }
 

@@ -123,12 +123,12 @@ pub(super) fn find(generation: &DatabaseInstance, called: &StoreRef) -> Result<O
 }
 
 fn read(generation: &DatabaseInstance, called: &StoreRef) -> Result<Option<StoreRecord>, StoreError> {
-    let place = match called {
+    let disk_key = match called {
         StoreRef::Ulid(ulid) => key(BY_ID, &ulid.to_bytes()),
         StoreRef::Name(name) => key(BY_NAME, name.as_str().as_bytes()),
     };
     // The record and its name may be deleted between the two reads.
-    let Some(number) = get(generation, &place)? else { return Ok(None) };
+    let Some(number) = get(generation, &disk_key)? else { return Ok(None) };
     numbered_store(generation, decode_number(&number)?)
 }
 
@@ -173,11 +173,11 @@ fn list_by(
     }
     iterator.status().map_err(engine)?;
     let record = |store| {
-        let place = numbered(BY_NUMBER, store);
-        iterator.seek(&place);
+        let disk_key = numbered(BY_NUMBER, store);
+        iterator.seek(&disk_key);
         iterator.status().map_err(engine)?;
         match iterator.item() {
-            Some((found, value)) if found == place => decode(store, value),
+            Some((found, value)) if found == disk_key => decode(store, value),
             Some(_) | None => Err(corrupt(format!("store {store} has a name and no record"))),
         }
     };

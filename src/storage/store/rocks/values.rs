@@ -53,8 +53,8 @@ pub(super) fn schema_format(language: Language) -> u8 {
     }
 }
 
-fn corrupt(place: &'static str, what: impl Into<String>) -> StoreError {
-    StoreError::Corrupt { place, what: what.into() }
+fn corrupt(keyspace: &'static str, what: impl Into<String>) -> StoreError {
+    StoreError::Corrupt { place: keyspace, what: what.into() }
 }
 
 /// The value of a version: live with `Some`, a tombstone with `None`; and when it was written, if it keeps that. A tombstone
@@ -88,56 +88,56 @@ pub(super) fn encode_version(
 }
 
 /// Decodes the qualifiers in the result of [`encode_version`].
-pub(super) fn decode_tuple(place: &'static str, value: &[u8]) -> Result<Option<Qualifiers>, StoreError> {
-    decode_version(place, value).map(|(qualifiers, _)| qualifiers)
+pub(super) fn decode_tuple(keyspace: &'static str, value: &[u8]) -> Result<Option<Qualifiers>, StoreError> {
+    decode_version(keyspace, value).map(|(qualifiers, _)| qualifiers)
 }
 
 /// Decodes the result of [`encode_version`].
 pub(super) fn decode_version(
-    place: &'static str,
+    keyspace: &'static str,
     value: &[u8],
 ) -> Result<(Option<Qualifiers>, Option<TimestampMs>), StoreError> {
     let Some(([format, flags], mut rest)) = value.split_first_chunk::<2>() else {
-        return Err(corrupt(place, format!("a value of {} bytes", value.len())));
+        return Err(corrupt(keyspace, format!("a value of {} bytes", value.len())));
     };
     if *format != TUPLE_FORMAT {
-        return Err(corrupt(place, format!("format {format}, known is {TUPLE_FORMAT}")));
+        return Err(corrupt(keyspace, format!("format {format}, known is {TUPLE_FORMAT}")));
     }
     let well_formed = flags & !(LIVE | CAVEAT | EXPIRES | WRITTEN) == 0 && (flags & LIVE != 0 || *flags == 0);
     if !well_formed {
-        return Err(corrupt(place, format!("flags {flags:#010b}")));
+        return Err(corrupt(keyspace, format!("flags {flags:#010b}")));
     }
     let mut qualifiers = Qualifiers::default();
     if flags & CAVEAT != 0 {
-        let name_bytes = u16::from_be_bytes(take_array(place, &mut rest)?);
-        let name = take_text(place, &mut rest, usize::from(name_bytes))?;
-        let context_bytes = u32::from_be_bytes(take_array(place, &mut rest)?);
-        let context_json = take_text(place, &mut rest, context_bytes as usize)?;
+        let name_bytes = u16::from_be_bytes(take_array(keyspace, &mut rest)?);
+        let name = take_text(keyspace, &mut rest, usize::from(name_bytes))?;
+        let context_bytes = u32::from_be_bytes(take_array(keyspace, &mut rest)?);
+        let context_json = take_text(keyspace, &mut rest, context_bytes as usize)?;
         qualifiers.caveat = Some(CaveatUse { name, context_json });
     }
     if flags & EXPIRES != 0 {
-        qualifiers.expires_at = Some(TimestampMs(u64::from_be_bytes(take_array(place, &mut rest)?)));
+        qualifiers.expires_at = Some(TimestampMs(u64::from_be_bytes(take_array(keyspace, &mut rest)?)));
     }
     let written = match flags & WRITTEN {
         0 => None,
-        _ => Some(TimestampMs(u64::from_be_bytes(take_array(place, &mut rest)?))),
+        _ => Some(TimestampMs(u64::from_be_bytes(take_array(keyspace, &mut rest)?))),
     };
     if !rest.is_empty() {
-        return Err(corrupt(place, format!("{} bytes too many", rest.len())));
+        return Err(corrupt(keyspace, format!("{} bytes too many", rest.len())));
     }
     Ok(((flags & LIVE != 0).then_some(qualifiers), written))
 }
 
-fn take_array<const N: usize>(place: &'static str, rest: &mut &[u8]) -> Result<[u8; N], StoreError> {
-    let (head, tail) = rest.split_first_chunk::<N>().ok_or_else(|| corrupt(place, "a value that ends early"))?;
+fn take_array<const N: usize>(keyspace: &'static str, rest: &mut &[u8]) -> Result<[u8; N], StoreError> {
+    let (head, tail) = rest.split_first_chunk::<N>().ok_or_else(|| corrupt(keyspace, "a value that ends early"))?;
     *rest = tail;
     Ok(*head)
 }
 
-fn take_text(place: &'static str, rest: &mut &[u8], bytes: usize) -> Result<String, StoreError> {
-    let (head, tail) = rest.split_at_checked(bytes).ok_or_else(|| corrupt(place, "a value that ends early"))?;
+fn take_text(keyspace: &'static str, rest: &mut &[u8], bytes: usize) -> Result<String, StoreError> {
+    let (head, tail) = rest.split_at_checked(bytes).ok_or_else(|| corrupt(keyspace, "a value that ends early"))?;
     *rest = tail;
-    String::from_utf8(head.to_vec()).map_err(|_| corrupt(place, "text that is not UTF-8"))
+    String::from_utf8(head.to_vec()).map_err(|_| corrupt(keyspace, "text that is not UTF-8"))
 }
 
 /// The stored value of a schema.

@@ -156,7 +156,7 @@ impl ViewMetadata for RocksView {
             };
             let (tuple, at) = keys::split_version(ORDER, key)?;
             if at <= self.pin.revision() {
-                let qualifiers = values::decode_tuple(keys::place(ORDER), value)?;
+                let qualifiers = values::decode_tuple(keys::keyspace(ORDER), value)?;
                 let end = later.replace((at, qualifiers.clone()));
                 if tuple != current.as_slice() {
                     tuple.clone_into(&mut current);

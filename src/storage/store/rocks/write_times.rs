@@ -54,7 +54,7 @@ pub(super) fn of_version(
     let version = keys::tuple_key(store, ORDER, key, at);
     let own = || {
         let value = generation.db().get_cf(generation.handle(Family::of_tuples(ORDER)), &version).map_err(engine)?;
-        let version = value.map(|value| values::decode_version(keys::place(ORDER), &value)).transpose()?;
+        let version = value.map(|value| values::decode_version(keys::keyspace(ORDER), &value)).transpose()?;
         Ok::<_, StoreError>(version.and_then(|(_, written)| written))
     };
     if let Some(written) = own()? {
@@ -88,7 +88,7 @@ pub(super) fn of_write(
 }
 
 fn place_of(store: StoreId, at: Revision) -> Vec<u8> {
-    key_values::place(store, &[&[RECORDS][..], &at.index().to_be_bytes()].concat())
+    key_values::disk_key(store, &[&[RECORDS][..], &at.index().to_be_bytes()].concat())
 }
 
 /// The record in the key-value table, after the number of its versions.
@@ -197,10 +197,10 @@ pub(super) fn note_removed(
     store: StoreId,
     last: Option<TimestampMs>,
 ) -> Result<(), StoreError> {
-    let place = key_values::place(store, LAST_REMOVED);
+    let disk_key = key_values::disk_key(store, LAST_REMOVED);
     let last = last.filter(|_| generation.write_times().is_some()).map(|TimestampMs(millis)| millis.to_be_bytes());
-    if last.is_some() || key_values::get(generation, &place)?.is_some() {
-        key_values::put(generation, batch, &place, last.as_ref().map(<[u8; 8]>::as_slice));
+    if last.is_some() || key_values::get(generation, &disk_key)?.is_some() {
+        key_values::put(generation, batch, &disk_key, last.as_ref().map(<[u8; 8]>::as_slice));
     }
     Ok(())
 }
@@ -213,7 +213,7 @@ pub(super) fn expired_changes(generation: &DatabaseInstance, store: StoreId) -> 
         Some((key, value)) if key.starts_with(Prefix::new(store).bytes()) => codec::decode_change(value)?.written_at(),
         Some(_) | None => {
             iterator.status().map_err(engine)?;
-            let noted = key_values::get(generation, &key_values::place(store, LAST_REMOVED))?;
+            let noted = key_values::get(generation, &key_values::disk_key(store, LAST_REMOVED))?;
             noted.and_then(|noted| Some(TimestampMs(u64::from_be_bytes(noted.try_into().ok()?))))
         }
     };

@@ -46,19 +46,19 @@ impl<'a> ClusterPoller<'a> {
         let mut problem = None;
         let mut answers = Vec::new();
         let mut waiting = BTreeMap::new();
-        for said in named {
-            match said {
-                Ok(said) => answers.push(said),
+        for status in named {
+            match status {
+                Ok(status) => answers.push(status),
                 Err(failure) => problem = problem.or(Some(failure)),
             }
         }
         let mut sort = |answers: &mut Vec<StatusResponse>, heard: NodeAnswers| {
-            for (address, said) in heard {
+            for (address, status) in heard {
                 // A node without data does not know which member it was, but its address shows it.
-                if said.state() == State::Waiting {
-                    waiting.insert(address, said);
+                if status.state() == State::Waiting {
+                    waiting.insert(address, status);
                 } else {
-                    answers.push(said);
+                    answers.push(status);
                 }
             }
         };
@@ -66,11 +66,12 @@ impl<'a> ClusterPoller<'a> {
         let Some(view) = self.choose(&answers) else {
             return Err(problem.unwrap_or_else(|| Failure::new("no node of the cluster answers")));
         };
-        let known: Vec<u64> = answers.iter().map(|said| said.node_id).collect();
+        let known: Vec<u64> = answers.iter().map(|status| status.node_id).collect();
         let strangers = self.update_members(&view, &known);
         sort(&mut answers, self.ask_members(strangers.iter()).await);
         let each = view.members.iter().map(|member| {
-            let is_same_node = |said: &&StatusResponse| said.node_id == member.node_id && said.lineage == view.lineage;
+            let is_same_node =
+                |status: &&StatusResponse| status.node_id == member.node_id && status.lineage == view.lineage;
             answers.iter().find(is_same_node).or_else(|| waiting.get(&member.client_address)).cloned()
         });
         let each = each.collect();
@@ -93,12 +94,12 @@ impl<'a> ClusterPoller<'a> {
     /// otherwise the latest one.
     fn choose(&mut self, answers: &[StatusResponse]) -> Option<StatusResponse> {
         if self.lineage.is_none() {
-            let member = answers.iter().find(|said| said.state() != State::Waiting);
-            self.lineage = member.map(|said| said.lineage.clone());
+            let member = answers.iter().find(|status| status.state() != State::Waiting);
+            self.lineage = member.map(|status| status.lineage.clone());
         }
         let Some(lineage) = &self.lineage else { return answers.first().cloned() };
-        let ours = answers.iter().filter(|said| said.lineage == *lineage && !said.members.is_empty());
-        ours.max_by_key(|said| (said.state() == State::Leader, said.term, said.committed_index)).cloned()
+        let ours = answers.iter().filter(|status| status.lineage == *lineage && !status.members.is_empty());
+        ours.max_by_key(|status| (status.state() == State::Leader, status.term, status.committed_index)).cloned()
     }
 
     /// Updates the connections to the members of `view`, and drops all others. Returns the addresses of new members

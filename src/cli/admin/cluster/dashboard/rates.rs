@@ -63,10 +63,11 @@ struct Sample {
 impl RateTracker {
     /// Compares the state at time `at` with the one before.
     pub(super) fn take(&mut self, view: &ClusterOverview, at: Instant) -> ClusterRates {
-        let said = || view.rows().filter_map(|(_, said)| said);
-        let nodes = said().map(|said| (said.node_id, (said.checks_answered, said.writes_committed))).collect();
+        let status = || view.rows().filter_map(|(_, status)| status);
+        let nodes =
+            status().map(|status| (status.node_id, (status.checks_answered, status.writes_committed))).collect();
         let now = Sample { at, committed: view.committed(), nodes };
-        let term = said().map(|said| said.term).chain([view.asked().term]).max().unwrap_or(0);
+        let term = status().map(|status| status.term).chain([view.asked().term]).max().unwrap_or(0);
         let first_term = *self.first_term.get_or_insert(term);
         let mut pace = ClusterRates { elections: term.saturating_sub(first_term), ..ClusterRates::default() };
         if let Some(before) = &self.last {
@@ -106,7 +107,7 @@ mod tests {
     use crate::cluster::json::to_json;
 
     fn view(term: u64, committed: u64, checks: &[(u64, Option<u64>)]) -> ClusterOverview {
-        let said = |(node_id, checks_answered): &(u64, Option<u64>)| StatusResponse {
+        let status = |(node_id, checks_answered): &(u64, Option<u64>)| StatusResponse {
             node_id: *node_id,
             term,
             committed_index: committed,
@@ -115,8 +116,8 @@ mod tests {
             ..StatusResponse::default()
         };
         let members = checks.iter().map(|(node_id, _)| Member { node_id: *node_id, ..Member::default() }).collect();
-        let each: Vec<_> = checks.iter().map(|it| Some(said(it))).collect();
-        ClusterOverview::new(StatusResponse { members, ..said(&checks[0]) }, each)
+        let each: Vec<_> = checks.iter().map(|it| Some(status(it))).collect();
+        ClusterOverview::new(StatusResponse { members, ..status(&checks[0]) }, each)
     }
 
     #[test]

@@ -96,7 +96,7 @@ pub(super) fn picture(
         lines.push(Line::new(Tone::Bad, divergence));
     }
     lines.push(Line::default());
-    let rows: Vec<_> = view.rows().map(|(member, said)| row(view, pace, member, said)).collect();
+    let rows: Vec<_> = view.rows().map(|(member, status)| row(view, pace, member, status)).collect();
     lines.extend(aligned(rows));
     let mut problems = problems(view);
     problems.retain(|problem| problem.code != ProblemKind::StatesDiffer.code());
@@ -110,29 +110,29 @@ pub(super) fn picture(
     lines
 }
 
-fn row(view: &ClusterOverview, pace: &ClusterRates, member: &Member, said: Option<&StatusResponse>) -> [Span; 11] {
-    let of = |value: fn(&StatusResponse) -> String| said.map_or_else(|| "-".to_owned(), value);
+fn row(view: &ClusterOverview, pace: &ClusterRates, member: &Member, status: Option<&StatusResponse>) -> [Span; 11] {
+    let of = |value: fn(&StatusResponse) -> String| status.map_or_else(|| "-".to_owned(), value);
     let NodeRates { checks, writes } = pace.nodes.get(&member.node_id).copied().unwrap_or_default();
     let rate = |rate: Option<f64>| rate.map_or_else(|| "-".to_owned(), rate_text);
-    let (state, tone) = match said {
+    let (state, tone) = match status {
         None => (view.state_text(member, None), Tone::Bad),
-        Some(said) => (state_name(said.state()), state_tone(said.state())),
+        Some(status) => (state_name(status.state()), state_tone(status.state())),
     };
-    let age = said.and_then(|said| said.state_age_ms);
+    let age = status.and_then(|status| status.state_age_ms);
     // An unknown lag counts as late.
-    let is_late = said.and_then(|said| view.lag(said)).is_none_or(|lag| lag > LATE_ENTRIES);
-    let differs = said.is_some_and(|said| {
+    let is_late = status.and_then(|status| view.lag(status)).is_none_or(|lag| lag > LATE_ENTRIES);
+    let differs = status.is_some_and(|status| {
         let mut others = view.rows().filter_map(|(_, other)| other);
-        others.any(|other| other.applied_index == said.applied_index && other.state_hash != said.state_hash)
+        others.any(|other| other.applied_index == status.applied_index && other.state_hash != status.state_hash)
     });
     let when = |is: bool, tone: Tone| if is { tone } else { Tone::Plain };
     [
         Span::new(tone, member.node_id.to_string()),
         Span::new(tone, state),
         Span::new(Tone::Plain, if member.voter { "yes" } else { "no" }),
-        Span::new(Tone::Plain, of(|said| said.term.to_string())),
-        Span::new(Tone::Plain, of(|said| said.applied_index.to_string())),
-        Span::new(when(is_late, Tone::Warning), view.lag_text(member, said)),
+        Span::new(Tone::Plain, of(|status| status.term.to_string())),
+        Span::new(Tone::Plain, of(|status| status.applied_index.to_string())),
+        Span::new(when(is_late, Tone::Warning), view.lag_text(member, status)),
         Span::new(
             when(age.is_some_and(|age| age > LATE_MS), Tone::Warning),
             age.map_or_else(|| "-".to_owned(), age_text),
@@ -195,7 +195,7 @@ mod tests {
 
     use super::*;
 
-    fn said(node_id: u64, applied_index: u64, hash: &str) -> StatusResponse {
+    fn status(node_id: u64, applied_index: u64, hash: &str) -> StatusResponse {
         StatusResponse {
             node_id,
             state: if node_id == 1 { State::Leader } else { State::Follower }.into(),
@@ -218,7 +218,7 @@ mod tests {
             matched_index: Some(5),
             ..Member::default()
         });
-        ClusterOverview::new(StatusResponse { members: members.collect(), ..said(1, 12, "aa") }, each)
+        ClusterOverview::new(StatusResponse { members: members.collect(), ..status(1, 12, "aa") }, each)
     }
 
     fn tone_of<'a>(lines: &'a [Line], text: &str) -> Option<&'a Tone> {
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn everything_has_its_place() {
-        let view = view(vec![Some(said(1, 12, "aa")), None, Some(said(3, 12, "bb"))]);
+        let view = view(vec![Some(status(1, 12, "aa")), None, Some(status(3, 12, "bb"))]);
         let nodes = BTreeMap::from([(1, NodeRates { checks: Some(120.4), writes: Some(2.5) })]);
         let pace = ClusterRates { commits: [0.0, 4.0, 8.0].into(), elections: 1, nodes };
         let lines = picture(&view, &pace, Some("gone\x07"), Duration::from_secs(2));

@@ -255,10 +255,10 @@ fn tuple(text: &[u8], line: u64, column: u64, rules: FieldRules) -> Result<Tuple
     let value: Value = serde_json::from_slice(text).map_err(|error| {
         // The parser counts from the beginning of the value.
         let below = error.line().saturating_sub(1) as u64;
-        let place = error.column() as u64;
-        let column = if below == 0 { column + place } else { place };
-        let said = error.to_string();
-        let what = said.rsplit_once(" at line ").map_or(said.as_str(), |(what, _)| what);
+        let error_column = error.column() as u64;
+        let column = if below == 0 { column + error_column } else { error_column };
+        let message = error.to_string();
+        let what = message.rsplit_once(" at line ").map_or(message.as_str(), |(what, _)| what);
         format!("this is not JSON: {what} in line {}, column {column}", line + below)
     })?;
     if let Value::String(text) = &value {

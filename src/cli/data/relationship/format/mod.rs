@@ -106,8 +106,8 @@ fn find(path: &Path, text: &mut impl BufRead, head: &mut Vec<u8>) -> Result<Form
         let from = head.len();
         // Ignore errors: the reader of the detected format reports them.
         let Ok(1..) = read_line(text, head, line) else { break };
-        let said = String::from_utf8_lossy(&head[from..]);
-        if let Some(found) = finder.look(&said) {
+        let head_text = String::from_utf8_lossy(&head[from..]);
+        if let Some(found) = finder.look(&head_text) {
             kind = found;
             break;
         }
@@ -129,8 +129,8 @@ fn find(path: &Path, text: &mut impl BufRead, head: &mut Vec<u8>) -> Result<Form
 
 /// Whether the last line of `head` is the header of a table, for input without a file name.
 fn is_header(head: &[u8]) -> bool {
-    let said = String::from_utf8_lossy(head);
-    let plain = fields::plain(said.trim_end().rsplit('\n').next().unwrap_or_default());
+    let head_text = String::from_utf8_lossy(head);
+    let plain = fields::plain(head_text.trim_end().rsplit('\n').next().unwrap_or_default());
     let has = |words: &[&str]| words.iter().any(|word| plain.contains(word));
     has(&["relation"]) && has(&["resource", "object"]) && has(&["subject", "user"])
 }

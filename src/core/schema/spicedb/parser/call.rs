@@ -27,16 +27,16 @@ impl Parser<'_> {
         let name = self.declared_name()?;
         self.expect(TokenKind::Colon)?;
         self.lexer.greater_ends_statement = true;
-        let At { value: type_text, place } = self.placed(Self::parameter_type)?;
+        let At { value: type_text, span } = self.placed(Self::parameter_type)?;
         self.lexer.greater_ends_statement = false;
         let Some(attribute) = AttributeType::parse(&type_text) else {
             let types = ValueType::ALL.map(ValueType::name).join(", ");
             let message =
                 format!("{} is no type of an attribute: there are {types}, and set<…> of each", quoted(&type_text));
-            return Err(self.refused(place, &type_text, message));
+            return Err(self.refused(span, &type_text, message));
         };
         let default = if self.at(TokenKind::Equals) { Some(self.default(attribute)?) } else { None };
-        let name = At { value: name, place: start..self.end };
+        let name = At { value: name, span: start..self.end };
         self.statement_end()?;
         Ok(MemberNode { name, comment, body: MemberBody::Attribute(attribute, default) })
     }

@@ -79,18 +79,18 @@ impl<'a> Parser<'a> {
     fn placed<T>(&mut self, read: impl FnOnce(&mut Self) -> Outcome<T>) -> Outcome<At<T>> {
         let start = self.current.offset;
         let value = read(self)?;
-        Ok(At { value, place: start..self.end })
+        Ok(At { value, span: start..self.end })
     }
 
     fn type_name(&mut self) -> Outcome<TypeName> {
         let path = self.placed(Self::path)?;
-        self.no_dash(path.place.start)?;
+        self.no_dash(path.span.start)?;
         self.valid(path, TypeName::new)
     }
 
     fn caveat_name(&mut self) -> Outcome<CaveatName> {
         let path = self.placed(Self::path)?;
-        self.no_dash(path.place.start)?;
+        self.no_dash(path.span.start)?;
         self.valid(path, CaveatName::new)
     }
 
@@ -125,7 +125,7 @@ impl<'a> Parser<'a> {
     }
 
     fn valid<T>(&self, name: At<String>, check: fn(&str) -> Result<T, NameError>) -> Outcome<T> {
-        check(&name.value).map_err(|error| self.refused(name.place, &name.value, error.to_string()))
+        check(&name.value).map_err(|error| self.refused(name.span, &name.value, error.to_string()))
     }
 
     /// Words with slashes between.
@@ -210,8 +210,8 @@ impl<'a> Parser<'a> {
         )
     }
 
-    /// An error at `place`.
-    fn refused(&self, place: Range<usize>, source: &str, message: impl Into<String>) -> SchemaError {
-        SchemaError::parse(self.text, place.start, message).with_source(self.text, place.end, source.to_owned())
+    /// An error at `span`.
+    fn refused(&self, span: Range<usize>, source: &str, message: impl Into<String>) -> SchemaError {
+        SchemaError::parse(self.text, span.start, message).with_source(self.text, span.end, source.to_owned())
     }
 }

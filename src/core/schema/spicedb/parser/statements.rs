@@ -54,7 +54,7 @@ impl Parser<'_> {
                 }
                 _ => return Err(self.unexpected("`definition` or `caveat`")),
             };
-            statements.push(Statement { kind, place: start..self.end, lead });
+            statements.push(Statement { kind, span: start..self.end, lead });
         }
         let prefixed_annotation = self.prefixed_annotation;
         Ok(File { features: self.lexer.features(), statements, prefixed_annotation, unterminated: self.unterminated })
@@ -87,7 +87,7 @@ impl Parser<'_> {
     fn import_path(&mut self) -> Outcome<At<String>> {
         let path = self.expect(TokenKind::Quoted)?;
         let value = path.text[1..path.text.len() - 1].to_owned();
-        Ok(At { value, place: path.offset..self.end })
+        Ok(At { value, span: path.offset..self.end })
     }
 
     fn block(&mut self, comment: String) -> Outcome<Block> {
@@ -103,9 +103,9 @@ impl Parser<'_> {
             } else if self.at(TokenKind::Ellipsis) {
                 let start = self.advance()?.offset;
                 let value = self.word()?;
-                let place = start..self.end;
+                let span = start..self.end;
                 self.statement_end()?;
-                items.push(Item::Splice(At { value, place }));
+                items.push(Item::Splice(At { value, span }));
             } else if self.take(TokenKind::Terminator)?.is_none() {
                 return Err(self.unexpected("`relation`, `permission` or `}`"));
             }
@@ -122,7 +122,7 @@ impl Parser<'_> {
         while self.take(TokenKind::Pipe)?.is_some() {
             allowed.push(self.placed(Self::allowed)?);
         }
-        let name = At { value: name, place: start..self.end };
+        let name = At { value: name, span: start..self.end };
         self.statement_end()?;
         Ok(MemberNode { name, comment, body: MemberBody::Relation(allowed) })
     }
@@ -135,7 +135,7 @@ impl Parser<'_> {
         self.expect(TokenKind::Equals)?;
         let expr: Expr = self.expression()?.expr;
         let mixed = self.mixed.take();
-        let name = At { value: name, place: start..self.end };
+        let name = At { value: name, span: start..self.end };
         if self.at(TokenKind::LeftParen) && !self.has_attributes() {
             return Err(self.unexpected("the end of the statement, or `use attributes` before a call"));
         }
@@ -243,7 +243,7 @@ impl Parser<'_> {
         let start = self.current.offset;
         let name = self.word()?;
         let type_text = self.parameter_type()?;
-        Ok(ParameterNode { name: At { value: name, place: start..self.end }, type_text })
+        Ok(ParameterNode { name: At { value: name, span: start..self.end }, type_text })
     }
 
     /// `name` or `name<type, …>`. Without recursion, since the depth of types is only checked later, by

@@ -474,11 +474,11 @@ fn the_time_of_a_write_outlives_its_history() {
         batch.put(STORE, rev(at), &tuple(at)).unwrap();
         batch.commit(rev(at)).unwrap();
         let generation = store.generation();
-        let place = keys::change_key(STORE, rev(at));
+        let disk_key = keys::change_key(STORE, rev(at));
         let version = keys::tuple_key(STORE, ScanOrder::ByResource, &tuple(at).key, rev(at));
         let written = generation.db().get_cf(generation.handle(Family::TuplesByResource), version).unwrap();
         assert_eq!(written.as_deref(), Some(&[1, 1][..]), "as before");
-        generation.db().put_cf(generation.handle(Family::Changelog), place, old_change(at)).unwrap();
+        generation.db().put_cf(generation.handle(Family::Changelog), disk_key, old_change(at)).unwrap();
     }
     let expire = |store: &RocksStore, oldest: u64, keeps_times: bool| {
         let mut batch = store.batch();

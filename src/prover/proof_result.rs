@@ -7,7 +7,7 @@ use crate::vocabulary::Tier;
 
 /// The answer to "does whoever has this also have that, whatever is stored?".
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ProofResult {
     /// Yes: for complete contexts, subjects that are not suspended, and checks that end without an error.
     Proved,
     /// No, and the engine has confirmed it.
@@ -66,8 +66,8 @@ impl Example {
     pub const EXPIRATION: TimestampMs = TimestampMs(4_102_444_800_000);
 
     /// The verdict on a question that is proved for the subjects before `tier`.
-    pub(crate) fn after_proofs_below(self, tier: Tier) -> Verdict {
-        Verdict::Example(Box::new(Self {
+    pub(crate) fn after_proofs_below(self, tier: Tier) -> ProofResult {
+        ProofResult::Example(Box::new(Self {
             is_only_for_unaccepted_usersets: tier == Tier::OtherUsersets,
             is_open_for_objects: tier == Tier::Objects && self.subject.relation.is_some(),
             ..self
@@ -75,8 +75,8 @@ impl Example {
     }
 }
 
-impl Verdict {
-    /// Whether it is [`Verdict::Proved`].
+impl ProofResult {
+    /// Whether it is [`ProofResult::Proved`].
     pub fn is_proved(&self) -> bool {
         *self == Self::Proved
     }
