@@ -31,7 +31,6 @@ pub(crate) struct Monitor {
 struct ProcessStatus {
     endings: Vec<Incident>,
     footprints: Vec<ResourceUsage>,
-    /// By node.
     nodes: Vec<LastLook>,
     /// The nodes that were fenced when they last answered.
     fenced: BTreeSet<usize>,

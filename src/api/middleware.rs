@@ -9,7 +9,6 @@ use tonic::body::Body;
 use tonic::server::NamedService;
 use tower::{Layer, Service};
 
-/// The future of an answer.
 pub type AnswerFuture<E> = BoxFuture<'static, Result<Response<Body>, E>>;
 
 /// Boxes the future of an answer, unless it is boxed already, like that of a service behind middleware.

@@ -27,11 +27,9 @@ use crate::to_status;
 
 /// Assigns services to keys.
 pub trait PerKey: Send + Sync + 'static {
-    /// The services of `key`.
     fn services(&self, key: &str) -> Result<Arc<KeyServices>, Error>;
 }
 
-/// The services of one key.
 pub struct KeyServices {
     services: Arc<Services>,
     cluster: Arc<dyn ClusterAdmin>,

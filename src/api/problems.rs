@@ -24,7 +24,6 @@ const UNHEARD_MS: u64 = 5_000;
 /// A node has been without its read lease for longer than an election, or one stall, explains.
 const LEASE_MISSING_MS: u64 = 10_000;
 
-/// The kind of a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProblemKind {
     /// The asked node is a member of no cluster.

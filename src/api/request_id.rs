@@ -7,10 +7,8 @@ use quorate_audit::is_request_id;
 use tonic::body::Body;
 use tracing::{Instrument as _, Span};
 
-/// The header with the id.
 pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-request-id");
 
-/// A request that has its id.
 pub(crate) struct RequestId {
     id: HeaderValue,
     span: Span,

@@ -96,7 +96,6 @@ pub struct ApiServices {
     pub services: Arc<Services>,
     /// Administration of the node.
     pub cluster: Arc<dyn ClusterAdmin>,
-    /// The audit log, if there is one.
     pub audit: Option<Arc<AuditLog>>,
 }
 
@@ -136,7 +135,6 @@ pub enum ServeError {
 
 /// The listeners for clients.
 pub struct Listeners {
-    /// For gRPC.
     pub grpc: Listener,
     /// For JSON over HTTP.
     pub gateway: Option<Listener>,
@@ -144,7 +142,6 @@ pub struct Listeners {
     pub gateway_address: Option<PublicAddress>,
     /// Origins of web pages that may call the gateway from a browser.
     pub allowed_origins: Vec<String>,
-    /// For the console.
     pub console: Option<Listener>,
     /// For metrics, liveness and readiness.
     pub metrics: Option<Listener>,

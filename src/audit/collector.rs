@@ -33,7 +33,6 @@ const MAX_OUT_OF_RANGE: u32 = 4;
 /// OpenTelemetry's variables for headers, such as a token. The first that is set counts.
 const HEADER_VARIABLES: [&str; 2] = ["OTEL_EXPORTER_OTLP_LOGS_HEADERS", "OTEL_EXPORTER_OTLP_HEADERS"];
 
-/// Where a collector is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CollectorOptions {
     endpoint: Uri,

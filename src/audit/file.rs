@@ -24,9 +24,7 @@ const EXPIRED: &str = "expired";
 pub enum AuditTarget {
     /// The standard output of the process.
     Stdout,
-    /// A file.
     File {
-        /// The path of the file.
         path: PathBuf,
         /// The size in bytes at which a new file begins; 0: the file grows until another program moves it away.
         most_bytes: u64,

@@ -79,7 +79,6 @@ pub enum Selection {
 /// A relationship on the way from the resource of an allowed check to its subject.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PathStep {
-    /// The relationship.
     pub relationship: String,
     /// The index of the change that wrote it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -168,14 +167,12 @@ pub struct Line {
     /// The time at which the line was made, by the clock of its machine.
     #[serde(serialize_with = "rfc3339")]
     pub time: Timestamp,
-    /// What the line is about.
     pub kind: Kind,
     /// The node that received the call; `None` while it is not a member, and on an edge.
     pub node: Option<u64>,
     /// The name of the edge that received the call.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub edge: Option<String>,
-    /// The caller.
     #[serde(flatten)]
     pub caller: Caller,
     /// The id of the store, if the call named one or its key is bound to one.
@@ -184,13 +181,11 @@ pub struct Line {
     /// The name of that store; edges do not know it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store_name: Option<String>,
-    /// The request.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "sorted")]
     pub what: Option<RequestSummary>,
     /// The consistency in effect for a read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consistency: Option<&'static str>,
-    /// The answer.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "sorted")]
     pub answer: Option<AnswerSummary>,
     /// Why a check has this line.

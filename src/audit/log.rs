@@ -29,7 +29,6 @@ const REFUSED_PER_SECOND: u32 = 10;
 pub struct AuditOptions {
     /// The file, or standard output.
     pub target: Option<AuditTarget>,
-    /// The collector.
     pub collector: Option<CollectorOptions>,
     /// The name of this process, for the collector and for `gap` lines.
     pub instance: String,
@@ -136,7 +135,6 @@ impl AuditLog {
         &self.policy
     }
 
-    /// The metrics of this log.
     pub fn metrics(&self) -> &AuditMetrics {
         &self.metrics
     }

@@ -36,7 +36,6 @@ impl NameSet {
         self.0.is_empty()
     }
 
-    /// Whether it has this name.
     pub fn contains(&self, name: &str) -> bool {
         self.0.contains(name) || self.0.contains(Self::ALL)
     }

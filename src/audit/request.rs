@@ -62,9 +62,12 @@ pub enum RequestSummary {
         idempotency_key: Option<String>,
     },
     /// A read of relationships.
-    Read { read: FilterSummary },
-    /// An export.
-    Export { export: ExportScope },
+    Read {
+        read: FilterSummary,
+    },
+    Export {
+        export: ExportScope,
+    },
     /// An undo of the write with this zookie. The answer lists what it changes.
     Undo {
         undo: String,
@@ -93,7 +96,9 @@ pub enum RequestSummary {
     /// A call that names no relationships and no subjects.
     Admin(AdminRequest),
     /// The last line of a change that has more parts than it may have lines.
-    PartsLeftOut { left_out: String },
+    PartsLeftOut {
+        left_out: String,
+    },
     /// Stands for the request in a line that was too long.
     LeftOut(String),
 }
@@ -343,7 +348,6 @@ pub struct SchemaDigest {
 }
 
 impl RequestSummary {
-    /// A check of this question.
     pub fn check(check: String) -> Self {
         Self::Check { check, context: None, brought: None, gateway: None }
     }
@@ -436,13 +440,11 @@ impl From<&TupleFilter> for FilterSummary {
     }
 }
 
-/// A lookup of resources.
 pub fn resource_lookup(question: &ResourceQuestion) -> RequestSummary {
     let ResourceQuestion { resource_type, permission, subject } = question;
     Lookup::Resources { lookup_resources: format!("{resource_type}#{permission}@{subject}") }.into()
 }
 
-/// A lookup of subjects.
 pub fn subject_lookup(question: &SubjectQuestion) -> RequestSummary {
     let SubjectQuestion { resource, permission, subject_type, subject_relation } = question;
     let relation = subject_relation.as_ref().map(|relation| format!("#{relation}")).unwrap_or_default();

@@ -39,7 +39,6 @@ impl<'a> LineHead<'a> {
 /// A line that was read.
 #[derive(Debug)]
 pub enum StoredLine {
-    /// The line of a call.
     Call(Box<StoredCall>),
     /// A count of missing lines.
     Gap(Gap),

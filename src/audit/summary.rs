@@ -46,7 +46,6 @@ impl TruncatedList {
         self.include(item);
     }
 
-    /// The list of these items.
     pub fn from_items<T>(items: impl IntoIterator<Item = T>, text: impl Fn(T) -> String) -> Self {
         let mut list = Self::default();
         items.into_iter().for_each(|item| list.add(|| text(item)));
@@ -116,7 +115,6 @@ pub fn relationship_text(tuple: &Tuple, allowed: &NameSet) -> String {
     text
 }
 
-/// The question of a check.
 pub fn question_text(item: &CheckItem) -> String {
     format!("{}#{}@{}", item.resource, item.permission, item.subject)
 }

@@ -129,7 +129,6 @@ impl WriterStatus {
         }
     }
 
-    /// Counts lost lines.
     pub(crate) fn count_lost(&self, lines: u64, why: &str) {
         self.lost.fetch_add(lines, Ordering::AcqRel);
         let lines = self.metrics.lost.inc_by(lines) + lines;

@@ -135,7 +135,6 @@ impl Archive {
         }
     }
 
-    /// Where it is.
     pub fn address(&self) -> &Address {
         &self.address
     }

@@ -27,11 +27,9 @@ pub enum ErrorKind {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct BackupError {
-    /// Its kind.
     pub kind: ErrorKind,
     /// What is wrong, and where.
     pub message: String,
-    /// What to do.
     pub hint: Option<String>,
     /// The cluster's code for programs, if the error is the cluster's.
     pub reason: Option<Box<str>>,

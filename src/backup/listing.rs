@@ -16,7 +16,6 @@ pub(crate) enum Miss {
 /// A backup, or what is left of one. Its name is `LINEAGE-INDEX`, and in an archive `LINEAGE-INDEX-WRITER`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Its name.
     pub name: String,
     /// The cluster in its name.
     pub cluster: ClusterId,
@@ -47,7 +46,6 @@ impl Entry {
         Self { name, cluster, index, manifest, is_stale, damage: None, segments, miss: None }
     }
 
-    /// Its manifest, if that is there and intact.
     pub fn intact_manifest(&self) -> Option<&Manifest> {
         self.manifest.as_ref().ok()?.as_ref()
     }

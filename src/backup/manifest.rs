@@ -95,7 +95,6 @@ pub struct StoredFile {
 }
 
 impl StoredFile {
-    /// A file that is stored as it is.
     pub fn unencrypted(name: String, bytes: u64, blake3: Digest) -> Self {
         Self { name, clear: Content { bytes, blake3 }, stored: Content { bytes, blake3 } }
     }
@@ -109,9 +108,7 @@ impl StoredFile {
 /// The state in a backup, and where it came from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateInfo {
-    /// The lineage of the cluster.
     pub lineage: ClusterId,
-    /// The index of the state.
     pub index: u64,
     /// The term of the entry at that index.
     pub term: u64,
@@ -175,11 +172,9 @@ impl Predecessors {
 pub struct Manifest {
     /// Its name, which is the prefix of its objects.
     pub name: String,
-    /// Its state.
     pub state: StateInfo,
     /// The public keys that it is encrypted for; none if it is unencrypted.
     pub encrypted_to: Vec<String>,
-    /// Its files.
     pub files: Vec<StoredFile>,
     /// `None` if it is stale, or version 1.0 wrote it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

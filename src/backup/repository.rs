@@ -123,7 +123,6 @@ impl Repository {
         }
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -139,7 +138,6 @@ impl Repository {
         fs::create_dir(&path).map_err(failed("create", &path))
     }
 
-    /// The path of the object with this hash.
     pub fn object(&self, hash: &Digest) -> PathBuf {
         let name = String::from(*hash);
         self.path.join(OBJECTS).join(&name[..2]).join(name.as_str())

@@ -18,7 +18,6 @@ const MAX_IDLE_MS: u64 = 5_000;
 
 /// The state of a full backup, which log entries advance.
 pub trait RestoredState {
-    /// Where it is.
     fn position(&self) -> Position;
 
     /// The log's time there, in milliseconds since 1970.

@@ -26,7 +26,6 @@ impl TemporaryFolder {
         Self::create_in(&std::env::temp_dir()).map_err(|error| error.hint("name a writable directory in TMPDIR"))
     }
 
-    /// Creates one in `parent`.
     pub fn create_in(parent: &Path) -> Result<Self, BackupError> {
         let path = parent.join(format!("{PREFIX}{:016x}", rand::random::<u64>()));
         fs::DirBuilder::new().mode(0o700).create(&path).map_err(failed("create", &path))?;
@@ -38,7 +37,6 @@ impl TemporaryFolder {
         Ok(Self { path, _lock: lock })
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
     }

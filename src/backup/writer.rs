@@ -68,7 +68,6 @@ impl BackupWriter {
         Self { archive, manifest, keys, upload: None }
     }
 
-    /// The name of the backup.
     pub fn name(&self) -> &str {
         &self.manifest.name
     }

@@ -19,7 +19,6 @@ pub struct RowVersion {
 /// The state of a row after its last change.
 #[derive(Debug, Clone)]
 pub struct Change {
-    /// The version of that change.
     pub version: RowVersion,
     /// The row's state after the change.
     pub state: State,
@@ -32,7 +31,6 @@ pub enum State {
     Present {
         /// The table's mapping, which derives relationships from the values.
         table: Arc<BoundTable>,
-        /// The values.
         values: Vec<ColumnValue>,
     },
     /// The row was deleted.

@@ -85,7 +85,6 @@ pub trait MessageStream<M>: Send {
 
 /// A store of the cluster.
 pub trait StoreApi: Sync {
-    /// A stream of changes.
     type Changes: MessageStream<WatchResponse>;
     /// A stream of the relationships that some questions depend on.
     type Scope: MessageStream<Message>;

@@ -5,19 +5,14 @@ use std::fmt;
 /// Receives events. It must not block.
 pub type EventListener<'t> = &'t (dyn Fn(ConnectorEvent) + Sync);
 
-/// An event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConnectorEvent {
     /// Information about the source that does not stop the connector.
     Note(String),
     /// All rows are being read, since the cluster has none, or different ones.
-    Reading {
-        /// Why.
-        reason: String,
-    },
+    Reading { reason: String },
     /// Rows of a table were read.
     Read {
-        /// The table.
         table: String,
         /// Its rows so far.
         rows: u64,
@@ -38,7 +33,6 @@ pub enum ConnectorEvent {
     },
     /// Rows are not in the source any more. Somebody must confirm their removal.
     Asks {
-        /// The source.
         source: String,
         /// The number of rows to remove, and of all rows.
         rows: (u64, u64),
@@ -49,7 +43,6 @@ pub enum ConnectorEvent {
     },
     /// Rows wait or failed.
     Unapplied {
-        /// The source.
         source: String,
         /// The number of rows that wait for another row.
         parked: u64,

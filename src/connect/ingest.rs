@@ -35,7 +35,6 @@ pub(crate) trait Position: Clone + Send + Sync {
 
 /// What the sender needs to know about a source.
 pub(crate) trait Source: Send + Sync {
-    /// The position in it.
     type Position: Position;
 
     /// Whether it may send older states again, and changes of different rows in another order.
@@ -76,7 +75,6 @@ pub(crate) struct Ingester<'c, C, S: Source> {
     confirmed: bool,
 }
 
-/// The progress of a sweep.
 #[derive(Debug, Default)]
 pub(crate) struct SweepProgress {
     cursor: Vec<u8>,

@@ -17,7 +17,6 @@ pub struct Preview {
 /// A sample of a table's rows.
 #[derive(Debug)]
 pub struct TablePreview {
-    /// The table.
     pub table: TableName,
     /// Keys, and the relationships that the rows give, or why they give none.
     pub rows: Vec<(RowKey, Result<Vec<Tuple>, RowError>)>,

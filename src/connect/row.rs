@@ -21,7 +21,6 @@ pub enum ColumnKind {
     Double,
     /// A point in time; UTC if it has no time zone.
     Timestamp,
-    /// JSON.
     Json,
     /// Text that is filled up with spaces to a fixed length; they do not count.
     Padded,
@@ -56,9 +55,7 @@ pub enum ElementKind {
 /// A column of a table.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Column {
-    /// Its name.
     pub name: String,
-    /// Its type.
     pub kind: ColumnKind,
 }
 
@@ -82,7 +79,6 @@ pub enum ColumnValue {
 }
 
 impl ColumnValue {
-    /// The text, where there is one.
     pub fn text(&self) -> Option<&str> {
         match self {
             Self::Text(text) => Some(text),
@@ -148,7 +144,6 @@ impl RowKey {
         Some(parts)
     }
 
-    /// The key from its stored text.
     pub fn stored(text: &str) -> Self {
         Self(text.to_owned())
     }

@@ -81,7 +81,6 @@ pub(crate) fn relationships_of(change: &wire::RowChange) -> impl Iterator<Item =
     certain.iter().chain(uncertain)
 }
 
-/// The marks in the change of a row.
 fn marks_of(change: &wire::RowChange) -> &[Relationship] {
     let unknown = match &change.change {
         Some(row_change::Change::Gives(gives)) => gives.unknown.as_ref(),

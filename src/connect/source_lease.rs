@@ -58,7 +58,6 @@ pub struct SourceLease<'c, C> {
     pub(crate) findings: SourceFindings,
 }
 
-/// The result of a sweep.
 #[derive(Debug)]
 pub enum SweepResult {
     /// Everything that was not sent again is removed.

@@ -38,7 +38,6 @@ impl AnswerTypes<'_> {
 pub struct RaisedFloor {
     /// The floor that the request was raised to.
     pub to: Floor,
-    /// The type that has the floor.
     pub by: TypeName,
 }
 
@@ -59,17 +58,13 @@ pub enum BelowFloor {
     ExactSnapshot {
         /// What the floor demands.
         floor: Floor,
-        /// The type that has the floor.
         by: TypeName,
     },
     /// The leader must be asked, and the request forbids that.
     #[error(
         "objects of type `{by}` have the floor fully_consistent, which needs the leader; leave quorate-local-only out"
     )]
-    LocalOnly {
-        /// The type that has the floor.
-        by: TypeName,
-    },
+    LocalOnly { by: TypeName },
 }
 
 impl From<BelowFloor> for Error {

@@ -64,7 +64,6 @@ pub struct StalenessOptions {
 }
 
 impl ReplicaViews {
-    /// Views of `replica`.
     pub fn new(replica: &Replica, options: StalenessOptions) -> Self {
         Self {
             store: Arc::clone(replica.store()),

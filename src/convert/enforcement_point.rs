@@ -33,7 +33,6 @@ impl RelationshipDigest {
         self.relationships
     }
 
-    /// Adds a relationship.
     pub fn add(&mut self, Tuple { key: TupleKey { resource, relation, subject }, qualifiers }: &Tuple) {
         let mut hash = blake3::Hasher::new();
         // No name has a zero byte.

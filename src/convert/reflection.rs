@@ -49,7 +49,6 @@ pub fn from_planned(change: SchemaChange, language: Language) -> PlannedChange {
     PlannedChange { change: Some(from_schema_change(change)), subject_type, previous_expression, expression }
 }
 
-/// One change.
 pub fn from_schema_change(change: SchemaChange) -> wire::ReflectionSchemaDiff {
     let diff = match change {
         SchemaChange::DefinitionAdded(it) => Diff::DefinitionAdded(from_definition(it)),

@@ -72,7 +72,6 @@ impl ZookieList {
         &self.newest
     }
 
-    /// Whether one of the tokens is from SpiceDB.
     pub fn has_token_of_spicedb(&self) -> bool {
         self.of_spicedb.is_some()
     }

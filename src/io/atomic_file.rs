@@ -13,7 +13,6 @@ use quorate_core::text_encoding;
 /// Who may read a new file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// Only its owner.
     OwnerOnly,
     /// Whoever the umask allows.
     Umask,

@@ -26,7 +26,6 @@ pub struct TlsFiles {
     pub ca: Option<PathBuf>,
 }
 
-/// Why TLS cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[error("{} cannot be used: {fault}", path.display())]
 pub struct TlsError {
@@ -150,7 +149,6 @@ impl Certificate {
         self.current.load().chain[0].clone()
     }
 
-    /// The files of the certificate.
     pub fn files(&self) -> &TlsFiles {
         &self.files
     }

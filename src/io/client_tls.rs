@@ -19,7 +19,6 @@ pub enum ClientTlsError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// The problem.
         problem: String,
     },
     /// Neither the file nor the system has an authority.

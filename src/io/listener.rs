@@ -55,7 +55,6 @@ impl TlsListener {
         Self { socket, certificate }
     }
 
-    /// The address of the socket.
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.socket.local_addr()
     }

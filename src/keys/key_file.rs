@@ -35,33 +35,16 @@ const MAX_STORES: usize = 100;
 /// The highest valid rate, in requests per second.
 const MAX_RATE: u32 = 1_000_000;
 
-/// An error in a key file.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyFileError {
-    /// The file cannot be read.
     #[error("cannot read {}: {source}", path.display())]
-    Unreadable {
-        /// The file.
-        path: PathBuf,
-        /// The cause.
-        source: io::Error,
-    },
+    Unreadable { path: PathBuf, source: io::Error },
     /// The file cannot be replaced by a changed one.
     #[error("cannot change {}: {source}", path.display())]
-    Unwritable {
-        /// The file.
-        path: PathBuf,
-        /// The cause.
-        source: io::Error,
-    },
+    Unwritable { path: PathBuf, source: io::Error },
     /// The content of the file is invalid.
     #[error("{}: {problem}", path.display())]
-    Malformed {
-        /// The file.
-        path: PathBuf,
-        /// The problem.
-        problem: String,
-    },
+    Malformed { path: PathBuf, problem: String },
 }
 
 /// Why a key file cannot have an entry, or a name.
@@ -97,7 +80,6 @@ pub struct KeyEntry {
     pub name: String,
     /// The key's hash, in hexadecimal.
     pub hash: String,
-    /// The scopes of the key.
     pub scopes: Vec<Scope>,
     /// The stores that the key may access; if not set, all of them, and the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -139,7 +121,6 @@ struct KeyFile {
 type Content = (Vec<(KeyEntry, blake3::Hash)>, Vec<IssuerEntry>);
 
 impl IssuerEntry {
-    /// The issuers in the key file at `path`.
     pub fn list(path: &Path) -> Result<Vec<Self>, KeyFileError> {
         Ok(read_all(path)?.1)
     }
@@ -203,7 +184,6 @@ impl KeyEntry {
         added.map_err(|error: ChangeError| error.in_file(path))
     }
 
-    /// The entries of the file at `path`.
     pub fn list(path: &Path) -> Result<Vec<Self>, KeyFileError> {
         Ok(read(path)?.into_iter().map(|(entry, _)| entry).collect())
     }

@@ -25,9 +25,7 @@ pub struct Comparison {
 /// What a change does to one relation or permission.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberComparison {
-    /// The type that has it.
     pub object_type: TypeName,
-    /// Its name.
     pub name: RelationName,
     /// Whether it is a relation in each schema that has it.
     pub is_relation: bool,

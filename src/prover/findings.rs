@@ -30,7 +30,6 @@ pub struct Findings {
 pub struct Finding {
     /// The type that has the permission.
     pub object_type: TypeName,
-    /// The permission.
     pub permission: RelationName,
     /// Where the part begins, as an index into `Rewrite::leaves`; `None` for the whole permission.
     pub leaf: Option<usize>,

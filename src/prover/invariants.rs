@@ -13,7 +13,6 @@ use crate::subjects::{Askers, Mentions};
 use crate::translation::Reading;
 use crate::vocabulary::Tier;
 
-/// The verdicts on invariants.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InvariantVerdicts {
     /// One for each invariant, in their order.

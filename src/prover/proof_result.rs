@@ -30,7 +30,6 @@ pub enum Reason {
     ExcludesItself {
         /// The type that has the member.
         object_type: TypeName,
-        /// The member.
         name: RelationName,
     },
     /// The answer depends on this caveat, whose expression or parameters differ between the schemas.

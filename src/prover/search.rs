@@ -19,7 +19,6 @@ use crate::world::{Object, Relationship, StoredContexts, Target, World};
 /// How often the engine may reject a candidate before the search gives up.
 const MAX_REJECTIONS: usize = 40;
 
-/// What is searched for.
 #[derive(Clone, Copy)]
 pub(crate) struct Search<'a> {
     pub(crate) question: &'a Question,

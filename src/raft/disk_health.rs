@@ -115,7 +115,6 @@ impl DiskHealth {
         ]
     }
 
-    /// The warning that the disk stalls.
     pub(crate) fn stall(&self, now: Instant) -> Option<Warning> {
         let mut waits = self.timers().into_iter().map(|(operation, timer)| (operation, timer.waited(now)));
         let (operation, waited) = waits.find(|(_, waited)| *waited >= STALL)?;

@@ -58,12 +58,10 @@ impl<S: StateStore> InMemoryLog<S> {
         Arc::clone(&self.floors.borrow())
     }
 
-    /// The running shadows.
     pub fn shadows(&self) -> &RunningShadows {
         &self.shadows
     }
 
-    /// The suspensions.
     pub fn suspensions(&self) -> Arc<SuspensionHistory> {
         Arc::clone(self.applier.lock().suspensions())
     }
@@ -76,7 +74,6 @@ impl<S: StateStore> InMemoryLog<S> {
         Ok(())
     }
 
-    /// The feature level of its store.
     pub fn level(&self) -> FeatureLevel {
         self.applier.lock().settings().level
     }

@@ -100,7 +100,6 @@ impl LeaderWatch {
         }
     }
 
-    /// The leader's id and address.
     pub(crate) fn current(&self) -> Option<(NodeId, NodeAddress)> {
         let metrics = self.metrics.borrow_watched();
         let leader = metrics.current_leader?;

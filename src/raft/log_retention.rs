@@ -28,7 +28,6 @@ use crate::replication_lag::LogEndHistory;
 use crate::snapshot::SnapshotFolder;
 use crate::state_machine::Raft;
 
-/// Interval of the checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The log's size is measured at every n-th check.
 const MEASURE_EVERY: u32 = 10;

@@ -13,7 +13,6 @@ use crate::replica::Replica;
 /// The answer of another member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberReport {
-    /// Its id.
     pub node_id: NodeId,
     /// Its report, or why there is none.
     pub report: Result<Vec<u8>, CallError>,

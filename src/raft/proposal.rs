@@ -28,7 +28,6 @@ pub enum ProposeError {
     TooLarge {
         /// Its size.
         bytes: usize,
-        /// The limit.
         limit: usize,
     },
 }

@@ -294,12 +294,10 @@ impl Replica {
         self.peers.me().lineage
     }
 
-    /// This node's id in it.
     pub fn node_id(&self) -> NodeId {
         self.peers.node_id()
     }
 
-    /// The state store.
     pub fn store(&self) -> &Arc<dyn StateStore> {
         &self.store
     }
@@ -369,7 +367,6 @@ impl Replica {
         &self.time_repair
     }
 
-    /// The enforcement points.
     pub fn points(&self) -> &Arc<EnforcementPoints> {
         &self.points
     }

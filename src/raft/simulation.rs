@@ -22,7 +22,6 @@ use crate::replica_error::ReplicaError;
 use crate::replica_options::ReplicaOptions;
 use crate::{Command, NodeId, NodeIdentity, identity};
 
-/// The dependencies of a replica.
 pub struct ReplicaDependencies<S> {
     /// The device under the log.
     pub log: Arc<dyn LogDevice>,
@@ -64,7 +63,6 @@ pub fn delegates_snapshot(envelope: &Envelope) -> bool {
 /// An entry of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoggedEntry {
-    /// Its index.
     pub index: u64,
     /// The term of the leader that appended it.
     pub term: u64,

@@ -62,11 +62,8 @@ pub struct AppliedTables {
     pub applied: watch::Receiver<AppliedMark>,
     /// The floors in force.
     pub floors: watch::Receiver<Arc<FloorTable>>,
-    /// The running shadows.
     pub shadows: Arc<RunningShadows>,
-    /// The suspensions.
     pub suspensions: watch::Receiver<Arc<SuspensionHistory>>,
-    /// The cluster's settings.
     pub settings: watch::Receiver<Arc<ClusterSettings>>,
     pub(crate) points: watch::Receiver<Arc<PointTable>>,
     pub(crate) holders: watch::Receiver<Arc<HolderTable>>,
@@ -184,7 +181,6 @@ impl StateMachine {
         }
     }
 
-    /// The timer of the writes to the state.
     pub(crate) fn write_timer(&self) -> Arc<DiskTimer> {
         Arc::clone(&self.commits)
     }

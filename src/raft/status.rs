@@ -26,7 +26,6 @@ pub enum Role {
     Candidate,
     /// Leads.
     Leader,
-    /// Has stopped.
     Stopped,
     /// Was removed from the cluster.
     Removed,
@@ -37,7 +36,6 @@ pub enum Role {
 /// A member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Its id.
     pub node_id: NodeId,
     /// Its addresses.
     pub address: NodeAddress,
@@ -56,11 +54,8 @@ pub struct MemberStatus {
 pub struct ReplicaStatus {
     /// The cluster's lineage.
     pub lineage: Lineage,
-    /// This node.
     pub node_id: NodeId,
-    /// Its role.
     pub role: Role,
-    /// The term it is in.
     pub term: u64,
     /// The leader that it follows.
     pub leader: Option<NodeId>,

@@ -71,9 +71,7 @@ impl ClockSurvey {
 pub struct RevivedTuple {
     /// The name of its store.
     pub store: String,
-    /// The relationship.
     pub key: TupleKey,
-    /// When it expires.
     pub expires_at: TimestampMs,
 }
 

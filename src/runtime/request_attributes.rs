@@ -20,7 +20,6 @@ pub struct RequestAttributes {
     pub key: Option<Arc<str>>,
     /// The store that the call named, or that its key is bound to; `None` if neither names a store.
     pub store: Option<StoreUlid>,
-    /// The name of that store.
     pub store_name: Option<StoreName>,
     /// The log index that the call was answered from.
     pub read_at: Option<u64>,

@@ -8,7 +8,6 @@ use quorate_core::model::{Error, Revision, TimestampMs};
 
 use crate::{BackupTable, FullBackup, Lineage, NodeId};
 
-/// The request for a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupRequest {
     /// The hashes of files that the client has already.
@@ -17,7 +16,6 @@ pub struct BackupRequest {
     pub allow_stale: bool,
 }
 
-/// A file of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupFile {
     /// Its name, without any folder.

@@ -8,7 +8,6 @@ use quorate_core::model::{Language, Revision, SchemaVersionId, StoreId, Timestam
 /// The parameters of a request besides its content.
 #[derive(Debug, Clone, Copy)]
 pub struct Call {
-    /// The store that it is about.
     pub store: StoreId,
     /// The language of that store, which determines the valid names.
     pub language: Language,

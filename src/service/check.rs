@@ -47,7 +47,6 @@ impl From<bool> for Explain {
     }
 }
 
-/// The answer to one question.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckAnswer {
     /// The decision, and its explanation if requested.

@@ -14,16 +14,13 @@ use crate::{
     MemberChange, MemberChangeResult, MemberReport, NodeId, SnapshotProgress, SourceSummary, StoreSize, TimeRepairPlan,
 };
 
-/// A cluster was formed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClusterFormed {
-    /// Its lineage.
     pub lineage: Lineage,
     /// The id of its first member.
     pub node_id: NodeId,
 }
 
-/// The stage of a join.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JoinStage {
     /// The cluster gave this node an id.
@@ -48,9 +45,7 @@ pub enum JoinAs {
 /// One report on a join.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JoinProgress {
-    /// The stage.
     pub stage: JoinStage,
-    /// This node's id.
     pub node_id: NodeId,
     /// The revision that this node has applied.
     pub applied: Revision,
@@ -86,7 +81,6 @@ pub enum NodeState {
 /// One member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Its id.
     pub node_id: NodeId,
     /// `host:port` of its public API.
     pub client_address: String,
@@ -115,7 +109,6 @@ pub struct LocalReadStatus {
     pub stable: Revision,
     /// Linearizable reads under its lease, since the node started.
     pub reads_by_lease: u64,
-    /// Those by a read index.
     pub reads_by_read_index: u64,
     /// On a leader: the nodes that writes wait for, with the index that each has confirmed.
     pub awaited: BTreeMap<NodeId, Revision>,
@@ -124,7 +117,6 @@ pub struct LocalReadStatus {
 /// What a node knows of itself and its cluster.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClusterStatus {
-    /// Its state.
     pub state: NodeState,
     /// Its id; 0 while it has none.
     pub node_id: NodeId,
@@ -235,7 +227,6 @@ pub struct SnapshotTaken {
 /// The id of a node, and its progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodePosition {
-    /// Its id.
     pub node_id: NodeId,
     /// The last log index that it has applied.
     pub applied: Revision,

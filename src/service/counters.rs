@@ -31,7 +31,6 @@ pub enum Count {
     StillCounting,
     /// This many relationships match.
     Counted {
-        /// How many.
         tuples: u64,
         /// The state that was counted.
         zookie: Zookie,

@@ -86,7 +86,6 @@ pub(crate) enum StreamPosition {
     Candidates {
         /// When the first page was requested: every page walks the relationships that were valid then.
         walked_at: TimestampMs,
-        /// How many.
         count: u64,
     },
     /// A deletion, if the cluster's feature level records no position: the filter finds what is left.

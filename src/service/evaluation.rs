@@ -19,10 +19,8 @@ const INLINE_DEPTH: u32 = 64;
 const INLINE_STEPS: u64 = 128;
 const INLINE_CAVEAT_STEPS: u64 = 5_000;
 
-/// The answer to one item.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ItemAnswer {
-    /// The decision.
     pub decision: Decision,
     /// The explanation, if requested. In a box, so that a thousand answers without one are small.
     pub explained: Option<Box<Explained>>,
@@ -31,9 +29,7 @@ pub struct ItemAnswer {
 /// The explanation of a decision, and the schema that it is based on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explained {
-    /// The subject of the question.
     pub subject: SubjectRef,
-    /// The explanation.
     pub explanation: Explanation,
     /// How long decision and explanation took.
     pub took: Duration,

@@ -14,7 +14,6 @@ use crate::backend::{Backend, proposal_result};
 /// The floors in force.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FloorsAnswer {
-    /// The floors.
     pub floors: Arc<Floors>,
     /// A state at which they were in force.
     pub zookie: Zookie,

@@ -37,7 +37,6 @@ pub(crate) const BATCHES_AHEAD: usize = 2;
 pub struct LookupResources {
     /// The required freshness. Ignored if there is a cursor.
     pub consistency: Consistency,
-    /// The question.
     pub question: ResourceQuestion,
     /// Parameters of caveats.
     pub context: CaveatContext,
@@ -52,7 +51,6 @@ pub struct LookupResources {
 /// A resource, and the cursor for what follows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResourceWithCursor {
-    /// Its id.
     pub id: ObjectId,
     /// Never a denial.
     pub decision: Decision,
@@ -84,7 +82,6 @@ impl ResourceStream {
 pub struct LookupSubjects {
     /// The required freshness.
     pub consistency: Consistency,
-    /// The question.
     pub question: SubjectQuestion,
     /// Parameters of caveats.
     pub context: CaveatContext,
@@ -110,7 +107,6 @@ pub struct SubjectStream {
 /// The answer to an expansion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExpandAnswer {
-    /// The tree.
     pub tree: ExpandedTree,
     /// The state that it is based on.
     pub zookie: Zookie,

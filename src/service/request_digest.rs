@@ -36,18 +36,38 @@ pub(crate) enum RepeatableWrite<'a> {
 /// The parts of a read that must stay the same from page to page.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum PagedRead<'a> {
-    /// A read by filter.
-    Read { consistency: &'a Consistency, filter: &'a TupleFilter, limit: usize },
+    Read {
+        consistency: &'a Consistency,
+        filter: &'a TupleFilter,
+        limit: usize,
+    },
     /// A lookup of resources: their type, the permission, and the three names of the subject.
-    Resources { names: [&'a str; 5], consistency: &'a Consistency, context: &'a str, limit: usize },
+    Resources {
+        names: [&'a str; 5],
+        consistency: &'a Consistency,
+        context: &'a str,
+        limit: usize,
+    },
     /// A lookup of subjects: the two names of the resource, the permission, and the subjects' type and relation.
-    Subjects { names: [&'a str; 5], consistency: &'a Consistency, context: &'a str, wildcards: bool, limit: usize },
-    /// An export.
-    Export { filter: Option<&'a TupleFilter> },
+    Subjects {
+        names: [&'a str; 5],
+        consistency: &'a Consistency,
+        context: &'a str,
+        wildcards: bool,
+        limit: usize,
+    },
+    Export {
+        filter: Option<&'a TupleFilter>,
+    },
     /// The changes to objects of one type, or of all types.
-    Changes { object_type: Option<&'a str> },
+    Changes {
+        object_type: Option<&'a str>,
+    },
     /// A deletion that continues an earlier one.
-    Deletion { filter: &'a TupleFilter, limit: usize },
+    Deletion {
+        filter: &'a TupleFilter,
+        limit: usize,
+    },
 }
 
 impl RepeatableWrite<'_> {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Interval of the timer.
 const TIMER_INTERVAL: Duration = Duration::from_millis(5);
 /// How late it may be: far less than a heartbeat may, and more than a short burst makes it.
 const LATE_TIMER: Duration = Duration::from_millis(20);

@@ -283,7 +283,6 @@ fn superseded(expected: Option<SchemaVersionId>, active: Option<SchemaVersionId>
 pub(crate) enum ExpirationClock {
     /// This node's clock, or the log's time if that is later.
     OwnClock,
-    /// The log's time.
     LogTime,
 }
 

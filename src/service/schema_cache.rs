@@ -54,7 +54,6 @@ impl ReadySchema {
         }
     }
 
-    /// The schema.
     pub(crate) fn schema(&self) -> &Schema {
         self.plan.schema()
     }

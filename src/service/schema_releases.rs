@@ -24,7 +24,6 @@ const ATTEMPTS: usize = 5;
 /// The result of a change to a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReleasedSchema {
-    /// Its id.
     pub version: SchemaVersionId,
     /// The first state that includes the change.
     pub zookie: Zookie,

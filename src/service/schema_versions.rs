@@ -19,10 +19,8 @@ use crate::Call;
 use crate::backend::{Backend, ReadContext, SchemaChoice};
 use crate::schema_text::shown;
 
-/// A version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SchemaVersion {
-    /// Its id.
     pub id: SchemaVersionId,
     /// The entry of the log that wrote it.
     pub written_at: Revision,

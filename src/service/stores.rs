@@ -19,10 +19,8 @@ pub use restore::{CompletedStore, MissingSuspensions, OriginalStore};
 use crate::Call;
 use crate::backend::{Backend, proposal_result};
 
-/// A store that was created.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreatedStore {
-    /// The store.
     pub store: StoreRecord,
     /// The first state that includes it.
     pub zookie: Zookie,

@@ -44,7 +44,6 @@ pub struct ResumeAnswer {
 /// A suspension in force.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedSuspension {
-    /// The suspension.
     pub suspension: Arc<Suspension>,
     /// The name of its store; `None` if it holds in all.
     pub store: Option<StoreName>,

@@ -72,7 +72,6 @@ pub enum WatchStart {
 pub struct WatchKinds {
     /// Changes of the schema.
     pub schema: bool,
-    /// Checkpoints.
     pub checkpoints: bool,
 }
 

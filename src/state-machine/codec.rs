@@ -35,7 +35,6 @@ pub enum CodecError {
         "this version reads record versions {VERSION} and {LEVELLED_VERSION}, not {0}: run the version that wrote the record"
     )]
     Version(u8),
-    /// Damaged.
     #[error("damaged record: {0}")]
     Damaged(String),
 }

@@ -17,7 +17,6 @@ use crate::{Command, NodeAddress, NodeId, codec};
 pub struct LogPosition {
     /// The term of the leader that appended it.
     pub term: u64,
-    /// Its index.
     pub index: u64,
 }
 
@@ -40,7 +39,6 @@ pub struct Members {
 /// An entry of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Where it is.
     pub position: LogPosition,
     /// What it carries.
     pub payload: Payload,
@@ -51,14 +49,12 @@ pub struct Entry {
 pub enum Payload {
     /// Nothing: the first entry of a leader.
     Blank,
-    /// A command.
     Command(Command),
     /// The members from this entry on.
     Members(Members),
 }
 
 impl Entry {
-    /// Its command, if it has one.
     pub fn command(&self) -> Option<&Command> {
         if let Payload::Command(command) = &self.payload { Some(command) } else { None }
     }

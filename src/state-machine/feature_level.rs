@@ -94,12 +94,10 @@ impl FeatureLevel {
     /// The highest level that this program implements.
     pub const NEWEST: Self = Self(13);
 
-    /// The level with this number.
     pub fn new(number: u32) -> Self {
         Self(number)
     }
 
-    /// Its number.
     pub fn number(self) -> u32 {
         self.0
     }
@@ -114,9 +112,7 @@ impl fmt::Display for FeatureLevel {
 /// The levels that a program can be a member at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SupportedLevels {
-    /// The lowest supported level.
     pub lowest: FeatureLevel,
-    /// The highest supported level.
     pub highest: FeatureLevel,
 }
 

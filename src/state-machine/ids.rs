@@ -68,6 +68,5 @@ impl fmt::Debug for Lineage {
 pub struct NodeIdentity {
     /// The cluster's lineage.
     pub lineage: Lineage,
-    /// The node's id in it.
     pub node_id: NodeId,
 }

@@ -30,7 +30,6 @@ pub fn shadow_of<S: StateStore>(store: &Arc<S>, id: StoreId) -> Option<Arc<Shado
     ShadowTable::read(&**store).expect("readable").of(id).cloned()
 }
 
-/// The suspensions in `store`.
 pub fn suspensions_of<S: StateStore>(store: &Arc<S>) -> Arc<SuspensionHistory> {
     Arc::clone(Applier::open(Arc::clone(store)).expect("readable").suspensions())
 }
@@ -40,7 +39,6 @@ pub fn log_time_of<S: StateStore>(store: &Arc<S>) -> TimestampMs {
     Applier::open(Arc::clone(store)).expect("readable").state().cluster_time
 }
 
-/// The feature level that `store` is at.
 pub fn level_of<S: StateStore>(store: &Arc<S>) -> FeatureLevel {
     ClusterSettings::read(&**store).expect("readable").level
 }

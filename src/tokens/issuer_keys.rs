@@ -35,7 +35,6 @@ const MAX_WAITING_REQUESTS: usize = 10_000;
 /// The folder for the keys of all issuers, in that of a node or an edge.
 pub const ISSUER_KEYS_FOLDER: &str = "issuer-keys";
 
-/// The keys of one issuer.
 #[derive(Debug)]
 pub struct IssuerKeys {
     address: IssuerAddress,

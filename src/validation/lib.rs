@@ -100,9 +100,7 @@ pub enum Counts {
     },
     /// The tests of an OpenFGA model.
     Tests {
-        /// The tests.
         tests: usize,
-        /// Their checks.
         checks: usize,
         /// Their lists of objects and of users.
         lists: usize,

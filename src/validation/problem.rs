@@ -15,7 +15,6 @@ pub struct ValidationProblem {
     pub line: Option<usize>,
     /// The column in the text of a schema or a model, counted from 1. YAML's indentation does not count.
     pub column: Option<usize>,
-    /// What is wrong.
     pub message: String,
     /// The file with the problem, if it is not the validated one.
     pub file: Option<PathBuf>,

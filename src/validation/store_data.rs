@@ -26,16 +26,13 @@ pub struct StoreData {
     pub spicedb_store: Option<StoreName>,
     /// The schema or the model, as one text.
     pub schema: String,
-    /// The relationships.
     pub tuples: Vec<Tuple>,
 }
 
 /// A file with data of a store.
 #[derive(Debug, Clone)]
 pub struct StoreFile {
-    /// The store, if one is named.
     pub store: Option<StoreName>,
-    /// Where the file is.
     pub path: PathBuf,
     /// Its content.
     pub text: String,

@@ -70,7 +70,6 @@ pub enum HistoryMutant {
     Index {
         /// Position of the operation.
         at: usize,
-        /// The index.
         index: u64,
     },
     /// An answer by a version of the schema that no request may name.
@@ -135,10 +134,7 @@ pub enum HistoryMutant {
         at: usize,
     },
     /// A node that ended by itself.
-    Ended {
-        /// Which.
-        node: usize,
-    },
+    Ended { node: usize },
     /// A node whose memory grows.
     Grown {
         /// Position of the first measurement that grows.

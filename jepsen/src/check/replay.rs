@@ -21,7 +21,6 @@ use crate::oracle::State;
 
 /// An event at one index of the log.
 enum Replayed<'a> {
-    /// The log has an entry there.
     Entry(&'a LogEntry),
     /// A write was acknowledged there, and the log of changes has no entry.
     Unlogged(&'a Change<'a>),

@@ -70,7 +70,6 @@ pub struct Settings {
 /// The record of a run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Record {
-    /// Its settings.
     pub settings: Settings,
     /// What clients did.
     pub operations: Vec<Operation>,

@@ -49,7 +49,6 @@ pub struct RunResult {
 }
 
 impl RunResult {
-    /// The verdict on one property.
     pub fn of(&self, property: Property) -> Option<&Verdict> {
         self.verdicts.iter().find(|verdict| verdict.property == property)
     }

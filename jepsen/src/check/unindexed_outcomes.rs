@@ -32,7 +32,6 @@ impl<'a> UnindexedOutcome<'a> {
         all
     }
 
-    /// Whether it is a refusal.
     pub(super) fn is_refusal(&self) -> bool {
         matches!(self.operation.outcome, Outcome::Fail(_))
     }

@@ -257,7 +257,6 @@ impl Property {
 /// One violation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Anomaly {
-    /// What is wrong.
     pub what: String,
     /// The operations in it, by the indexes of their invocations.
     pub operations: Vec<u64>,
@@ -266,7 +265,6 @@ pub struct Anomaly {
 /// The verdict on one property.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// The property.
     pub property: Property,
     /// How often it could have been broken.
     pub opportunities: u64,

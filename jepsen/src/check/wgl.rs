@@ -26,7 +26,6 @@ pub(super) enum Action {
     IsNot(String),
 }
 
-/// One call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Call {
     /// Its operation in the history.
@@ -41,7 +40,6 @@ pub(super) struct Call {
     pub(super) action: Action,
 }
 
-/// The result of the search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SearchResult {
     /// An order exists.

@@ -88,7 +88,6 @@ impl Client {
         Ok(Answer::written(self.index(response.get_ref().set_at.as_ref())?))
     }
 
-    /// The floors that are in force.
     pub async fn floors(&self) -> Result<FloorsInForce, Status> {
         let rpc = self.timed(GetFloorsRequest {});
         let found = ConsistencyServiceClient::new(self.channel.clone()).get_floors(rpc).await?.into_inner();
@@ -127,7 +126,6 @@ fn from_wire(floor: &own::Floor) -> Option<(String, Floor)> {
 pub struct NodeStatus {
     /// Its id in the cluster.
     pub id: u64,
-    /// Its term.
     pub term: u64,
     /// Whether it claims to lead.
     pub leads: bool,
@@ -149,7 +147,6 @@ pub struct NodeStatus {
     pub oldest: u64,
     /// The client addresses of all members.
     pub addresses: Vec<String>,
-    /// Its version.
     pub version: String,
     /// The lineage of its cluster.
     pub lineage: u64,

@@ -23,7 +23,6 @@ impl Names {
         Self { id: std::process::id() }
     }
 
-    /// The namespace of a node.
     pub(super) fn namespace(&self, node: usize) -> String {
         format!("{PREFIX}{}-{node}", self.id)
     }

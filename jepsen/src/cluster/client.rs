@@ -91,7 +91,6 @@ pub struct WatchStream {
     state: Zookie,
 }
 
-/// One message of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WatchMessage {
     /// Something changed.

@@ -68,7 +68,6 @@ impl Disk {
         run(&format!("fsfreeze --unfreeze {}", self.mount.display())).map(drop)
     }
 
-    /// Fills the disk.
     pub fn fill(&self) -> Result<(), SystemError> {
         // Blocks are reserved, not written: the other disks share the machine's real one.
         let filler = self.mount.join("filler");

@@ -275,7 +275,6 @@ impl Cluster {
         self.plan.earlier.is_some()
     }
 
-    /// The cluster's lineage.
     pub fn lineage(&self) -> u64 {
         self.lineage
     }

@@ -80,12 +80,10 @@ impl Network {
         self.far.as_ref().map(|queues| queues.so_far()).unwrap_or_default()
     }
 
-    /// The address of a node.
     pub fn address(&self, node: usize) -> String {
         format!("{}.{node}", self.names.subnet())
     }
 
-    /// The namespace of a node.
     pub fn namespace(&self, node: usize) -> String {
         self.names.namespace(node)
     }

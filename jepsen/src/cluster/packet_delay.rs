@@ -27,10 +27,8 @@ const HEADER_BYTES: u16 = 20;
 /// Offset in the header of the last byte of the sender's address, by which nodes differ.
 const SENDER: usize = 15;
 
-/// Counts of packets.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PacketCounts {
-    /// Packets that were late.
     pub late: u64,
     /// Packets that were overtaken by a later one.
     pub overtaken: u64,
@@ -91,7 +89,6 @@ impl Queues {
         Ok(queues)
     }
 
-    /// The counts so far.
     pub(super) fn so_far(&self) -> PacketCounts {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let Shared { late, overtaken, dropped, .. } = &*self.shared;

@@ -8,7 +8,6 @@ use tokio::net::TcpStream;
 
 use super::formation::Cluster;
 
-/// The provider's token.
 pub(super) const TOKEN: &str = "the-token-of-the-identity-provider";
 /// Longer than a connector waits for a silent edge, or for another connector to take over.
 const TIMEOUT: Duration = Duration::from_secs(8);

@@ -13,7 +13,6 @@ use super::node::{Node, Parts};
 /// Such a process. Dropping it kills it.
 #[derive(Debug)]
 pub struct Spare {
-    /// The process.
     pub process: Node,
     /// Its address for clients.
     pub address: String,

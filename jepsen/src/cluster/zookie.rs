@@ -14,7 +14,6 @@ const BYTES: usize = 23;
 pub struct Zookie {
     /// The cluster.
     pub lineage: u64,
-    /// The index.
     pub index: u64,
     /// The number of the store; 0 for the default one.
     pub store: u32,

@@ -28,7 +28,6 @@ pub enum Tree {
         kind: String,
         /// Id of the object.
         id: String,
-        /// The relation.
         relation: String,
         /// In the order of the answer.
         subjects: Vec<Subject>,
@@ -67,7 +66,6 @@ pub enum Answer {
     Decided {
         /// The index of their state.
         index: u64,
-        /// Metadata.
         #[serde(flatten)]
         beside: ReadMetadata,
         /// In the order of the questions.
@@ -77,7 +75,6 @@ pub enum Answer {
     Listed {
         /// The index of their state. An empty listing does not name it.
         index: Option<u64>,
-        /// Metadata.
         #[serde(flatten)]
         beside: ReadMetadata,
         /// In the order of the answer.
@@ -87,7 +84,6 @@ pub enum Answer {
     Found {
         /// The index of their state; `None` if nothing was found.
         index: Option<u64>,
-        /// Metadata.
         #[serde(flatten)]
         beside: ReadMetadata,
         /// In the order of the answer.
@@ -97,7 +93,6 @@ pub enum Answer {
     Expanded {
         /// The index of its state.
         index: u64,
-        /// Metadata.
         #[serde(flatten)]
         beside: ReadMetadata,
         /// The whole tree.

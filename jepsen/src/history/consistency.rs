@@ -58,7 +58,6 @@ pub enum Floor {
     Stale(u64),
 }
 
-/// Floors by type.
 pub type Floors = BTreeMap<String, Floor>;
 
 /// Floors that a cluster says are in force.

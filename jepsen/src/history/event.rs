@@ -29,7 +29,6 @@ pub enum Process {
     Nemesis(NemesisName),
 }
 
-/// The one name of the nemesis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NemesisName {
@@ -38,11 +37,9 @@ pub enum NemesisName {
 }
 
 impl Process {
-    /// The nemesis.
     pub const NEMESIS: Self = Self::Nemesis(NemesisName::Nemesis);
 }
 
-/// One event.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Event {
     /// Its position in the history.
@@ -50,7 +47,6 @@ pub struct Event {
     /// The phase of its operation.
     #[serde(rename = "type")]
     pub kind: Kind,
-    /// Its process.
     pub process: Process,
     /// Nanoseconds since the beginning, by one monotonic clock.
     pub time: u64,
@@ -67,10 +63,8 @@ pub struct Invocation {
     pub workload: Workload,
     /// The node that it is sent to, counted from 1.
     pub node: usize,
-    /// The store that it is about.
     #[serde(default, skip_serializing_if = "Store::is_default")]
     pub store: Store,
-    /// The request.
     pub request: Request,
 }
 

@@ -5,7 +5,6 @@ use serde_json::Value;
 
 use super::{Expectation, RestoredBackup};
 
-/// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultKind {
@@ -17,7 +16,6 @@ pub enum FaultKind {
     Restart,
     /// A clean stop and a restart of every node, one after another.
     Rolling,
-    /// The leader is alone.
     LeaderAlone,
     /// A minority is apart from the rest.
     Split,
@@ -259,7 +257,6 @@ impl FaultKind {
 /// One fault, from its beginning to its end.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FaultRecord {
-    /// Its kind.
     pub kind: FaultKind,
     /// The nodes that it hit, counted from 1.
     pub nodes: Vec<usize>,

@@ -12,20 +12,13 @@ use serde::de::DeserializeOwned;
 pub enum FileError {
     /// The system reported an error.
     #[error("{path}: {error}")]
-    Io {
-        /// Which file.
-        path: PathBuf,
-        /// Why.
-        error: std::io::Error,
-    },
+    Io { path: PathBuf, error: std::io::Error },
     /// A line has no valid value.
     #[error("{path}, line {line}: {error}")]
     Line {
-        /// Which file.
         path: PathBuf,
         /// Which line, counted from 1.
         line: usize,
-        /// Why.
         error: serde_json::Error,
     },
 }

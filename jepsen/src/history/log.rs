@@ -10,7 +10,6 @@ use super::{Failure, Store, Update};
 /// A committed change, as a watch reported it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogEntry {
-    /// Its index in the log.
     pub index: u64,
     /// The name of the operation that made it, if it has one; if rows of a source made it, a [name of the
     /// source](LogEntry::name_of_source).
@@ -56,7 +55,6 @@ impl SharedEntries {
         if **known == entry { Arc::clone(known) } else { Arc::new(entry) }
     }
 
-    /// A session whose entries are shared.
     pub fn session(&mut self, mut session: WatchSession) -> WatchSession {
         for entry in &mut session.entries {
             *entry = self.share(LogEntry::clone(entry));
@@ -73,7 +71,6 @@ const FAILURES: usize = 1_000;
 pub struct WatchSession {
     /// Its name.
     pub watcher: String,
-    /// Its store.
     #[serde(default, skip_serializing_if = "Store::is_default")]
     pub store: Store,
     /// The index after which it began.
@@ -117,7 +114,6 @@ pub struct ChainSample {
     pub applied: u64,
     /// Its chain hash at that index.
     pub hash: String,
-    /// Its term.
     pub term: u64,
     /// Whether it claims to lead.
     pub leads: bool,

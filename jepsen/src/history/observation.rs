@@ -42,7 +42,6 @@ pub struct RestoredBackup {
 /// All relationships of a type, in a size that does not grow with the run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListingDigest {
-    /// The store.
     pub store: Store,
     /// The type.
     pub kind: String,
@@ -53,7 +52,6 @@ pub struct ListingDigest {
 }
 
 impl ListingDigest {
-    /// The digest of these relationships.
     pub fn of(store: Store, kind: &str, relationships: impl IntoIterator<Item = Relationship>) -> Self {
         let mut lines: Vec<String> = relationships.into_iter().map(String::from).collect();
         lines.sort_unstable();

@@ -22,24 +22,19 @@ pub struct Operation {
     pub index: u64,
     /// The number of its client.
     pub process: u64,
-    /// Its workload.
     pub workload: Workload,
     /// The node that it was sent to.
     pub node: usize,
-    /// The store that it is about.
     pub store: Store,
     /// When it was invoked.
     pub start: u64,
     /// When it was answered. Of no meaning for unknown outcomes, which may take effect at any time.
     pub end: u64,
-    /// The request.
     pub request: Request,
-    /// The outcome.
     pub outcome: Outcome,
 }
 
 impl Operation {
-    /// The answer, if there was one.
     pub fn answer(&self) -> Option<&Answer> {
         match &self.outcome {
             Outcome::Ok(answer) => Some(answer),

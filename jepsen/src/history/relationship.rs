@@ -18,7 +18,6 @@ pub struct Subject {
     pub relation: Option<String>,
 }
 
-/// A relationship, or a question.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Relationship {
@@ -28,7 +27,6 @@ pub struct Relationship {
     pub id: String,
     /// The relation; in a question, the permission.
     pub relation: String,
-    /// The subject.
     pub subject: Subject,
     /// The level and the time that it depends on.
     pub terms: Qualifiers,

@@ -52,14 +52,12 @@ pub enum Request {
     Schema {
         /// The operation's own name.
         op: String,
-        /// The version.
         version: usize,
     },
     /// Change the versions of the schema beside the active one, or a rollout.
     Version {
         /// The operation's own name.
         op: String,
-        /// The change.
         change: VersionChange,
     },
     /// Put these floors into force, and no others.
@@ -74,14 +72,12 @@ pub enum Request {
     Suspension {
         /// Id of the user.
         user: String,
-        /// Whether it suspends.
         suspends: bool,
     },
     /// Decide these questions, all on one state.
     Check {
         /// The promise.
         mode: Mode,
-        /// The questions.
         questions: Vec<Relationship>,
     },
     /// Decide these questions by the named version of the schema, whatever a rollout says.
@@ -90,14 +86,10 @@ pub enum Request {
         mode: Mode,
         /// The version's name.
         version: String,
-        /// The questions.
         questions: Vec<Relationship>,
     },
     /// Decide whether content may be changed. Its zookie is stored with the content.
-    ContentCheck {
-        /// The question.
-        question: Relationship,
-    },
+    ContentCheck { question: Relationship },
     /// List the relationships of a type, or of one object of it.
     List {
         /// The promise.
@@ -117,7 +109,6 @@ pub enum Request {
         mode: Mode,
         /// Type of the objects.
         kind: String,
-        /// The permission.
         permission: String,
         /// Id of the user.
         user: String,
@@ -133,7 +124,6 @@ pub enum Request {
         kind: String,
         /// Id of the object.
         id: String,
-        /// The permission.
         permission: String,
     },
     /// Expand a permission on an object.
@@ -144,7 +134,6 @@ pub enum Request {
         kind: String,
         /// Id of the object.
         id: String,
-        /// The permission.
         permission: String,
     },
 }
@@ -174,7 +163,6 @@ impl Request {
         }
     }
 
-    /// The write, if it is one.
     pub fn write(&self) -> Option<&Write> {
         if let Self::Write(write) = self { Some(write) } else { None }
     }
@@ -184,7 +172,6 @@ impl Request {
         if let Self::Schema { version, .. } = self { Some(*version) } else { None }
     }
 
-    /// The change of versions, if it is one.
     pub fn version_change(&self) -> Option<&VersionChange> {
         if let Self::Version { change, .. } = self { Some(change) } else { None }
     }
@@ -358,7 +345,6 @@ impl Workload {
 /// One version of a row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Row {
-    /// Which row.
     pub key: String,
     /// Its number, which grows with each change of the row.
     pub version: u64,

@@ -18,23 +18,13 @@ pub enum RolloutBy {
 #[serde(rename_all = "kebab-case")]
 pub enum VersionChange {
     /// Keep this version of the test's schema. It answers nobody yet.
-    Keep {
-        /// The version.
-        version: usize,
-    },
+    Keep { version: usize },
     /// Let requests name it.
-    Release {
-        /// The version's name.
-        name: String,
-    },
+    Release { name: String },
     /// Let no request name it any more.
-    Retire {
-        /// The version's name.
-        name: String,
-    },
+    Retire { name: String },
     /// Begin a rollout: the version answers a share of all.
     Start {
-        /// The version's name.
         name: String,
         /// What decides who belongs to the share.
         by: RolloutBy,
@@ -74,7 +64,6 @@ impl VersionChange {
         }
     }
 
-    /// The version that it names.
     pub fn names(&self) -> Option<&str> {
         match self {
             Self::Release { name } | Self::Retire { name } | Self::Start { name, .. } => Some(name),

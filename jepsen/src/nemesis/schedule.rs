@@ -19,7 +19,6 @@ use crate::history::FaultKind;
 pub struct Step {
     /// When, counted from the beginning of the run.
     pub at: Duration,
-    /// Its kind.
     pub kind: FaultKind,
     /// How long it lasts.
     pub lasts: Duration,

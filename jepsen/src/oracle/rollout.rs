@@ -10,7 +10,6 @@ const WHOLE: u64 = 10_000;
 pub struct ActiveSchemas {
     /// The active version.
     pub in_force: usize,
-    /// The rollout, if there is one.
     pub rollout: Option<Rollout>,
 }
 
@@ -19,7 +18,6 @@ pub struct ActiveSchemas {
 pub struct Rollout {
     /// The cluster's name for the version.
     pub name: String,
-    /// The version.
     pub version: usize,
     /// What decides who belongs to its share.
     pub by: RolloutBy,

@@ -31,9 +31,7 @@ pub enum Rule {
     Of(&'static str),
     /// The permission of an object that a relation leads to.
     Through(&'static str, &'static str),
-    /// Any of them.
     Any(Vec<Rule>),
-    /// Both of them.
     Both(Box<Rule>, Box<Rule>),
     /// The first and not the second.
     Without(Box<Rule>, Box<Rule>),
@@ -46,7 +44,6 @@ pub enum Rule {
 pub struct Definition {
     /// Relations, each with the types that it takes, and attributes.
     pub relations: Vec<(&'static str, &'static str)>,
-    /// Permissions.
     pub permissions: Vec<(&'static str, Rule)>,
 }
 

@@ -32,9 +32,7 @@ pub struct MutantTable {
 /// The results for one bug.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MutantRow {
-    /// Its number.
     pub id: String,
-    /// Its name.
     pub name: String,
     /// What is wrong with the binary.
     pub bug: String,
@@ -42,7 +40,6 @@ pub struct MutantRow {
     pub meant: Vec<Property>,
     /// The faults of its runs.
     pub faults: Vec<FaultKind>,
-    /// Its runs.
     pub runs: Vec<MutantRun>,
     /// Why there is no run.
     pub skipped: Option<String>,
@@ -51,7 +48,6 @@ pub struct MutantRow {
 /// One run with a bug.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MutantRun {
-    /// Its seed.
     pub seed: u64,
     /// All properties that were seen broken.
     pub broken: Vec<Property>,
@@ -66,7 +62,6 @@ pub struct MutantRun {
 pub struct ControlRow {
     /// The bugs with this plan.
     pub of: Vec<String>,
-    /// Its seed.
     pub seed: u64,
     /// Seconds under load.
     pub seconds: u64,
@@ -136,7 +131,6 @@ impl MutantTable {
         self.mutants.iter().all(MutantRow::is_in_order) && self.controls.iter().all(ControlRow::is_in_order)
     }
 
-    /// The table as text.
     pub fn text(&self) -> String {
         let mut out = columns(&MUTANT_HEADS, self.mutants.iter().map(MutantRow::cells));
         out.push('\n');

@@ -18,7 +18,6 @@ const OK: RGBColor = RGBColor(34, 120, 200);
 const FAIL: RGBColor = RGBColor(220, 120, 0);
 const INFO: RGBColor = RGBColor(200, 0, 60);
 
-/// A plot.
 pub(super) struct Plot {
     pub(super) title: &'static str,
     pub(super) png: Vec<u8>,
@@ -137,7 +136,6 @@ fn memory(record: &Record) -> Vec<Series> {
     nodes.map(|(number, (name, colour))| Series { name, colour, points: of(number), lines: true }).collect()
 }
 
-/// The colour of a kind of fault.
 fn colour_of(kind: FaultKind) -> HSLColor {
     let position = FaultKind::ALL.iter().position(|known| *known == kind).unwrap_or_default();
     HSLColor(position as f64 / FaultKind::ALL.len() as f64, 0.7, 0.6)

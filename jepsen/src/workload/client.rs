@@ -37,7 +37,6 @@ pub(super) const OF_FAULTS: u64 = 7_000;
 /// The state that all tasks of a run share.
 #[derive(Clone)]
 pub struct RunContext {
-    /// The cluster.
     pub cluster: Arc<Cluster>,
     /// The history.
     pub recorder: Arc<Recorder>,
@@ -79,7 +78,6 @@ impl RunContext {
     }
 }
 
-/// One client process.
 pub struct ClientProcess {
     pub(super) stage: RunContext,
     pub(super) random: StdRng,

@@ -88,7 +88,6 @@ pub fn begin_source(folder: &Path, seed: u64) -> std::io::Result<SourceFile> {
     Ok(SourceFile { source, file, path: folder.join(Row::FILE), away: folder.join(AWAY) })
 }
 
-/// A source, and its file.
 pub struct SourceFile {
     source: Source,
     file: File,

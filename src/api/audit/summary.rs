@@ -31,7 +31,6 @@ pub(crate) fn add_changed(list: &mut TruncatedList, item: impl Fn() -> String) {
     }
 }
 
-/// The list of a change with these items.
 pub(crate) fn changed<T: Copy>(items: impl IntoIterator<Item = T>, text: impl Fn(T) -> String) -> TruncatedList {
     let mut list = TruncatedList::default();
     items.into_iter().for_each(|item| add_changed(&mut list, || text(item)));
@@ -47,7 +46,6 @@ fn key_text(key: Option<&IdempotencyKey>) -> Option<String> {
     key.map(|key| key.as_str().to_owned())
 }
 
-/// A write.
 pub(crate) fn write(request: &WriteTuples) -> RequestSummary {
     let update = |TupleUpdate { kind, tuple: updated }: &TupleUpdate| {
         let kind = match kind {
@@ -99,13 +97,11 @@ pub(crate) fn floors<'a>(floors: impl Iterator<Item = (&'a TypeName, &'a Floor)>
     AdminRequest::Floors { floors: floors.shown().to_vec(), size: floors.size() }
 }
 
-/// A join.
 pub(crate) fn join(peers: &[String], learner: bool) -> AdminRequest {
     let peers = TruncatedList::from_items(peers, |peer| peer.chars().take(MAX_PEER_CHARACTERS).collect());
     AdminRequest::Join { peers: peers.shown().to_vec(), size: peers.size(), learner }
 }
 
-/// A check.
 pub(crate) fn check(item: &CheckItem) -> RequestSummary {
     RequestSummary::check(question_text(item))
 }
@@ -120,7 +116,6 @@ pub(crate) fn expand(resource: &impl Display, permission: &impl Display) -> Requ
     Lookup::Expand { expand: format!("{resource}#{permission}") }.into()
 }
 
-/// A read.
 pub(crate) fn read(filter: &TupleFilter) -> RequestSummary {
     RequestSummary::Read { read: filter.into() }
 }
@@ -134,7 +129,6 @@ pub(crate) fn watch(watch: &Watch) -> RequestSummary {
     }
 }
 
-/// An export.
 pub(crate) fn export(filter: Option<&TupleFilter>) -> RequestSummary {
     let export = filter.map_or(ExportScope::Everything, |filter| ExportScope::Filter(Box::new(filter.into())));
     RequestSummary::Export { export }

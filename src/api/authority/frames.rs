@@ -33,7 +33,6 @@ enum FrameState {
     Head([u8; HEAD_BYTES], usize),
     /// This many bytes without headers.
     Opaque(usize),
-    /// Headers.
     Headers {
         /// Whether the next byte is the length of the padding at the end of the frame.
         padded: bool,

@@ -99,7 +99,6 @@ pub(super) struct HeaderBlock(HeaderState);
 /// The next element to parse.
 #[derive(Debug, Clone, Copy, Default)]
 enum HeaderState {
-    /// A field.
     #[default]
     Field,
     /// The rest of a number, with its value and number of bits so far.

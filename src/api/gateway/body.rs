@@ -100,7 +100,6 @@ struct PartialBody {
     longest: usize,
     /// The received bytes that are not parsed yet.
     received: Vec<u8>,
-    /// Whether the body has ended.
     ended: bool,
     /// The number of bytes at which an incomplete message is parsed again, because each attempt begins at its start.
     enough: usize,

@@ -81,9 +81,7 @@ const ROUTES: [Route; 27] = [
 /// One call that the gateway passes on.
 #[derive(Debug, Clone)]
 pub(super) struct GatewayCall {
-    /// The path at the gateway.
     pub(super) path: &'static str,
-    /// The path in gRPC.
     pub(super) grpc_path: PathAndQuery,
     /// The entry in the table of calls.
     pub(super) called: Option<&'static methods::Method>,

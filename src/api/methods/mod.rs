@@ -40,7 +40,6 @@ pub(crate) struct Method {
 /// The number of checks in a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Checks {
-    /// One.
     One,
     /// A list.
     Many,

@@ -92,7 +92,6 @@ pub(super) enum RequestKind {
     Question,
     /// A list, which has its own type and relation.
     List,
-    /// A tree.
     Tree,
     /// A change to tuples.
     Write,

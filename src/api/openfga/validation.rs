@@ -81,7 +81,6 @@ pub(super) enum Pattern {
     Object,
     ObjectId,
     User,
-    /// A user with a type.
     TypedUser,
     Condition,
     CorrelationId,
@@ -183,7 +182,6 @@ impl<M: Validate> FieldValidator<M> {
         self.require(pattern.fits(text), field, Rule::Pattern, rule);
     }
 
-    /// Validates an optional text.
     pub(super) fn optional(&self, field: &str, text: &str, pattern: Pattern) {
         if !text.is_empty() {
             self.text(field, text, pattern);

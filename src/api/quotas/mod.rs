@@ -66,7 +66,6 @@ impl RequestPermit {
     }
 }
 
-/// An open watch.
 #[derive(Debug)]
 struct OpenWatch {
     _place: OwnedSemaphorePermit,

@@ -129,11 +129,9 @@ pub struct ChainSummary {
     pub id: ChainId,
     /// The number of the first line that was given.
     pub first_number: u64,
-    /// The number of the last.
     pub last_number: u64,
     /// The time of the first line.
     pub first_time: Option<Timestamp>,
-    /// The time of the last.
     pub last_time: Option<Timestamp>,
     /// Where the last line stands. Nothing in the files shows whether further ones were cut off.
     pub last_location: LineLocation,

@@ -51,7 +51,6 @@ pub struct LocationStatus {
 /// What a backup must know about its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Overview {
-    /// The cluster.
     pub cluster: ClusterId,
     /// The clusters that it was restored or recovered from.
     pub ancestors: Vec<ClusterId>,
@@ -113,7 +112,6 @@ pub trait Cluster {
     /// The files of a state, not yet copied.
     type Files;
 
-    /// The cluster and its backups.
     async fn overview(&self) -> Result<Overview, BackupError>;
 
     /// Returns whether the process is the active one.

@@ -50,7 +50,6 @@ pub struct Plan {
     pub full: Manifest,
     /// The segments, in order. The first entries of one may repeat the last entries of the one before.
     pub segments: Vec<Segment>,
-    /// Where they end.
     pub end: Position,
     /// All writes that were acknowledged before this time are at or before `end`.
     pub until_ms: u64,
@@ -69,7 +68,6 @@ impl Plan {
         Some(plan)
     }
 
-    /// Its cluster.
     pub fn cluster(&self) -> ClusterId {
         self.full.state.lineage
     }

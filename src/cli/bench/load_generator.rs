@@ -25,7 +25,6 @@ const HEAD_START: Duration = Duration::from_millis(50);
 /// After a failure a client of a closed loop waits for this long: it would do nothing but fail.
 const FAILURE_PAUSE: Duration = Duration::from_millis(20);
 
-/// One level of load.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum LoadLevel {
     /// So many clients, each of which begins when it has its answer.

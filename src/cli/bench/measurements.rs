@@ -34,7 +34,6 @@ impl MeasurementWindow {
     }
 }
 
-/// The times of one operation.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct OperationTimes {
     /// When it ought to have begun: in an open loop perhaps before a client was free for it.
@@ -54,7 +53,6 @@ pub(super) struct Measurements {
     pub(super) failures: Histogram<u64>,
     /// Operations that were answered rightly within the span.
     pub(super) completed: u64,
-    /// What was in them.
     pub(super) items: u64,
     /// Failures of operations that began in the span, by code.
     pub(super) errors: BTreeMap<String, u64>,
@@ -199,7 +197,6 @@ impl ProcessUsage {
         })
     }
 
-    /// Of this process.
     pub(super) fn own() -> Result<Self, Failure> {
         Self::from_pid("self")
     }

@@ -50,10 +50,8 @@ pub(super) struct BulkCheckItem {
 /// Of `LookupResourcesResponse`, and of `ResolvedSubject`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct LookupResponse {
-    /// Of a resource.
     #[prost(string, tag = "2")]
     pub(super) resource: String,
-    /// Of a subject.
     #[prost(message, optional, tag = "6")]
     pub(super) subject: Option<LookupSubjectsResponse>,
 }

@@ -27,10 +27,14 @@ const READER: &str = "w";
 pub(super) enum OperationSequence {
     /// Those prepared, in turn, beginning at one's own place.
     Prepared(OperationCycle),
-    /// New relationships.
     Writes(NewRelationships),
     /// Those prepared, and now and then a write.
-    Mixed { turn: OperationCycle, writes: NewRelationships, share: f64, random: Box<StdRng> },
+    Mixed {
+        turn: OperationCycle,
+        writes: NewRelationships,
+        share: f64,
+        random: Box<StdRng>,
+    },
     /// Own writes, and checks of them.
     Own(Box<ReadYourWrites>),
 }
@@ -99,7 +103,6 @@ pub(super) enum WriteMethod {
     Write,
     /// A bulk import.
     Import,
-    /// A put of etcd.
     EtcdPut,
 }
 

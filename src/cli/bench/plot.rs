@@ -45,7 +45,6 @@ impl Axis {
     }
 }
 
-/// The page.
 pub(super) fn page(setting: &RunSettings, levels: &[LoadResult]) -> String {
     let title = escape(&setting.line());
     format!(

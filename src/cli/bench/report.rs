@@ -32,7 +32,6 @@ pub(super) struct RunSettings {
 }
 
 impl RunSettings {
-    /// In a line.
     pub(super) fn line(&self) -> String {
         let points = if self.points == 0 { String::new() } else { format!(", {} points", self.points) };
         format!(
@@ -65,7 +64,6 @@ impl LoadResult {
         self.throughput() < 0.95 * wanted || self.measurements.quantile(0.99) > Duration::from_secs(1)
     }
 
-    /// As JSON.
     pub(super) fn json(&self) -> Value {
         let measurements = &self.measurements;
         json!({

@@ -9,6 +9,5 @@ pub type CommandFuture = Pin<Box<dyn Future<Output = Result<Exit, Failure>>>>;
 
 /// The parsed arguments of a command.
 pub trait Run {
-    /// Runs the command.
     fn run(self) -> CommandFuture;
 }

@@ -22,7 +22,6 @@ pub enum Exit {
     Unknown,
     /// A token is not a zookie.
     NotAZookie,
-    /// A zookie is damaged.
     DamagedZookie,
     /// A zookie was made by a newer version.
     NewerZookie,

@@ -291,7 +291,6 @@ impl<R: Read> BackupReader<R> {
         Ok(reader)
     }
 
-    /// The schema.
     pub fn schema(&self) -> &str {
         &self.schema
     }
@@ -378,7 +377,6 @@ impl<W: Write> BackupWriter<W> {
         Ok(Self { records })
     }
 
-    /// Writes a relationship.
     pub fn append(&mut self, relationship: Relationship) -> Result<(), apache_avro::Error> {
         self.records.append_value(relationship_record(relationship)).map(|_| ())
     }

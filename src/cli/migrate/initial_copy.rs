@@ -26,7 +26,6 @@ pub(super) const IN_FLIGHT: usize = 8;
 /// The number of pages that are read ahead.
 const PAGES_AHEAD: usize = 2;
 
-/// The result of a copy.
 #[derive(Debug, Default)]
 pub(super) struct CopyResult {
     pub(super) relationships: u64,

@@ -24,7 +24,6 @@ pub struct StoreWriter {
 }
 
 impl StoreWriter {
-    /// A writer for the store `copy`.
     pub fn open(cluster: &ConnectionArgs, copy: &Store) -> Result<Self, Failure> {
         Ok(Self { cluster: marked_as_move(cluster).open(CALL_TIMEOUT)?, store: copy.id.clone() })
     }

@@ -35,7 +35,6 @@ impl LoadedSchema {
         spicedb::parse(&self.text).is_ok_and(|schema| schema.definitions.is_empty() && schema.caveats.is_empty())
     }
 
-    /// The compiled schema, and its language.
     pub(super) fn compile(&self) -> Result<(Language, Schema), Failure> {
         store_schema::parse(&self.text).map_err(|error| self.locate(Failure::new(error.to_string())))
     }

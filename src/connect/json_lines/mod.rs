@@ -58,7 +58,6 @@ pub struct JsonLinesConnector {
 /// The result of reading a file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ReadSummary {
-    /// Lines that were read.
     pub lines: u64,
     /// Lines that were older than the stored state of their row.
     pub outdated: u64,

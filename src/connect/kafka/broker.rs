@@ -37,7 +37,6 @@ pub(super) struct Broker {
     address: String,
 }
 
-/// A topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Topic {
     /// The topic's identity: a topic that is deleted and created again gets another one.
@@ -45,7 +44,6 @@ pub(super) struct Topic {
     pub(super) partitions: usize,
 }
 
-/// Which end of a partition.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum PartitionEnd {
     /// The first message that still exists.

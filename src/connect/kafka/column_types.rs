@@ -32,7 +32,6 @@ pub(super) struct ConnectSchema {
     pub(super) fields: Vec<ConnectSchema>,
 }
 
-/// The format of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ValueFormat {
     /// Plain JSON.
@@ -70,7 +69,6 @@ impl Count {
 }
 
 impl ConnectSchema {
-    /// The format of values with this schema.
     pub(super) fn form(&self) -> ValueFormat {
         let scale = || {
             self.parameters.as_ref()?.get("scale")?.parse().ok().filter(|scale: &i32| scale.unsigned_abs() <= MAX_SCALE)

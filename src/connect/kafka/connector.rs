@@ -48,7 +48,6 @@ pub struct KafkaConnector {
     pub compares: bool,
 }
 
-/// The state of the brokers.
 struct BrokerState {
     broker: Broker,
     topics: BTreeMap<String, Topic>,

@@ -42,7 +42,6 @@ impl Topics {
     }
 }
 
-/// The time of a position as text.
 pub(super) fn time_text(position: &TopicsPosition) -> String {
     let time = i64::try_from(position.time).ok().and_then(|time| Timestamp::from_millisecond(time).ok());
     time.filter(|_| position.time > 0).map(|time| time.to_string()).unwrap_or_default()

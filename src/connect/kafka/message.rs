@@ -27,7 +27,6 @@ pub(super) struct Field {
     pub(super) form: ValueFormat,
 }
 
-/// A message.
 #[derive(Debug)]
 pub(super) struct DecodedMessage {
     pub(super) row_event: RowEvent,

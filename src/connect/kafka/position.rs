@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use super::version_order::VersionOrder;
 use crate::ingest::Position;
 
-/// A position in the topics.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct TopicsPosition {
     /// The identity of each topic, and the next offsets of its partitions.

@@ -235,7 +235,6 @@ impl BoundEntry {
 }
 
 impl BoundTable {
-    /// The table.
     pub fn name(&self) -> &TableName {
         &self.name
     }

@@ -54,7 +54,6 @@ pub struct Mapping {
 /// The mapping of one table: the relationships that its rows give.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableMapping {
-    /// The table.
     pub name: TableName,
     offset: usize,
     when: Option<Quoted>,

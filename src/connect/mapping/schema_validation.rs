@@ -9,7 +9,6 @@ use super::template::Part;
 use super::{Entry, Mapping};
 
 impl Mapping {
-    /// The problems of the mapping with this schema.
     pub fn validate(&self, schema: &Schema) -> Vec<Problem> {
         let entries = self.tables.iter().flat_map(|table| &table.entries);
         entries.flat_map(|entry| validate_entry(entry, schema)).map(|fault| fault.locate(&self.text)).collect()

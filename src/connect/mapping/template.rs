@@ -96,7 +96,6 @@ pub(super) struct TupleTemplate {
 const FORM: &str = "write it as folder:{id}#parent@folder:{parent_id}";
 
 impl Template {
-    /// Parses `text`, which is at `offset` of `quoted`.
     pub(super) fn parse(text: &str, offset: usize, quoted: &Quoted) -> Result<Self, Fault> {
         let mut parts = Vec::new();
         let mut at = 0;

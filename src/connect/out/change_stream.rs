@@ -207,7 +207,6 @@ async fn receive<T: Target>(
 // The events that a target receives, in order: either all relationships and then the changes, or only the changes
 // after a state.
 
-/// An event for a target.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum TargetEvent {
     /// All relationships follow. The target must remove all others.
@@ -216,7 +215,6 @@ pub(crate) enum TargetEvent {
     There(Vec<Relationship>),
     /// The end of these relationships, which are those of this state.
     Whole(String),
-    /// The changes of one transaction.
     Changed(Transaction),
     /// Nothing else changed up to this state.
     Reached(String),

@@ -25,7 +25,6 @@ pub struct OutputConfig {
 /// What an output writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OutputContent {
-    /// Relationships, as they change.
     Changes(RelationshipSelection),
     /// Who may do what, as tables.
     Permissions {

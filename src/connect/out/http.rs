@@ -24,7 +24,6 @@ pub struct Url(HttpUrl);
 #[error("{0}")]
 pub struct UrlError(String);
 
-/// A response.
 #[derive(Debug)]
 pub(super) struct HttpResponse {
     pub(super) status: StatusCode,
@@ -34,7 +33,6 @@ pub(super) struct HttpResponse {
     pub(super) text: String,
 }
 
-/// The client for one webhook.
 pub(super) struct WebhookClient {
     client: HttpClient,
     /// Whether the last exchange may have left its connection open.

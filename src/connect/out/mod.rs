@@ -50,7 +50,6 @@ const CLOSED_PAUSE_FACTOR: u32 = 4;
 /// The time limit for work in progress after a stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The target of an output.
 #[derive(Debug, Clone)]
 pub enum OutputTarget {
     /// Rows of a database.
@@ -70,12 +69,10 @@ pub enum OutputTarget {
     Lines(PathBuf),
 }
 
-/// One output.
 #[derive(Debug)]
 pub struct OutputConnector {
     /// What is written.
     pub outline: OutputConfig,
-    /// The target.
     pub to: OutputTarget,
     /// Converts a relationship to JSON.
     pub show: RelationshipFormat,

@@ -16,7 +16,6 @@ pub struct Address {
     pub(super) user: String,
     pub(super) database: String,
     pub(super) tls: TlsMode,
-    /// The password, if there is one.
     pub(super) password: Option<String>,
 }
 

@@ -17,7 +17,6 @@ use crate::mapping::TableName;
 /// How long a page waits for somebody who alters its table.
 const LOCK_TIMEOUT: &str = "5s";
 
-/// A column of a key.
 struct KeyColumn {
     name: String,
     /// Its type, or that behind its domain.
@@ -39,7 +38,6 @@ pub(super) struct PageReader<'t> {
 /// Rows as of one moment.
 pub(super) struct Page {
     pub(super) rows: Vec<Row>,
-    /// The transactions that they have.
     pub(super) visible: VisibleTransactions,
     /// The end of the server's log after they were read.
     pub(super) end: Lsn,

@@ -26,7 +26,6 @@ struct Tables {
 /// A table to compare.
 #[derive(Debug)]
 pub(super) struct ComparisonRequest {
-    /// The table.
     pub(super) table: TableName,
     /// What happened to it, for people.
     pub(super) reason: String,

@@ -17,12 +17,7 @@ pub enum PostgresError {
     },
     /// There is no connection, or it was lost.
     #[error("no connection to {address}: {error}")]
-    Connection {
-        /// The address.
-        address: String,
-        /// The cause.
-        error: io::Error,
-    },
+    Connection { address: String, error: io::Error },
     /// The server's configuration does not allow this. The message says what to do.
     #[error("{0}")]
     Setup(String),

@@ -32,7 +32,6 @@ pub(super) type DatabaseIngester<'c, C> = ingest::Ingester<'c, C, Database<'c>>;
 pub(super) enum IngestStep {
     /// Changes of the source.
     Batch(Batch),
-    /// Rows of the snapshot.
     Rows(SnapshotRows),
     /// No relevant changes up to this position.
     Advance(Lsn),

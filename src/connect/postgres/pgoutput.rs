@@ -10,7 +10,6 @@ pub type Lsn = u64;
 /// The most columns that a table of PostgreSQL has, with room to spare.
 const MAX_COLUMNS: u16 = 2_000;
 
-/// One message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Message {
     /// A transaction begins. Its commit is at `commit`.
@@ -183,7 +182,6 @@ impl<'b> Fields<'b> {
     }
 }
 
-/// Reads one message.
 pub(super) fn decode(bytes: &[u8]) -> Read<Message> {
     let mut fields = Fields(bytes);
     Ok(match fields.byte()? {

@@ -16,7 +16,6 @@ const SAMPLE_ROWS: usize = 10;
 /// Why a preview failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PreviewError {
-    /// The mapping does not fit.
     #[error("the mapping does not fit the database")]
     Misfit(Vec<Problem>),
     /// The database cannot be read or followed.

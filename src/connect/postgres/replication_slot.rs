@@ -71,7 +71,6 @@ pub(super) async fn identify(connection: &mut Connection) -> Result<ServerIdenti
     identity().ok_or(PostgresError::Protocol("it does not say which system it is"))
 }
 
-/// The slot, if there is one.
 pub(super) async fn find(connection: &mut Connection, name: &str) -> Result<Option<Slot>, PostgresError> {
     let sql = format!(
         "SELECT confirmed_flush_lsn, plugin = 'pgoutput' AND database = current_database() AND \

@@ -14,7 +14,6 @@ use super::replication_slot::{ServerIdentity, identify};
 /// How long to wait for an answer. Whoever lists the sources wants to see the others, too.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The log of a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerLog {
     system: String,

@@ -46,14 +46,12 @@ struct Journal {
     page: Option<SuspectRows>,
     /// The end of the server's log, as the server last said.
     server: Lsn,
-    /// A comparison that has ended.
     ended: Option<ComparisonSummary>,
 }
 
 /// Rows that seem to differ, as the database has them.
 #[derive(Debug)]
 pub(super) struct SuspectRows {
-    /// Their table.
     pub(super) table: TableName,
     /// The rows; `None` if the database does not have one.
     pub(super) rows: Vec<(RowKey, Option<Change>)>,
@@ -65,7 +63,6 @@ pub(super) struct SuspectRows {
     pub(super) answer: oneshot::Sender<Repairs>,
 }
 
-/// What was repaired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Repairs {
     /// Rows that gave something else than they should, with those that should not be there.

@@ -77,7 +77,6 @@ impl Digests {
     }
 }
 
-/// One pass of the comparison.
 struct ComparisonPass<'l> {
     suspects: Option<&'l Suspects>,
     digests: &'l Digests,

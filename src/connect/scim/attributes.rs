@@ -8,7 +8,6 @@ use super::message::{ScimError, elements, field, shown};
 /// The extension with departments and managers. Its attributes are those of a complex attribute of this name.
 pub(super) const ENTERPRISE: &str = "urn:ietf:params:scim:schemas:extension:enterprise:2.0:User";
 
-/// A kind of resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum ResourceKind {
     User,

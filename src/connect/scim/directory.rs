@@ -33,7 +33,6 @@ pub(super) struct Resource {
 }
 
 impl Resource {
-    /// The subjects that it has or had.
     pub(super) fn subjects(&self) -> impl Iterator<Item = &String> {
         self.subject.iter().chain(self.former_subjects.keys())
     }
@@ -173,7 +172,6 @@ impl Directory {
         self.resources.values().flat_map(Resource::subjects)
     }
 
-    /// The users that have or had `subject`.
     pub(super) fn users_of(&self, subject: &str) -> Vec<&Resource> {
         self.indexed(&subject_key(subject)).into_iter().filter_map(|id| self.get(id)).collect()
     }

@@ -26,7 +26,6 @@ pub(super) struct ScimRequest {
     pub(super) is_repeated: bool,
 }
 
-/// A response.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct ScimResponse {
     pub(super) status: StatusCode,

@@ -107,7 +107,6 @@ impl BearerTokens {
 /// The port for a provider.
 #[derive(Debug)]
 pub struct ScimEndpoint {
-    /// Where it listens.
     pub listen: std::net::SocketAddr,
     /// The host by which other connectors reach it, with a port unless it is that of `listen`.
     pub advertise: String,

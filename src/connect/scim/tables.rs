@@ -196,7 +196,6 @@ impl ScimTables {
     }
 }
 
-/// The table and the key of a row.
 pub(super) fn table_and_key(row: &RowId) -> (&'static str, String) {
     match row {
         RowId::User(id) => (USERS, id.clone()),

@@ -27,13 +27,11 @@ pub struct ProofOutline<'a> {
 /// One remark on a proof.
 #[derive(Debug, Clone, Copy)]
 pub enum Note<'a> {
-    /// The subject is suspended.
     Suspended(&'a SubjectReference, SuspensionStart),
     /// A relationship that leads to the proof, or that the proof rests on.
     Relationship(&'a wire::RelationshipProof),
     /// The proof is on the right side of an exclusion.
     Excludes,
-    /// A call.
     Call(&'a wire::CallProof),
     /// A call on the right side of an exclusion.
     ExcludingCall(&'a wire::CallProof),

@@ -85,7 +85,6 @@ fn carrier(encoding: &str, source: String) -> CheckDebugTrace {
 /// The client that proofs are for.
 #[derive(Debug, Clone, Copy)]
 pub struct ProofRecipient<'a> {
-    /// The binding of its key.
     pub binding: &'a KeyBinding,
     /// The form that it asks for.
     pub form: ProofForm,

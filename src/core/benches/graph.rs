@@ -29,7 +29,6 @@ const USERS: u64 = 20_000;
 const WIDE: u64 = 1_000;
 /// Questions that are asked again and again.
 const FEW: usize = 64;
-/// Groups in one group.
 const GROUPS: u64 = 81;
 
 const SCHEMA: &str = "

@@ -60,7 +60,6 @@ impl ArgumentValue {
         }
     }
 
-    /// The value, if it is a bool.
     pub fn as_bool(&self) -> Option<bool> {
         if let Value::Bool(flag) = self.0 { Some(flag) } else { None }
     }

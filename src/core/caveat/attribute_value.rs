@@ -49,7 +49,6 @@ pub enum ValueError {
     /// The type has no such value.
     #[error("{text:?} is not a value of type {of}: expected {}", .of.expected())]
     Invalid {
-        /// The type.
         of: ValueType,
         /// The text, shortened.
         text: String,
@@ -60,7 +59,6 @@ pub enum ValueError {
     /// The value has another spelling.
     #[error("each value has one spelling: write `{of}:{right}`")]
     Misspelled {
-        /// The type.
         of: ValueType,
         /// The spelling.
         right: String,
@@ -71,7 +69,6 @@ impl ValueType {
     /// The id that marks an attribute whose value could not be read. It spells no value of any type.
     pub const UNKNOWN_ID: &str = "=unknown";
 
-    /// All types.
     pub const ALL: [Self; 8] = [
         Self::Bool,
         Self::Int,
@@ -83,7 +80,6 @@ impl ValueType {
         Self::IpAddress,
     ];
 
-    /// The type of that name.
     pub fn of_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|it| it.name() == name)
     }

@@ -82,12 +82,10 @@ impl Caveat {
         Ok(Self { name, parameters, expression, dialect, node, unused, bad_pattern, unreadable, pattern_bytes })
     }
 
-    /// The caveat's name.
     pub fn name(&self) -> &CaveatName {
         &self.name
     }
 
-    /// The parameters and their types.
     pub fn parameters(&self) -> &BTreeMap<String, ParameterType> {
         &self.parameters
     }

@@ -30,7 +30,6 @@ pub enum ContextError {
     UnknownParameter {
         /// What its language calls a caveat.
         kind: &'static str,
-        /// The caveat.
         caveat: String,
         /// The unknown name, shortened if it is long.
         parameter: String,
@@ -40,9 +39,7 @@ pub enum ContextError {
     WrongType {
         /// What its language calls a caveat.
         kind: &'static str,
-        /// The caveat.
         caveat: String,
-        /// The parameter.
         parameter: String,
         /// What was expected and what was found.
         reason: String,
@@ -72,9 +69,7 @@ pub enum EvaluationError {
     Failed {
         /// What its language calls a caveat.
         kind: &'static str,
-        /// The caveat.
         caveat: String,
-        /// What failed.
         reason: String,
     },
     /// The evaluation took more work than one caveat may.
@@ -84,7 +79,6 @@ pub enum EvaluationError {
     TooExpensive {
         /// What its language calls a caveat.
         kind: &'static str,
-        /// The caveat.
         caveat: String,
         /// The budget.
         steps: u64,

@@ -46,7 +46,6 @@ pub(super) fn cost(function: Function, args: &[Value]) -> u64 {
     }
 }
 
-/// Calls `function`.
 pub(super) fn call(function: Function, args: &[Value]) -> Result<Value, String> {
     let refuse = || no_overload(function, args);
     match (function, args) {

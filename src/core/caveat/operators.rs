@@ -6,7 +6,6 @@ use std::sync::Arc;
 use super::ast::Operator;
 use super::value::{Value, compare_numbers, equal, lookup};
 
-/// The result of an operator with one operand.
 pub(super) fn unary(operator: Operator, operand: &Value) -> Result<Value, String> {
     match (operator, operand) {
         (Operator::Not, Value::Bool(b)) => Ok(Value::Bool(!b)),

@@ -3,7 +3,6 @@
 
 use std::fmt;
 
-/// The type of a parameter.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ParameterType {
     /// Any JSON value.
@@ -32,7 +31,6 @@ pub enum ParameterType {
     Map(Box<ParameterType>),
 }
 
-/// Why a text is not a parameter type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a parameter type: {rule}")]
 pub struct ParameterTypeError {

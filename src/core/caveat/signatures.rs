@@ -6,7 +6,6 @@ use super::ast::Operator;
 use super::dialect::Dialect;
 use super::types::Type;
 
-/// A function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Function {
     Size,

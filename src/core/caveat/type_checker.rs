@@ -354,7 +354,6 @@ fn literal_type(value: &Value) -> Type {
     }
 }
 
-/// The type of a field of `of`.
 fn field_type(of: &Type, at: u32) -> Result<Type, CompileError> {
     match of {
         Type::Map(_, value) => Ok((**value).clone()),

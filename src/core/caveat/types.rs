@@ -23,7 +23,6 @@ pub(super) enum Type {
     Duration,
     Timestamp,
     Ip,
-    /// The type of a type.
     Meta,
     List(Arc<Type>),
     /// Keys are scalars, so that the size of a type is limited by the depth of its expression.

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use super::time::Timestamp;
 
-/// A value.
 #[derive(Debug, Clone)]
 pub(super) enum Value {
     Null,

@@ -11,7 +11,6 @@ use super::{DRIFT_PERCENT, SafetyRule};
 /// A registered point, as recorded in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct PointRegistration {
-    /// Which point.
     pub instance: u64,
     /// The entry that registered the point. The point answers from no state before that entry.
     pub at: u64,
@@ -71,7 +70,6 @@ impl LeaseTable {
             .collect();
     }
 
-    /// The term of this table.
     pub fn term(&self) -> u64 {
         self.term
     }

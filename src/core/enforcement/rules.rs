@@ -35,7 +35,6 @@ pub enum SafetyRule {
     LeaseWithinLease,
     /// A relay is not reported as ended while leases that it granted may last.
     LeasesOutliveRelays,
-    /// A lease ends.
     LeaseEnds,
     /// The leader waits for a silent point until its lease must have ended.
     AwaitSilent,
@@ -72,7 +71,6 @@ impl SafetyRule {
         (Self::Ceiling, "edge-without-ceiling"),
     ];
 
-    /// Whether the rule holds.
     #[cfg(not(any(feature = "testing", test)))]
     pub const fn holds(self) -> bool {
         true

@@ -12,7 +12,6 @@ pub enum CheckError {
     UnknownDefinition {
         /// Whether the schema is a model of OpenFGA.
         is_model: bool,
-        /// The type.
         name: TypeName,
     },
     /// The type of the resource or the subject lacks the relation or permission.
@@ -24,7 +23,6 @@ pub enum CheckError {
     UnknownRelation {
         /// Whether the schema is a model of OpenFGA.
         is_model: bool,
-        /// The type.
         definition: TypeName,
         /// The missing relation or permission.
         name: RelationName,
@@ -34,31 +32,17 @@ pub enum CheckError {
         "`{name}` is an attribute of `{definition}`, which only values can have; ask for a permission that uses it, or read \
          its relationships"
     )]
-    AttributeAsPermission {
-        /// The type.
-        definition: TypeName,
-        /// The attribute.
-        name: RelationName,
-    },
-    /// The resource is a wildcard.
+    AttributeAsPermission { definition: TypeName, name: RelationName },
     #[error("`{resource}` is a wildcard; a check needs the id of one resource")]
-    WildcardResource {
-        /// The resource.
-        resource: ObjectRef,
-    },
-    /// The subject is a wildcard.
+    WildcardResource { resource: ObjectRef },
     #[error("`{subject}` is a wildcard; a check needs the id of one subject")]
-    WildcardSubject {
-        /// The subject.
-        subject: ObjectRef,
-    },
+    WildcardSubject { subject: ObjectRef },
     /// The answer would be about a subject that was suspended after the state of the question.
     #[error(
         "`{subject}` is suspended since {start}, and the request names an earlier state; ask again without the cursor \
          or the exact zookie"
     )]
     SuspendedLater {
-        /// The subject.
         subject: ObjectRef,
         /// When its suspension began.
         start: SuspensionStart,
@@ -95,7 +79,6 @@ pub enum CheckError {
          exclusion from the recursion"
     )]
     CycleThroughExclusion {
-        /// The object of the exclusion.
         resource: ObjectRef,
         /// The permission that contains it.
         permission: RelationName,
@@ -105,18 +88,10 @@ pub enum CheckError {
     Caveat(#[from] EvaluationError),
     /// A tuple names a caveat that the schema lacks. The schema guards should have prevented that.
     #[error("the answer depends on a relationship with the caveat `{name}`, which the schema does not define")]
-    UnknownCaveat {
-        /// The caveat.
-        name: String,
-    },
+    UnknownCaveat { name: String },
     /// The context stored with a tuple is invalid.
     #[error("the answer depends on a relationship whose context for caveat `{caveat}` cannot be read: {source}")]
-    StoredContext {
-        /// The caveat.
-        caveat: String,
-        /// What is wrong with it.
-        source: ContextParseError,
-    },
+    StoredContext { caveat: String, source: ContextParseError },
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -177,12 +152,8 @@ pub enum LookupError {
     /// A candidate cannot be checked, or a name is not in the schema.
     #[error(transparent)]
     Check(#[from] CheckError),
-    /// The subject is a wildcard.
     #[error("`{subject}` is a wildcard; a lookup of resources needs the id of one subject")]
-    WildcardSubject {
-        /// The subject.
-        subject: ObjectRef,
-    },
+    WildcardSubject { subject: ObjectRef },
     /// The lookup needs more tuples than it may read.
     #[error("the lookup would read more than {max_reads} relationships; ask for a narrower permission")]
     ReadsExceeded {
@@ -207,7 +178,6 @@ pub enum LookupError {
     /// Whether something belongs to the results depends on missing parameters, and the caller needs a definite answer.
     #[error("whether `{found}` belongs to the list depends on missing context parameters: {}", missing.join(", "))]
     Undecided {
-        /// What was found.
         found: ObjectId,
         /// The names of the parameters.
         missing: Vec<String>,

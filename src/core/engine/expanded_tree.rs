@@ -5,7 +5,6 @@ use crate::model::{ObjectRef, RelationName, SubjectRef};
 /// A node, which describes a relation or permission on an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExpandedTree {
-    /// The object.
     pub object: ObjectRef,
     /// The relation or permission.
     pub relation: RelationName,

@@ -40,7 +40,6 @@ pub struct ExplanationLimits {
 /// The explanation of one check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
-    /// The question itself.
     pub root: Proof,
     /// Whether parts were left out for their number or depth.
     pub truncated: bool,
@@ -51,11 +50,8 @@ pub struct Explanation {
 /// Why a subject has a relation or permission, or does not have it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proof {
-    /// The object.
     pub resource: ObjectRef,
-    /// The relation or permission.
     pub permission: RelationName,
-    /// Whether that is a relation.
     pub is_relation: bool,
     /// Whether the subject has it.
     pub verdict: Verdict,
@@ -73,7 +69,6 @@ pub struct Step {
     /// The number of exclusions in the permission that have the step on their right side. In the proof of an allowed
     /// permission, every step with none holds.
     pub exclusions: u32,
-    /// The relationship.
     pub tuple: Option<TupleProof>,
     /// The relation or permission: of the same object, or of the one that the relationship leads to.
     pub proof: Option<Proof>,
@@ -120,15 +115,12 @@ impl fmt::Display for CallProof {
 /// A relationship that was examined.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TupleProof {
-    /// The relationship.
     pub key: TupleKey,
     /// The revision that last wrote it.
     pub written_at: Revision,
-    /// When it expires.
     pub expires_at: Option<TimestampMs>,
     /// Whether it has expired, and so does not count.
     pub expired: bool,
-    /// Its caveat.
     pub caveat: Option<CaveatProof>,
     /// Whether it counts.
     pub verdict: Verdict,
@@ -137,17 +129,14 @@ pub struct TupleProof {
 /// The result of a relationship's caveat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CaveatProof {
-    /// Its name.
     pub name: String,
     /// Its expression; empty where the schema does not define it.
     pub expression: String,
     /// The values of its parameters, as far as known.
     pub context: CaveatContext,
-    /// The result.
     pub result: CaveatResult,
 }
 
-/// The result of a caveat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CaveatResult {
     /// It holds.
@@ -156,7 +145,6 @@ pub enum CaveatResult {
     False,
     /// These parameters are missing.
     Missing(Vec<String>),
-    /// It failed.
     Failed(String),
 }
 
@@ -177,7 +165,6 @@ impl Condition {
     /// Longer expressions are cut: they are for people to read.
     const MAX_EXPRESSION_BYTES: usize = 8 << 10;
 
-    /// The condition of one caveat.
     pub(super) fn of(caveat: &CaveatProof) -> Self {
         let missing = match &caveat.result {
             CaveatResult::Missing(names) => names.clone(),
@@ -221,7 +208,6 @@ impl Condition {
         Some(joined.bounded())
     }
 
-    /// The negated condition.
     pub(super) fn negated(self) -> Self {
         let expression = format!("!({})", self.expression);
         Self { name: String::new(), expression, ..self }.bounded()

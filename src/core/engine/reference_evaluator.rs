@@ -20,7 +20,6 @@ use crate::schema::{
     AllowedSubject, ArrowKind, Call, Definition, Member, Permission, Relation, Rewrite, Schema, WildcardSubjects,
 };
 
-/// An object and one of its members.
 pub type ObjectMember = (ObjectRef, RelationName);
 
 /// A spot, and whether its set is used for excluding.
@@ -104,7 +103,6 @@ impl ReferenceEvaluator {
         }
     }
 
-    /// Whether `subject` has the member of the object.
     pub fn truth(&self, spot: &ObjectMember, subject: &SubjectRef) -> Truth {
         let goal = (spot.clone(), false);
         match (value(&self.least, &goal, subject), value(&self.greatest, &goal, subject)) {

@@ -52,7 +52,6 @@ pub(super) fn qualified(text: &str) -> Tuple {
     Tuple { key: tuple(text), qualifiers: Qualifiers { caveat, expires_at } }
 }
 
-/// A context as JSON.
 pub(super) fn context(json: &str) -> CaveatContext {
     CaveatContext::from_json_text(json).unwrap()
 }
@@ -124,7 +123,6 @@ impl SchemaText {
         self.member(name, Member::Relation(Relation::of(allowed_subjects(allowed))))
     }
 
-    /// For parameters see [`caveat`].
     pub(super) fn caveat(mut self, name: &str, parameters: &str, expression: &str) -> Self {
         self.schema.caveats.insert(CaveatName::new(name).unwrap(), caveat(name, parameters, expression));
         self
@@ -164,7 +162,6 @@ fn allowed_subjects(text: &str) -> Vec<TypeRestriction> {
         .collect()
 }
 
-/// Groups in groups.
 pub(super) fn groups() -> SchemaText {
     SchemaText::with_users().definition("group").relation("member", "user group#member")
 }

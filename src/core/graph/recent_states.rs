@@ -99,7 +99,6 @@ impl Graph {
     }
 }
 
-/// The size of a graph.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct GraphSize {
     /// Relationships, each counted once.

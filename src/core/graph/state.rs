@@ -37,7 +37,6 @@ pub(super) struct State {
     pub(super) by_subject: Tree,
     /// The qualifiers of all qualified relationships, by their keys from the resource's end.
     qualified: RedBlackTreeMapSync<EntryKey, Arc<Qualifiers>>,
-    /// The bytes of `qualified`.
     qualified_bytes: usize,
     pub(super) loaded: BulkLoad,
 }
@@ -220,7 +219,6 @@ impl State {
 /// Which relations of resources a graph holds, each with all of its relationships.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RelationSet {
-    /// All but these.
     AllBut(BTreeSet<(TypeName, RelationName)>),
     /// These alone.
     Only(BTreeSet<(TypeName, RelationName)>),

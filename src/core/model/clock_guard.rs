@@ -13,7 +13,6 @@ use super::TimestampMs;
 pub struct ClockReading {
     /// The monotonic clock, from any fixed origin. It must include the time that the machine slept.
     pub elapsed: Duration,
-    /// The wall clock.
     pub wall: TimestampMs,
 }
 

@@ -50,10 +50,8 @@ impl FromStr for EnforcementMode {
     }
 }
 
-/// The mode of a type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TypeEnforcementMode {
-    /// The mode.
     pub mode: EnforcementMode,
     /// The share of the subjects in this mode. The others are in the mode before it: shadow for enforce, off for
     /// shadow.

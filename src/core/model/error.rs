@@ -168,7 +168,6 @@ impl Effect {
 /// An error of the public interface: a code for programs, a message for people that says what to do, and named details.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
-    /// What went wrong.
     pub code: ErrorCode,
     /// For a person: what went wrong, and what to do about it.
     pub message: String,

@@ -7,15 +7,12 @@ use super::{CounterName, ObjectId, Qualifiers, RelationName, SubjectRef, TupleKe
 /// Selects tuples. Every field that is set must match; a filter without any field set matches all tuples of the store.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct TupleFilter {
-    /// The resource's type.
     pub resource_type: Option<TypeName>,
     /// The resource's id. Excludes `resource_id_prefix`.
     pub resource_id: Option<ObjectId>,
     /// What the resource's id begins with.
     pub resource_id_prefix: Option<String>,
-    /// The relation.
     pub relation: Option<RelationName>,
-    /// The subject.
     pub subject: Option<SubjectFilter>,
     /// The caveat and expiration of the tuple. The last field, since it was added later: filters are part of log
     /// entries, whose encoding follows the order of fields. No release was made before it was added.
@@ -35,11 +32,9 @@ pub struct TraitFilter {
 /// Selects subjects.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SubjectFilter {
-    /// The subject's type.
     pub subject_type: TypeName,
     /// The subject's id; the wildcard id matches wildcard tuples only.
     pub subject_id: Option<ObjectId>,
-    /// The subject's relation.
     pub relation: SubjectRelationFilter,
 }
 

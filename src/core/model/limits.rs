@@ -18,7 +18,6 @@ pub const CAVEAT_NAME_BYTES: usize = 128;
 pub const OBJECT_ID_BYTES: usize = 1024;
 /// Values that one object has in an attribute that is a set.
 pub const VALUES_PER_SET: usize = 100;
-/// Updates in one write.
 pub const UPDATES_PER_WRITE: usize = 1000;
 /// Preconditions in one write or delete.
 pub const PRECONDITIONS_PER_WRITE: usize = 1000;
@@ -101,7 +100,6 @@ pub const PLACE_NAME_BYTES: usize = 63;
 pub const STORE_NAME_BYTES: usize = 63;
 /// Stores that there may be at the same time, beside the default one.
 pub const STORES: u64 = 100_000;
-/// Stores in one list.
 pub const STORES_PER_LIST: usize = 1000;
 /// Types with a floor in all stores together, beside the default one: one record has them all.
 pub const FLOORS_OF_OTHER_STORES: usize = 50_000;
@@ -200,7 +198,6 @@ pub const POINT_VERSION_BYTES: usize = 64;
 pub const POINT_MODES: usize = 10_000;
 /// Questions that an enforcement point answers.
 pub const POINT_QUESTIONS: usize = 100;
-/// Regions with local reads.
 pub const LOCAL_READ_REGIONS: usize = 32;
 /// Holders of read leases. Every write waits for each; further nodes read by read index.
 pub const READ_LEASE_HOLDERS: usize = 64;

@@ -69,7 +69,6 @@ macro_rules! name_type {
                 Ok(Self($text(text)))
             }
 
-            /// The name as text.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -242,7 +241,6 @@ impl ObjectId {
     /// The id that stands for every object of its type.
     pub const WILDCARD: &'static str = "*";
 
-    /// The wildcard id.
     pub fn wildcard() -> Self {
         Self(EcoString::from(Self::WILDCARD))
     }
@@ -254,17 +252,14 @@ impl ObjectId {
         if self.0.len() <= EcoString::INLINE_LIMIT { 0 } else { self.0.len() + OVERHEAD }
     }
 
-    /// Whether this is the wildcard.
     pub fn is_wildcard(&self) -> bool {
         &*self.0 == Self::WILDCARD
     }
 }
 
 impl StoreName {
-    /// The name of the default store.
     pub const DEFAULT: &'static str = "default";
 
-    /// The name of the default store.
     pub fn of_default() -> Self {
         Self(EcoString::from(Self::DEFAULT))
     }

@@ -9,7 +9,6 @@ use super::{Language, NameError, ObjectId, RelationName, TypeName};
 /// `type:id`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ObjectRef {
-    /// The object's type.
     pub object_type: TypeName,
     /// The object's id; the wildcard only inside a [`SubjectRef`].
     pub object_id: ObjectId,
@@ -48,7 +47,6 @@ pub struct SubjectRef {
 }
 
 impl SubjectRef {
-    /// The object itself as a subject.
     pub fn direct(object: ObjectRef) -> Self {
         Self { object, relation: None }
     }

@@ -76,7 +76,6 @@ pub struct SchemaReleases {
 /// A version whose text is kept as long as this record exists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptSchema {
-    /// Its name.
     pub id: SchemaVersionId,
     /// The entry that kept it. Its text is found by this index.
     pub kept_at: Revision,
@@ -91,7 +90,6 @@ pub struct KeptSchema {
 /// A version that clients may not name any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetiredSchema {
-    /// Its name.
     pub id: SchemaVersionId,
     /// The entry that retired it.
     pub retired_at: Revision,
@@ -167,7 +165,6 @@ pub(super) fn rollout_bucket(divided: &str, object: &ObjectRef) -> u16 {
 pub struct RolloutShare(u16);
 
 impl RolloutShare {
-    /// None.
     pub const NONE: Self = Self(0);
     /// All.
     pub const WHOLE: Self = Self(10_000);

@@ -10,7 +10,6 @@ use super::{Error, ErrorCode, RelationName, TypeName, limits};
 /// A relation of an object type: `folder#parent`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TypeRelation {
-    /// The type.
     pub object_type: TypeName,
     /// The relation on its objects.
     pub relation: RelationName,
@@ -38,7 +37,6 @@ pub struct RowName(String);
 impl RowName {
     const DIVIDER: char = '\0';
 
-    /// The row with this key in this table.
     pub fn new(table: &str, key: &str) -> Result<Self, Error> {
         let refuse = |message: String| Err(Error::new(ErrorCode::InvalidArgument, message));
         if table.len() > limits::ROW_TABLE_BYTES || table.contains(Self::DIVIDER) {
@@ -65,12 +63,10 @@ impl RowName {
         &self.0
     }
 
-    /// Its table.
     pub fn table(&self) -> &str {
         self.0.split_once(Self::DIVIDER).map_or("", |(table, _)| table)
     }
 
-    /// Its key.
     pub fn key(&self) -> &str {
         self.0.split_once(Self::DIVIDER).map_or(&self.0, |(_, key)| key)
     }

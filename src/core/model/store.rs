@@ -15,7 +15,6 @@ const INCOMPLETE: &str = "incomplete-";
 pub enum StoreRef {
     /// By its id.
     Ulid(StoreUlid),
-    /// By its name.
     Name(StoreName),
 }
 

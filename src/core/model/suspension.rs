@@ -59,7 +59,6 @@ impl SuspendedSubjects {
     /// Nobody is suspended.
     pub const NONE: Self = Self(None);
 
-    /// The subjects that `lookup` has.
     pub fn new(lookup: impl SuspensionLookup + 'static) -> Self {
         Self(Some(Arc::new(lookup)))
     }
@@ -98,7 +97,6 @@ impl SuspensionLookup for SubjectMap<SuspensionStart> {
 pub struct SuspensionUpdate {
     /// The state that it is about.
     pub index: Revision,
-    /// What it is.
     pub kind: SuspensionUpdateKind,
     /// Subjects, each with the start of its suspension; `None` for those that are not suspended any more.
     pub subjects: Vec<(ObjectRef, Option<SuspensionStart>)>,

@@ -19,7 +19,6 @@ use super::{
 pub enum SuspensionScope {
     /// In every store, also in later ones.
     AllStores,
-    /// In one store.
     Store(StoreId),
 }
 
@@ -53,11 +52,9 @@ impl SuspensionTerms {
 /// One suspension of one subject. `from` and `subject` identify it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suspension {
-    /// The subject.
     pub subject: ObjectRef,
     /// Where it holds.
     pub scope: SuspensionScope,
-    /// Its terms.
     pub terms: Arc<SuspensionTerms>,
     /// When the suspension began; if it replaces a suspension with other terms, when the replaced one began.
     pub start: SuspensionStart,
@@ -75,7 +72,6 @@ impl Suspension {
 
 type BySubject = SubjectMap<Vec<Arc<Suspension>>>;
 
-/// The suspensions of one scope.
 #[derive(Debug, Clone, Default)]
 struct ScopeSuspensions {
     by_subject: BySubject,
@@ -160,12 +156,10 @@ impl SuspensionHistory {
         self.ended.size()
     }
 
-    /// The suspension that ended first.
     pub fn first_ended(&self) -> Option<Arc<Suspension>> {
         self.ended.first().map(|(_, suspension)| Arc::clone(suspension))
     }
 
-    /// The suspension that ended last.
     pub fn last_ended(&self) -> Option<Arc<Suspension>> {
         self.ended.last().map(|(_, suspension)| Arc::clone(suspension))
     }

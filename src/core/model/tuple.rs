@@ -9,9 +9,7 @@ use super::{ObjectRef, RelationName, SubjectRef};
 /// What identifies a tuple. Qualifiers are not part of the identity, as in SpiceDB.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TupleKey {
-    /// The object that the tuple is about.
     pub resource: ObjectRef,
-    /// The relation on it.
     pub relation: RelationName,
     /// Who has the relation.
     pub subject: SubjectRef,

@@ -40,9 +40,7 @@ impl UpdateKind {
 /// One change. A delete ignores the qualifiers.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TupleUpdate {
-    /// What to do.
     pub kind: UpdateKind,
-    /// With which tuple.
     pub tuple: Tuple,
 }
 

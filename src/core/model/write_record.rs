@@ -20,7 +20,6 @@ impl Author {
     pub const MOVE: u64 = u64::MAX;
 }
 
-/// The record of one write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteRecord {
     /// The cluster's time then.

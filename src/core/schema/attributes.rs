@@ -56,7 +56,6 @@ impl AttributeType {
 }
 
 impl Relation {
-    /// The relation that an attribute is.
     pub fn of_attribute(attribute: AttributeType, default: Option<AttributeDefault>) -> Self {
         let allowed = vec![TypeRestriction::plain(AllowedSubject::Direct(attribute.subject_type()))];
         Self { allowed, attribute: Some(attribute), default }
@@ -64,7 +63,6 @@ impl Relation {
 }
 
 impl Member {
-    /// Its type, if it is an attribute.
     pub fn attribute(&self) -> Option<AttributeType> {
         self.written()?.attribute
     }

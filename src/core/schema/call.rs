@@ -5,10 +5,8 @@ use serde_json::Value as Json;
 use crate::caveat::ValueType;
 use crate::model::{CaveatName, RelationName};
 
-/// The type of an attribute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AttributeType {
-    /// The type of its values.
     pub value: ValueType,
     /// Whether it has several values, which reach a caveat as a sorted list.
     pub is_set: bool,
@@ -23,7 +21,6 @@ pub enum Call {
     Has(AttributeRef),
     /// `cleared(subject.clearance, level)`.
     Caveat {
-        /// The caveat.
         name: CaveatName,
         /// The name of each parameter with its argument, in the order of the text.
         arguments: Vec<(String, Argument)>,
@@ -44,9 +41,7 @@ pub enum Argument {
 /// An attribute as a permission names it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AttributeRef {
-    /// Whose it is.
     pub holder: AttributeHolder,
-    /// Its name.
     pub name: RelationName,
 }
 

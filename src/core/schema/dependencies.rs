@@ -10,11 +10,8 @@ use crate::model::{Error, ErrorCode, RelationName, TypeName};
 /// A relation or permission of a definition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MemberRef {
-    /// The definition.
     pub definition: TypeName,
-    /// The member.
     pub name: RelationName,
-    /// Whether it is a permission.
     pub is_permission: bool,
 }
 

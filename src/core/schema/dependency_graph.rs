@@ -78,11 +78,8 @@ pub struct ReferrerQuery<'a> {
     pub resource_type: &'a TypeName,
     /// Their relation that names the subject.
     pub relation: &'a RelationName,
-    /// The type of the subject.
     pub subject_type: &'a TypeName,
-    /// The id of the subject.
     pub subject_id: &'a ObjectId,
-    /// The relation of the subject.
     pub subject_relation: &'a SubjectRelationFilter,
 }
 
@@ -200,7 +197,6 @@ impl DependencyGraph {
         self.edges.get(member).into_iter().chain(of_subject).flatten()
     }
 
-    /// Whether the member is a permission.
     pub fn is_permission(&self, member: &TypeMember) -> bool {
         self.permissions.contains(member)
     }

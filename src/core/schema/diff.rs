@@ -20,13 +20,11 @@ pub enum SchemaChange {
     DefinitionAdded(DefinitionShape),
     /// A definition that is gone.
     DefinitionRemoved(DefinitionShape),
-    /// The comment of a definition.
     DefinitionCommentChanged(DefinitionShape),
     /// A new relation of a definition that stays.
     RelationAdded(RelationShape),
     /// A relation that is gone.
     RelationRemoved(RelationShape),
-    /// The comment of a relation.
     RelationCommentChanged(RelationShape),
     /// A subject type that a relation allows now.
     SubjectTypeAdded(RelationShape, TypeRestriction),
@@ -36,11 +34,9 @@ pub enum SchemaChange {
     PermissionAdded(PermissionShape),
     /// A permission that is gone.
     PermissionRemoved(PermissionShape),
-    /// The comment of a permission.
     PermissionCommentChanged(PermissionShape),
     /// How a permission is computed.
     PermissionExpressionChanged {
-        /// The permission.
         permission: PermissionShape,
         /// Its expression before.
         previous: Rewrite,
@@ -51,7 +47,6 @@ pub enum SchemaChange {
     CaveatAdded(CaveatShape),
     /// A caveat that is gone.
     CaveatRemoved(CaveatShape),
-    /// The comment of a caveat.
     CaveatCommentChanged(CaveatShape),
     /// The condition of a caveat.
     CaveatExpressionChanged {
@@ -64,9 +59,7 @@ pub enum SchemaChange {
     ParameterAdded(ParameterShape),
     /// A parameter that is gone.
     ParameterRemoved(ParameterShape),
-    /// The type of a parameter.
     ParameterTypeChanged {
-        /// The parameter.
         parameter: ParameterShape,
         /// Its type before.
         previous_type: String,

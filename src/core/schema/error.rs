@@ -17,7 +17,6 @@ pub enum SchemaErrorKind {
 /// A line and a character within it, both counted from 1; a tab is one character.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
-    /// The line.
     pub line: usize,
     /// The character.
     pub column: usize,

@@ -10,7 +10,6 @@ use crate::model::TypeName;
 /// A claim about each object of a type and each subject. Its sides follow the rules for permissions of that type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Implication {
-    /// The type.
     pub object_type: TypeName,
     /// The left side.
     pub premise: Rewrite,

@@ -16,9 +16,7 @@ use crate::model::{CaveatName, Language, ObjectId, Qualifiers, RelationName, Sub
 /// A whole schema.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Schema {
-    /// Definitions by name.
     pub definitions: BTreeMap<TypeName, Definition>,
-    /// Caveats by name.
     pub caveats: BTreeMap<CaveatName, Arc<Caveat>>,
     /// The subjects that `type:*` stands for.
     pub everyone: WildcardSubjects,
@@ -95,7 +93,6 @@ pub struct DefinitionLayout {
 /// One type of object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Definition {
-    /// Its name.
     pub name: TypeName,
     /// Relations and permissions share one name space.
     pub members: BTreeMap<RelationName, Member>,
@@ -144,7 +141,6 @@ pub enum AllowedSubject {
     Userset(TypeName, RelationName),
 }
 
-/// A permission.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Permission {
     /// How it is computed.
@@ -259,7 +255,6 @@ impl Permission {
 }
 
 impl Schema {
-    /// The member `name` of type `object_type`.
     pub fn member(&self, object_type: &str, name: &str) -> Option<&Member> {
         self.definitions.get(object_type)?.members.get(name)
     }
@@ -329,7 +324,6 @@ impl AllowedSubject {
         }
     }
 
-    /// The type of the subjects.
     pub fn subject_type(&self) -> &TypeName {
         match self {
             Self::Direct(name) | Self::Wildcard(name) | Self::Userset(name, _) => name,

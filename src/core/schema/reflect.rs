@@ -6,53 +6,39 @@ use super::{AttributeDefault, AttributeType, Definition, Member, Relation, Schem
 use crate::caveat::{Caveat, ParameterType};
 use crate::model::{Error, ErrorCode};
 
-/// A definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DefinitionShape {
-    /// Its name.
     pub name: String,
     /// The comment before it, with its slashes or stars; empty for none. The same for other comments.
     pub comment: String,
-    /// Its relations.
     pub relations: Vec<RelationShape>,
-    /// Its permissions.
     pub permissions: Vec<PermissionShape>,
 }
 
-/// A relation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RelationShape {
-    /// Its name.
     pub name: String,
-    /// Its comment.
     pub comment: String,
     /// The definition that it is part of.
     pub definition: String,
     /// The subject types that it allows, in the order of the text.
     pub subject_types: Vec<TypeRestriction>,
-    /// Its type, if it is an attribute.
     pub attribute: Option<AttributeType>,
     /// The default that an attribute declares.
     pub default: Option<AttributeDefault>,
 }
 
-/// A permission.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PermissionShape {
-    /// Its name.
     pub name: String,
-    /// Its comment.
     pub comment: String,
     /// The definition that it is part of.
     pub definition: String,
 }
 
-/// A caveat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CaveatShape {
-    /// Its name.
     pub name: String,
-    /// Its comment.
     pub comment: String,
     /// Its parameters in the order of their names.
     pub parameters: Vec<ParameterShape>,
@@ -63,7 +49,6 @@ pub struct CaveatShape {
 /// A parameter of a caveat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ParameterShape {
-    /// Its name.
     pub name: String,
     /// Its type, as in the text of a schema.
     pub type_text: String,
@@ -87,9 +72,7 @@ pub struct ReflectionFilter {
 /// A schema, or a part of it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Reflection {
-    /// Definitions.
     pub definitions: Vec<DefinitionShape>,
-    /// Caveats.
     pub caveats: Vec<CaveatShape>,
 }
 

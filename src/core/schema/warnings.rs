@@ -25,7 +25,6 @@ pub struct SchemaWarning {
 /// A relation or permission, or a part of its expression. Each language finds it in its text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SchemaPart<'a> {
-    /// The type.
     pub definition: &'a TypeName,
     /// The relation or permission.
     pub member: &'a RelationName,

@@ -13,7 +13,6 @@ pub enum StoreError {
     Corrupt {
         /// Which keyspace.
         place: &'static str,
-        /// What is wrong with it.
         what: String,
     },
     /// The data is not in memory, and the disk was not to be read: see [`StorageTier::Memory`](super::StorageTier::Memory).

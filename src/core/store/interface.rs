@@ -27,7 +27,6 @@ use crate::model::{
 /// One subject of a `resource#relation`, borrowed from the storage engine for the time of the visit.
 #[derive(Debug, Clone, Copy)]
 pub struct SubjectRow<'a> {
-    /// The subject's type.
     pub subject_type: &'a str,
     /// The subject's id, or `*`.
     pub subject_id: &'a str,
@@ -55,7 +54,6 @@ impl<'a> SubjectRow<'a> {
 /// A tuple found by a scan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TupleRow {
-    /// The tuple.
     pub tuple: Tuple,
     /// The revision that last wrote it.
     pub written_at: Revision,
@@ -64,7 +62,6 @@ pub struct TupleRow {
 /// A version of a tuple that a later write has deleted or replaced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FormerTuple {
-    /// The tuple as it was.
     pub tuple: Tuple,
     /// The revision of that write.
     pub ended_at: Revision,
@@ -92,7 +89,6 @@ pub enum StorageTier {
     /// Nothing: reading what is not in memory fails with [`StoreError::NotInMemory`], which says nothing about what is
     /// stored.
     Memory,
-    /// The disk.
     Disk,
 }
 
@@ -306,11 +302,8 @@ pub enum ExpiredChanges {
 /// A tuple that expires, as it was written last. Ordered by expiration.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ExpiringTuple {
-    /// When it expires.
     pub expires_at: TimestampMs,
-    /// Its store.
     pub store: StoreId,
-    /// Which tuple.
     pub key: TupleKey,
     /// The revision that last wrote it.
     pub written_at: Revision,
@@ -332,7 +325,6 @@ pub struct RequestRecord {
     pub at: Revision,
     /// The cluster's time then.
     pub time: TimestampMs,
-    /// The digest of the request.
     pub digest: [u8; 32],
     /// The outcome, as the Raft layer encodes it.
     pub outcome: Vec<u8>,
@@ -432,11 +424,9 @@ pub trait StateStore: StoreCatalog + KeyValues + 'static {
 /// A change to the tuples of a store, or to the store itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedChange {
-    /// The store.
     pub store: StoreId,
     /// The revision that made the change.
     pub at: Revision,
-    /// What changed.
     pub change: StoreChange,
 }
 

@@ -45,7 +45,6 @@ pub(super) struct Tenant {
     pub(super) releases: BTreeMap<Revision, Arc<SchemaReleases>>,
     /// Kept schemas, by the entries that have kept them.
     pub(super) kept: BTreeMap<Revision, SchemaText>,
-    /// The assertions about its models.
     pub(super) assertions: BTreeMap<ModelUlid, Vec<u8>>,
     pub(super) changes: BTreeMap<Revision, ChangeRecord>,
     /// When versions of tuples were written, where that was kept with them.
@@ -64,7 +63,6 @@ pub(super) struct SchemaText {
 }
 
 impl MemoryState {
-    /// The revision of this state.
     pub fn applied(&self) -> Revision {
         self.applied
     }

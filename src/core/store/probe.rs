@@ -6,18 +6,14 @@ use crate::model::{ObjectId, ObjectRef, RelationName, SubjectRef, TupleKey, Type
 /// other threads write to as well.
 #[derive(Debug, Clone, Copy)]
 pub struct Probe<'a> {
-    /// The resource's type.
     pub resource_type: &'a TypeName,
-    /// The resource's id.
     pub resource_id: &'a ObjectId,
-    /// The relation on it.
     pub relation: &'a RelationName,
     /// Who has the relation.
     pub subject: &'a SubjectRef,
 }
 
 impl<'a> Probe<'a> {
-    /// A probe for the tuple of that key.
     pub fn of(TupleKey { resource, relation, subject }: &'a TupleKey) -> Self {
         Self { resource_type: &resource.object_type, resource_id: &resource.object_id, relation, subject }
     }

@@ -6,7 +6,6 @@ use crate::model::Revision;
 /// The revisions that a store can show. The oldest is never above the applied.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadableRevisions {
-    /// The oldest readable revision.
     pub oldest: Revision,
     /// The newest readable revision.
     pub applied: Revision,

@@ -13,14 +13,12 @@ pub struct StoredSchema {
     pub revision: Revision,
     /// The entry that first wrote it: an earlier one if the schema was kept before.
     pub written_at: Revision,
-    /// The schema language.
     pub language: Language,
     /// The text as written.
     pub text: Arc<str>,
 }
 
 impl StoredSchema {
-    /// The id of this schema version.
     pub fn id(&self) -> SchemaVersionId {
         SchemaVersionId::new(self.written_at, &self.text)
     }
@@ -29,9 +27,7 @@ impl StoredSchema {
 /// A model and its schema.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredModel {
-    /// The id of the model.
     pub id: ModelUlid,
-    /// The schema of the model.
     pub schema: StoredSchema,
 }
 

@@ -40,7 +40,6 @@ pub fn bytes_from_file(path: &Path) -> io::Result<Vec<u8>> {
 /// The first place of an input that is not text, counted from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EncodingError {
-    /// The line.
     pub line: u64,
     /// The character in it.
     pub column: u64,

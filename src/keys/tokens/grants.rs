@@ -22,7 +22,6 @@ pub(super) struct Rights {
     pub(super) sources: Option<Vec<SourceName>>,
 }
 
-/// The values of a claim.
 pub(super) fn values(claims: &Map<String, Value>, name: &str) -> Vec<String> {
     let text = |value: &Value| match value {
         Value::String(text) => Some(text.clone()),

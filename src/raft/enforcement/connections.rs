@@ -42,7 +42,6 @@ struct LocalPoint {
     connection: u64,
     /// Whether that connection has ended.
     is_gone: bool,
-    /// Whether it is in shadow by itself.
     is_shadow: bool,
     /// The jump of its clock that it doubts; 0 for none.
     clock_jump_ms: i64,
@@ -67,7 +66,6 @@ impl LocalPoints {
         self.awaited.subscribe()
     }
 
-    /// The points that are in shadow by themselves.
     pub(super) fn shadows(&self) -> Vec<u64> {
         self.points.lock().iter().filter(|(_, known)| known.is_shadow).map(|(instance, _)| *instance).collect()
     }

@@ -16,7 +16,6 @@ pub(crate) enum PointRequest {
     /// To the leader: wait until all points of a store decide by a write. The answer, which takes at most `timeout`,
     /// is [`MissingPoints`].
     Await {
-        /// The store of the points.
         store: StoreId,
         /// The entry of the write.
         at: Revision,
@@ -31,7 +30,6 @@ pub(crate) enum PointRequest {
     /// To the leader: stop renewing the lease of a point, and fence the point once the lease has ended. The answer is
     /// [`LeaseRemainder`].
     End {
-        /// The store of the point.
         store: StoreId,
         /// The instance number of the point.
         instance: u64,
@@ -47,7 +45,6 @@ pub(crate) enum PointRequest {
     /// To the leader, if it supports [`FeatureLevel::POINT_REPORTS`](crate::FeatureLevel::POINT_REPORTS): report for how
     /// long a node has been given no read index before an entry. The answer is [`NodeSilence`].
     Silence {
-        /// The node.
         node_id: NodeId,
         /// The entry.
         at: Revision,
@@ -71,7 +68,6 @@ pub(crate) struct Renewal {
     pub(crate) confirmed: u64,
 }
 
-/// The result of a renewal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RenewalResult {
     /// The lease is granted, and counts from when the renewal was sent.

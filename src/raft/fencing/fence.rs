@@ -14,7 +14,6 @@ pub enum Fence {
          run `quorate recover --data-dir DIR` on its folder; other copies join that cluster with empty folders"
     )]
     Copy {
-        /// The member.
         node_id: NodeId,
         /// The peer address of the other process.
         original: String,
@@ -25,14 +24,7 @@ pub enum Fence {
          earlier state. Unless the node runs elsewhere from a newer folder, replace it: `quorate cluster remove {node_id}` at \
          another member, then move its folder away and join it with an empty one"
     )]
-    LostEntries {
-        /// The member.
-        node_id: NodeId,
-        /// The term of that entry.
-        term: u64,
-        /// Its index.
-        index: u64,
-    },
+    LostEntries { node_id: NodeId, term: u64, index: u64 },
     /// A leader was elected without an entry that this node has applied.
     #[error(
         "node {node_id} has applied entry {index} of term {term}, which the leader, node {leader}, lacks: other voters \
@@ -40,13 +32,10 @@ pub enum Fence {
          its data folder: either continue from it with `quorate recover`, or repeat those writes in the cluster"
     )]
     LeaderLacksEntry {
-        /// The member.
         node_id: NodeId,
-        /// The leader.
         leader: NodeId,
         /// The term of the last entry that this node has applied.
         term: u64,
-        /// Its index.
         index: u64,
     },
     /// A majority of the voters agrees on another hash.
@@ -56,7 +45,6 @@ pub enum Fence {
          before you replace the node"
     )]
     HashDiffers {
-        /// The member.
         node_id: NodeId,
         /// The index of the comparison.
         index: u64,

@@ -34,9 +34,7 @@ pub enum LogChange {
     Put {
         /// The keyspace.
         space: LogSpace,
-        /// The key.
         key: Vec<u8>,
-        /// The value.
         value: Vec<u8>,
     },
     /// Removes the entries with keys in `from..end`.
@@ -105,7 +103,6 @@ pub enum LogError {
     Record {
         /// The name of the record.
         what: &'static str,
-        /// The error.
         source: CodecError,
     },
     /// The end of the log is missing.

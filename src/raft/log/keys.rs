@@ -36,7 +36,6 @@ pub(super) enum Record {
     HasSyncFile = 7,
 }
 
-/// Key of the entry at `index`.
 pub(super) fn entry(index: u64) -> [u8; ENTRY_KEY_BYTES] {
     let mut key = [0; ENTRY_KEY_BYTES];
     key[..4].copy_from_slice(&GROUP.to_be_bytes());

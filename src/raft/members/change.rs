@@ -17,20 +17,11 @@ pub enum MemberChange {
         to: Option<NodeId>,
     },
     /// Give a learner a vote, once it has caught up.
-    Promote {
-        /// The node.
-        node_id: NodeId,
-    },
+    Promote { node_id: NodeId },
     /// Make a voter a learner that keeps all its data.
-    Demote {
-        /// The node.
-        node_id: NodeId,
-    },
+    Demote { node_id: NodeId },
     /// Remove a member. Its id is never used again.
-    Remove {
-        /// The node.
-        node_id: NodeId,
-    },
+    Remove { node_id: NodeId },
     /// Raise the feature level, for good.
     RaiseLevel {
         /// The new level.
@@ -43,7 +34,6 @@ pub enum MemberChange {
 pub struct MemberChangeResult {
     /// The current leader.
     pub leader: NodeId,
-    /// Its term.
     pub term: u64,
     /// Whether anything had to be changed for it.
     pub changed: bool,
@@ -58,24 +48,16 @@ pub enum MemberChangeError {
         /// The leader, as far as it is known.
         leader: Option<(NodeId, NodeAddress)>,
     },
-    /// Another change is under way.
     #[error("nothing was changed: another change to the members is under way; wait until it is done")]
     Busy,
     /// No member has this id.
     #[error(
         "nothing was changed: node {node_id} is not a member of this cluster; `quorate cluster status` lists the members"
     )]
-    UnknownNode {
-        /// The node.
-        node_id: NodeId,
-    },
+    UnknownNode { node_id: NodeId },
     /// A learner cannot lead.
     #[error("nothing was changed: node {node_id} is a learner, but only a voter can lead; promote it first")]
-    NotVoter {
-        /// The node.
-        node_id: NodeId,
-    },
-    /// The leader is the only voter.
+    NotVoter { node_id: NodeId },
     #[error(
         "nothing was changed: the leader is the only voter, so no other node can lead; join or promote another one \
          first"
@@ -85,17 +67,13 @@ pub enum MemberChangeError {
     #[error(
         "nothing was changed: node {node_id} does not answer the leader; start it, or repair the network, and try again"
     )]
-    NotAnswering {
-        /// The node.
-        node_id: NodeId,
-    },
+    NotAnswering { node_id: NodeId },
     /// The node lacks too many log entries.
     #[error(
         "nothing was changed: node {node_id} is {entries} log entries behind; wait until `quorate cluster status` shows that \
          it has caught up, and try again"
     )]
     Behind {
-        /// The node.
         node_id: NodeId,
         /// The number of entries that it lacks.
         entries: u64,
@@ -111,7 +89,6 @@ pub enum MemberChangeError {
     AnotherLeads {
         /// The requested node.
         node_id: NodeId,
-        /// The leader.
         leader: NodeId,
     },
     /// The change would leave voters without a majority that answers, and nothing could be committed any more.
@@ -133,10 +110,7 @@ pub enum MemberChangeError {
         "nothing was changed: node {node_id} was removed, and ids are never used again; move its data folder away, and \
          join it as a new node with an empty one"
     )]
-    Removed {
-        /// The node.
-        node_id: NodeId,
-    },
+    Removed { node_id: NodeId },
     /// The leader lost leadership half way; the next leader continues on request.
     #[error("the change has begun but is not finished; repeat the request")]
     Interrupted,
@@ -151,9 +125,7 @@ pub enum MemberChangeError {
          start another version on it"
     )]
     LevelUnsupported {
-        /// The node.
         node_id: NodeId,
-        /// The levels that it supports.
         supported: SupportedLevels,
         /// The level that it must support.
         level: FeatureLevel,
@@ -170,7 +142,6 @@ pub enum MemberChangeError {
          `peer.advertise`"
     )]
     NotThere {
-        /// The node.
         node_id: NodeId,
         /// The error at that address.
         why: String,
@@ -180,14 +151,10 @@ pub enum MemberChangeError {
         "nothing was changed: the leader, node {leader}, runs a version that does not support this change; upgrade it, \
          and repeat the request"
     )]
-    LeaderTooOld {
-        /// The leader.
-        leader: NodeId,
-    },
+    LeaderTooOld { leader: NodeId },
     /// The node cannot stay the leader: the other voters are too far away from it, or it has a damaged file.
     #[error("nothing was changed: node {node_id} reports that it could not lead: {why}")]
     CannotLead {
-        /// The node.
         node_id: NodeId,
         /// The reason that it reports.
         why: String,
@@ -195,7 +162,6 @@ pub enum MemberChangeError {
     /// A member reports a new address, but another process of it answers at the old one.
     #[error("nothing was changed: node {node_id} still answers at {address}, so the node at the new address is a copy")]
     OriginalAnswers {
-        /// The node.
         node_id: NodeId,
         /// Its old peer address.
         address: String,
@@ -206,7 +172,6 @@ pub enum MemberChangeError {
          may be a copy; its status says what to do"
     )]
     MoveUnconfirmed {
-        /// The node.
         node_id: NodeId,
         /// Its old peer address.
         address: String,

@@ -151,7 +151,6 @@ fn answers_since(membership: &MembershipView, node_id: NodeId, since: Instant) -
 /// The members, as one node sees them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct MembershipView {
-    /// The node whose view it is.
     pub me: NodeId,
     /// Whether it leads. Only the leader knows about the others.
     pub leads: bool,

@@ -361,9 +361,7 @@ const LONG_SILENCE: Duration = Duration::from_secs(5);
 pub(super) enum TrafficClass {
     /// Short messages that must not be delayed: heartbeats, votes, read indexes, and questions.
     Control,
-    /// The log.
     Log,
-    /// Snapshots.
     Snapshot,
     /// Writes on their way to the leader.
     Writes,

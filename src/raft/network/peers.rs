@@ -172,12 +172,10 @@ impl Peers {
         self.announcement_changes.subscribe()
     }
 
-    /// The identity of this node.
     pub(crate) fn me(&self) -> NodeIdentity {
         self.me
     }
 
-    /// The id of this node.
     pub(crate) fn node_id(&self) -> NodeId {
         self.me.node_id
     }
@@ -256,7 +254,6 @@ impl Peers {
         self.removed.subscribe()
     }
 
-    /// An envelope from this node.
     pub(super) fn envelope(&self, to: NodeId, kind: MessageKind, payload: Vec<u8>) -> Envelope {
         let announcement = Some(self.announced());
         Envelope {

@@ -18,7 +18,6 @@ pub enum Rpc {
     Heartbeat,
     /// Raft's log.
     Raft,
-    /// A snapshot.
     Snapshot,
     /// A write that a follower received.
     Propose,
@@ -43,29 +42,18 @@ pub enum Rpc {
 pub enum CallError {
     /// The other node was not reached: it certainly did nothing.
     #[error("{address} cannot be reached: {reason}")]
-    NotSent {
-        /// The address.
-        address: String,
-        /// The reason.
-        reason: String,
-    },
+    NotSent { address: String, reason: String },
     /// The machine at the address is up, but no process accepts connections: the other node has stopped, or not
     /// started.
     #[error("{address} cannot be reached: {reason}")]
     NobodyListens {
-        /// The address.
         address: String,
         /// The error from the machine.
         reason: String,
     },
     /// The other node refused before it did anything.
     #[error("{address} refused: {reason}")]
-    Refused {
-        /// The address.
-        address: String,
-        /// The reason.
-        reason: String,
-    },
+    Refused { address: String, reason: String },
     /// The other side does not know this message, and did nothing: the node has another version, or this is the port for
     /// its clients.
     #[error(
@@ -73,7 +61,6 @@ pub enum CallError {
          node runs a version that does not support the call: {reason}"
     )]
     NotUnderstood {
-        /// The address.
         address: String,
         /// Its answer.
         reason: String,
@@ -87,19 +74,13 @@ pub enum CallError {
     /// The other node knows that this one was removed from the cluster, and did nothing.
     #[error("{address} reports that this node was removed from the cluster")]
     Removed {
-        /// The address.
         address: String,
         /// Its statement of the removal.
         removal: NodeRemoval,
     },
     /// The message may have arrived and may still take effect.
     #[error("no answer from {address}: {reason}")]
-    Lost {
-        /// The address.
-        address: String,
-        /// The reason.
-        reason: String,
-    },
+    Lost { address: String, reason: String },
 }
 
 impl CallError {

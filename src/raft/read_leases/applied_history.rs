@@ -15,7 +15,6 @@ const MAX_SPANS: usize = 128;
 pub(super) struct AppliedHistory(VecDeque<(Duration, Revision)>);
 
 impl AppliedHistory {
-    /// Records that `applied` is applied by `now`.
     pub(super) fn record(&mut self, applied: Revision, now: Duration) {
         match self.0.back_mut() {
             Some((_, last)) if *last >= applied => {}

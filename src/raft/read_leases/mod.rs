@@ -96,7 +96,6 @@ pub struct LocalReadStatus {
 /// A holder that writes wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HolderStatus {
-    /// Its node.
     pub node_id: NodeId,
     /// The entry that registered it.
     pub registered_at: Revision,

@@ -68,13 +68,11 @@ impl BackupInfo {
 
 /// The state in the files of a backup, opened only to read it.
 pub struct BackupState {
-    /// The state.
     pub store: Arc<RocksStore>,
     /// The lineage of the cluster.
     pub lineage: Lineage,
     /// Its last entry.
     pub applied: AppliedMark,
-    /// Its feature level.
     pub level: FeatureLevel,
     /// Who was suspended in the states that the backup has.
     pub suspensions: Arc<SuspensionHistory>,
@@ -148,7 +146,6 @@ impl BackupFiles {
         self.files.list()
     }
 
-    /// The path of a file.
     pub fn path(&self, file: &FileEntry) -> PathBuf {
         self.files.path().join(&file.name)
     }

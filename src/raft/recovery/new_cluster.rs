@@ -109,7 +109,6 @@ const MAX_PREVIOUS_CLUSTERS: usize = 16;
 /// A cluster that this one continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreviousCluster {
-    /// Its lineage.
     pub lineage: Lineage,
     /// The last index that both share.
     pub through: Revision,

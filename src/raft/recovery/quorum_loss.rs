@@ -38,34 +38,23 @@ pub enum SurvivorError {
     /// Its log cannot be read, or the new folder cannot be written.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// It has applied nothing.
     #[error("node {node_id} has applied nothing of its cluster's log: choose another node, or restore a backup")]
-    Empty {
-        /// Its id.
-        node_id: NodeId,
-    },
+    Empty { node_id: NodeId },
     /// Its log needs another version of this program.
     #[error("{0}")]
     Level(String),
     /// The node was removed while the cluster still existed.
     #[error("node {node_id} was removed from its cluster, and does not have later writes: choose another node")]
-    NotAMember {
-        /// Its id.
-        node_id: NodeId,
-    },
+    NotAMember { node_id: NodeId },
     /// It is the only voter, and can work alone.
     #[error("node {node_id} is the only voter of its cluster, and can work without the others: start it")]
-    NothingLost {
-        /// Its id.
-        node_id: NodeId,
-    },
+    NothingLost { node_id: NodeId },
     /// The log was purged beyond the end of both its state and its snapshot.
     #[error(
         "the state of node {node_id} ends at index {applied}, but its log begins after {purged}: the entries in between \
          are lost, so the rest of its data cannot be trusted. Choose another node, or restore a backup"
     )]
     Gap {
-        /// Its id.
         node_id: NodeId,
         /// The last index of the state.
         applied: u64,

@@ -32,7 +32,6 @@ pub enum RestorePoint {
     Latest,
     /// The one after this entry.
     Index(Revision),
-    /// The one at this time.
     Time(TimestampMs),
 }
 

@@ -48,7 +48,6 @@ pub(crate) struct StateCheckpoint {
     pub(crate) state: AppliedState,
     /// The oldest revision that is readable in it.
     pub(crate) oldest: Revision,
-    /// The files.
     pub(crate) files: SnapshotFiles,
 }
 

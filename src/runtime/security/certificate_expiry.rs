@@ -18,13 +18,10 @@ const DISTANT_FUTURE: Duration = Duration::from_secs(9_000 * 366 * 24 * 3600);
 /// The reason why others may refuse a certificate in force. It stays in force regardless, because a clock may be wrong.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateProblem {
-    /// It has expired.
     #[error("has expired, so nobody accepts it any more")]
     Expired,
-    /// It is not valid yet.
     #[error("is not valid yet: check the clocks of this machine and of the one that issued it")]
     NotYetValid,
-    /// It expires soon.
     #[error("expires within a day")]
     ExpiresSoon,
     /// Others that trust the same authorities as this node refuse it.

@@ -20,14 +20,12 @@ use crate::{log_debug, log_warn};
 /// The maximum number of accepted connections that wait for the server.
 const ACCEPT_QUEUE: usize = 256;
 
-/// The settings of a listener.
 #[derive(Debug, Clone)]
 pub struct ListenerSettings {
     /// The name in the log and the metrics.
     pub name: &'static str,
     /// The protocol of the connections.
     pub protocol: Protocol,
-    /// The limits on connections.
     pub limits: ConnectionLimits,
     /// The certificate for TLS; `None` for no TLS.
     pub tls: Option<Arc<Tls>>,
@@ -57,7 +55,6 @@ impl Listener {
         Ok(Self { address, connections, _stop_on_drop: stop.drop_guard() })
     }
 
-    /// The address of the listener.
     pub fn address(&self) -> SocketAddr {
         self.address
     }

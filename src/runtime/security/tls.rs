@@ -15,7 +15,6 @@ use super::certificate_expiry::{CertificateExpiry, CertificateProblem, first_exp
 pub enum Protocol {
     /// HTTP/2, for gRPC.
     Http2,
-    /// HTTP/1.1.
     Http1,
 }
 
@@ -27,7 +26,6 @@ pub enum TlsError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// The cause.
         source: io::Error,
     },
     /// The content of a file is invalid.
@@ -35,7 +33,6 @@ pub enum TlsError {
     Malformed {
         /// The file.
         path: PathBuf,
-        /// The problem.
         problem: String,
     },
     /// The certificate, key and authorities do not match.
@@ -43,7 +40,6 @@ pub enum TlsError {
     Unusable {
         /// The file of the certificate.
         certificate: PathBuf,
-        /// The problem.
         problem: String,
     },
 }

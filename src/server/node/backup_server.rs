@@ -29,7 +29,6 @@ const CONNECTIONS: usize = 64;
 pub struct BackupServer {
     /// Where it listens.
     pub address: SocketAddr,
-    /// Its key.
     pub key: String,
     /// The time of the last entry in the backup.
     pub log_time: TimestampMs,

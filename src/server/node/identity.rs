@@ -25,7 +25,6 @@ pub enum IdentityError {
     Io {
         /// The file or folder.
         path: PathBuf,
-        /// The cause.
         source: io::Error,
     },
     /// Another process uses the directory.
@@ -39,7 +38,6 @@ pub enum IdentityError {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
         reason: String,
     },
     /// The data that an earlier founding set aside is in the way.
@@ -64,7 +62,6 @@ pub enum IdentityError {
     Wiped {
         /// The directory.
         path: PathBuf,
-        /// The id.
         node_id: NodeId,
     },
 }

@@ -18,7 +18,6 @@ pub enum ServeError {
     /// The clients' keys or the certificates cannot be loaded.
     #[error(transparent)]
     Secrets(#[from] SecretsError),
-    /// The audit log cannot be opened.
     #[error("the audit log cannot be opened ({0}): see audit.file and audit.endpoint")]
     Audit(io::Error),
     /// The folder of the trail of changes cannot be used.
@@ -27,11 +26,9 @@ pub enum ServeError {
     /// An address is in use, or does not belong to this machine.
     #[error("cannot listen on {address} for {purpose}: {source}")]
     Listen {
-        /// The address.
         address: SocketAddr,
         /// The purpose of the listener.
         purpose: &'static str,
-        /// The cause.
         source: io::Error,
     },
     /// The replica did not start.

@@ -31,7 +31,6 @@ const MODELS_IN_USE: usize = 8;
 /// The data that an answer is computed from.
 #[derive(Clone)]
 pub(crate) struct ReadContext {
-    /// The store.
     pub(crate) store: StoreId,
     /// The state.
     pub(crate) view: Arc<dyn ReadView>,
@@ -57,7 +56,6 @@ pub(crate) struct ReadContext {
 /// A version of the schema that evaluates a question.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SchemaChoice {
-    /// The active schema.
     Active,
     /// The version kept by the entry at this revision.
     Kept(Revision),

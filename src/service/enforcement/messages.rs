@@ -33,7 +33,6 @@ pub struct Follow {
 pub struct PointPosition {
     /// The lineage of its cluster.
     pub lineage: Lineage,
-    /// Its index.
     pub index: Revision,
     /// The hash of the history that led to it, if the point keeps one.
     pub history_hash: Option<u64>,
@@ -57,7 +56,6 @@ pub enum PointEvent {
     Relationships(Vec<TupleRow>),
     /// The state is complete.
     Loaded {
-        /// Its index.
         index: Revision,
         /// The time that expirations are compared with.
         time: TimestampMs,
@@ -77,12 +75,10 @@ pub enum PointEvent {
     Suspensions(SuspensionUpdate),
     /// Everything up to the index was sent.
     Progress {
-        /// The index.
         index: Revision,
         /// The time that expirations are compared with.
         time: TimestampMs,
     },
-    /// The point is registered.
     Registered {
         /// The id that its process chose.
         instance: u64,
@@ -95,7 +91,6 @@ pub enum PointEvent {
     },
     /// A renewal was granted.
     Granted {
-        /// Its number.
         number: u64,
         /// An index, and the maximum possible age of the state at that index, if it is known.
         fresh: Option<(Revision, Duration)>,
@@ -106,7 +101,6 @@ pub enum PointEvent {
     },
     /// The registration has ended.
     Fenced {
-        /// The reason.
         reason: String,
         /// Whether the point must not answer from the state that it has, even without a lease.
         discard: bool,
@@ -120,9 +114,7 @@ pub struct FollowedSchema {
     pub index: Revision,
     /// The entry that wrote the active schema; zero where there is none.
     pub written_at: Revision,
-    /// Its text.
     pub text: Arc<str>,
-    /// Its language.
     pub language: Language,
     /// A version that decides a part of the requests, with its text.
     pub rollout: Option<(Rollout, Arc<str>)>,
@@ -132,7 +124,6 @@ pub struct FollowedSchema {
     pub relations: BTreeSet<(TypeName, RelationName)>,
 }
 
-/// A message of a point.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PointMessage {
     /// It has the data that it needs, and wants to decide.

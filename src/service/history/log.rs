@@ -16,12 +16,10 @@ use crate::{Call, Consistency};
 /// Relationships in one answer. With the largest contexts and reasons, they still fit into a message.
 const PAGE_TUPLES: usize = if cfg!(test) { 2 } else { 250 };
 
-/// A read of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadLog {
     /// The required freshness. Ignored if there is a cursor.
     pub consistency: Consistency,
-    /// The filter.
     pub filter: TupleFilter,
     /// Continues after the answer with this cursor, at the same state.
     pub cursor: Option<String>,
@@ -30,7 +28,6 @@ pub struct ReadLog {
 /// A relationship, and the write that last changed it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoggedTuple {
-    /// The relationship.
     pub tuple: Tuple,
     /// The zookie of the write.
     pub written: Zookie,

@@ -23,7 +23,6 @@ pub struct Undo {
 pub enum UndoResult {
     /// It is written as it was before.
     Restored,
-    /// It is deleted.
     Deleted,
     /// It is as before already.
     AsBefore,

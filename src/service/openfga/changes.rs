@@ -49,7 +49,6 @@ pub struct ReadChanges {
 pub struct Change {
     /// The relationship; without its condition if it was deleted.
     pub tuple: Tuple,
-    /// Whether it was deleted.
     pub deleted: bool,
     /// When it was written or deleted.
     pub at: TimestampMs,

@@ -24,7 +24,6 @@ pub enum OpenfgaError {
     /// The type has no such relation.
     #[error("relation '{object_type}#{relation}' not found")]
     RelationNotFound {
-        /// The type.
         object_type: TypeName,
         /// The missing relation.
         relation: RelationName,
@@ -34,7 +33,6 @@ pub enum OpenfgaError {
     InvalidTuple {
         /// The relationship as text.
         tuple: String,
-        /// What is wrong with it.
         cause: String,
         /// Whether its condition is wrong.
         by_condition: bool,
@@ -42,7 +40,6 @@ pub enum OpenfgaError {
     /// Any other fault of the request; also a condition without a parameter that the answer depends on.
     #[error("{0}")]
     Validation(String),
-    /// An invalid model.
     #[error("{0}")]
     InvalidModel(String),
     /// The answer takes more steps, or levels, than allowed.
@@ -53,10 +50,7 @@ pub enum OpenfgaError {
         "The number of write operations exceeds the allowed limit of {limit}; split the write, or raise \
          --openfga-max-tuples-per-write"
     )]
-    TooMany {
-        /// The limit.
-        limit: usize,
-    },
+    TooMany { limit: usize },
     /// A write without anything to write.
     #[error("Invalid input. Make sure you provide at least one write, or at least one delete")]
     NothingToWrite,

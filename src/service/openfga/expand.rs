@@ -19,7 +19,6 @@ const USERS: usize = 100_000;
 /// A node of the tree, about a relation on an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tree {
-    /// The object.
     pub object: ObjectRef,
     /// The relation, which is the same in all nodes.
     pub relation: RelationName,

@@ -71,9 +71,7 @@ impl Default for QueryOptions {
 /// An answer, with the model and the state that it is based on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelAnswer<T> {
-    /// The answer.
     pub value: T,
-    /// The model.
     pub model: ModelUlid,
     /// The state.
     pub zookie: Zookie,
@@ -104,7 +102,6 @@ pub struct Page<T> {
 pub struct ListPage<T> {
     /// The items, in order.
     pub items: Vec<T>,
-    /// Whether there are more.
     pub more: bool,
 }
 

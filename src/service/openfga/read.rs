@@ -22,7 +22,6 @@ const ROWS_AT_ONCE: usize = 50_000;
 pub struct Read {
     /// The required freshness; ignored if there is a cursor.
     pub consistency: Consistency,
-    /// The filter.
     pub filter: TupleFilter,
     /// The position to continue at; empty to begin.
     pub cursor: String,
@@ -71,7 +70,6 @@ impl OpenfgaService {
         })
     }
 
-    /// When the store was created.
     pub(super) fn created_at(&self, store: StoreId) -> Result<TimestampMs, Error> {
         let found = self.backend.views()?.directory().store(store)?;
         Ok(found.map(|store| store.ulid.time()).unwrap_or_default())

@@ -20,7 +20,6 @@ use crate::backend::proposal_result;
 /// Stores that are read at once.
 const AT_ONCE: usize = 1000;
 
-/// A store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Store {
     /// Its id in calls.
@@ -29,11 +28,9 @@ pub struct Store {
     pub ulid: StoreUlid,
     /// Its display name.
     pub name: String,
-    /// When it was created.
     pub created_at: TimestampMs,
 }
 
-/// Which stores to list.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ListStores {
     /// Only stores after this one, in the order of their ids.

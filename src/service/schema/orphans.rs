@@ -29,7 +29,6 @@ pub(crate) struct SearchBounds {
 /// The relationships that violate one guard.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct GuardMatches {
-    /// Their number.
     pub(crate) count: u64,
     /// Some examples.
     pub(crate) examples: Vec<TupleKey>,

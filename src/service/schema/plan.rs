@@ -18,7 +18,6 @@ use crate::sources::unmarked_value;
 /// The effects of a schema change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SchemaPlan {
-    /// The changes.
     pub changes: Vec<SchemaChange>,
     /// What prevents it from being written.
     pub obstacles: Vec<Obstacle>,

@@ -14,7 +14,6 @@ use crate::{Call, Consistency};
 /// An answer about the schema.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReflectionAnswer<T> {
-    /// The answer.
     pub answer: T,
     /// The state that it is based on.
     pub zookie: Zookie,

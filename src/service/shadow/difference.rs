@@ -58,7 +58,6 @@ impl DecisionChange {
 pub struct Difference {
     /// What the other schema would do.
     pub would: DecisionChange,
-    /// The check.
     pub item: CheckItem,
     /// The current answer.
     pub answered: Result<ItemAnswer, Error>,

@@ -27,7 +27,6 @@ const EXAMPLES_OF_A_KIND: usize = 5;
 pub struct DifferenceCount {
     /// The type of their resources.
     pub object_type: TypeName,
-    /// Their permission or relation.
     pub permission: RelationName,
     /// What the other schema would do.
     pub would: DecisionChange,
@@ -146,7 +145,6 @@ impl ShadowStats {
             && !examples.iter().any(|known| known.item == *item)
     }
 
-    /// Keeps an example.
     pub(super) fn keep(&self, example: Difference) {
         self.found.lock().examples.push(example);
     }

@@ -27,7 +27,6 @@ const ATTEMPTS: usize = 5;
 /// The result of sending rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IngestResult {
-    /// They are stored.
     Stored {
         /// The first state that includes them.
         zookie: Zookie,
@@ -46,7 +45,6 @@ pub enum IngestResult {
     Full {
         /// The kind of items.
         what: SourceBound,
-        /// The limit.
         limit: u64,
     },
     /// The source must be reconciled first.

@@ -30,7 +30,6 @@ pub struct SourceRegistration {
 /// A connector's request to open a source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OpenRequest {
-    /// The source.
     pub source: SourceName,
     /// The connector's name for itself.
     pub holder: String,
@@ -57,9 +56,7 @@ pub enum OpenResult {
         position: Vec<u8>,
         /// The phase of a reconcile.
         phase: Phase,
-        /// The reasons for it.
         reasons: BTreeSet<ReconcileReason>,
-        /// The counts of the source.
         counts: SourceCounts,
     },
     /// Another connector holds the source.

@@ -43,12 +43,9 @@ use self::row_log::EntryRows;
 use crate::Call;
 use crate::backend::{Backend, proposal_result};
 
-/// A source in a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedSource {
-    /// Its name.
     pub name: SourceName,
-    /// Its state.
     pub state: SourceState,
     /// Whether a connector holds it now.
     pub is_held: bool,

@@ -32,7 +32,6 @@ const CURSOR_BYTES: usize = 32 << 10;
 /// A connector's request for a part of a sweep.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SweepRequest {
-    /// The source.
     pub source: SourceName,
     /// The session of the connector.
     pub session: SourceLeaseToken,
@@ -87,7 +86,6 @@ pub struct SweepConfirmation {
     pub examples: Vec<String>,
 }
 
-/// The position of a sweep.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 enum SweepPosition {
     /// Nothing is removed yet: first, the relationships that others wrote are counted.

@@ -18,7 +18,6 @@ const ROWS: usize = 2_000;
 /// How long one call removes.
 const TURN: Duration = Duration::from_secs(1);
 
-/// The progress of a removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RemovalProgress {
     /// Whether nothing is left.

@@ -13,7 +13,6 @@ use crate::Call;
 /// A request for rows of a source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadRows {
-    /// The source.
     pub source: SourceName,
     /// Only rows that are not applied.
     pub only_unapplied: bool,

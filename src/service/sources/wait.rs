@@ -14,7 +14,6 @@ use crate::backend::unknown_outcome;
 /// A request to wait for a source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WaitForSource {
-    /// The source.
     pub source: SourceName,
     /// All changes up to this version must be stored.
     pub version: u64,

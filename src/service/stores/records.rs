@@ -25,28 +25,16 @@ pub enum StoreRecords {
     Schema {
         /// The entry that wrote the text, which is part of the version's id.
         written_at: Revision,
-        /// The text.
         text: String,
     },
     /// An OpenFGA model. The last one is the active one.
-    Model {
-        /// Its id.
-        id: ModelUlid,
-        /// Its text.
-        text: String,
-    },
+    Model { id: ModelUlid, text: String },
     /// The assertions of a model.
-    Assertions {
-        /// The model.
-        model: ModelUlid,
-        /// The assertions, as stored.
-        bytes: Vec<u8>,
-    },
+    Assertions { model: ModelUlid, bytes: Vec<u8> },
     /// A candidate or a released version.
     KeptSchema {
         /// The entry that wrote the text, which is part of the version's id.
         written_at: Revision,
-        /// The text.
         text: String,
         /// Whether clients may name the version.
         is_released: bool,
@@ -76,7 +64,6 @@ impl StoreRecords {
 /// Reads all records of one state of a store.
 #[derive(Clone)]
 pub struct StoreReader {
-    /// The store.
     pub store: StoreRecord,
     /// The state.
     pub view: Arc<dyn ReadView>,

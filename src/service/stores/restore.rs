@@ -35,7 +35,6 @@ const REPORTED: usize = 100;
 pub struct OriginalStore {
     /// Its id.
     pub ulid: StoreUlid,
-    /// Its name.
     pub name: StoreName,
     /// Its own origin if it is a restored store, else its id.
     pub origin: StoreUlid,

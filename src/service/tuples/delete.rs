@@ -22,7 +22,6 @@ const ATTEMPTS: usize = 5;
 /// A deletion of the tuples that match a filter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteTuples {
-    /// The filter.
     pub filter: TupleFilter,
     /// Conditions that must hold before.
     pub preconditions: Vec<Precondition>,

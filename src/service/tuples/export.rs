@@ -15,7 +15,6 @@ use crate::request_digest::PagedRead;
 use crate::stream_sender::StreamSender;
 use crate::{Call, Consistency};
 
-/// An export.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ExportTuples {
     /// The required freshness. Ignored if there is a cursor.
@@ -28,7 +27,6 @@ pub struct ExportTuples {
     pub cursor: Option<String>,
 }
 
-/// One page.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExportPage {
     /// The tuples; never empty.
@@ -49,7 +47,6 @@ pub struct ExportStream {
 }
 
 impl TupleService {
-    /// Exports tuples.
     pub fn export_tuples(&self, call: Call, request: ExportTuples) -> BoxFuture<'_, Result<ExportStream, Error>> {
         Box::pin(async move {
             validation::check_limit(request.page_tuples, limits::EXPORT_PAGE)?;

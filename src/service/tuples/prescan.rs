@@ -34,7 +34,6 @@ const ROWS_FOR_EACH: usize = 16;
 /// there are more, apply searches for them.
 const NAMES_BYTES: usize = 12 << 20;
 
-/// A deletion by filter.
 #[derive(Debug, Clone)]
 pub(super) struct FilterDeletion {
     pub(super) filter: TupleFilter,

@@ -24,7 +24,6 @@ const PAGE_TUPLES: usize = 500;
 pub struct ReadTuples {
     /// The required freshness. Ignored if there is a cursor.
     pub consistency: Consistency,
-    /// The filter.
     pub filter: TupleFilter,
     /// The most tuples to return; 0 for all.
     pub limit: usize,
@@ -35,7 +34,6 @@ pub struct ReadTuples {
 /// A tuple, and the cursor for what follows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TupleWithCursor {
-    /// The tuple.
     pub tuple: Tuple,
     /// Opaque.
     pub cursor: String,

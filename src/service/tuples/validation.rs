@@ -72,7 +72,6 @@ pub(super) fn check_precondition_count(preconditions: &[Precondition]) -> Result
     Ok(())
 }
 
-/// Checks the filters of preconditions.
 pub(super) fn check_precondition_filters(preconditions: &[Precondition]) -> Result<(), Error> {
     preconditions.iter().try_for_each(|precondition| check_filter_shape(&precondition.filter))
 }

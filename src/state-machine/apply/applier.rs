@@ -50,7 +50,6 @@ pub struct Applier<S> {
 pub trait CommitTimer: Send + Sync {
     /// A write begins.
     fn commit_begins(&self);
-    /// It has ended.
     fn commit_ends(&self);
 }
 
@@ -431,7 +430,6 @@ impl<S: StateStore> Applier<S> {
     }
 }
 
-/// The log's time in the state of `store`.
 pub fn log_time(store: &dyn StateStore) -> Result<TimestampMs, StoreError> {
     Ok(read_state(store)?.cluster_time)
 }

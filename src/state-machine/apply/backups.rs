@@ -35,7 +35,6 @@ fn decode<T: DeserializeOwned>(record: Option<Vec<u8>>) -> Result<BTreeMap<Strin
     Ok(table.map_err(|error| StoreError::Corrupt { place: "backups", what: error.to_string() })?.unwrap_or_default())
 }
 
-/// Reads the table from a state.
 pub fn read_backups(state: &dyn KeyValues) -> Result<BackupTable, StoreError> {
     decode(state.stored_value(StoreId::DEFAULT, KEY)?)
 }

@@ -38,7 +38,6 @@ impl ClusterSettings {
         self.localities.get(&node_id)?.region.as_ref()
     }
 
-    /// Reads the settings from a store.
     pub fn read<S: StateStore>(store: &S) -> Result<Self, StoreError> {
         store.meta(MetaKey::Settings)?.map_or_else(|| Ok(Self::default()), |record| Self::decode(&record))
     }

@@ -7,7 +7,6 @@ use quorate_core::model::{Author, Revision, TimestampMs};
 use super::SourceTable;
 use crate::FeatureLevel;
 
-/// The context of a command.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CommandContext<'a> {
     /// The index of its entry.

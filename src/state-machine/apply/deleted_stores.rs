@@ -19,10 +19,8 @@ use crate::codec;
 
 const PREFIX: u8 = b'D';
 
-/// A store that is deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedStore {
-    /// Its record.
     pub record: StoreRecord,
     /// Its last floors.
     pub floors: Arc<Floors>,

@@ -102,7 +102,6 @@ impl PointTable {
         })
     }
 
-    /// Reads the points from `store`.
     pub(crate) fn read<S: StateStore>(store: &S) -> Result<Self, StoreError> {
         let corrupt = |e: codec::CodecError| StoreError::Corrupt { place: "enforcement points", what: e.to_string() };
         let Some(record) = store.meta(MetaKey::Points)? else { return Ok(Self::default()) };

@@ -19,12 +19,10 @@ pub struct FloorTable {
 }
 
 impl FloorTable {
-    /// The floors of `store`.
     pub fn of(&self, store: StoreId) -> &Arc<Floors> {
         self.by_store.get(&store).unwrap_or(&self.none)
     }
 
-    /// Reads the floors from `store`.
     pub fn read<S: StateStore>(store: &S) -> Result<Self, StoreError> {
         let Some(record) = store.meta(MetaKey::Floors)? else { return Ok(Self::default()) };
         let by_store =

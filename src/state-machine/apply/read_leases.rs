@@ -52,7 +52,6 @@ impl HolderTable {
         self.holders.iter().map(move |(instance, holder)| (registration(*instance, holder.registered_at), holder))
     }
 
-    /// Reads the table from `store`.
     pub fn read<S: StateStore>(store: &S) -> Result<Self, StoreError> {
         let Some(record) = store.meta(MetaKey::ReadLeases)? else { return Ok(Self::default()) };
         codec::decode(&record).map_err(|error| StoreError::Corrupt { place: "read leases", what: error.to_string() })

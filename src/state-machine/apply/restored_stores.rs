@@ -55,7 +55,6 @@ impl RestoredStore {
 pub struct DeletedCopy {
     /// Its id.
     pub ulid: StoreUlid,
-    /// Its name.
     pub name: StoreName,
     /// The number of those suspensions.
     pub suspensions: u64,

@@ -32,12 +32,10 @@ pub struct ShadowTable {
 }
 
 impl ShadowTable {
-    /// The shadow of `store`.
     pub fn of(&self, store: StoreId) -> Option<&Arc<Shadow>> {
         self.by_store.get(&store)
     }
 
-    /// Reads the shadows from `store`.
     pub(crate) fn read<S: StateStore>(store: &S) -> Result<Self, StoreError> {
         let Some(record) = store.meta(MetaKey::Shadows)? else { return Ok(Self::default()) };
         let by_store =
@@ -93,7 +91,6 @@ pub struct RunningShadows {
 }
 
 impl RunningShadows {
-    /// The shadow of `store`.
     pub fn of(&self, store: StoreId) -> Option<Arc<Shadow>> {
         if !self.any.load(Ordering::Relaxed) {
             return None;

@@ -28,7 +28,6 @@ impl StoreSize {
         Ok(size.map_err(|error| StoreError::Corrupt { place: "sizes", what: error.to_string() })?.unwrap_or_default())
     }
 
-    /// Reads that of `store` from a state.
     pub fn read(state: &dyn KeyValues, store: StoreId) -> Result<Self, StoreError> {
         Self::decode(state.stored_value(store, KEY)?)
     }

@@ -112,7 +112,6 @@ type Tables<'a> = (
     &'a mut Arc<SuspensionHistory>,
 );
 
-/// Deletes a store.
 pub(super) fn delete<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,

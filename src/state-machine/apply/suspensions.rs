@@ -32,7 +32,6 @@ fn key(Suspension { subject, from, .. }: &Suspension) -> Vec<u8> {
     [&[PREFIX], &from.index().to_be_bytes()[..], object_type, &[0], id].concat()
 }
 
-/// Reads the suspensions from `store`.
 pub fn read<S: StateStore>(store: &S) -> Result<SuspensionHistory, StoreError> {
     let mut history = SuspensionHistory::default();
     let mut read = Ok(());

@@ -22,7 +22,6 @@ use crate::{DeleteTuples, FeatureLevel, Refusal, WriteTuples, codec};
 /// The tuples that a write spoke about. Variants are appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Trace {
-    /// These tuples.
     Keys(Vec<TupleKey>),
     /// All that a deletion would have matched, had they existed.
     Filter {
@@ -161,7 +160,6 @@ fn record<B: StateBatch>(
 pub struct TraceSearch<'a> {
     /// The key-value tables of all stores.
     pub key_values: &'a dyn KeyValues,
-    /// The store.
     pub store: StoreId,
     /// Only later entries count. History must still have this revision.
     pub after: Revision,

@@ -46,7 +46,6 @@ pub enum ChangeBackups {
     RecordFull {
         /// The name of the location.
         place: String,
-        /// The full backup.
         full: FullBackup,
     },
 }

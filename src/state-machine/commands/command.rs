@@ -99,12 +99,7 @@ pub enum CommandBody {
     /// Raise the feature level. Allowed at every level, since it is proposed only when all members support the new one.
     RaiseLevel(RaiseLevel),
     /// Replace the locality of a member.
-    PlaceNode {
-        /// The member.
-        node_id: NodeId,
-        /// Its locality.
-        locality: Locality,
-    },
+    PlaceNode { node_id: NodeId, locality: Locality },
     /// Replace the home region.
     SetHomeRegion {
         /// The region where the leader should be; `None` for anywhere.
@@ -410,9 +405,7 @@ pub struct WriteSchema {
 /// A change to the relationship counters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeCounter {
-    /// The store to change.
     pub store: StoreId,
-    /// The name of the counter.
     pub name: CounterName,
     /// The filter that it counts from now on; `None` to unregister it.
     pub filter: Option<TupleFilter>,
@@ -440,7 +433,6 @@ pub struct RemoveExpired {
     /// The tuples are removed if they had expired by this time. It is the time by a majority of the clocks, minus the
     /// grace period; the cluster's time is not used.
     pub until: TimestampMs,
-    /// The keys of the tuples.
     pub keys: Vec<TupleKey>,
 }
 
@@ -493,10 +485,7 @@ pub enum Outcome {
         partial: bool,
     },
     /// A node id was reserved.
-    Admitted {
-        /// The id.
-        node_id: NodeId,
-    },
+    Admitted { node_id: NodeId },
     /// The command was refused as a whole and changed nothing.
     Refused(Refusal),
     /// A step of a deletion by filter ended, and more may match.
@@ -512,10 +501,7 @@ pub enum Outcome {
         store: StoreId,
     },
     /// A schema is kept beside the active one.
-    SchemaKept {
-        /// The id of its version.
-        version: SchemaVersionId,
-    },
+    SchemaKept { version: SchemaVersionId },
     /// An enforcement point is registered.
     PointRegistered {
         /// The entry that registered it, which may be an earlier one.
@@ -539,29 +525,19 @@ pub enum Refusal {
         position: u32,
     },
     /// A CREATE met an existing tuple.
-    AlreadyExists {
-        /// The tuple.
-        key: TupleKey,
-    },
+    AlreadyExists { key: TupleKey },
     /// The filter matches more than the limit.
-    TooManyDeletes {
-        /// The limit.
-        limit: u64,
-    },
+    TooManyDeletes { limit: u64 },
     /// A counter of this name is registered.
     CounterExists,
     /// No counter of this name is registered.
     UnknownCounter,
     /// The limit on counters is reached.
-    TooManyCounters {
-        /// The limit.
-        limit: u64,
-    },
+    TooManyCounters { limit: u64 },
     /// The schema change would orphan a tuple.
     WouldOrphan {
         /// Index into the command's guards.
         position: u32,
-        /// A tuple that would be orphaned.
         example: TupleKey,
     },
     /// The floors in force are not the ones that the change was made from. Read them, and make it again.
@@ -586,58 +562,33 @@ pub enum Refusal {
     /// Another store has the name.
     StoreExists,
     /// The limit on stores is reached.
-    TooManyStores {
-        /// The limit.
-        limit: u64,
-    },
+    TooManyStores { limit: u64 },
     /// The limit on types with a floor, in all stores together, is reached.
-    TooManyFloors {
-        /// The limit.
-        limit: u64,
-    },
+    TooManyFloors { limit: u64 },
     /// The limit on shadows, in all stores together, is reached.
-    TooManyShadows {
-        /// The limit.
-        limit: u64,
-    },
+    TooManyShadows { limit: u64 },
     /// The version of the schema is not kept.
     UnknownVersion,
     /// The limit on kept versions of the schema is reached.
-    TooManyVersions {
-        /// The limit.
-        limit: u64,
-    },
+    TooManyVersions { limit: u64 },
     /// Another version of the schema is being rolled out.
-    RolloutUnderWay {
-        /// The version.
-        version: SchemaVersionId,
-    },
+    RolloutUnderWay { version: SchemaVersionId },
     /// The version of the schema is not being rolled out.
     NoRollout,
     /// The limit on enforcement points, or on holders of read leases, is reached.
-    TooManyPoints {
-        /// The limit.
-        limit: u64,
-    },
+    TooManyPoints { limit: u64 },
     /// Another enforcement point, or holder of a read lease, has the instance number.
     PointTaken,
     /// The command is valid in another term only.
     TermPassed,
     /// A tuple to be deleted does not exist.
-    TupleMissing {
-        /// The tuple.
-        key: TupleKey,
-    },
+    TupleMissing { key: TupleKey },
     /// A tuple to be written exists with other qualifiers.
-    TupleDiffers {
-        /// The tuple.
-        key: TupleKey,
-    },
+    TupleDiffers { key: TupleKey },
     /// Another model has the id.
     ModelExists,
     /// A source owns a relation that the command would write or delete in.
     OwnedBySource {
-        /// The relation.
         relation: TypeRelation,
         /// The owner.
         source: SourceName,
@@ -645,8 +596,5 @@ pub enum Refusal {
     /// The source refuses it.
     Source(SourceRefusal),
     /// The limit on suspensions, in all stores together, is reached.
-    TooManySuspensions {
-        /// The limit.
-        limit: u64,
-    },
+    TooManySuspensions { limit: u64 },
 }

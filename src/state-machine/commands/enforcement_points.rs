@@ -8,9 +8,7 @@ use crate::{FeatureLevel, Outcome, Proposal, Refusal};
 /// A change to the enforcement points of a store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangePoints {
-    /// The store of the points.
     pub store: StoreId,
-    /// The change.
     pub change: PointChange,
 }
 
@@ -39,7 +37,6 @@ pub enum PointChange {
     },
     /// Sets the mode of the decisions of all points, from this entry on.
     SetMode {
-        /// The type of the resources.
         resource_type: TypeName,
         /// The mode; `None` restores the default.
         setting: Option<TypeEnforcementMode>,
@@ -47,7 +44,6 @@ pub enum PointChange {
     /// As [`PointChange::Register`], but no write waits for the point: without the cluster it continues with a state of
     /// up to this age.
     RegisterUnawaited {
-        /// The point.
         register: RegisterPoint,
         /// The age, in milliseconds.
         max_staleness_ms: u64,
@@ -66,7 +62,6 @@ impl PointChange {
     }
 }
 
-/// A point to be registered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterPoint {
     /// The instance number that its process chose; another process is another point.
@@ -91,10 +86,7 @@ pub struct RegisterPoint {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PointRefusal {
     /// The limit on enforcement points is reached.
-    TooMany {
-        /// The limit.
-        limit: u64,
-    },
+    TooMany { limit: u64 },
     /// The instance number is in use, in another store or with another key.
     Taken,
     /// The leader of another term found the point silent.

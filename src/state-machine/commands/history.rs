@@ -59,7 +59,6 @@ pub struct UndoTuples {
 /// only the tuples by which it would give access, so that no such write keeps it from taking access.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuardedUndo {
-    /// The undo.
     pub undo: UndoTuples,
     /// The tuples that nobody may have deleted again, by name or by a filter.
     pub deletions: BTreeSet<TupleKey>,

@@ -11,7 +11,6 @@ use crate::{CreateStore, FeatureLevel, KeyedRequest, Outcome, Proposal, Refusal}
 pub enum OpenfgaChange {
     /// Add a store with a label that differs from its name.
     CreateStore {
-        /// The store.
         create: CreateStore,
         /// The name that people see; it need not be unique.
         label: String,
@@ -22,30 +21,25 @@ pub enum OpenfgaChange {
     WriteTuples(OpenfgaWrite),
     /// Replace the assertions of a model.
     WriteAssertions {
-        /// The store to change.
         store: StoreId,
-        /// The model.
         model: ModelUlid,
         /// The encoded assertions, which this module does not interpret.
         bytes: Vec<u8>,
     },
     /// Activate a model, by an idempotent request.
     WriteModelOnce {
-        /// The model.
         write: WriteModel,
         /// The idempotency key of the request.
         request: KeyedRequest,
     },
     /// Write and delete tuples that come from another system.
     WriteDated {
-        /// The changes.
         write: OpenfgaWrite,
         /// When each tuple to be written was written there, in their order, where that is known.
         times: Vec<Option<TimestampMs>>,
     },
     /// Activate a model, unless another one was activated or began to be rolled out in the meantime.
     ReplaceModel {
-        /// The model.
         write: WriteModel,
         /// The revision by which apply knows the models that the proposer saw; `None` if it saw none.
         replaces: Option<Revision>,
@@ -61,7 +55,6 @@ pub struct WriteModel {
     pub store: StoreId,
     /// The permanent id of the model.
     pub id: ModelUlid,
-    /// The text of the model.
     pub text: String,
 }
 
@@ -72,11 +65,9 @@ pub struct OpenfgaWrite {
     pub store: StoreId,
     /// The latest model, if the tuples were validated against it; apply refuses if there is a later model.
     pub latest: Option<Revision>,
-    /// What to delete.
     pub deletes: Vec<TupleKey>,
     /// Whether missing tuples are ignored; otherwise the whole write is refused.
     pub ignores_missing: bool,
-    /// What to write.
     pub writes: Vec<Tuple>,
     /// Whether tuples that exist with the same qualifiers are ignored; otherwise the whole write is refused.
     pub ignores_existing: bool,
@@ -160,7 +151,6 @@ pub enum OpenfgaRefusal {
     Missing(TupleKey),
     /// A source owns a relation that the change would write or delete in.
     Owned {
-        /// The relation.
         relation: TypeRelation,
         /// The owner.
         source: SourceName,

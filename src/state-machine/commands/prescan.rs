@@ -9,7 +9,6 @@ use crate::{CommandBody, DeleteStep, DeleteTuples, Deletion, KeyedRequest, Outco
 /// A change, and the matches of its wide filters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrescannedChange {
-    /// The change.
     pub change: TupleChange,
     /// The matches.
     pub found: PrescanResult,
@@ -18,7 +17,6 @@ pub struct PrescannedChange {
 /// A change to tuples that depends on which other tuples exist.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TupleChange {
-    /// Change tuples one by one.
     Write(WriteTuples),
     /// Remove the tuples that match a filter.
     Delete(DeleteTuples),
@@ -42,12 +40,10 @@ pub struct PrescanResult {
 pub struct FilterMatches {
     /// The first matches, in the scan order of the filter.
     pub keys: Vec<TupleKey>,
-    /// Whether these are all matches.
     pub all: bool,
 }
 
 impl TupleChange {
-    /// The store to change.
     pub fn store(&self) -> StoreId {
         match self {
             Self::Write(write) => write.store,
@@ -62,7 +58,6 @@ impl TupleChange {
         }
     }
 
-    /// The preconditions of the change.
     pub fn preconditions(&self) -> &[Precondition] {
         match self {
             Self::Write(write) => &write.preconditions,
@@ -97,7 +92,6 @@ impl From<Deletion> for TupleChange {
 /// A change to propose, with the matches of its wide filters, if it has any.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Prescanned<P> {
-    /// The change.
     pub change: P,
     /// The matches.
     pub found: Option<PrescanResult>,

@@ -19,7 +19,6 @@ pub enum ChangeReadLeases {
     Register {
         /// A random number, which the holder never uses again once it has released it.
         instance: u64,
-        /// The member.
         node_id: NodeId,
         /// The number of its process. Neither a copy of the node nor its next start has applied what this one has.
         process: u64,

@@ -31,7 +31,6 @@ pub struct ProposalResult<P: Proposal> {
     pub revision: Revision,
     /// Whether it repeats a request that already took effect, and so changed nothing.
     pub repeated: bool,
-    /// Its outcome.
     pub outcome: Result<P::Effect, P::Refusal>,
 }
 
@@ -41,7 +40,6 @@ pub enum CommandError {
     /// The idempotency key was used for another request.
     #[error("the key was used for another request")]
     KeyReused,
-    /// Its store is deleted.
     #[error("the store is deleted")]
     UnknownStore,
     /// Apply returned an outcome that this command cannot have.
@@ -54,7 +52,6 @@ pub enum CommandError {
 pub struct Applied {
     /// The log index of its effect: the zookie of the write. For a repetition, the index of the first request's effect.
     pub revision: Revision,
-    /// Its outcome.
     pub outcome: Outcome,
     /// Whether it repeats a request that already took effect, and so changed nothing.
     pub repeated: bool,
@@ -99,15 +96,11 @@ pub enum WriteRefusal {
         position: u32,
     },
     /// A CREATE met an existing tuple.
-    AlreadyExists {
-        /// The tuple.
-        key: TupleKey,
-    },
+    AlreadyExists { key: TupleKey },
     /// The matches of the change's wide filters have changed too much since the prescan. Prescan again.
     Outdated,
     /// A source owns a relation that it would write in.
     Owned {
-        /// The relation.
         relation: TypeRelation,
         /// The owner.
         source: SourceName,
@@ -141,7 +134,6 @@ impl Proposal for WriteTuples {
 pub enum Deletion {
     /// All at once.
     Whole(DeleteTuples),
-    /// One step.
     Step(DeleteStep),
 }
 
@@ -165,15 +157,11 @@ pub enum DeleteRefusal {
         position: u32,
     },
     /// The filter matches more than the limit.
-    TooManyDeletes {
-        /// The limit.
-        limit: u64,
-    },
+    TooManyDeletes { limit: u64 },
     /// The matches of the deletion's wide filters have changed too much since the prescan. Prescan again.
     Outdated,
     /// A source owns the relation of some of the matching tuples.
     Owned {
-        /// The relation.
         relation: TypeRelation,
         /// The owner.
         source: SourceName,
@@ -225,7 +213,6 @@ pub enum SchemaRefusal {
     WouldOrphan {
         /// Index into the command's guards.
         position: u32,
-        /// A tuple that would be orphaned.
         example: TupleKey,
     },
 }
@@ -257,10 +244,7 @@ pub enum CounterRefusal {
     /// No counter of this name is registered.
     Unknown,
     /// The limit on counters is reached.
-    TooMany {
-        /// The limit.
-        limit: u64,
-    },
+    TooMany { limit: u64 },
 }
 
 impl Proposal for ChangeCounter {
@@ -289,10 +273,7 @@ pub enum FloorRefusal {
         current: Revision,
     },
     /// The limit on types with a floor, in all stores together, is reached.
-    TooMany {
-        /// The limit.
-        limit: u64,
-    },
+    TooMany { limit: u64 },
 }
 
 impl Proposal for SetFloors {
@@ -317,10 +298,7 @@ pub enum CreateStoreRefusal {
     /// Another store has the name.
     Exists,
     /// The limit on stores is reached.
-    TooMany {
-        /// The limit.
-        limit: u64,
-    },
+    TooMany { limit: u64 },
 }
 
 impl Proposal for CreateStore {

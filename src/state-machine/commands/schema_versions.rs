@@ -11,9 +11,7 @@ use crate::{FeatureLevel, KeyedRequest, Outcome, Proposal, Refusal};
 /// A change to the versions of a store's schema.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeReleases {
-    /// The store to change.
     pub store: StoreId,
-    /// The change.
     pub change: ReleaseChange,
 }
 
@@ -27,16 +25,12 @@ pub enum ReleaseChange {
     },
     /// Let clients name a version.
     Release {
-        /// The version.
         version: SchemaVersionId,
         /// Its text, if it is not kept yet.
         text: Option<String>,
     },
     /// Stop letting clients name a version, and stop keeping it.
-    Retire {
-        /// The version.
-        version: SchemaVersionId,
-    },
+    Retire { version: SchemaVersionId },
     /// Begin to roll out a version.
     StartRollout(StartRollout),
     /// Change the share of checks that the version answers.
@@ -122,15 +116,9 @@ pub enum ReleaseRefusal {
     /// The version is not kept.
     UnknownVersion,
     /// The limit on kept versions is reached.
-    TooMany {
-        /// The limit.
-        limit: u64,
-    },
+    TooMany { limit: u64 },
     /// A version is being rolled out.
-    RolloutUnderWay {
-        /// The version.
-        version: SchemaVersionId,
-    },
+    RolloutUnderWay { version: SchemaVersionId },
     /// That version is not being rolled out.
     NoRollout,
     /// The schema or the data has changed since the version was validated. Validate again.
@@ -139,7 +127,6 @@ pub enum ReleaseRefusal {
     WouldOrphan {
         /// Index into the command's guards.
         position: u32,
-        /// A tuple that would be orphaned.
         example: TupleKey,
     },
 }
@@ -186,7 +173,6 @@ pub struct SetShadow {
 pub struct ShadowDefinition {
     /// Its name, for people: a version, or a file.
     pub name: String,
-    /// Its language.
     pub language: Language,
     /// The schema.
     pub text: String,
@@ -198,10 +184,7 @@ pub struct ShadowDefinition {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ShadowRefusal {
     /// The limit on shadows, in all stores together, is reached.
-    TooMany {
-        /// The limit.
-        limit: u64,
-    },
+    TooMany { limit: u64 },
 }
 
 impl Proposal for SetShadow {

@@ -8,9 +8,7 @@ use crate::FeatureLevel;
 /// A change to a store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterStore {
-    /// The store.
     pub store: StoreId,
-    /// The change.
     pub change: StoreAlteration,
 }
 

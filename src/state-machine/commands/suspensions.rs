@@ -15,9 +15,7 @@ use crate::{FeatureLevel, Outcome, Proposal, Refusal};
 pub struct ChangeSuspensions {
     /// Where the suspensions hold.
     pub scope: SuspensionScope,
-    /// The subjects.
     pub subjects: BTreeSet<ObjectRef>,
-    /// The change.
     pub change: SuspensionChange,
 }
 
@@ -73,7 +71,6 @@ impl ChangeSuspensions {
 /// The limit on suspensions is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TooManySuspensions {
-    /// The limit.
     pub limit: u64,
 }
 

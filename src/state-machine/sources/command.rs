@@ -39,11 +39,9 @@ pub struct Ingest {
 /// The state of one row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowChange {
-    /// The name of the row.
     pub row: RowName,
     /// The version of this state.
     pub version: RowVersion,
-    /// The state.
     pub state: RowUpdate,
     /// Data that the connector keeps with the row.
     pub content: Vec<u8>,
@@ -58,7 +56,6 @@ pub enum RowUpdate {
     Gone,
     /// The row gives these relationships once a schema accepts them.
     Unaccepted {
-        /// The relationships.
         tuples: Vec<Tuple>,
         /// What is wrong with one of them.
         reason: String,
@@ -113,15 +110,11 @@ impl RowUpdate {
 /// A change to a source that brings no rows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeSource {
-    /// The store to change.
     pub store: StoreId,
-    /// The source.
     pub source: SourceName,
-    /// The change.
     pub change: SourceChange,
 }
 
-/// The changes to a source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SourceChange {
     /// Add the source if it does not exist; from now on it owns these relations.
@@ -163,10 +156,7 @@ pub enum SourceChange {
         handed_back: Vec<RowName>,
     },
     /// Forget versions of deleted rows.
-    Forget {
-        /// The rows.
-        rows: Vec<RowName>,
-    },
+    Forget { rows: Vec<RowName> },
     /// Start removing the source: accept no more rows from it.
     Remove {
         /// Whether the relationships that it gave remain.
@@ -174,7 +164,6 @@ pub enum SourceChange {
     },
     /// Remove some of the data of the source, and with the last step the source itself.
     RemoveStep {
-        /// Rows.
         rows: Vec<RowName>,
         /// The source's other keys in the key-value table.
         others: Vec<Vec<u8>>,
@@ -194,9 +183,7 @@ pub struct OpenSource {
     pub hold_ms: u64,
     /// The digest of its mapping.
     pub mapping: Vec<u8>,
-    /// The lineage of the source.
     pub lineage: String,
-    /// The lineage of this cluster.
     pub cluster: Lineage,
     /// The relations that its mapping gives.
     pub relations: BTreeSet<TypeRelation>,
@@ -209,7 +196,6 @@ pub struct SweepStep {
     pub session: SourceLeaseToken,
     /// The version as of which the rows are gone.
     pub version: u64,
-    /// Rows.
     pub rows: Vec<RowName>,
     /// Relationships that no row gives.
     pub strays: Vec<TupleKey>,
@@ -228,7 +214,6 @@ pub struct SourceReport {
     pub strays: u64,
     /// Whether the command has completed its task: the source was added, reconciled, or removed.
     pub finished: bool,
-    /// The source's epoch.
     pub epoch: u64,
     /// The source's counts after the command.
     pub counts: SourceCounts,
@@ -251,34 +236,23 @@ pub enum SourceRefusal {
         stored_at: Revision,
     },
     /// The source must be reconciled first.
-    ReconcileDue {
-        /// The reasons.
-        reasons: BTreeSet<ReconcileReason>,
-    },
+    ReconcileDue { reasons: BTreeSet<ReconcileReason> },
     /// The source would exceed a limit.
     Full {
         /// What is limited.
         what: SourceBound,
-        /// The limit.
         limit: u64,
     },
     /// The source does not own a relation that it would write.
-    NotOwned {
-        /// The relation.
-        relation: TypeRelation,
-    },
+    NotOwned { relation: TypeRelation },
     /// Another source owns a relation.
     OwnedBy {
-        /// The relation.
         relation: TypeRelation,
         /// The owner.
         source: SourceName,
     },
     /// The limit on sources, in all stores together, is reached.
-    TooMany {
-        /// The limit.
-        limit: u64,
-    },
+    TooMany { limit: u64 },
     /// More rows would be removed than the command allows.
     WouldSweep {
         /// The number of rows that would be removed.

@@ -28,7 +28,6 @@ type Flow = Result<ControlFlow<()>, StoreError>;
 /// A key of a source's data in the key-value table.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum SourceKey<'a> {
-    /// A source.
     Source(&'a SourceName),
     /// A row of the source with this number.
     Row(u64, &'a RowName),
@@ -41,7 +40,6 @@ pub(crate) enum SourceKey<'a> {
 }
 
 impl SourceKey<'_> {
-    /// The key.
     pub(crate) fn key(self) -> Vec<u8> {
         match self {
             Self::Source(name) => [&[SOURCE], name.as_str().as_bytes()].concat(),
@@ -74,9 +72,7 @@ fn numbered(kind: u8, number: u64, rest: &str) -> Vec<u8> {
 pub struct SourceRows<'a> {
     /// The key-value tables of all stores.
     pub key_values: &'a dyn KeyValues,
-    /// The store of the source.
     pub store: StoreId,
-    /// The number of the source.
     pub number: u64,
 }
 

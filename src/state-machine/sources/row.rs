@@ -32,22 +32,18 @@ const MAX_COMMAND_ROW_BYTES: usize = 4 << 20;
 pub struct Row {
     /// The number of the reconcile in which it was sent; zero before the first.
     pub round: u64,
-    /// Its version.
     pub version: RowVersion,
-    /// Its state.
     pub state: RowState,
     /// Data that the connector keeps with it.
     pub content: Vec<u8>,
 }
 
-/// The state of a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RowState {
     /// The row gives these relationships.
     Applied(Vec<Tuple>),
     /// The row would give these relationships, but the schema does not accept them.
     Unaccepted {
-        /// The relationships.
         tuples: Vec<Tuple>,
         /// The relationships that it gives meanwhile.
         given: Vec<Tuple>,

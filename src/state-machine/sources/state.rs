@@ -15,7 +15,6 @@ use crate::{Lineage, SourceTable};
 /// A relation that a source owns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnedRelation {
-    /// The relation.
     pub relation: TypeRelation,
     /// The entry since which the source owns it. Relationships written before are not the source's.
     pub since: Revision,
@@ -73,7 +72,6 @@ pub enum Phase {
     Sweeping,
 }
 
-/// The counts of a source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SourceCounts {
     /// Rows that are applied.
@@ -137,7 +135,6 @@ pub struct SourceState {
     pub heard_at: TimestampMs,
     /// The digest of the mapping that gave its relationships.
     pub mapping: Vec<u8>,
-    /// The lineage of the source itself.
     pub lineage: String,
     /// The lineage of the cluster that it was last opened in.
     pub cluster: Lineage,
@@ -157,7 +154,6 @@ pub struct SourceState {
     pub comparable_since: u64,
     /// The phase of the reconcile.
     pub phase: Phase,
-    /// The reasons for the reconcile.
     pub reasons: BTreeSet<ReconcileReason>,
     /// Whether the reconcile may remove any number of rows.
     pub confirmed: bool,
@@ -211,7 +207,6 @@ impl SourceState {
         row.version.number < self.settled_below || row.round < self.comparable_since
     }
 
-    /// The relation, if the source owns it.
     pub fn owned(&self, object_type: &str, relation: &str) -> Option<&OwnedRelation> {
         let index = |owned: &OwnedRelation| {
             let TypeRelation { object_type: of, relation: name } = &owned.relation;

@@ -21,7 +21,6 @@ pub struct TrailRecord {
     pub time: TimestampMs,
     /// Who asked for it.
     pub author: Author,
-    /// The store that it is about.
     pub store: Option<TrailStore>,
     /// Whether the changelog of that store has a record of this entry.
     pub is_in_changelog: bool,
@@ -32,7 +31,6 @@ pub struct TrailRecord {
 /// A store, with the names that it had at a change: it may be gone when the record is read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrailStore {
-    /// Its number.
     pub id: StoreId,
     /// Its id and its name; `None` for the default store.
     pub names: Option<(StoreUlid, StoreName)>,
@@ -53,7 +51,6 @@ pub enum TrailAction {
     Rows(SourceName),
     /// A schema was activated, or a model added.
     WriteSchema {
-        /// Its text.
         text: SchemaDigest,
         /// The id of a model.
         model: Option<ModelUlid>,
@@ -62,7 +59,6 @@ pub enum TrailAction {
     KeepSchema(SchemaDigest),
     /// A shadow began.
     StartShadow {
-        /// Its text.
         text: SchemaDigest,
         /// The share of the checks that are tried with it.
         share: RolloutShare,
@@ -71,14 +67,12 @@ pub enum TrailAction {
     WriteAssertions(ModelUlid),
     /// A node got this id.
     AdmitNode {
-        /// The id.
         node_id: NodeId,
         /// Its addresses.
         address: NodeAddress,
     },
     /// The members changed.
     Members {
-        /// The members before.
         before: TrailMembers,
         /// The members now.
         after: TrailMembers,

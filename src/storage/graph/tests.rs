@@ -24,7 +24,6 @@ fn rev(index: u64) -> Revision {
     Revision::new(index)
 }
 
-/// A store with its graphs.
 struct GraphedStore<S> {
     state: S,
     graphs: Arc<Graphs>,

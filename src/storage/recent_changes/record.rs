@@ -21,8 +21,11 @@ pub(super) const MAX_TUPLES_OF_COMMIT: usize = SLOTS / 4;
 /// A set of tuples that is read as a whole, and changes with each of them.
 #[derive(Debug, Clone, Copy, Hash)]
 pub(super) enum TupleRange<'a> {
-    /// Those of one relation on one resource.
-    OfResource { resource_type: &'a TypeName, resource_id: &'a ObjectId, relation: &'a RelationName },
+    OfResource {
+        resource_type: &'a TypeName,
+        resource_id: &'a ObjectId,
+        relation: &'a RelationName,
+    },
     /// Those of one relation that name one object, be it as a subject or in a userset.
     OfSubject {
         resource_type: &'a TypeName,

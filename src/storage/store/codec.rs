@@ -56,22 +56,18 @@ pub(super) fn decode_write_record(bytes: &[u8]) -> Result<Option<WriteRecord>, S
     }
 }
 
-/// Encodes counters.
 pub(super) fn encode_counters(counters: &[Counter]) -> Result<Vec<u8>, StoreError> {
     encode("counters", &counters)
 }
 
-/// Decodes counters.
 pub(super) fn decode_counters(bytes: &[u8]) -> Result<Vec<Counter>, StoreError> {
     decode("counters", bytes)
 }
 
-/// Encodes schema releases.
 pub(super) fn encode_releases(releases: &SchemaReleases) -> Result<Vec<u8>, StoreError> {
     encode("schema releases", releases)
 }
 
-/// Decodes schema releases.
 pub(super) fn decode_releases(bytes: &[u8]) -> Result<SchemaReleases, StoreError> {
     decode("schema releases", bytes)
 }

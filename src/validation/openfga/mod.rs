@@ -100,7 +100,6 @@ pub(super) fn store_data(
     }
 }
 
-/// The kinds of OpenFGA files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenfgaFileKind {
     /// A model, as text or JSON.

@@ -60,7 +60,6 @@ fn shows(kind: OpenfgaFileKind, text: &str) -> bool {
     }
 }
 
-/// Compiles the model in `path`.
 pub(super) fn compile(model: &Model, path: &Path) -> Result<Schema, ValidationProblem> {
     model.compile_new().map_err(|error| {
         let problem = wrong(&error.error);

@@ -22,9 +22,7 @@ pub struct SchemaComparison {
 /// What a change does to one relation or permission. A schema that lacks it denies it to everybody.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ComparedMember {
-    /// The type that has it.
     pub object_type: TypeName,
-    /// Its name.
     pub name: RelationName,
     /// Whether it is a relation in each schema that has it.
     pub is_relation: bool,

@@ -154,7 +154,6 @@ impl SandboxData<'_> {
 /// A relation or permission of an object; a *place* in this folder.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectRelation {
-    /// The object.
     pub object: ObjectRef,
     /// The relation or permission.
     pub relation: RelationName,

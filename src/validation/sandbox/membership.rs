@@ -22,7 +22,6 @@ pub struct Membership {
     pub usersets: BTreeSet<ObjectRelation>,
 }
 
-/// An exception from a wildcard.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WildcardException {
     /// The excluded subject.

@@ -12,7 +12,6 @@ use quorate_core::schema::{ArrowKind, AttributeHolder, Call, Member, Rewrite};
 
 use super::data::{ObjectRelation, SandboxData};
 
-/// The subject in question.
 #[derive(Debug, Clone)]
 pub(super) enum TracedSubject {
     /// A single subject.

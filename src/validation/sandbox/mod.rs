@@ -36,7 +36,6 @@ pub struct Sandbox<'a> {
 pub struct RefusedTuple {
     /// The position of the relationship in the list.
     pub position: usize,
-    /// What is wrong with it.
     pub error: Error,
 }
 
@@ -77,7 +76,6 @@ impl<'a> Sandbox<'a> {
         Ok(())
     }
 
-    /// Removes `tuples`.
     pub fn remove<'t>(&mut self, tuples: impl Iterator<Item = &'t Tuple>) {
         let at = next(&self.reached);
         for tuple in tuples {

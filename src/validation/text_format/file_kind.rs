@@ -8,13 +8,11 @@ use super::relationship_syntax::joined;
 /// The kinds of text files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileKind {
-    /// A schema.
     Schema,
     /// YAML with a schema, relationships and assertions.
     Validation,
     /// Relationships, one a line.
     Relationships,
-    /// JSON.
     Json,
 }
 

@@ -21,7 +21,6 @@ pub const FENCE: &str = "```";
 
 /// The content of a line.
 pub trait Line: Sized {
-    /// Parses a line.
     fn parse(text: &str) -> Result<Self, ReferenceError>;
     /// The relationship in the line.
     fn key(&self) -> &TupleKey;
@@ -73,7 +72,6 @@ pub enum LineError {
     Reference {
         /// Counted from 1.
         line: u64,
-        /// What is wrong with it.
         problem: ReferenceError,
     },
     /// The record that begins in this line is not a relationship.
@@ -81,7 +79,6 @@ pub enum LineError {
     Record {
         /// Counted from 1.
         line: u64,
-        /// What is wrong with it.
         problem: String,
     },
     /// The same, for a file without lines.
@@ -89,7 +86,6 @@ pub enum LineError {
     Numbered {
         /// Counted from 1.
         number: u64,
-        /// What is wrong with it.
         problem: String,
     },
     /// The line is too long to be a relationship, or is not text.
@@ -97,7 +93,6 @@ pub enum LineError {
     Text {
         /// Counted from 1.
         line: u64,
-        /// What is wrong with it.
         problem: &'static str,
     },
     /// The rest of the file is not text.
@@ -108,7 +103,6 @@ pub enum LineError {
     Read {
         /// Counted from 1.
         line: u64,
-        /// The cause.
         source: io::Error,
     },
     /// More lines were to be skipped than the file has.
@@ -143,7 +137,6 @@ impl LineError {
 
 /// The records of a file, in order.
 pub trait Records {
-    /// A record.
     type Item;
     /// Returns the next record and the line that it begins on; `None` at the end.
     fn next(&mut self) -> Result<Option<(u64, Self::Item)>, LineError>;

@@ -42,7 +42,6 @@ pub enum ReferenceError {
     Value {
         /// The text, shortened.
         text: String,
-        /// What is wrong.
         problem: String,
     },
     /// `document:*#viewer@…`.
@@ -59,7 +58,6 @@ pub enum ReferenceError {
     Qualifier {
         /// The text, shortened.
         text: String,
-        /// What is wrong.
         problem: &'static str,
     },
 }
@@ -99,7 +97,6 @@ pub fn parse_relation(text: &str) -> Result<RelationName, ReferenceError> {
     NamingRules::Any.relation(text, text)
 }
 
-/// Parses the name of a type.
 pub fn parse_type(text: &str) -> Result<TypeName, ReferenceError> {
     NamingRules::Any.read(text, |language| TypeName::of(language, text))
 }

@@ -216,7 +216,6 @@ struct Rows<R> {
     first: u64,
     line: u64,
     bytes: u64,
-    /// The text of the row.
     text: Vec<u8>,
 }
 

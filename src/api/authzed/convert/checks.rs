@@ -53,7 +53,6 @@ fn from_item_answer(answer: Result<ItemAnswer, Error>, recipient: ProofRecipient
     }
 }
 
-/// One question with its answer.
 pub(crate) fn from_answered(
     item: &CheckItem,
     answer: Result<ItemAnswer, Error>,

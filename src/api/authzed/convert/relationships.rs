@@ -49,7 +49,6 @@ pub(super) fn to_limit(limit: u32) -> usize {
     usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
-/// A write.
 pub(in crate::authzed) fn to_write(
     language: Language,
     request: wire::WriteRelationshipsRequest,
@@ -113,7 +112,6 @@ pub(in crate::authzed) fn to_import(
     }
 }
 
-/// An export.
 pub(in crate::authzed) fn to_export(
     language: Language,
     request: wire::ExportBulkRelationshipsRequest,
@@ -127,7 +125,6 @@ pub(in crate::authzed) fn to_export(
     })
 }
 
-/// One page of an export.
 pub(in crate::authzed) fn from_export(page: ExportPage) -> wire::ExportBulkRelationshipsResponse {
     wire::ExportBulkRelationshipsResponse {
         after_result_cursor: Some(wire::Cursor { token: page.cursor }),
@@ -135,7 +132,6 @@ pub(in crate::authzed) fn from_export(page: ExportPage) -> wire::ExportBulkRelat
     }
 }
 
-/// The name of a counter.
 pub(in crate::authzed) fn to_counter_name(name: &str) -> Result<CounterName, Error> {
     if name.is_empty() {
         return Err(Error::new(ErrorCode::InvalidArgument, "the counter's name is required"));

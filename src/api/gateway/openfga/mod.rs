@@ -190,7 +190,6 @@ pub(super) struct Route {
     pub(super) success: StatusCode,
 }
 
-/// All routes.
 pub(super) fn all() -> Vec<Route> {
     let route = |(path, verb, name, success)| Route { verb, method: GatewayCall::new(path, SERVICE, name), success };
     ROUTES.into_iter().map(route).collect()
@@ -229,7 +228,6 @@ impl Serialize for OpenfgaJson<'_> {
     }
 }
 
-/// A value of a field.
 struct FieldJson<'a>(&'a Value, &'a FieldDescriptor);
 
 impl Serialize for FieldJson<'_> {

@@ -57,7 +57,6 @@ fn may_be_of_trail(path: &Path) -> bool {
 /// What lies below the given folders and was not named. Whoever names the folder of all logs takes it for read.
 #[derive(Debug, Default)]
 pub(super) struct FoldersBelow {
-    /// Those with a trail.
     pub(super) trails: Vec<PathBuf>,
     /// Those with other files.
     pub(super) others: Vec<PathBuf>,

@@ -12,7 +12,6 @@ const CLUSTER_SERVICES: [&str; 4] = ["ClusterService", "StoreService", "BackupSe
 pub(super) struct LineStore {
     id: Option<String>,
     name: Option<String>,
-    /// Whether the line is about all stores.
     is_all: bool,
 }
 

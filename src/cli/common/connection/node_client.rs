@@ -67,22 +67,18 @@ impl NodeClient {
         SchemaPlanServiceClient::new(self.0).max_decoding_message_size(limits::MESSAGE_BYTES)
     }
 
-    /// A client for keys.
     pub fn keys(self) -> KeyServiceClient<NodeChannel> {
         KeyServiceClient::new(self.0)
     }
 
-    /// A client for stores.
     pub fn stores(self) -> StoreServiceClient<NodeChannel> {
         StoreServiceClient::new(self.0).max_decoding_message_size(limits::MESSAGE_BYTES)
     }
 
-    /// A client for versions of the schema.
     pub fn schema_versions(self) -> SchemaVersionServiceClient<NodeChannel> {
         SchemaVersionServiceClient::new(self.0).max_decoding_message_size(limits::MESSAGE_BYTES)
     }
 
-    /// A client for shadow schemas.
     pub fn schema_shadows(self) -> SchemaShadowServiceClient<NodeChannel> {
         SchemaShadowServiceClient::new(self.0).max_decoding_message_size(limits::MESSAGE_BYTES)
     }
@@ -92,7 +88,6 @@ impl NodeClient {
         ConsistencyServiceClient::new(self.0)
     }
 
-    /// A client for filters.
     pub fn filters(self) -> FilterServiceClient<NodeChannel> {
         FilterServiceClient::new(self.0).max_decoding_message_size(FILTER_BYTES)
     }
@@ -102,7 +97,6 @@ impl NodeClient {
         HistoryServiceClient::new(self.0).max_decoding_message_size(limits::MESSAGE_BYTES)
     }
 
-    /// A client for suspensions.
     pub fn suspensions(self) -> SuspensionServiceClient<NodeChannel> {
         SuspensionServiceClient::new(self.0)
     }
@@ -117,7 +111,6 @@ impl NodeClient {
         ConnectorServiceClient::new(self.0).max_decoding_message_size(limits::MESSAGE_BYTES)
     }
 
-    /// A client for backups.
     pub fn backups(self) -> BackupServiceClient<NodeChannel> {
         BackupServiceClient::new(self.0).max_decoding_message_size(BACKUP_BYTES)
     }

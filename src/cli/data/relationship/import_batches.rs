@@ -22,7 +22,6 @@ use quorate_wire::authzed::v1::{WriteRelationshipsRequest, ZedToken};
 
 use crate::batch_reader::Batch;
 
-/// A batch with its result.
 pub(super) type BatchAnswer<T, E> = (Batch<Tuple>, Result<T, E>);
 
 /// The batches that are being sent, a moving window over the file.
@@ -123,7 +122,6 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 
 /// The result of a batch that was written.
 pub(super) struct WrittenBatch {
-    /// Its zookie.
     pub(super) zookie: Option<ZedToken>,
     /// The time from the first attempt to the answer.
     pub(super) took: Duration,

@@ -38,7 +38,6 @@ const IGNORE: &str = "ignore";
 /// A tuple, and when it was written at the source.
 type Dated = (TupleKey, Option<Timestamp>);
 
-/// The result for one store.
 #[derive(Debug, Default)]
 pub(super) struct StoreCopyResult {
     pub(super) id: String,

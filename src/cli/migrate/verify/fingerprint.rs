@@ -32,7 +32,6 @@ pub(super) fn subject_text(relationship: &Relationship) -> String {
     wire_subject_to_text(relationship.subject.clone().unwrap_or_default())
 }
 
-/// Hashes a text.
 pub(super) fn hash(text: &str) -> u128 {
     let hash = blake3::hash(text.as_bytes());
     u128::from_be_bytes(hash.as_bytes()[..16].try_into().expect("a hash is longer than that"))

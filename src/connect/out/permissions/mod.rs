@@ -64,7 +64,6 @@ pub(super) struct Permissions<'p> {
 #[error("{0}")]
 pub struct TablePlanError(String);
 
-/// Plans the tables for `questions`.
 pub fn plan_tables(schema: &Schema, questions: &[Question]) -> Result<Vec<TablePlan>, TablePlanError> {
     let table_plans = TablePlans::new(schema, questions).map_err(TablePlanError)?.all;
     validate_names(&table_plans).map_err(TablePlanError)?;

@@ -37,7 +37,6 @@ pub(super) enum RefreshScope {
 type RowBatches = mpsc::Sender<Result<RowBatch, Error>>;
 /// Objects by the number of their table.
 type Objects = BTreeMap<usize, HashSet<ObjectId>>;
-/// Pairs of an object and a subject.
 type Pairs = BTreeSet<(ObjectId, SubjectRef)>;
 
 /// Starts to compute the `wanted` rows. If the parts end without [`RowBatch::Done`], the computation failed.

@@ -18,7 +18,6 @@ use super::terms::{Operand, Term};
 const MAX_CACHED_NODES: usize = 500_000;
 /// The most evaluation steps for one caveat.
 const MAX_CAVEAT_STEPS: u64 = 100_000;
-/// No expiration.
 const NO_EXPIRATION: TimestampMs = TimestampMs(u64::MAX);
 
 /// Evaluates the relationships of one state.
@@ -47,7 +46,6 @@ pub(super) struct Limits {
 impl Limits {
     pub(super) const NONE: Self = Self { until: NO_EXPIRATION, is_conditional: false };
 
-    /// The values for a row.
     pub(super) fn row_values(self) -> (GrantKind, Option<TimestampMs>) {
         let grant_kind = if self.is_conditional { GrantKind::Conditional } else { GrantKind::Allowed };
         (grant_kind, (self.until != NO_EXPIRATION).then_some(self.until))
@@ -92,7 +90,6 @@ impl<'s> Sets<'s> {
         }
     }
 
-    /// The sets that have `member` on `object`.
     pub(super) fn grants(&mut self, object: &ObjectRef, member: &RelationName) -> Result<Vec<Grant>, StoreError> {
         let found = self.union(object, [&Operand::Member(member.clone())])?;
         let grant = |(who, limits): (String, Limits)| {

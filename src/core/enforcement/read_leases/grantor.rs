@@ -11,7 +11,6 @@ use crate::enforcement::{DRIFT_PERCENT, LeaseTable, PointReadiness, PointRegistr
 /// A registered holder, as recorded in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct HolderRegistration {
-    /// Which holder.
     pub instance: u64,
     /// The entry that registered it. It answers from no state before that entry.
     pub at: u64,

@@ -109,7 +109,6 @@ enum Step {
     Fence,
     /// Another node leads, and has that entry in its log.
     ElectWithFence,
-    /// It applies it.
     ApplyFence,
 }
 

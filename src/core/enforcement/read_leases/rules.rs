@@ -37,7 +37,6 @@ impl ReadLeaseRule {
         (Self::Drift, "read-lease-without-margin"),
     ];
 
-    /// Whether the rule holds.
     #[cfg(not(any(feature = "testing", test)))]
     pub const fn holds(self) -> bool {
         true

@@ -40,7 +40,6 @@ struct World {
     queue: BTreeMap<(u64, u64), Event>,
     processes: Vec<Process>,
     nodes: Vec<Node>,
-    /// What the log has.
     log: State,
     parts: Parts,
     term: u64,

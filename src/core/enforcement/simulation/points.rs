@@ -212,7 +212,6 @@ impl World {
 
 // Downstream points: they send to a relay and hear from it, instead of a node.
 
-/// The relay.
 const RELAY: usize = 0;
 /// The number of downstream points: the last ones.
 const BELOW: usize = 2;

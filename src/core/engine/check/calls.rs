@@ -21,10 +21,8 @@ use crate::engine::plan::{CallPlan, Operand, SubjectKind};
 use crate::model::{ObjectRef, RelationName, TupleFilter, limits};
 use crate::schema::{Argument, AttributeHolder, AttributeRef, AttributeType, Call, Relation};
 
-/// What an operand is in one question.
 #[derive(Debug)]
 pub(in crate::engine) enum OperandValue {
-    /// This value.
     Known(ArgumentValue),
     /// An attribute that is not stored and has no default, or whose relationships are [`StoredValue::Unusable`].
     Unknown,

@@ -193,7 +193,6 @@ impl Memo {
 pub(super) struct Subject {
     /// The subject as given in the question.
     pub(super) reference: SubjectRef,
-    /// Its kind.
     pub(super) kind: SubjectKind,
     /// The wildcard that would match the subject. Made on first use, since few relations admit a wildcard.
     wildcard: OnceCell<SubjectRef>,
@@ -220,7 +219,6 @@ impl Subject {
         })
     }
 
-    /// Whether the subject is the object of `at`.
     pub(super) fn is_object(&self, plan: &Plan, at: Node) -> bool {
         self.object == at.object && self.kind == SubjectKind::Object(plan.member(at.member).type_id)
     }

@@ -34,7 +34,6 @@ pub(in crate::engine) fn kind(plan: &Plan, subject: &SubjectRef) -> Result<Subje
     }
 }
 
-/// The type of that name.
 pub(in crate::engine) fn definition(plan: &Plan, name: &TypeName) -> Result<TypeId, CheckError> {
     plan.type_id(name)
         .ok_or_else(|| CheckError::UnknownDefinition { is_model: plan.schema().outline.is_model, name: name.clone() })

@@ -41,7 +41,6 @@ pub(super) struct Node {
     pub(super) member: MemberId,
     /// The object's id.
     pub(super) object: ObjectIx,
-    /// The question.
     pub(super) mode: TruthBound,
 }
 
@@ -108,7 +107,6 @@ impl ObjectInterner {
         }
     }
 
-    /// The id of a number.
     pub(super) fn id(&self, number: ObjectIx) -> &ObjectId {
         &self.ids[number.0 as usize]
     }

@@ -36,7 +36,6 @@ pub(super) struct TupleEdge<'w> {
     pub(super) to: Option<Node>,
     /// Whether the tuple counts.
     pub(super) verdict: Verdict,
-    /// The tuple's qualifiers.
     pub(super) qualifiers: &'w Qualifiers,
 }
 

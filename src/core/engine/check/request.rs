@@ -15,14 +15,10 @@ use crate::model::{ObjectRef, RelationName, SubjectRef, SuspendedSubjects, TimeB
 use crate::schema::Call;
 use crate::store::TupleReader;
 
-/// One question.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct CheckItem {
-    /// The resource.
     pub resource: ObjectRef,
-    /// The relation or permission.
     pub permission: RelationName,
-    /// The subject.
     pub subject: SubjectRef,
     /// Parameters of caveats.
     pub context: CaveatContext,

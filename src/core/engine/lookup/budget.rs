@@ -24,7 +24,6 @@ pub struct LookupBudget {
     pub max_excluded: usize,
     /// Tuples looked up or visited in one batch; past it, a batch ends even if it is empty.
     pub batch_reads: u64,
-    /// Results of one batch.
     pub batch_results: usize,
     /// If given, the first batch is brief: it ends by then, or after a few reads, and its checks may spend little. After
     /// an error of a brief batch, the lookup must begin again without this.

@@ -107,7 +107,6 @@ impl<'a> ExceptionSearch<'a> {
         })
     }
 
-    /// The kind of the subject.
     pub(in crate::engine) fn kind(&self) -> SubjectKind {
         self.kind
     }
@@ -269,7 +268,6 @@ impl<'a> ExceptionSearch<'a> {
         Ok(())
     }
 
-    /// Follows a part of the member `at`.
     fn follow(&mut self, part: Part<'a>, at: MemberId, to: Target, walk: &mut Walk) -> Result<(), LookupError> {
         let operands: Vec<&'a Expr> = match part {
             Part::Member(member) | Part::Edge(&Edge::Member(member)) => {

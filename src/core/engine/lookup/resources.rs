@@ -12,21 +12,17 @@ use crate::engine::{CheckContext, CheckError, suspension};
 use crate::model::{Decision, ObjectId, RelationName, SubjectRef, TimestampMs, TypeName};
 use crate::store::TupleReader;
 
-/// The question.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResourceQuestion {
     /// The type of the objects.
     pub resource_type: TypeName,
-    /// The relation or permission on them.
     pub permission: RelationName,
-    /// The subject.
     pub subject: SubjectRef,
 }
 
 /// An object that was found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundResource {
-    /// Its id.
     pub id: ObjectId,
     /// Never a denial.
     pub decision: Decision,

@@ -22,20 +22,15 @@ use crate::engine::{CheckContext, suspension};
 use crate::model::{Decision, ObjectId, ObjectRef, RelationName, SubjectRef, TimestampMs, TypeName};
 use crate::store::TupleReader;
 
-/// The question.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SubjectQuestion {
-    /// The resource.
     pub resource: ObjectRef,
-    /// The relation or permission.
     pub permission: RelationName,
-    /// The type of the subjects.
     pub subject_type: TypeName,
     /// Their relation; `None` for the objects themselves.
     pub subject_relation: Option<RelationName>,
 }
 
-/// A subject that was found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundSubject {
     /// Its id, or the wildcard.
@@ -52,7 +47,6 @@ pub struct FoundSubject {
 /// A subject that a wildcard does not stand for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExcludedSubject {
-    /// Its id.
     pub id: ObjectId,
     /// The missing parameters that its exclusion depends on; empty if it is excluded in any case.
     pub missing: Vec<String>,

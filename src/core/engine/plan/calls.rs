@@ -127,7 +127,6 @@ impl Operand {
         }
     }
 
-    /// Whether the operand is an attribute of `holder`.
     pub(in crate::engine) fn is_of(&self, holder: AttributeHolder) -> bool {
         matches!(self, Self::Attribute(read, _) | Self::Presence(read) if read.holder == holder)
     }

@@ -31,7 +31,6 @@ pub struct Plan {
     pub(super) reach: Reachability,
 }
 
-/// One type and what it has.
 #[derive(Debug)]
 pub(in crate::engine) struct Type {
     pub(super) name: TypeName,
@@ -41,11 +40,8 @@ pub(in crate::engine) struct Type {
 /// One relation or permission.
 #[derive(Debug)]
 pub(in crate::engine) struct Member {
-    /// The type that has it.
     pub(in crate::engine) type_id: TypeId,
-    /// The name of that type.
     pub(in crate::engine) object_type: TypeName,
-    /// Its name there.
     pub(in crate::engine) name: RelationName,
     /// How it is computed.
     pub(in crate::engine) body: Body,
@@ -146,7 +142,6 @@ pub(in crate::engine) enum Expr {
     Itself,
     /// Everyone for whom attributes say so.
     Call(Arc<CallPlan>),
-    /// One edge.
     Edge(Edge),
     /// Every object of the arrow must have the target, and there must be one.
     All(Arrow),
@@ -190,7 +185,6 @@ impl Plan {
         self.unnamed.is_some()
     }
 
-    /// The attribute of that name.
     pub(in crate::engine) fn attribute(&self, object_type: TypeId, name: &RelationName) -> Option<MemberId> {
         let is_attribute = |id: &MemberId| matches!(&self.member(*id).body, Body::Relation(it) if it.is_attribute);
         self.member_id(object_type, name).filter(is_attribute)
@@ -263,7 +257,6 @@ impl Plan {
         }
     }
 
-    /// The caveat of that name.
     pub(in crate::engine) fn caveat(&self, name: &str) -> Option<&Caveat> {
         self.schema.caveats.get(name).map(Arc::as_ref)
     }

@@ -11,7 +11,6 @@ pub(in crate::engine) struct MemberId(pub(super) u32);
 /// The kind of subject that a check asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(in crate::engine) enum SubjectKind {
-    /// An object of a type.
     Object(TypeId),
     /// The members of a relation or permission.
     Userset(MemberId),

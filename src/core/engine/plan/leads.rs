@@ -22,7 +22,6 @@ pub(super) fn put_leaders_first(members: &mut [Member], dependents: &[Vec<Member
 }
 
 impl<'a> Leaders<'a> {
-    /// The leaders of a plan.
     pub(in crate::engine) fn new(plan: &Plan, of_call: &'a dyn Fn(&CallPlan) -> Lead) -> Self {
         Self::compute(&plan.members, |member| plan.reach.dependents(member), of_call)
     }

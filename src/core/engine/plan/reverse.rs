@@ -44,7 +44,6 @@ pub(in crate::engine) struct ReverseEdge {
 /// How a lead gets from an object to another.
 #[derive(Debug, Clone)]
 pub(in crate::engine) enum ReverseEdgeKind {
-    /// To the same object.
     SameObject,
     /// To objects that name the member of this object as a userset.
     Userset,
@@ -100,7 +99,6 @@ impl ReversePlan {
         backward
     }
 
-    /// The leads from `member`.
     pub(in crate::engine) fn leads(&self, member: MemberId) -> &[ReverseEdge] {
         self.leads.get(&member).map_or(&[], Vec::as_slice)
     }

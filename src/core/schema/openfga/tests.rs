@@ -8,7 +8,6 @@ mod reading;
 mod refusals;
 mod writing;
 
-/// The model of `text`.
 fn model(text: &str) -> Model {
     Model::read(text).unwrap_or_else(|error| panic!("{text}: {error}"))
 }

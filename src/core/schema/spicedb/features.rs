@@ -1,6 +1,5 @@
 //! Features that a text enables with `use`. Until then, the words of a feature are ordinary names.
 
-/// One feature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Feature {
     Attributes,

@@ -16,7 +16,6 @@ use crate::schema::SchemaError;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{file}: {error}")]
 pub struct ImportError {
-    /// The file with the error.
     pub file: String,
     /// The error in that file.
     pub error: Box<SchemaError>,

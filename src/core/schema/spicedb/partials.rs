@@ -72,7 +72,6 @@ impl<'a> Partials<'a> {
         Ok(all)
     }
 
-    /// Whether there is a partial of this name.
     pub(super) fn has(&self, name: &str) -> bool {
         self.ready.contains_key(name)
     }

@@ -20,7 +20,6 @@ pub struct SourceTable {
 }
 
 impl SourceTable {
-    /// Reads the table from `store`.
     pub(crate) fn read(store: &(impl StateStore + ?Sized)) -> Result<Self, StoreError> {
         let Some(record) = store.meta(MetaKey::Sources)? else { return Ok(Self::default()) };
         let by_store =

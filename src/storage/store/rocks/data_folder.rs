@@ -69,7 +69,6 @@ impl DataFolder {
         }
     }
 
-    /// The folder of a generation.
     pub(super) fn generation(&self, id: GenerationId) -> PathBuf {
         self.path.join(id.folder())
     }

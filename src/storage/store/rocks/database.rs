@@ -21,7 +21,6 @@ pub(super) fn engine(error: rocksdb::Error) -> StoreError {
     }
 }
 
-/// The handle of a column family.
 pub(super) fn handle(db: &Database, family: Family) -> &ColumnFamily {
     db.cf_handle(family.name()).expect("every column family is created on opening")
 }

@@ -43,7 +43,6 @@ const IN_PROGRESS: u8 = 1;
 /// The progress record before the first older tuple is indexed.
 pub(super) const INITIAL_PROGRESS: [u8; 1] = [IN_PROGRESS];
 
-/// The entry of a version.
 pub(super) fn entry(expires_at: TimestampMs, version: &[u8]) -> Vec<u8> {
     [&[ENTRIES], expires_at.0.to_be_bytes().as_slice(), version].concat()
 }
@@ -52,7 +51,6 @@ fn entry_of(ExpiringTuple { expires_at, store, key, written_at }: &ExpiringTuple
     entry(*expires_at, &keys::tuple_key(*store, ORDER, key, *written_at))
 }
 
-/// Decodes an entry.
 pub(super) fn decode_entry(entry: &[u8]) -> Result<ExpiringTuple, StoreError> {
     let parts = entry.split_first().and_then(|(_, rest)| rest.split_first_chunk::<MILLIS_BYTES>());
     let Some((millis, version)) = parts else {

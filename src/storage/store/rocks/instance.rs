@@ -238,7 +238,6 @@ impl DatabaseInstance {
         self.has_releases.store(true, Ordering::Release);
     }
 
-    /// The readable revisions.
     pub(super) fn retained(&self) -> ReadableRevisions {
         let oldest = Revision::new(self.oldest.load(Ordering::Acquire));
         ReadableRevisions { oldest, applied: self.applied() }

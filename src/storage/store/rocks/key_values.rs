@@ -20,7 +20,6 @@ use super::options::Family;
 const KEY_PREFIX: [u8; 4] = [u8::MAX; 4];
 const FAMILY: Family = Family::Requests;
 
-/// The on-disk key for `key` of `store`.
 pub(super) fn disk_key(store: StoreId, key: &[u8]) -> Vec<u8> {
     let mut disk_key = Vec::with_capacity(KEY_PREFIX.len() + 4 + key.len());
     disk_key.extend_from_slice(&KEY_PREFIX);

@@ -253,7 +253,6 @@ pub fn tuple_key(store: StoreId, order: ScanOrder, key: &TupleKey, at: Revision)
     tuple_prefix(store, order, TupleNames::of(key)).version(at)
 }
 
-/// Appends [`tuple_key`] to `bytes`.
 pub(super) fn append_tuple_key(bytes: &mut Vec<u8>, store: StoreId, order: ScanOrder, key: &TupleKey, at: Revision) {
     let mut prefix = Prefix { bytes: std::mem::take(bytes) };
     prefix.bytes.extend_from_slice(&store.get().to_be_bytes());
@@ -288,12 +287,10 @@ pub(super) fn version_key(store: StoreId, at: Revision) -> Vec<u8> {
     versioned(&store.get().to_be_bytes(), at)
 }
 
-/// The revision in a key from [`version_key`].
 pub(super) fn decode_version_key(keyspace: &'static str, key: &[u8]) -> Result<Revision, StoreError> {
     split_version_key(keyspace, key).map(|(_, at)| at)
 }
 
-/// Store and revision in a key from [`version_key`].
 pub(super) fn split_version_key(keyspace: &'static str, key: &[u8]) -> Result<(StoreId, Revision), StoreError> {
     decode_plain(keyspace, key).map(|(store, index)| (store, Revision::new(!index)))
 }
@@ -323,7 +320,6 @@ pub(super) fn request_order_key(at: Revision, store: StoreId, key: &IdempotencyK
     [request_order_start(at).as_slice(), &request_key(store, key)].concat()
 }
 
-/// Decodes a key from [`request_order_key`].
 pub(super) fn decode_request_order_key(bytes: &[u8]) -> Result<(Revision, StoreId, IdempotencyKey), StoreError> {
     let parse = || {
         let (index, rest) = bytes.split_first_chunk::<INDEX_BYTES>()?;

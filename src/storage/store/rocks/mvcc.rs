@@ -155,7 +155,6 @@ pub(super) fn newest_version<T>(
     }
 }
 
-/// The counters at `revision`.
 pub(super) fn newest_counters(db: &Database, store: StoreId, revision: Revision) -> Result<Vec<Counter>, StoreError> {
     let read = |_, value: &[u8]| codec::decode_counters(value);
     Ok(newest_version(db, Family::Counters, store, revision, read)?.unwrap_or_default())

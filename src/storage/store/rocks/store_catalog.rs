@@ -112,7 +112,6 @@ pub(super) fn has(generation: &DatabaseInstance, store: StoreId) -> Result<bool,
     Ok(is_known || get(generation, &numbered(BY_NUMBER, store))?.is_some())
 }
 
-/// The store with this number.
 pub(super) fn numbered_store(generation: &DatabaseInstance, store: StoreId) -> Result<Option<StoreRecord>, StoreError> {
     get(generation, &numbered(BY_NUMBER, store))?.map(|value| decode(store, &value)).transpose()
 }

@@ -170,7 +170,6 @@ impl<'a> SchemaValue<'a> {
     }
 }
 
-/// Encodes a schema.
 pub(super) fn encode_schema(SchemaValue { language, model, brought_by, text }: &SchemaValue<'_>) -> Vec<u8> {
     let mut bytes = vec![schema_format(*language)];
     if let Some(entry) = brought_by {
@@ -182,7 +181,6 @@ pub(super) fn encode_schema(SchemaValue { language, model, brought_by, text }: &
     bytes
 }
 
-/// Encodes a model.
 pub(super) fn encode_model(at: Revision, written_at: Revision, id: ModelUlid, text: &str) -> Vec<u8> {
     encode_schema(&SchemaValue {
         language: Language::Openfga,

@@ -48,7 +48,6 @@ impl RocksView {
         Self { generation, store, pin }
     }
 
-    /// The revision of the view.
     pub(super) fn shown_at(&self) -> Revision {
         self.pin.revision()
     }

@@ -19,7 +19,6 @@ pub(super) struct NodeRates {
     pub(super) writes: Option<f64>,
 }
 
-/// The rates of the cluster.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(super) struct ClusterRates {
     /// Entries committed per second, oldest first.

@@ -210,7 +210,6 @@ impl<'a> Parser<'a> {
         )
     }
 
-    /// An error at `span`.
     fn refused(&self, span: Range<usize>, source: &str, message: impl Into<String>) -> SchemaError {
         SchemaError::parse(self.text, span.start, message).with_source(self.text, span.end, source.to_owned())
     }
