@@ -26,7 +26,7 @@ use quorate_wire::quorate::peer::Envelope;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::apply::{AppliedState, Trace, TraceRecord};
+use crate::apply::{AppliedState, Intent, IntentRecord};
 use crate::attempt::Attempt;
 use crate::enforcement::messages::{
     Confirmations, LeaseRemainder, MissingPoints, NodeSilence, PointRequest, PointState, PointStates, Renewal,
@@ -356,10 +356,10 @@ fn history(golden: &mut Golden) {
     let undo = super::UndoTuples { of: Revision::new(6), planned_at: Revision::new(7), write };
     let guarded = super::GuardedUndo { undo: undo.clone(), deletions: [key()].into(), touches: BTreeSet::new() };
     golden.record("guarded_undo", &CommandBody::from(guarded));
-    golden.record("trace_of_keys", &TraceRecord { operation: 9, trace: Trace::Keys(vec![key()]) });
-    let trace = Trace::Filter { filter: Box::default(), after: Some(Box::new(key())) };
-    golden.record("trace_of_filter", &TraceRecord { operation: 9, trace });
-    golden.record("trace_of_undo", &TraceRecord { operation: 9, trace: Trace::Undo(Revision::new(6)) });
+    golden.record("trace_of_keys", &IntentRecord { operation: 9, intent: Intent::Keys(vec![key()]) });
+    let intent = Intent::Filter { filter: Box::default(), after: Some(Box::new(key())) };
+    golden.record("trace_of_filter", &IntentRecord { operation: 9, intent });
+    golden.record("trace_of_undo", &IntentRecord { operation: 9, intent: Intent::Undo(Revision::new(6)) });
     golden.record("time_gap", &super::TimeGap { after: TimestampMs(5), before: TimestampMs(7) });
     let change = Box::new(undo.into());
     let author = quorate_core::model::Author { key: "hr".into(), reason: "why".into(), operation: 9 };

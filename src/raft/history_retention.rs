@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use quorate_core::model::Revision;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::{log_debug, log_error, log_info};
-use quorate_storage::store::{Collector, RocksStore, StateStore, StoreError, traces};
+use quorate_storage::store::{Collector, RocksStore, StateStore, StoreError, intents};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
@@ -61,7 +61,7 @@ impl WatermarkTask {
         let current = self.store.oldest();
         let enough = oldest.index().saturating_sub(current.index()) >= self.options.min_release();
         Ok(enough
-            && (self.store.changed_within(current, oldest)? || traces::any_within(&*self.store, current, oldest)?))
+            && (self.store.changed_within(current, oldest)? || intents::any_within(&*self.store, current, oldest)?))
     }
 
     async fn propose(&self, oldest: Revision) {

@@ -387,7 +387,7 @@ pub(crate) fn named_tuples(body: &CommandBody) -> Option<usize> {
         CommandBody::Modelled(change) => Some(change.tuples()),
         CommandBody::Authored(authored) => named_tuples(&authored.change),
         CommandBody::UndoTuples(undo) => Some(2 * undo.write.updates.len()),
-        // It reads the traces since its plan.
+        // It reads the intents since its plan.
         CommandBody::GuardedUndo(_) => None,
         CommandBody::AdmitNode(_)
         | CommandBody::ChangeCounter(_)

@@ -109,7 +109,7 @@ pub enum Mutant {
     /// A lookup of subjects forgets the suspensions.
     SuspendedAreListed,
     /// An undo gives back what a later write spoke against without changing anything.
-    UndoIgnoresTraces,
+    UndoIgnoresIntents,
     /// An undo overlooks whom it lets in together with later writes.
     UndoIgnoresLaterGrants,
     /// An undo overlooks the released versions of the schema, and the earlier models.
@@ -244,7 +244,7 @@ impl Mutant {
             "leaver-forgets-names" => Self::LeaverForgetsNames,
             "name-is-a-person" => Self::NameIsAPerson,
             "suspended-are-listed" => Self::SuspendedAreListed,
-            "undo-ignores-traces" => Self::UndoIgnoresTraces,
+            "undo-ignores-intents" => Self::UndoIgnoresIntents,
             "undo-ignores-later-grants" => Self::UndoIgnoresLaterGrants,
             "undo-forgets-versions" => Self::UndoForgetsVersions,
             "undos-are-later-changes" => Self::UndosAreLaterChanges,

@@ -57,8 +57,8 @@ impl FeatureLevel {
     pub const PROVENANCE: Self = Self(9);
     /// Schemas can have attributes, and an update can replace the value of one.
     pub const ATTRIBUTES: Self = Self(9);
-    /// Writes that change nothing leave traces, which an undo obeys.
-    pub const TRACES: Self = Self(10);
+    /// Writes that change nothing leave intents, which an undo obeys.
+    pub const INTENTS: Self = Self(10);
     /// Every command names its author, and each change that takes effect is recorded for the trail of changes.
     pub const TRAIL: Self = Self(10);
     /// A suspension can be made so that it shortens none.
@@ -76,8 +76,8 @@ impl FeatureLevel {
     pub const MODEL_REPLACEMENTS: Self = Self(10);
     /// The nodes of some regions can hold read leases, and writes wait for them.
     pub const LOCAL_READS: Self = Self(11);
-    /// Every undo leaves a trace, and so does a write that is refused because what it asks for is so already.
-    pub const UNDO_TRACES: Self = Self(11);
+    /// Every undo leaves an intent, and so does a write that is refused because what it asks for is so already.
+    pub const UNDO_INTENTS: Self = Self(11);
     /// Each state of the retained history keeps a hash of the log up to it.
     pub const HISTORY_HASHES: Self = Self(11);
     /// Attributes can have any constant as default, permissions can ask `has`, and an unreadable value is marked.

@@ -21,7 +21,7 @@ SHRINKING_SECONDS = 300
 MUTANTS = {
     "leaver-forgets-names": ["suspensions"],
     "failed-row-gives-nothing": ["relationships"],
-    "undo-ignores-traces": ["an undo ignores a revocation"],
+    "undo-ignores-intents": ["an undo ignores a revocation"],
     "undo-ignores-later-grants": ["an undo lets somebody in"],
     "undo-forgets-versions": ["an undo ignores a revocation", "an undo lets somebody in", "an undo leaves too much", "an undo is silent about what remains"],
     "undo-ignores-wider-schema": ["an undo lets somebody in by a later schema"],

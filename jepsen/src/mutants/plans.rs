@@ -396,7 +396,7 @@ pub(super) const MUTANTS: [Mutant; 46] = [
     },
     Mutant {
         id: "M42",
-        name: "undo-ignores-traces",
+        name: "undo-ignores-intents",
         bug: "an undo gives back what a later deletion did not find",
         plan: CALM_FOR_LONG,
         meant: &[Property::Answers],

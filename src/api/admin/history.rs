@@ -110,7 +110,7 @@ impl HistoryService for History {
         let awaits = awaits(request.metadata())?;
         let undo = to_undo(request.into_inner()).map_err(to_status)?;
         note_what(|| RequestSummary::Undo { undo: undo.zookie.clone(), dry_run: undo.dry_run });
-        let UndoAnswer { tuples, write, cursor, zookie, is_traced, operation_since } =
+        let UndoAnswer { tuples, write, cursor, zookie, has_intents, operation_since } =
             self.services.history.undo(call, undo).await.map_err(to_status)?;
         note_answer(|| changes(&tuples));
         let (index, record) = write.unwrap_or_default();
@@ -120,7 +120,7 @@ impl HistoryService for History {
             write: record.map(from_record),
             cursor: cursor.unwrap_or_default(),
             zookie: zookie.encode(),
-            traced: is_traced,
+            traced: has_intents,
             marks_remaining: true,
             operation_since: operation_since.map(|since| since.encode()).unwrap_or_default(),
         };

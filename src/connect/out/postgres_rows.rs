@@ -37,7 +37,7 @@ impl PostgresRows {
         changes: &RelationshipSelection,
     ) -> Result<Self, ConnectorError> {
         let position_table = PositionTable::lock(address, name).await?;
-        position_table.is_for(|settings| settings != permissions::SETTINGS)?;
+        position_table.require_settings(|settings| settings != permissions::SETTINGS)?;
         let own = own(&position_table.name(TABLE));
         Ok(Self { position_table, changes: changes.clone(), own, next: None, is_partial: false })
     }

@@ -71,7 +71,7 @@ impl PositionTable {
     }
 
     /// Returns an error if the schema has tables of another kind of output: they would not be kept up to date any more.
-    pub(crate) fn is_for(&self, settings: impl Fn(&str) -> bool) -> Result<(), ConnectorError> {
+    pub(crate) fn require_settings(&self, settings: impl Fn(&str) -> bool) -> Result<(), ConnectorError> {
         if self.reached.as_ref().is_none_or(|reached| settings(&reached.settings)) {
             return Ok(());
         }

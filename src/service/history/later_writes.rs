@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use quorate_core::model::{Author, Revision, StoreId, TupleKey};
-use quorate_raft::{TraceSearch, TrailAction, TrailRecord};
+use quorate_raft::{IntentSearch, TrailAction, TrailRecord};
 use quorate_runtime::mutants::Mutant;
-use quorate_storage::store::traces::TraceKind;
+use quorate_storage::store::intents::IntentKind;
 use quorate_storage::store::{KeyValues, StoreError, ViewMetadata};
 
 /// The entries on each side of a write among which other writes of its operation are looked for.
@@ -36,7 +36,7 @@ pub(super) fn previous(at: Revision) -> Revision {
 pub(super) struct LaterWrites<'a> {
     pub(super) range: UndoRange,
     metadata: &'a dyn ViewMetadata,
-    search: TraceSearch<'a>,
+    search: IntentSearch<'a>,
     /// The writes that are taken back, each with its first undo.
     taken_back: BTreeMap<Revision, Revision>,
     /// Those of them that count all the same: an undo of theirs is taken back, and was only repeated before that.
@@ -52,7 +52,7 @@ impl<'a> LaterWrites<'a> {
         metadata: &'a dyn ViewMetadata,
         key_values: &'a dyn KeyValues,
     ) -> Result<Self, StoreError> {
-        let search = TraceSearch { key_values, store, after: range.since };
+        let search = IntentSearch { key_values, store, after: range.since };
         let (taken_back, revived, undos) = Default::default();
         let mut later = Self { range, metadata, search, taken_back, revived, undos };
         // The last undo of each write, and of any write of each operation.
@@ -135,14 +135,14 @@ impl<'a> LaterWrites<'a> {
     }
 
     /// Those of `keys` for which a write after `after` asked in vain, each with the first such write that counts.
-    pub(super) fn traces(
+    pub(super) fn intents(
         &self,
-        kind: TraceKind,
+        kind: IntentKind,
         keys: &BTreeSet<TupleKey>,
         after: Revision,
     ) -> Result<BTreeMap<TupleKey, Revision>, StoreError> {
-        TraceSearch { after, ..self.search }.find(kind, keys, |at, operation| {
-            // A write that changed nothing has no undo, and no trace says whether all of its operation was taken back.
+        IntentSearch { after, ..self.search }.find(kind, keys, |at, operation| {
+            // A write that changed nothing has no undo, and no intent says whether all of its operation was taken back.
             Ok(!(self.range.has(at, operation) || self.is_cancelled(at)))
         })
     }

@@ -180,7 +180,7 @@ impl Reversal {
         results
     }
 
-    /// Updates that change nothing, where a later write has done the work of the undo. Their traces keep an undo of that
+    /// Updates that change nothing, where a later write has done the work of the undo. Their intents keep an undo of that
     /// write from bringing back what this one did.
     pub(super) fn idle_updates(&self) -> impl Iterator<Item = TupleUpdate> {
         self.updates.iter().filter(|_| self.is_changed_since).filter_map(|TupleUpdate { kind, tuple }| {

@@ -1,7 +1,7 @@
 //! Questions by time, the log of relationships and undo, on a node whose clock the tests set.
 
+mod intents;
 mod rules;
-mod traces;
 
 use std::sync::Arc;
 

@@ -50,7 +50,7 @@ impl HistoryService {
                 let asked = request.clone();
                 let plan = move || plan(&asked, range, from, [&before, &read_context], views.key_values(), &*changes);
                 let planned = self.backend.pool.run(call.deadline, plan).await;
-                // The plan also rests on the latest traces and sources, and no proposal follows that would wait for them.
+                // The plan also rests on the latest intents and sources, and no proposal follows that would wait for them.
                 if request.dry_run || !matches!(planned, Ok((_, Some(_)))) {
                     self.backend.await_stable_state(call.deadline).await?;
                 }
@@ -58,7 +58,7 @@ impl HistoryService {
                 let Some(undo) = undo.filter(|_| !request.dry_run) else { return Ok(answer) };
                 let ProposalResult { revision, outcome, .. } =
                     proposal_result::<UndoTuples>(self.backend.propose(call, undo).await?)?;
-                // Every refusal says that a relationship, its traces, the schema or a source has changed since the plan.
+                // Every refusal says that a relationship, its intents, the schema or a source has changed since the plan.
                 if outcome.is_ok() {
                     return Ok(UndoAnswer {
                         zookie: self.backend.receipt(call.store, revision, false)?.zookie,

@@ -13,7 +13,7 @@ use quorate_core::model::{
 use quorate_core::schema::Schema;
 use quorate_raft::{CommandBody, GuardedUndo, SourceState, UndoTuples, WriteTuples};
 use quorate_runtime::mutants::Mutant;
-use quorate_storage::store::traces::{self, TraceKind};
+use quorate_storage::store::intents::{self, IntentKind};
 use quorate_storage::store::{KeyValues, StoreError};
 
 use super::effects::{Audience, Effect, Effects, Precision, Side};
@@ -52,7 +52,7 @@ pub(super) fn plan(
             (next.after, next.updates) = (after, 0);
             let cursor = next.encode(range);
             let (tuples, write, operation_since) = Default::default();
-            return Ok((UndoAnswer { tuples, write, cursor, zookie, is_traced: true, operation_since }, None));
+            return Ok((UndoAnswer { tuples, write, cursor, zookie, has_intents: true, operation_since }, None));
         }
     };
     let readers = [earlier.view.tuples(), latest.view.tuples()];
@@ -79,10 +79,10 @@ pub(super) fn plan(
     planner.name_possible_rights(&mut part)?;
 
     let tuples: Vec<Undone> = part.iter().flat_map(Reversal::results).collect();
-    let (traced_since, undos_since) = (traces::since(key_values)?, traces::undos_since(key_values)?);
+    let (intents_since, undos_since) = (intents::since(key_values)?, intents::undos_since(key_values)?);
     let mut updates = attributes::marked(active.schema(), &tuples.iter().filter_map(update_of).collect::<Vec<_>>());
     // Idle updates are not marked, so that they replace no value.
-    let unowned = part.iter().filter(|reversal| traced_since.is_some() && planner.owner(reversal.key()).is_none());
+    let unowned = part.iter().filter(|reversal| intents_since.is_some() && planner.owner(reversal.key()).is_none());
     updates.extend(unowned.flat_map(Reversal::idle_updates));
     // Also an undo that changes nothing is recorded: from then on, its write is no later change for other undos.
     let needs_record = undos_since.is_some() && from.pass == Pass::Taking && next.after == at;
@@ -92,20 +92,20 @@ pub(super) fn plan(
         let write =
             WriteTuples { store: latest.store, schema_revision, preconditions, updates, metadata_json, request };
         let undo = UndoTuples { of: at, planned_at: zookie.revision, write };
-        match traced_since {
+        match intents_since {
             Some(_) => CommandBody::GuardedUndo(GuardedUndo { undo, deletions, touches }),
             None => CommandBody::UndoTuples(undo),
         }
     });
     // In OpenFGA's protocol, a repeated revocation is refused. A move copies only changes.
-    let known_since = if active.model.is_some() { undos_since } else { traced_since };
+    let known_since = if active.model.is_some() { undos_since } else { intents_since };
     let is_copy = change.author.as_ref().is_some_and(|author| author.operation == Author::MOVE);
-    let is_traced = known_since.is_some_and(|since| since < at) && !is_copy;
+    let has_intents = known_since.is_some_and(|since| since < at) && !is_copy;
     let write = Some((at, change.write_record()));
     let is_named_alone = range.operation.is_none() && from == UndoCursor::start(range);
     let first = if is_named_alone { planner.later.unfinished_operation(at, zookie.revision)? } else { None };
     let operation_since = first.map(|first| Zookie { revision: previous(first), ..zookie });
-    Ok((UndoAnswer { tuples, write, cursor: next.encode(range), zookie, is_traced, operation_since }, command))
+    Ok((UndoAnswer { tuples, write, cursor: next.encode(range), zookie, has_intents, operation_since }, command))
 }
 
 /// The next write to take back, or else how far there is none.
@@ -126,7 +126,7 @@ fn next_write(
     Ok(Err(after))
 }
 
-/// The tuples that must get no trace between the plan and its entry: of a deletion, and of a touch.
+/// The tuples that must get no intent between the plan and its entry: of a deletion, and of a touch.
 type Guards = (BTreeSet<TupleKey>, BTreeSet<TupleKey>);
 
 struct Planner<'a> {
@@ -271,8 +271,8 @@ impl<'a> Planner<'a> {
         }
         let mut deletions: BTreeSet<_> = giving.iter().flat_map(|(at, _)| part[*at].restored_keys()).cloned().collect();
         let mut touches: BTreeSet<_> = giving.iter().flat_map(|(at, _)| part[*at].replaced_keys()).cloned().collect();
-        let deleted = self.later.traces(TraceKind::Deletion, &deletions, self.at)?;
-        let touched = self.later.traces(TraceKind::Touch, &touches, self.at)?;
+        let deleted = self.later.intents(IntentKind::Deletion, &deletions, self.at)?;
+        let touched = self.later.intents(IntentKind::Touch, &touches, self.at)?;
         let revocation = |reversal: &Reversal| reversal.revocation(&deleted, &touched);
         let relation = |it: &Reversal| (it.key().resource.clone(), it.key().relation.clone());
         let unopposed = giving.iter().map(|(position, _)| &part[*position]).filter(|it| revocation(it).is_none());
@@ -441,8 +441,8 @@ impl<'a> Planner<'a> {
             }
         }
         let keys = widened.iter().map(|reversal| reversal.key().clone()).collect();
-        let deleted = self.later.traces(TraceKind::Deletion, &keys, self.at)?;
-        let touched = self.later.traces(TraceKind::Touch, &keys, self.at)?;
+        let deleted = self.later.intents(IntentKind::Deletion, &keys, self.at)?;
+        let touched = self.later.intents(IntentKind::Touch, &keys, self.at)?;
         for reversal in widened {
             reversal.is_contested = reversal.revocation(&deleted, &touched).is_some();
         }

@@ -68,7 +68,7 @@ pub struct UndoAnswer {
     /// A state that includes this part.
     pub zookie: Zookie,
     /// Whether all later writes that changed nothing are known.
-    pub is_traced: bool,
+    pub has_intents: bool,
     /// In the first part of the undo of one write: the state before its operation, if that has other writes that still stand.
     pub operation_since: Option<Zookie>,
 }

@@ -310,11 +310,11 @@ impl<S: StateStore> Applier<S> {
         if level < FeatureLevel::PROVENANCE && self.settings.level >= FeatureLevel::PROVENANCE {
             history::begin(batch, context)?;
         }
-        if level < FeatureLevel::TRACES && self.settings.level >= FeatureLevel::TRACES {
-            history::begin_traces(batch, context)?;
+        if level < FeatureLevel::INTENTS && self.settings.level >= FeatureLevel::INTENTS {
+            history::begin_intents(batch, context)?;
         }
-        if level < FeatureLevel::UNDO_TRACES && self.settings.level >= FeatureLevel::UNDO_TRACES {
-            history::begin_undo_traces(batch, context)?;
+        if level < FeatureLevel::UNDO_INTENTS && self.settings.level >= FeatureLevel::UNDO_INTENTS {
+            history::begin_undo_intents(batch, context)?;
         }
         if level >= FeatureLevel::STORE_SIZES {
             if let Some(id) = command.body.store().filter(|_| growth.get() != 0) {

@@ -10,11 +10,11 @@
 use std::ops::ControlFlow;
 
 use quorate_core::model::{Author, Revision, StoreId, TimestampMs, TupleUpdate, WriteRecord};
-use quorate_storage::store::traces::{self, TraceKind};
+use quorate_storage::store::intents::{self, IntentKind};
 use quorate_storage::store::{ChangeRecord, KeyValues, StateBatch, StateStore, StoreError};
 
 use super::command_context::CommandContext;
-use super::traces::{TraceSearch, record_undo};
+use super::intents::{IntentSearch, record_undo};
 use super::tuples;
 use crate::{CommandBody, FeatureLevel, GuardedUndo, Outcome, Refusal, UndoTuples, codec};
 
@@ -31,14 +31,14 @@ pub(super) fn begin<B: StateBatch>(batch: &mut B, context: CommandContext<'_>) -
     batch.put_value(StoreId::DEFAULT, &[TIMES], Some(&codec::encode(&(context.at, context.now))))
 }
 
-/// Records that the writes after this command leave traces.
-pub(super) fn begin_traces<B: StateBatch>(batch: &mut B, context: CommandContext<'_>) -> Result<(), StoreError> {
-    traces::begin(batch, context.at)
+/// Records that the writes after this command leave intents.
+pub(super) fn begin_intents<B: StateBatch>(batch: &mut B, context: CommandContext<'_>) -> Result<(), StoreError> {
+    intents::begin(batch, context.at)
 }
 
-/// Records that the undos and the refused writes after this command leave traces.
-pub(super) fn begin_undo_traces<B: StateBatch>(batch: &mut B, context: CommandContext<'_>) -> Result<(), StoreError> {
-    traces::begin_undos(batch, context.at)
+/// Records that the undos and the refused writes after this command leave intents.
+pub(super) fn begin_undo_intents<B: StateBatch>(batch: &mut B, context: CommandContext<'_>) -> Result<(), StoreError> {
+    intents::begin_undos(batch, context.at)
 }
 
 /// The entry after which the changes of all stores have their times, and that entry's time; `None` below
@@ -139,13 +139,13 @@ pub(super) fn guarded_undo<S: StateStore>(
 ) -> Result<Outcome, StoreError> {
     let UndoTuples { of, planned_at, write } = &guarded.undo;
     let outdated = Ok(Outcome::Refused(Refusal::ValidationOutdated));
-    // The plan may have missed traces that have left history, and nodes differ in which of them they still have.
+    // The plan may have missed intents that have left history, and nodes differ in which of them they still have.
     if *of.min(planned_at) < store.oldest() {
         return outdated;
     }
-    let search = TraceSearch { key_values: store, store: write.store, after: *planned_at };
-    if !search.find(TraceKind::Deletion, &guarded.deletions, |_, _| Ok(true))?.is_empty()
-        || !search.find(TraceKind::Touch, &guarded.touches, |_, _| Ok(true))?.is_empty()
+    let search = IntentSearch { key_values: store, store: write.store, after: *planned_at };
+    if !search.find(IntentKind::Deletion, &guarded.deletions, |_, _| Ok(true))?.is_empty()
+        || !search.find(IntentKind::Touch, &guarded.touches, |_, _| Ok(true))?.is_empty()
     {
         return outdated;
     }

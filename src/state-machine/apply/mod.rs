@@ -14,6 +14,7 @@ mod enforcement_points;
 mod floors;
 mod history;
 mod idempotency;
+mod intents;
 mod openfga;
 mod preconditions;
 mod prescan;
@@ -29,7 +30,6 @@ mod suspensions;
 #[cfg(test)]
 mod tests;
 mod time_repair;
-mod traces;
 mod trail;
 mod tuples;
 
@@ -42,6 +42,7 @@ pub use enforcement_points::{PointRecord, PointTable};
 pub use floors::FloorTable;
 pub use history::{last_noted, timed_since};
 pub use idempotency::recall;
+pub use intents::{Intent, IntentRecord, IntentSearch, UndoIntent};
 pub use read_leases::{HolderRecord, HolderTable};
 pub use recent_hashes::{ChainLink, RecentHashes};
 pub use restored_stores::{DeletedCopy, RestoredStore};
@@ -49,4 +50,3 @@ pub use shadows::{RunningShadows, Shadow, ShadowTable};
 pub use sources::SourceTable;
 pub use store_sizes::StoreSize;
 pub use suspensions::read as read_suspensions;
-pub use traces::{Trace, TraceRecord, TraceSearch, TracedUndo};

@@ -5,7 +5,7 @@ use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::{StateBatch, StateStore, StoreError, metadata_of};
 
 use super::command_context::CommandContext;
-use super::traces::IdleUpdates;
+use super::intents::IdleUpdates;
 use super::{preconditions, stores};
 use crate::{OpenfgaChange, OpenfgaWrite, Outcome, Refusal, WriteModel};
 

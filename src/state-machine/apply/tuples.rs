@@ -11,10 +11,10 @@ use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::{ReadView, StateBatch, StateStore, StoreError, TupleReader};
 
 use super::command_context::CommandContext;
+use super::intents::{self, IdleUpdates};
 use super::preconditions;
 use super::preconditions::{DeletionBatch, OrphanGuards};
 use super::prescan::{DeletionMatches, PrescanDelta};
-use super::traces::{self, IdleUpdates};
 use crate::{
     DeleteStep, DeleteTuples, FeatureLevel, Outcome, PrescannedChange, Refusal, RemoveExpired, TupleChange,
     WriteSchema, WriteTuples,
@@ -43,12 +43,12 @@ pub(super) fn write<S: StateStore>(
     if !write.preconditions.is_empty() {
         let view = before(store, write.store)?;
         if let Some(refusal) = preconditions::preconditions(&*view, &write.preconditions, context.now, since)? {
-            traces::record_refused(batch, context, write, &refusal)?;
+            intents::record_refused(batch, context, write, &refusal)?;
             return Ok(Outcome::Refused(refusal));
         }
     }
     if let Some(refusal) = preconditions::creations(batch, write.store, &write.updates, context)? {
-        traces::record_refused(batch, context, write, &refusal)?;
+        intents::record_refused(batch, context, write, &refusal)?;
         return Ok(Outcome::Refused(refusal));
     }
     let mut changed = Vec::with_capacity(write.updates.len());
@@ -128,7 +128,7 @@ pub(super) fn delete<S: StateStore>(
 ) -> Result<Outcome, StoreError> {
     let view = before(store, delete.store)?;
     if let Some(refusal) = preconditions::preconditions(&*view, &delete.preconditions, context.now, since)? {
-        traces::record_refused_filter(batch, context, delete, &refusal)?;
+        intents::record_refused_filter(batch, context, delete, &refusal)?;
         return Ok(Outcome::Refused(refusal));
     }
     let known = match since.filter(|_| !delete.allow_partial) {
@@ -154,7 +154,7 @@ pub(super) fn delete<S: StateStore>(
     if let Some(refusal) = remove(batch, context, delete, tuples)? {
         return Ok(Outcome::Refused(refusal));
     }
-    traces::record_filter(batch, context, delete.store, &delete.filter, None)?;
+    intents::record_filter(batch, context, delete.store, &delete.filter, None)?;
     Ok(Outcome::Deleted { count, partial })
 }
 
@@ -169,7 +169,7 @@ pub(super) fn delete_step<S: StateStore>(
     let delete = &step.delete;
     let view = before(store, delete.store)?;
     if let Some(refusal) = preconditions::preconditions(&*view, &delete.preconditions, context.now, since)? {
-        traces::record_refused_filter(batch, context, delete, &refusal)?;
+        intents::record_refused_filter(batch, context, delete, &refusal)?;
         return Ok(Outcome::Refused(refusal));
     }
     let known = match since {
@@ -180,7 +180,7 @@ pub(super) fn delete_step<S: StateStore>(
     if let Some(refusal) = remove(batch, context, delete, tuples)? {
         return Ok(Outcome::Refused(refusal));
     }
-    traces::record_filter(batch, context, delete.store, &delete.filter, step.after.as_ref())?;
+    intents::record_filter(batch, context, delete.store, &delete.filter, step.after.as_ref())?;
     Ok(match last {
         Some(last) => Outcome::DeletedThrough { count, last },
         None => Outcome::Deleted { count, partial: false },

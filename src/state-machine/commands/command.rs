@@ -290,7 +290,7 @@ impl CommandBody {
             Self::Modelled(change) => change.level(),
             Self::Authored(authored) => authored.change.level().max(FeatureLevel::PROVENANCE),
             Self::UndoTuples(_) => FeatureLevel::PROVENANCE,
-            Self::GuardedUndo(_) => FeatureLevel::TRACES,
+            Self::GuardedUndo(_) => FeatureLevel::INTENTS,
         }
     }
 
@@ -371,7 +371,7 @@ impl DeleteTuples {
 }
 
 /// One step of a deletion by filter. It begins where the previous step ended, to skip what was already removed: removed
-/// tuples leave a trace for as long as history is kept, and scanning them again in every step would make the work grow
+/// tuples leave a tombstone for as long as history is kept, and scanning them again in every step would make the work grow
 /// quadratically.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteStep {

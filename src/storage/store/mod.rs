@@ -13,8 +13,8 @@ mod engine_health;
 #[cfg(test)]
 mod fuzz;
 pub mod history_hashes;
+pub mod intents;
 mod rocks;
-pub mod traces;
 pub mod trail;
 
 pub use checkpoint::{CheckpointInfo, CheckpointStore, FileEntry};

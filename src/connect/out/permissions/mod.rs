@@ -186,7 +186,7 @@ pub(super) async fn follow<S: StoreApi>(
     run: &OutputRun<'_>,
 ) -> Result<(), ConnectorError> {
     let position_table = PositionTable::lock(address, permissions.name).await?;
-    position_table.is_for(|settings| settings == SETTINGS)?;
+    position_table.require_settings(|settings| settings == SETTINGS)?;
     let held = PartialReplica::default();
     let heard = UnappliedChanges::default();
     let lag = LagMeter::new();

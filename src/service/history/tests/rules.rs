@@ -3,7 +3,7 @@
 use quorate_core::model::{CaveatUse, Precondition, PreconditionKind};
 use quorate_raft::RemoveExpired;
 
-use super::traces::{deletion, updates};
+use super::intents::{deletion, updates};
 use super::*;
 
 const RULES: &str = "use attributes
@@ -421,7 +421,7 @@ async fn no_grant_returns_that_a_later_schema_makes_worth_more() {
 async fn a_refused_write_is_a_revocation_from_its_level_on() {
     let ban = "doc:a#banned@user:u";
     let grant = "doc:a#viewer@user:v";
-    for (level, expected) in [(FeatureLevel::TRACES, grant), (FeatureLevel::UNDO_TRACES, ban)] {
+    for (level, expected) in [(FeatureLevel::INTENTS, grant), (FeatureLevel::UNDO_INTENTS, ban)] {
         let world = World::at(level).await;
         let without_defaults = RULES.replace(" = 5", "").replace(" = [\"eu\"]", "").replace(" - has(deleted)", "");
         world.services.schemas.write_schema(call(), without_defaults).await.expect("valid");
@@ -445,7 +445,7 @@ async fn a_refused_write_is_a_revocation_from_its_level_on() {
 
 #[tokio::test]
 async fn a_cursor_that_no_part_returned_is_refused() {
-    let world = World::at(FeatureLevel::UNDO_TRACES).await;
+    let world = World::at(FeatureLevel::UNDO_INTENTS).await;
     let wrong = world.write([touch("ada")]).await;
     let since = wrong.revision.index() - 1;
     for cursor in ["", "x", "0.0", &format!("{since}.0.3.0"), &format!("{since}.0.1"), &format!("{since}.0.1.0.0")] {

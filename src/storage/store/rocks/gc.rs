@@ -3,7 +3,7 @@
 //!
 //! Everything at or below a limit `l` can be removed if no view at `l` or later shows it. For each tuple, schema, set
 //! of counters and set of releases, these are the versions older than the newest one ≤ `l`, and that one too if it is a
-//! tombstone. The changelog and the traces can be removed up to `l`. Models stay: requests may name them as long as the
+//! tombstone. The changelog and the intents can be removed up to `l`. Models stay: requests may name them as long as the
 //! store exists.
 //!
 //! The changelog is both the work list and the record of progress. Each second version and each tombstone of a tuple
@@ -35,7 +35,7 @@ use quorate_core::model::{Qualifiers, Revision, StoreId, TimestampMs, TupleKey};
 use quorate_runtime::log_debug;
 use rocksdb::{CompactOptions, FlushOptions, WriteBatch};
 
-use super::super::traces::{self, TraceKind};
+use super::super::intents::{self, IntentKind};
 use super::super::{ScanOrder, StorageTier, StoreError, codec, history_hashes, trail};
 use super::compaction::merge_small_files;
 use super::data_folder::GenerationId;
@@ -115,7 +115,7 @@ impl Collector {
         if generation.has_releases() {
             self.removed += schema_releases::collect(generation.db(), limit)?;
         }
-        collect_traces(generation, limit)?;
+        collect_intents(generation, limit)?;
         self.through = limit;
         if self.removed >= RECLAIM_AFTER {
             self.reclaim(generation)?;
@@ -149,14 +149,14 @@ fn limit(generation: &DatabaseInstance) -> Revision {
     generation.pins().oldest().map_or(oldest, |pinned| pinned.min(oldest))
 }
 
-/// Removes the traces that entries up to `limit` left, their records for the trail, and the hashes of earlier states.
-fn collect_traces(generation: &DatabaseInstance, limit: Revision) -> Result<(), StoreError> {
+/// Removes the intents that entries up to `limit` left, their records for the trail, and the hashes of earlier states.
+fn collect_intents(generation: &DatabaseInstance, limit: Revision) -> Result<(), StoreError> {
     let mut batch = WriteBatch::default();
-    for kind in TraceKind::ALL {
+    for kind in IntentKind::ALL {
         key_values::remove_range(
             generation,
             &mut batch,
-            traces::TABLE,
+            intents::TABLE,
             &kind.after(Revision::ZERO),
             &kind.after(limit),
         )?;

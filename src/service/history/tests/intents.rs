@@ -203,7 +203,7 @@ const CASES: &[[&str; 4]] = &[
 #[tokio::test]
 async fn a_write_that_changed_nothing_keeps_an_undo_from_giving_and_never_from_taking() {
     for case @ [before, wrong, later, expected] in CASES {
-        let world = World::with_rules(FeatureLevel::TRACES).await;
+        let world = World::with_rules(FeatureLevel::INTENTS).await;
         world.write(updates(before)).await;
         let wrong = world.write(updates(wrong)).await;
         for write in later.split(',') {
@@ -217,7 +217,7 @@ async fn a_write_that_changed_nothing_keeps_an_undo_from_giving_and_never_from_t
 #[tokio::test]
 async fn the_same_holds_for_a_write_between_plan_and_apply() {
     for case @ [before, wrong, later, expected] in CASES.iter().filter(|case| !case[2].contains(',')) {
-        let world = World::with_rules(FeatureLevel::UNDO_TRACES).await;
+        let world = World::with_rules(FeatureLevel::UNDO_INTENTS).await;
         world.write(updates(before)).await;
         let wrong = world.write(updates(wrong)).await;
         world.write_meanwhile(updates(later)).await;
@@ -238,7 +238,7 @@ async fn an_undo_that_finds_nothing_to_do_speaks_against_a_later_one() {
         ["doc:a#viewer@user:u", "-doc:a#viewer@user:u", "doc:a#viewer@user:u", ""],
         ["", "doc:a#banned@user:u", "-doc:a#banned@user:u", "doc:a#banned@user:u"],
     ] {
-        let world = World::with_rules(FeatureLevel::TRACES).await;
+        let world = World::with_rules(FeatureLevel::INTENTS).await;
         world.write(updates(before)).await;
         let writes = [world.write(updates(first)).await, world.write(updates(second)).await];
         for write in writes {
@@ -247,7 +247,7 @@ async fn an_undo_that_finds_nothing_to_do_speaks_against_a_later_one() {
         assert_eq!(world.stored().await.join(" "), expected, "{case:?}");
     }
 
-    let world = World::at(FeatureLevel::TRACES).await;
+    let world = World::at(FeatureLevel::INTENTS).await;
     world.write([world.until("ada", 500)]).await;
     for write in [world.write([touch("ada")]).await, world.write([delete("ada")]).await] {
         world.undo(undo_of(write)).await.expect("it does what it can");
@@ -257,7 +257,7 @@ async fn an_undo_that_finds_nothing_to_do_speaks_against_a_later_one() {
 
 #[tokio::test]
 async fn an_expiration_that_was_touched_again_is_only_shortened() {
-    let world = World::at(FeatureLevel::TRACES).await;
+    let world = World::at(FeatureLevel::INTENTS).await;
     world.write([touch("ada"), world.until("bob", 500)]).await;
     let changes = [world.until("ada", 500), touch("bob")];
     let wrong = world.write(changes.clone()).await;
@@ -266,7 +266,7 @@ async fn an_expiration_that_was_touched_again_is_only_shortened() {
     assert_eq!(world.undo(undo_of(wrong)).await, expected);
 }
 
-/// Who is an approver after a wrong deletion of all, two more revocations, and the undo; and whether that was traced.
+/// Who is an approver after a wrong deletion of all, two more revocations, and the undo; and whether intents were kept.
 async fn after_revocations(level: FeatureLevel) -> (Vec<String>, bool) {
     let world = World::at(level).await;
     world.write([touch("ada"), touch("bob"), touch("tom")]).await;
@@ -274,30 +274,30 @@ async fn after_revocations(level: FeatureLevel) -> (Vec<String>, bool) {
     world.write([delete("tom"), update(UpdateKind::Touch, "payment:6#clerk@user:bob")]).await;
     world.services.tuples.delete_tuples(call(), deletion(of_subject("bob"))).await.expect("valid");
     let answer = world.services.history.undo(call(), undo_of(wrong)).await.expect("valid");
-    (world.approvers(call()).await, answer.is_traced)
+    (world.approvers(call()).await, answer.has_intents)
 }
 
 #[tokio::test]
-async fn traces_begin_with_their_level() {
-    assert_eq!(after_revocations(FeatureLevel::TRACES).await, (vec!["ada".to_owned()], true));
-    let (approvers, is_traced) = after_revocations(FeatureLevel::PROVENANCE).await;
-    assert_eq!((approvers.len(), is_traced), (3, false));
+async fn intents_begin_with_their_level() {
+    assert_eq!(after_revocations(FeatureLevel::INTENTS).await, (vec!["ada".to_owned()], true));
+    let (approvers, has_intents) = after_revocations(FeatureLevel::PROVENANCE).await;
+    assert_eq!((approvers.len(), has_intents), (3, false));
 
     let world = World::at(FeatureLevel::PROVENANCE).await;
     world.write([touch("ada"), touch("bob")]).await;
     let wrong = world.write([delete("ada"), delete("bob")]).await;
-    world.node.raise(FeatureLevel::TRACES);
+    world.node.raise(FeatureLevel::INTENTS);
     world.write([delete("bob")]).await;
-    assert!(!world.services.history.undo(call(), undo_of(wrong)).await.expect("valid").is_traced);
-    assert_eq!(world.approvers(call()).await, ["ada"], "the traces that exist count");
+    assert!(!world.services.history.undo(call(), undo_of(wrong)).await.expect("valid").has_intents);
+    assert_eq!(world.approvers(call()).await, ["ada"], "the intents that exist count");
 }
 
 #[test]
-fn an_undo_that_ignores_traces_is_caught() {
+fn an_undo_that_ignores_intents_is_caught() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let approvers = Mutant::UndoIgnoresTraces.during(|| {
+    let approvers = Mutant::UndoIgnoresIntents.during(|| {
         runtime.block_on(async {
-            let world = World::at(FeatureLevel::TRACES).await;
+            let world = World::at(FeatureLevel::INTENTS).await;
             world.write([touch("ada")]).await;
             let wrong = world.write([delete("ada")]).await;
             // Apply runs on this thread, which has the bug.
@@ -312,7 +312,7 @@ fn an_undo_that_ignores_traces_is_caught() {
 #[tokio::test]
 async fn the_steps_of_a_deletion_do_not_speak_against_each_other() {
     for has_cursors in [true, false] {
-        let world = World::at(FeatureLevel::TRACES).await;
+        let world = World::at(FeatureLevel::INTENTS).await;
         let since = world.write(["ada", "bob", "cy"].map(touch)).await.encode();
         let mut request = DeleteTuples { limit: 1, allow_partial: true, ..deletion(payments()) };
         let mut steps = Vec::new();
@@ -336,7 +336,7 @@ async fn the_steps_of_a_deletion_do_not_speak_against_each_other() {
 
 #[tokio::test]
 async fn an_undo_obeys_the_limits_of_attributes() {
-    let world = World::with_rules(FeatureLevel::UNDO_TRACES).await;
+    let world = World::with_rules(FeatureLevel::UNDO_INTENTS).await;
     let full: Vec<String> = (0..limits::VALUES_PER_SET).map(|n| format!("user:u#regions@string:r{n}")).collect();
     world.write(updates(&full.join(" "))).await;
     let swapped = world.write(updates("-user:u#regions@string:r0 user:u#regions@string:eu")).await;
@@ -350,7 +350,7 @@ async fn an_undo_obeys_the_limits_of_attributes() {
     assert!(matches!(&found[..], [(_, UndoResult::RefusedBySchema(why))] if why.contains("100 values")), "{found:?}");
     assert_eq!(world.stored().await.len(), limits::VALUES_PER_SET);
 
-    let world = World::at(FeatureLevel::TRACES).await;
+    let world = World::at(FeatureLevel::INTENTS).await;
     let schema = "use attributes\ndefinition doc { attribute tags: set<int> }";
     world.services.schemas.write_schema(call(), schema.to_owned()).await.expect("valid");
     world.write(updates("doc:a#tags@int:1 doc:a#tags@int:2 doc:b#tags@int:1 doc:b#tags@int:2")).await;

@@ -1,14 +1,14 @@
-//! Where traces are kept: the records of writes that changed nothing, such as a deletion that found nothing. They are in no
+//! Where intents are kept: the records of writes that changed nothing, such as a deletion that found nothing. They are in no
 //! changelog, so no watcher sees them. The key-value table of the default store has those of all stores, in the order of the
 //! log, so that they leave with history by one deletion of a range for each kind.
 //!
 //! ```text
-//! 02                            the entry after which writes leave traces u64
-//! 02 | kind | index | store     the traces of that kind which the entry left, as the Raft layer encodes them
-//! 02 | ff                       the entry after which undos and refused writes leave traces too u64
+//! 02                            the entry after which writes leave intents u64
+//! 02 | kind | index | store     the intents of that kind which the entry left, as the Raft layer encodes them
+//! 02 | ff                       the entry after which undos and refused writes leave intents too u64
 //! ```
 //!
-//! Each node collects by itself, so traces at or below the oldest readable revision may exist or not: nobody reads them.
+//! Each node collects by itself, so intents at or below the oldest readable revision may exist or not: nobody reads them.
 
 use std::ops::ControlFlow;
 
@@ -23,7 +23,7 @@ const UNDOS_SINCE: [u8; 2] = [PREFIX, u8::MAX];
 /// What a write without a change asked for. Numbers are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub enum TraceKind {
+pub enum IntentKind {
     /// That tuples be absent.
     Deletion = 0,
     /// That tuples be as they are.
@@ -32,10 +32,10 @@ pub enum TraceKind {
     Undo = 2,
 }
 
-impl TraceKind {
+impl IntentKind {
     pub(super) const ALL: [Self; 3] = [Self::Deletion, Self::Touch, Self::Undo];
 
-    /// The first key of the traces of this kind that entries after `at` left.
+    /// The first key of the intents of this kind that entries after `at` left.
     pub(super) fn after(self, at: Revision) -> Vec<u8> {
         self.first_of(at.index().saturating_add(1))
     }
@@ -46,25 +46,25 @@ impl TraceKind {
 }
 
 fn corrupt(bytes: &[u8]) -> StoreError {
-    StoreError::Corrupt { place: "traces", what: format!("a key or a number of {} bytes", bytes.len()) }
+    StoreError::Corrupt { place: "intents", what: format!("a key or a number of {} bytes", bytes.len()) }
 }
 
-/// Records that the writes after `at` leave traces.
+/// Records that the writes after `at` leave intents.
 pub fn begin<B: StateBatch>(batch: &mut B, at: Revision) -> Result<(), StoreError> {
     batch.put_value(TABLE, &[PREFIX], Some(&at.index().to_be_bytes()))
 }
 
-/// The entry after which writes leave traces; `None` if they leave none yet.
+/// The entry after which writes leave intents; `None` if they leave none yet.
 pub fn since(key_values: &dyn KeyValues) -> Result<Option<Revision>, StoreError> {
     stored_revision(key_values, &[PREFIX])
 }
 
-/// Records that undos and refused writes after `at` leave traces too.
+/// Records that undos and refused writes after `at` leave intents too.
 pub fn begin_undos<B: StateBatch>(batch: &mut B, at: Revision) -> Result<(), StoreError> {
     batch.put_value(TABLE, &UNDOS_SINCE, Some(&at.index().to_be_bytes()))
 }
 
-/// The entry after which undos and refused writes leave traces; `None` if they leave none yet.
+/// The entry after which undos and refused writes leave intents; `None` if they leave none yet.
 pub fn undos_since(key_values: &dyn KeyValues) -> Result<Option<Revision>, StoreError> {
     stored_revision(key_values, &UNDOS_SINCE)
 }
@@ -75,11 +75,11 @@ fn stored_revision(key_values: &dyn KeyValues, key: &[u8]) -> Result<Option<Revi
     Ok(Some(Revision::new(u64::from_be_bytes(index))))
 }
 
-/// Keeps the traces of one kind that the entry at `at` leaves in `store`.
+/// Keeps the intents of one kind that the entry at `at` leaves in `store`.
 pub fn put<B: StateBatch>(
     batch: &mut B,
     store: StoreId,
-    kind: TraceKind,
+    kind: IntentKind,
     at: Revision,
     record: &[u8],
 ) -> Result<(), StoreError> {
@@ -92,7 +92,7 @@ pub fn put<B: StateBatch>(
 pub fn visit(
     key_values: &dyn KeyValues,
     store: StoreId,
-    kind: TraceKind,
+    kind: IntentKind,
     after: Revision,
     mut each: impl FnMut(Revision, &[u8]) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
@@ -110,10 +110,10 @@ pub fn visit(
     visited
 }
 
-/// Whether an entry in `(after, through]` left a trace that still exists, in any store.
+/// Whether an entry in `(after, through]` left an intent that still exists, in any store.
 pub fn any_within(key_values: &dyn KeyValues, after: Revision, through: Revision) -> Result<bool, StoreError> {
     let mut any = false;
-    for kind in TraceKind::ALL.into_iter().filter(|_| after < through) {
+    for kind in IntentKind::ALL.into_iter().filter(|_| after < through) {
         key_values.kept(TABLE, &kind.after(after), &kind.after(through), &mut |_, _| {
             any = true;
             ControlFlow::Break(())
@@ -130,7 +130,7 @@ mod tests {
     use crate::store::{Collector, RocksStore, StateStore as _, StoreOptions};
 
     #[test]
-    fn traces_belong_to_their_store_and_leave_with_history() {
+    fn intents_belong_to_their_store_and_leave_with_history() {
         let folder = tempfile::tempdir().unwrap();
         let state = Arc::new(RocksStore::open(folder.path(), StoreOptions::default()).unwrap());
         let other = StoreId::new(2);
@@ -138,7 +138,7 @@ mod tests {
         begin(&mut batch, Revision::new(1)).unwrap();
         begin_undos(&mut batch, Revision::new(2)).unwrap();
         for (index, store) in [(2, TABLE), (3, TABLE), (4, other), (5, TABLE)] {
-            for kind in TraceKind::ALL {
+            for kind in IntentKind::ALL {
                 put(&mut batch, store, kind, Revision::new(index), b"record").unwrap();
             }
         }
@@ -153,14 +153,14 @@ mod tests {
             visit(&*state, store, kind, Revision::new(after), each).unwrap();
             found
         };
-        assert_eq!(indexes(TABLE, TraceKind::Deletion, 2), [3, 5]);
+        assert_eq!(indexes(TABLE, IntentKind::Deletion, 2), [3, 5]);
 
         let mut batch = state.batch();
         batch.expire_below(Revision::new(3));
         batch.commit(Revision::new(7)).unwrap();
         let mut collector = Collector::new(Arc::clone(&state));
         while collector.step().unwrap() {}
-        for kind in TraceKind::ALL {
+        for kind in IntentKind::ALL {
             assert_eq!([indexes(TABLE, kind, 0), indexes(other, kind, 0)], [[5], [4]]);
         }
         assert_eq!(since(&*state).unwrap(), Some(Revision::new(1)));

@@ -1,9 +1,9 @@
-//! Traces, from [`FeatureLevel::TRACES`] on: what a write asked for although it was so already. The changelog has only
+//! Intents, from [`FeatureLevel::INTENTS`] on: what a write asked for although it was so already. The changelog has only
 //! changes, so without them an undo would give back what somebody has revoked a second time.
 //!
 //! Apply knows no schema, so every such write leaves one. Whoever plans an undo decides which of them count.
 //!
-//! From [`FeatureLevel::UNDO_TRACES`] on, a write also leaves one if it is refused because things are as it asks, since its
+//! From [`FeatureLevel::UNDO_INTENTS`] on, a write also leaves one if it is refused because things are as it asks, since its
 //! client learns that from the refusal. And every undo leaves one that names its write, even if it changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -12,7 +12,7 @@ use quorate_core::model::{
     ObjectId, PreconditionKind, Revision, StoreId, TupleFilter, TupleKey, TupleUpdate, UpdateKind,
 };
 use quorate_runtime::mutants::Mutant;
-use quorate_storage::store::traces::{self, TraceKind};
+use quorate_storage::store::intents::{self, IntentKind};
 use quorate_storage::store::{KeyValues, ScanOrder, StateBatch, StoreError};
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +21,7 @@ use crate::{DeleteTuples, FeatureLevel, Refusal, WriteTuples, codec};
 
 /// The tuples that a write spoke about. Variants are appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Trace {
+pub enum Intent {
     Keys(Vec<TupleKey>),
     /// All that a deletion would have matched, had they existed.
     Filter {
@@ -36,11 +36,11 @@ pub enum Trace {
 
 /// What is kept of one entry, for one kind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TraceRecord {
+pub struct IntentRecord {
     /// The operation of the write's author; 0 for none.
     pub operation: u64,
     /// What the write spoke about.
-    pub trace: Trace,
+    pub intent: Intent,
 }
 
 /// The updates of one write that changed nothing.
@@ -51,33 +51,33 @@ pub(super) struct IdleUpdates<'a> {
 }
 
 impl IdleUpdates<'_> {
-    /// Leaves their traces.
+    /// Leaves their intents.
     pub(super) fn record<B: StateBatch>(
         self,
         batch: &mut B,
         context: CommandContext<'_>,
         store: StoreId,
     ) -> Result<(), StoreError> {
-        for (kind, keys) in [(TraceKind::Deletion, self.deletions), (TraceKind::Touch, self.touches)] {
+        for (kind, keys) in [(IntentKind::Deletion, self.deletions), (IntentKind::Touch, self.touches)] {
             if !keys.is_empty() {
-                record(batch, context, store, kind, Trace::Keys(keys.into_iter().cloned().collect()))?;
+                record(batch, context, store, kind, Intent::Keys(keys.into_iter().cloned().collect()))?;
             }
         }
         Ok(())
     }
 
-    /// Leaves their traces, for a write that is refused.
+    /// Leaves their intents, for a write that is refused.
     pub(super) fn record_refused<B: StateBatch>(
         self,
         batch: &mut B,
         context: CommandContext<'_>,
         store: StoreId,
     ) -> Result<(), StoreError> {
-        if context.level < FeatureLevel::UNDO_TRACES { Ok(()) } else { self.record(batch, context, store) }
+        if context.level < FeatureLevel::UNDO_INTENTS { Ok(()) } else { self.record(batch, context, store) }
     }
 }
 
-/// Leaves the traces of the updates that would have changed nothing, for a write that what is stored has refused.
+/// Leaves the intents of the updates that would have changed nothing, for a write that what is stored has refused.
 pub(super) fn record_refused<B: StateBatch>(
     batch: &mut B,
     context: CommandContext<'_>,
@@ -101,7 +101,7 @@ pub(super) fn record_refused<B: StateBatch>(
     idle.record_refused(batch, context, write.store)
 }
 
-/// Leaves the trace of a deletion by filter that is refused because what it wanted to find is not there.
+/// Leaves the intent of a deletion by filter that is refused because what it wanted to find is not there.
 pub(super) fn record_refused_filter<B: StateBatch>(
     batch: &mut B,
     context: CommandContext<'_>,
@@ -110,26 +110,26 @@ pub(super) fn record_refused_filter<B: StateBatch>(
 ) -> Result<(), StoreError> {
     let Refusal::PreconditionFailed { position } = refusal else { return Ok(()) };
     let failed = delete.preconditions.get(*position as usize);
-    if context.level >= FeatureLevel::UNDO_TRACES && failed.is_some_and(|it| it.kind == PreconditionKind::MustMatch) {
+    if context.level >= FeatureLevel::UNDO_INTENTS && failed.is_some_and(|it| it.kind == PreconditionKind::MustMatch) {
         record_filter(batch, context, delete.store, &delete.filter, None)?;
     }
     Ok(())
 }
 
-/// Leaves the trace of an undo of the write at `of`.
+/// Leaves the intent of an undo of the write at `of`.
 pub(super) fn record_undo<B: StateBatch>(
     batch: &mut B,
     context: CommandContext<'_>,
     store: StoreId,
     of: Revision,
 ) -> Result<(), StoreError> {
-    if context.level < FeatureLevel::UNDO_TRACES {
+    if context.level < FeatureLevel::UNDO_INTENTS {
         return Ok(());
     }
-    record(batch, context, store, TraceKind::Undo, Trace::Undo(of))
+    record(batch, context, store, IntentKind::Undo, Intent::Undo(of))
 }
 
-/// Leaves the trace of a deletion by filter, whether or not it found anything: it speaks about the absent tuples too.
+/// Leaves the intent of a deletion by filter, whether or not it found anything: it speaks about the absent tuples too.
 pub(super) fn record_filter<B: StateBatch>(
     batch: &mut B,
     context: CommandContext<'_>,
@@ -137,27 +137,27 @@ pub(super) fn record_filter<B: StateBatch>(
     filter: &TupleFilter,
     after: Option<&TupleKey>,
 ) -> Result<(), StoreError> {
-    let trace = Trace::Filter { filter: Box::new(filter.clone()), after: after.cloned().map(Box::new) };
-    record(batch, context, store, TraceKind::Deletion, trace)
+    let intent = Intent::Filter { filter: Box::new(filter.clone()), after: after.cloned().map(Box::new) };
+    record(batch, context, store, IntentKind::Deletion, intent)
 }
 
 fn record<B: StateBatch>(
     batch: &mut B,
     context: CommandContext<'_>,
     store: StoreId,
-    kind: TraceKind,
-    trace: Trace,
+    kind: IntentKind,
+    intent: Intent,
 ) -> Result<(), StoreError> {
-    if context.level < FeatureLevel::TRACES {
+    if context.level < FeatureLevel::INTENTS {
         return Ok(());
     }
     let operation = context.author.map_or(0, |author| author.operation);
-    traces::put(batch, store, kind, context.at, &codec::encode(&TraceRecord { operation, trace }))
+    intents::put(batch, store, kind, context.at, &codec::encode(&IntentRecord { operation, intent }))
 }
 
-/// A search among the traces of a store.
+/// A search among the intents of a store.
 #[derive(Clone, Copy)]
-pub struct TraceSearch<'a> {
+pub struct IntentSearch<'a> {
     /// The key-value tables of all stores.
     pub key_values: &'a dyn KeyValues,
     pub store: StoreId,
@@ -167,7 +167,7 @@ pub struct TraceSearch<'a> {
 
 /// An entry that took back a write, or a part of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TracedUndo {
+pub struct UndoIntent {
     /// The entry.
     pub at: Revision,
     /// The operation of its author; 0 for none.
@@ -176,33 +176,33 @@ pub struct TracedUndo {
     pub of: Revision,
 }
 
-fn decode(bytes: &[u8]) -> Result<TraceRecord, StoreError> {
-    codec::decode(bytes).map_err(|error| StoreError::Corrupt { place: "traces", what: error.to_string() })
+fn decode(bytes: &[u8]) -> Result<IntentRecord, StoreError> {
+    codec::decode(bytes).map_err(|error| StoreError::Corrupt { place: "intents", what: error.to_string() })
 }
 
-impl TraceSearch<'_> {
+impl IntentSearch<'_> {
     /// All undos, in the order of the log.
-    pub fn undos(self) -> Result<Vec<TracedUndo>, StoreError> {
+    pub fn undos(self) -> Result<Vec<UndoIntent>, StoreError> {
         let mut undos = Vec::new();
-        traces::visit(self.key_values, self.store, TraceKind::Undo, self.after, |at, bytes| {
-            if let TraceRecord { operation, trace: Trace::Undo(of) } = decode(bytes)? {
-                undos.push(TracedUndo { at, operation, of });
+        intents::visit(self.key_values, self.store, IntentKind::Undo, self.after, |at, bytes| {
+            if let IntentRecord { operation, intent: Intent::Undo(of) } = decode(bytes)? {
+                undos.push(UndoIntent { at, operation, of });
             }
             Ok(())
         })?;
         Ok(undos)
     }
 
-    /// Those of `keys` that have a trace of this kind, each with the first entry that left one and that `counts`, by its
-    /// index and operation. Reads all traces of the kind since [`TraceSearch::after`], unless there are no keys.
+    /// Those of `keys` that have an intent of this kind, each with the first entry that left one and that `counts`, by its
+    /// index and operation. Reads all intents of the kind since [`IntentSearch::after`], unless there are no keys.
     pub fn find(
         self,
-        kind: TraceKind,
+        kind: IntentKind,
         keys: &BTreeSet<TupleKey>,
         counts: impl Fn(Revision, u64) -> Result<bool, StoreError>,
     ) -> Result<BTreeMap<TupleKey, Revision>, StoreError> {
         let mut found = BTreeMap::new();
-        if keys.is_empty() || Mutant::UndoIgnoresTraces.is_on() {
+        if keys.is_empty() || Mutant::UndoIgnoresIntents.is_on() {
             return Ok(found);
         }
         // Most filters name an object, and are then compared only with the tuples that have its id.
@@ -212,11 +212,11 @@ impl TraceSearch<'_> {
             by_id.entry(&key.subject.object.object_id).or_default().push(key);
         }
         let all: Vec<&TupleKey> = keys.iter().collect();
-        traces::visit(self.key_values, self.store, kind, self.after, |at, bytes| {
-            let TraceRecord { operation, trace } = decode(bytes)?;
-            let matches: Vec<TupleKey> = match trace {
-                Trace::Keys(named) => named.into_iter().filter(|key| keys.contains(key)).collect(),
-                Trace::Filter { filter, after } => {
+        intents::visit(self.key_values, self.store, kind, self.after, |at, bytes| {
+            let IntentRecord { operation, intent } = decode(bytes)?;
+            let matches: Vec<TupleKey> = match intent {
+                Intent::Keys(named) => named.into_iter().filter(|key| keys.contains(key)).collect(),
+                Intent::Filter { filter, after } => {
                     let subject_id = filter.subject.as_ref().and_then(|subject| subject.subject_id.as_ref());
                     let candidates = subject_id.or(filter.resource_id.as_ref()).map_or(Some(&all), |id| by_id.get(id));
                     let order = ScanOrder::for_filter(&filter);
@@ -225,7 +225,7 @@ impl TraceSearch<'_> {
                     let candidates = candidates.into_iter().flatten().copied();
                     candidates.filter(|key| filter.matches(key) && is_ahead(key)).cloned().collect()
                 }
-                Trace::Undo(_) => Vec::new(),
+                Intent::Undo(_) => Vec::new(),
             };
             if matches.is_empty() || !counts(at, operation)? {
                 return Ok(());
