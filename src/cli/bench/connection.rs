@@ -150,7 +150,7 @@ impl NodeConnection {
         Ok(answer.into_inner())
     }
 
-    async fn list(&mut self, operation: &Operation) -> Result<Result<(), String>, Status> {
+    async fn list(&mut self, operation: &Operation) -> Result<Verification, Status> {
         self.ready().await?;
         let mut listing = match Listing::new(&operation.expected) {
             Ok(listing) => listing,
@@ -168,6 +168,9 @@ impl NodeConnection {
         Ok(listing.finish())
     }
 }
+
+/// An answer is right, or the text says how the answer is wrong.
+type Verification = Result<(), String>;
 
 fn path(call: Call) -> PathAndQuery {
     PathAndQuery::from_static(call.path())

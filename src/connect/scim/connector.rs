@@ -55,6 +55,12 @@ pub struct ScimConnector {
     pub reconcile: bool,
 }
 
+/// Whether the users that are about to be removed are suspended. A failure does not stop the connector.
+enum Suspensions {
+    Stored,
+    Failed(ClusterError),
+}
+
 impl ScimConnector {
     /// Serves the provider until `stop`: by itself while it holds the source, and otherwise by the connector that does.
     pub async fn follow<C: ConnectorApi + RevocationApi>(
@@ -260,7 +266,7 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
         let (mut deletions, others): (Vec<Job>, Vec<Job>) =
             jobs.into_iter().partition(|job| self.deleted_user(&job.request).is_some());
         let users: Vec<String> = deletions.iter().filter_map(|job| self.deleted_user(&job.request)).collect();
-        if let Err(error) = self.deactivate(users).await? {
+        if let Suspensions::Failed(error) = self.deactivate(users).await? {
             for job in std::mem::take(&mut deletions) {
                 let response = self.unfinished(&job.request, &error);
                 drop(job.answer.send((response, None)));
@@ -381,9 +387,9 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
 
     /// Suspends users that are about to be removed. After the removal, nothing would show that a suspension is still
     /// missing.
-    async fn deactivate(&mut self, users: Vec<String>) -> Result<Result<(), ClusterError>, ConnectorError> {
+    async fn deactivate(&mut self, users: Vec<String>) -> Result<Suspensions, ConnectorError> {
         if users.is_empty() || !self.holder.tables.suspends() {
-            return Ok(Ok(()));
+            return Ok(Suspensions::Stored);
         }
         let mut batch = Batch::default();
         let mut subjects = BTreeSet::new();
@@ -393,7 +399,7 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
             self.add_changes(&mut batch).await?;
         }
         self.store(batch).await?;
-        Ok(self.follow(subjects).await)
+        Ok(self.follow(subjects).await.map_or_else(Suspensions::Failed, |()| Suspensions::Stored))
     }
 
     /// Stores the present state of `rows`.
@@ -444,7 +450,7 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
                 self.lease.findings.unconfirmed = self.directory.rows_before(self.position.round).count() as u64;
                 return Ok(());
             }
-            if let Err(error) = self.remove_unsent().await? {
+            if let Suspensions::Failed(error) = self.remove_unsent().await? {
                 (self.listener)(ConnectorEvent::Trouble(format!(
                     "a user that did not come cannot be suspended: {error}"
                 )));
@@ -464,12 +470,12 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
     }
 
     /// Removes what the provider has not named in this round, which makes the source complete.
-    async fn remove_unsent(&mut self) -> Result<Result<(), ClusterError>, ConnectorError> {
+    async fn remove_unsent(&mut self) -> Result<Suspensions, ConnectorError> {
         let unsent: Vec<RowId> = self.directory.rows_before(self.position.round).collect();
         for rows in unsent.chunks(PREFERRED_CALL_ROWS) {
             let users = rows.iter().filter_map(|row| if let RowId::User(id) = row { Some(id.clone()) } else { None });
-            if let Err(error) = self.deactivate(users.collect()).await? {
-                return Ok(Err(error));
+            if let Suspensions::Failed(error) = self.deactivate(users.collect()).await? {
+                return Ok(Suspensions::Failed(error));
             }
             for row in rows {
                 match row {
@@ -487,7 +493,7 @@ impl<C: ConnectorApi, R: ConnectorApi + RevocationApi> Session<'_, C, R> {
             "the source is complete; {} rows did not come, and were removed",
             unsent.len()
         )));
-        Ok(Ok(()))
+        Ok(Suspensions::Stored)
     }
 
     async fn retry(&mut self) -> Result<(), ConnectorError> {

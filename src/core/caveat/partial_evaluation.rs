@@ -83,6 +83,14 @@ struct PartialEvaluator<'a> {
     comparisons: usize,
 }
 
+enum PartialValue {
+    Known(Value),
+    /// The evaluation fails, or a parameter is missing.
+    Undefined,
+    /// The value depends on an open parameter.
+    Open,
+}
+
 impl PartialEvaluator<'_> {
     fn when(&mut self, node: &Node, wanted: bool) -> Option<Formula> {
         match node {
@@ -120,18 +128,21 @@ impl PartialEvaluator<'_> {
                 (Some(_), Some(_)) | (None, None) => None,
             };
             if let Some((index, operator, other)) = sides {
-                let Some(value) = self.value(other)? else { return Some(Formula::Constant(false)) };
-                return self.compare(index, operator, value, wanted);
+                return match self.value(other) {
+                    PartialValue::Known(value) => self.compare(index, operator, value, wanted),
+                    PartialValue::Undefined => Some(Formula::Constant(false)),
+                    PartialValue::Open => None,
+                };
             }
         }
-        match self.value(node)? {
-            Some(Value::Bool(result)) => Some(Formula::Constant(result == wanted)),
-            Some(_) => None,
-            None => Some(Formula::Constant(false)),
+        match self.value(node) {
+            PartialValue::Known(Value::Bool(result)) => Some(Formula::Constant(result == wanted)),
+            PartialValue::Known(_) | PartialValue::Open => None,
+            PartialValue::Undefined => Some(Formula::Constant(false)),
         }
     }
 
-    /// The place of the open parameter that `node` is.
+    /// The index of the open parameter that `node` is.
     fn open(&self, node: &Node) -> Option<usize> {
         if let Node::Parameter(index) = node { Some(*index).filter(|index| self.is_open(*index)) } else { None }
     }
@@ -140,16 +151,15 @@ impl PartialEvaluator<'_> {
         matches!(self.arguments[index], PartialArgument::Open(_))
     }
 
-    /// The value of a part, or `Some(None)` if it has none. `None` if that depends on an open parameter.
-    fn value(&mut self, node: &Node) -> Option<Option<Value>> {
+    fn value(&mut self, node: &Node) -> PartialValue {
         let missing = match self.evaluator.evaluate(node) {
-            Ok(value) => return Some(Some(value)),
+            Ok(value) => return PartialValue::Known(value),
             Err(Stop::Missing(indexes)) if !indexes.iter().any(|index| self.is_open(*index)) => indexes,
             Err(Stop::Failed(_)) => BTreeSet::new(),
-            Err(Stop::Missing(_) | Stop::Exhausted) => return None,
+            Err(Stop::Missing(_) | Stop::Exhausted) => return PartialValue::Open,
         };
         self.undecided.get_or_insert_default().extend(missing);
-        Some(None)
+        PartialValue::Undefined
     }
 
     fn compare(&self, index: usize, operator: Operator, value: Value, wanted: bool) -> Option<Formula> {

@@ -95,12 +95,14 @@ fn manifest(files: &BackupFiles, is_confirmed: bool) -> BackupManifest {
 async fn send(made: BackupInProgress, have: HashSet<[u8; 32]>, chunks: Chunks, stopping: CancellationToken) {
     let ended = tokio::select! {
         ended = send_files(&made, &have, &chunks) => ended,
-        () = stopping.cancelled() => Err(Some(Error::new(ErrorCode::Unavailable, "this node is stopping"))),
+        () = stopping.cancelled() => Err(Interruption::Failed(Error::new(ErrorCode::Unavailable, "this node is stopping"))),
     };
     match ended {
         Ok(()) => tracing::info!(revision = %made.files.revision, "a backup was created"),
-        Err(None) => tracing::info!(revision = %made.files.revision, "a backup was cancelled by its client"),
-        Err(Some(error)) => {
+        Err(Interruption::Disconnected) => {
+            tracing::info!(revision = %made.files.revision, "a backup was cancelled by its client")
+        }
+        Err(Interruption::Failed(error)) => {
             tracing::warn!(revision = %made.files.revision, %error, "a backup was interrupted");
             // The files and the permit do not wait for a client that reads nothing.
             drop(made);
@@ -113,13 +115,18 @@ async fn send(made: BackupInProgress, have: HashSet<[u8; 32]>, chunks: Chunks, s
     }
 }
 
-/// Sends the files that the client lacks. `Err(None)` means that the client has disconnected.
-async fn send_files(made: &BackupInProgress, have: &HashSet<[u8; 32]>, chunks: &Chunks) -> Result<(), Option<Error>> {
+enum Interruption {
+    Disconnected,
+    Failed(Error),
+}
+
+/// Sends the files that the client lacks.
+async fn send_files(made: &BackupInProgress, have: &HashSet<[u8; 32]>, chunks: &Chunks) -> Result<(), Interruption> {
     let wanted = made.files.list().iter().filter(|entry| !have.contains(&entry.blake3));
     for entry in wanted {
         match send_file(&made.files, entry, chunks).await {
             Ok(sent) => sent?,
-            Err(cause) => return Err(Some(made.files.failure_of(entry, cause).await)),
+            Err(cause) => return Err(Interruption::Failed(made.files.failure_of(entry, cause).await)),
         }
     }
     Ok(())
@@ -127,7 +134,7 @@ async fn send_files(made: &BackupInProgress, have: &HashSet<[u8; 32]>, chunks: &
 
 /// Sends one file, but its last chunk only if it still has its hash. The outer error is the file's, the inner one the
 /// client's.
-async fn send_file(files: &BackupFiles, entry: &FileEntry, chunks: &Chunks) -> io::Result<Result<(), Option<Error>>> {
+async fn send_file(files: &BackupFiles, entry: &FileEntry, chunks: &Chunks) -> io::Result<Result<(), Interruption>> {
     let mut file = File::open(files.path(entry)).await?;
     let mut hash = blake3::Hasher::new();
     let mut left = entry.bytes;
@@ -142,10 +149,10 @@ async fn send_file(files: &BackupFiles, entry: &FileEntry, chunks: &Chunks) -> i
         }
         match tokio::time::timeout(READER_TIMEOUT, chunks.send(Ok(chunk))).await {
             Ok(Ok(())) => {}
-            Ok(Err(_)) => return Ok(Err(None)),
+            Ok(Err(_)) => return Ok(Err(Interruption::Disconnected)),
             Err(_) => {
                 let message = format!("the backup was stopped, because its client read nothing for {READER_TIMEOUT:?}");
-                return Ok(Err(Some(Error::new(ErrorCode::ResourceExhausted, message))));
+                return Ok(Err(Interruption::Failed(Error::new(ErrorCode::ResourceExhausted, message))));
             }
         }
     }

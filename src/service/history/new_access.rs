@@ -369,9 +369,9 @@ impl<'a> Comparison<'a> {
             let safe_until = self.safe_until(if fixed.is_some() { holding } else { real }, question, time, is_strict);
             let met = self.states.assume(None);
             match (safe_until?, fixed) {
-                (None, None) => cases.push((time, Some(Vec::new()))),
-                (Some(until), None) => cases.extend(until.map(|until| (until, None))),
-                (Some(until), Some(fixed)) if met.len() <= MAX_CAVEATS => {
+                (Safety::Unproved, None) => cases.push((time, Some(Vec::new()))),
+                (Safety::Until(until), None) => cases.extend(until.map(|until| (until, None))),
+                (Safety::Until(until), Some(fixed)) if met.len() <= MAX_CAVEATS => {
                     for failing in fixed..met.len() {
                         cases.push((time, Some([&met[..failing], &[(met[failing].0.clone(), false)]].concat())));
                     }
@@ -383,14 +383,14 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    /// If the planned state denies at `time`, or another one allows: until when that lasts, unless for ever.
+    /// A query is safe while the planned state denies it, or another state allows it.
     fn safe_until(
         &self,
         [plan_before, plan]: &[Plan; 2],
         TupleKey { resource, relation, subject }: &TupleKey,
         time: TimestampMs,
         is_strict: bool,
-    ) -> Result<Option<Option<TimestampMs>>, Unsafe> {
+    ) -> Result<Safety, Unsafe> {
         let States { before, now, planned } = self.states;
         let context = CheckContext::without_suspensions(time, CaveatContext::new());
         let (resource, subject) = (&or_stranger(resource), &SubjectRef::direct(or_stranger(&subject.object)));
@@ -407,11 +407,17 @@ impl<'a> Comparison<'a> {
             };
             self.search.spend(outcome.reads + 1)?;
             if outcome.decision == wanted {
-                return Ok(Some(outcome.holds_until));
+                return Ok(Safety::Until(outcome.holds_until));
             }
         }
-        Ok(None)
+        Ok(Safety::Unproved)
     }
+}
+
+enum Safety {
+    Unproved,
+    /// `None` is for ever.
+    Until(Option<TimestampMs>),
 }
 
 fn anybody(object_type: &TypeName) -> ObjectRef {

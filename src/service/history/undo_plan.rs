@@ -45,9 +45,9 @@ pub(super) fn plan(
 ) -> Result<(UndoAnswer, Option<CommandBody>), Error> {
     let zookie = latest.zookie;
     let (at, change) = match next_write(range, latest, changes, from.after)? {
-        Ok(write) => write,
-        Err(_) if range.operation.is_none() => return Err(no_write(range.through)),
-        Err(after) => {
+        NextWrite::Found(write) => write,
+        NextWrite::NoneThrough(_) if range.operation.is_none() => return Err(no_write(range.through)),
+        NextWrite::NoneThrough(after) => {
             let mut next = from;
             (next.after, next.updates) = (after, 0);
             let cursor = next.encode(range);
@@ -108,22 +108,28 @@ pub(super) fn plan(
     Ok((UndoAnswer { tuples, write, cursor: next.encode(range), zookie, has_intents, operation_since }, command))
 }
 
-/// The next write to take back, or else how far there is none.
+enum NextWrite {
+    Found(Change),
+    NoneThrough(Revision),
+}
+
 fn next_write(
     range: UndoRange,
     latest: &ReadContext,
     changes: &dyn ChangeSource,
     mut after: Revision,
-) -> Result<Result<Change, Revision>, Error> {
+) -> Result<NextWrite, Error> {
     for _ in 0..WRITES_AT_ONCE {
         let next = changes.changes(latest.store, after, 1)?.records.into_iter().next();
-        let Some((at, change)) = next.filter(|(at, _)| *at <= range.through) else { return Ok(Err(range.through)) };
+        let Some((at, change)) = next.filter(|(at, _)| *at <= range.through) else {
+            return Ok(NextWrite::NoneThrough(range.through));
+        };
         if !change.updates.is_empty() && range.has(at, change.author.as_ref().map_or(0, |author| author.operation)) {
-            return Ok(Ok((at, change)));
+            return Ok(NextWrite::Found((at, change)));
         }
         after = at;
     }
-    Ok(Err(after))
+    Ok(NextWrite::NoneThrough(after))
 }
 
 /// The tuples that must get no intent between the plan and its entry: of a deletion, and of a touch.

@@ -95,8 +95,8 @@ impl Graphs {
         loop {
             let next = self.reached().revision();
             let changes = match catch_up(state, store, through, next, &mut writer)? {
-                Ok(changes) => changes,
-                Err(full) => return Ok(never(store, full)),
+                CatchUp::Changes(changes) => changes,
+                CatchUp::Full(full) => return Ok(never(store, full)),
             };
             through = next;
             if !goes_on() {
@@ -115,7 +115,7 @@ impl Graphs {
             self.forget(store);
             return Ok(BackfillResult::Never);
         }
-        if let Err(full) = catch_up(state, store, through, self.reached().revision(), &mut writer)? {
+        if let CatchUp::Full(full) = catch_up(state, store, through, self.reached().revision(), &mut writer)? {
             return Ok(never(store, full));
         }
         let is_whole = writer.scope().is_all();
@@ -166,14 +166,19 @@ fn never(store: StoreId, full: GraphFull) -> BackfillResult {
     BackfillResult::Never
 }
 
-/// Feeds the changelog's changes in `(after, through]` to the graph, and returns their number.
+enum CatchUp {
+    Changes(usize),
+    Full(GraphFull),
+}
+
+/// Feeds the changelog's changes in `(after, through]` to the graph.
 fn catch_up(
     state: &dyn StateStore,
     store: StoreId,
     after: Revision,
     through: Revision,
     writer: &mut GraphWriter,
-) -> Result<Result<usize, GraphFull>, StoreError> {
+) -> Result<CatchUp, StoreError> {
     let mut changes = 0;
     let mut taken = Ok(());
     state.changes(store, after, through, &mut |at, record| {
@@ -191,5 +196,5 @@ fn catch_up(
         }
         ControlFlow::Continue(())
     })?;
-    Ok(taken.map(|()| changes))
+    Ok(taken.map_or_else(CatchUp::Full, |()| CatchUp::Changes(changes)))
 }

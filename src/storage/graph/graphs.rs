@@ -124,7 +124,7 @@ impl Graphs {
         let mut wanted = self.wanted.lock();
         if !wanted.contains(&store) {
             wanted.push_back(store);
-            self.show(store, Some(None));
+            self.publish(store, None);
         }
         drop(wanted);
         (self.wake)();
@@ -134,18 +134,21 @@ impl Graphs {
         self.wanted.lock().pop_front()
     }
 
-    /// Changes what readers find: nothing, a graph that is yet to be filled (`Some(None)`), or a graph.
-    fn show(&self, store: StoreId, found: Option<Option<Arc<Graph>>>) {
-        self.store_graphs.rcu(|store_graphs| {
-            let mut store_graphs = (**store_graphs).clone();
-            match &found {
-                None => drop(store_graphs.remove(&store)),
-                Some(graph) => {
-                    let store_graph = StoreGraph { graph: graph.clone(), asked_at: AtomicU64::new(self.now()) };
-                    store_graphs.insert(store, Arc::new(store_graph));
-                }
-            }
-            store_graphs
+    /// Lets readers find the graph; `None` is a graph that is yet to be filled.
+    fn publish(&self, store: StoreId, graph: Option<Arc<Graph>>) {
+        let entry = Arc::new(StoreGraph { graph, asked_at: AtomicU64::new(self.now()) });
+        self.store_graphs.rcu(|graphs| {
+            let mut graphs = (**graphs).clone();
+            graphs.insert(store, Arc::clone(&entry));
+            graphs
+        });
+    }
+
+    fn withdraw(&self, store: StoreId) {
+        self.store_graphs.rcu(|graphs| {
+            let mut graphs = (**graphs).clone();
+            graphs.remove(&store);
+            graphs
         });
     }
 
@@ -161,7 +164,7 @@ impl Graphs {
         self.drop_graph(maintained, store);
         maintained.stores.insert(store, MaintainedGraph { writer, bytes });
         maintained.bytes += bytes;
-        self.show(store, Some(Some(graph)));
+        self.publish(store, Some(graph));
     }
 
     fn drop_graph(&self, maintained: &mut MaintainedGraphs, store: StoreId) {
@@ -190,7 +193,7 @@ impl Graphs {
         let idle = maintained.stores.keys().copied().find(is_idle);
         if let Some(idle) = idle {
             self.drop_graph(&mut maintained, idle);
-            self.show(idle, None);
+            self.withdraw(idle);
         }
         idle.is_some()
     }
@@ -208,7 +211,7 @@ impl Graphs {
 
     /// Removes what readers find of a store that no longer exists.
     pub(super) fn forget(&self, store: StoreId) {
-        self.show(store, None);
+        self.withdraw(store);
     }
 }
 
@@ -233,7 +236,7 @@ impl CommitObserver for Graphs {
                 }
                 StoreChange::DeleteStore => {
                     self.drop_graph(&mut maintained, store);
-                    self.show(store, None);
+                    self.withdraw(store);
                     // Wakes the filling thread, which drops the graph.
                     (self.wake)();
                     continue;

@@ -26,7 +26,7 @@ impl FileKind {
     /// The kind of `text`, if its first significant line shows it.
     pub fn from_text(text: &str) -> Option<Self> {
         let mut finder = Finder::default();
-        text.lines().find_map(|line| finder.look(line)).flatten()
+        text.lines().find_map(|line| finder.significant(line)).and_then(Self::from_line)
     }
 
     /// The same, but a file named `*.zed` counts as a schema if the text shows nothing: its first word may be mistyped.
@@ -35,7 +35,7 @@ impl FileKind {
         Self::from_text(text).or(is_schema.then_some(Self::Schema))
     }
 
-    fn from_line(line: &str) -> Option<Self> {
+    pub fn from_line(line: &str) -> Option<Self> {
         let word = line.find(|c: char| !c.is_alphanumeric() && c != '_').map_or(line, |end| &line[..end]);
         let after = line[word.len()..].trim_start();
         // Object types can have these names too, also as a prefix: `schema:main#owner@user:ada`.
@@ -73,9 +73,8 @@ pub struct Finder {
 }
 
 impl Finder {
-    /// Returns `None` for an insignificant line. Otherwise returns the kind that the line shows, which may be `None`
-    /// too.
-    pub fn look(&mut self, line: &str) -> Option<Option<FileKind>> {
+    /// The line without its comments, unless the line is insignificant.
+    pub fn significant<'a>(&mut self, line: &'a str) -> Option<&'a str> {
         let mut rest = line.trim_start_matches('\u{feff}').trim();
         loop {
             if self.in_comment {
@@ -93,7 +92,7 @@ impl Finder {
             || rest.starts_with(FENCE)
             || rest == "---"
             || rest.starts_with('%');
-        (!says_nothing).then(|| FileKind::from_line(rest))
+        (!says_nothing).then_some(rest)
     }
 }
 

@@ -115,6 +115,11 @@ struct Watch {
     printer: Printer,
 }
 
+enum StreamEnd {
+    OutputClosed,
+    Failed(CallError),
+}
+
 impl Watch {
     /// Watches until nobody reads the output any more, or a permanent error occurs.
     async fn follow(&mut self) -> Result<(), Failure> {
@@ -122,7 +127,7 @@ impl Watch {
         let mut was_there = false;
         loop {
             let before = self.after.clone();
-            let Err(error) = self.listen(&mut was_there).await? else { return Ok(()) };
+            let StreamEnd::Failed(error) = self.listen(&mut was_there).await? else { return Ok(()) };
             // An error in the first attempt is probably caused by the command line.
             if !was_there || !error.is_transient() {
                 return Err(error.into());
@@ -137,9 +142,8 @@ impl Watch {
         }
     }
 
-    /// Prints the messages of one stream. The inner error is that of the stream; without one, nobody reads the output
-    /// any more.
-    async fn listen(&mut self, was_there: &mut bool) -> Result<Result<(), CallError>, Failure> {
+    /// Prints the messages of one stream.
+    async fn listen(&mut self, was_there: &mut bool) -> Result<StreamEnd, Failure> {
         let request = self.request();
         let wants_existing = self.after.is_empty();
         let stream = self.cluster.read(async |node| {
@@ -152,18 +156,20 @@ impl Watch {
         });
         let mut stream = match stream.await {
             Ok(stream) => stream,
-            Err(error) => return Ok(Err(error)),
+            Err(error) => return Ok(StreamEnd::Failed(error)),
         };
         *was_there = true;
         loop {
             let message = match stream.message().await {
                 Ok(Some(message)) => message,
-                Ok(None) => return Ok(Err(CallError::in_stream(Status::unavailable("the node ended the watch")))),
-                Err(status) => return Ok(Err(CallError::in_stream(status))),
+                Ok(None) => {
+                    return Ok(StreamEnd::Failed(CallError::in_stream(Status::unavailable("the node ended the watch"))));
+                }
+                Err(status) => return Ok(StreamEnd::Failed(CallError::in_stream(status))),
             };
             let through = message.changes_through.clone().unwrap_or_default().token;
             if self.printer.show(message)?.is_abandoned() {
-                return Ok(Ok(()));
+                return Ok(StreamEnd::OutputClosed);
             }
             if !through.is_empty() {
                 self.after = through;

@@ -160,7 +160,7 @@ impl<'a> Evaluation<'a> {
     fn proof(&mut self, node: Node, verdict: Verdict, builder: &mut ExplanationBuilder) -> Proof {
         builder.nodes_left = builder.nodes_left.saturating_sub(1);
         let mut proof = self.bare_proof(node, verdict);
-        if let Some(condition) = builder.begin(node) {
+        if let Visit::Repeated(condition) = builder.begin(node) {
             proof.shown_before = true;
             proof.condition = condition.map(|condition| builder.write(condition));
             return proof;
@@ -496,19 +496,23 @@ pub(super) struct ExplanationBuilder {
 
 type SharedConditions = HashMap<(ObjectRef, RelationName), Condition>;
 
+pub(super) enum Visit {
+    First,
+    /// With the node's condition, unless the node is still unfinished further up.
+    Repeated(Option<Condition>),
+}
+
 impl ExplanationBuilder {
     pub(super) fn new(ExplanationLimits { nodes, bytes }: ExplanationLimits) -> Self {
         Self { begun: HashMap::new(), nodes_left: nodes.max(1), bytes_left: bytes, depth: 0, truncated: false }
     }
 
-    /// Marks `node` as begun. Returns `None` the first time. Later calls return `Some` with the node's condition, which is
-    /// `None` while the node is still unfinished further up.
-    pub(super) fn begin(&mut self, node: Node) -> Option<Option<Condition>> {
-        let before = self.begun.get(&node).cloned();
-        if before.is_none() {
-            self.begun.insert(node, None);
+    pub(super) fn begin(&mut self, node: Node) -> Visit {
+        if let Some(condition) = self.begun.get(&node) {
+            return Visit::Repeated(condition.clone());
         }
-        before
+        self.begun.insert(node, None);
+        Visit::First
     }
 
     /// Records the condition of a node whose steps are complete.

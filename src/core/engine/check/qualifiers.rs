@@ -21,6 +21,9 @@ const MAX_CACHED_BYTES: usize = 4 << 20;
 /// The cost of reading a stored context.
 const CONTEXT_BYTES_PER_STEP: u64 = 4;
 
+/// A caveat's own error only leaves the caveat's value open.
+type CaveatRun = Result<CaveatOutcome, CheckError>;
+
 impl Verdict {
     /// Whether the tuple counts in `mode`.
     pub(super) fn counts(self, mode: TruthBound) -> bool {
@@ -173,12 +176,8 @@ impl<'a> QualifierEvaluator<'a> {
         })
     }
 
-    /// The inner error is the caveat's own and only leaves its value open; the outer one ends the check.
-    fn run_caveat(
-        &self,
-        caveat: &CaveatUse,
-        meter: &mut Meter,
-    ) -> Result<Result<CaveatOutcome, CheckError>, CheckError> {
+    /// An error ends the check.
+    fn run_caveat(&self, caveat: &CaveatUse, meter: &mut Meter) -> Result<CaveatRun, CheckError> {
         meter.spend_on_caveat(|steps| self.evaluate_within(caveat, steps))
     }
 

@@ -107,8 +107,8 @@ fn find(path: &Path, text: &mut impl BufRead, head: &mut Vec<u8>) -> Result<Form
         // Ignore errors: the reader of the detected format reports them.
         let Ok(1..) = read_line(text, head, line) else { break };
         let head_text = String::from_utf8_lossy(&head[from..]);
-        if let Some(found) = finder.look(&head_text) {
-            kind = found;
+        if let Some(found) = finder.significant(&head_text) {
+            kind = FileKind::from_line(found);
             break;
         }
         line += 1;
