@@ -262,7 +262,7 @@ fn parse(text: &str) -> Result<Vec<(KeyEntry, blake3::Hash)>, String> {
 
 fn parse_all(text: &str) -> Result<Content, String> {
     let file: KeyFile = toml::from_str(text).map_err(|error| {
-        let line = error.span().map(|span| 1 + text[..span.start].matches('\n').count());
+        let line = error.span().map(|span| text_encoding::line_and_column(text, span.start).0);
         // The parser's message quotes values, and one may be a key written there by mistake. The end of the message
         // names what was expected, and consists only of known names.
         let message = error.message();

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::ops::Range;
 
+use quorate_core::text_encoding::line_and_column;
+
 /// A problem in a mapping file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
@@ -45,18 +47,8 @@ impl Fault {
 
     /// Converts the offset to a line and a column of `text`.
     pub(crate) fn locate(self, text: &str) -> Problem {
-        let mut offset = self.offset.min(text.len());
-        while !text.is_char_boundary(offset) {
-            offset -= 1;
-        }
-        let before = &text[..offset];
-        let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
-        Problem {
-            line: before.matches('\n').count() + 1,
-            column: before[line_start..].chars().count() + 1,
-            message: self.message,
-            missing_column: self.missing_column,
-        }
+        let (line, column) = line_and_column(text, self.offset);
+        Problem { line, column, message: self.message, missing_column: self.missing_column }
     }
 }
 

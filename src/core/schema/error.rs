@@ -1,6 +1,7 @@
 //! Errors in a schema text, with their position. Independent of the schema language.
 
 use crate::model::{Error, ErrorCode};
+use crate::text_encoding::line_and_column;
 
 /// How many characters of a hostile token a message repeats.
 const SHOWN_CHARS: usize = 80;
@@ -73,10 +74,7 @@ impl SchemaError {
 
 /// Counts lines here and not while parsing, so that only a text with errors or warnings pays for it.
 pub(super) fn position(text: &str, offset: usize) -> Position {
-    let before = text.get(..offset).unwrap_or(text);
-    let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
-    let line = before.bytes().filter(|byte| *byte == b'\n').count() + 1;
-    let column = before.get(line_start..).unwrap_or_default().chars().count() + 1;
+    let (line, column) = line_and_column(text, offset);
     Position { line, column }
 }
 

@@ -11,10 +11,12 @@ use std::{fmt, io};
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
+mod excerpt;
 mod printable;
 #[cfg(test)]
 mod tests;
 
+pub use excerpt::line_and_column;
 pub use printable::{escape_name, is_unprintable, printable, printable_lines, unescape_name};
 
 /// Reads the text of the file at `path`. If it is not text, the error has an [`EncodingError`].

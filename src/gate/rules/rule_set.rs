@@ -7,6 +7,7 @@ use http::header::HOST;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use quorate_core::model::{RelationName, TypeName};
 use quorate_core::schema::Schema;
+use quorate_core::text_encoding::line_and_column;
 use quorate_io::Proxy;
 use quorate_tokens::JwtSettings;
 use serde_json::{Map, Value};
@@ -14,7 +15,7 @@ use serde_json::{Map, Value};
 use super::request_path::parts;
 use super::rule::{Defaults, RequestTarget, Rule, RuleMatch, RuleResult, freshness, relation};
 use super::template::{Claims, RequestValues};
-use super::toml_table::{MappingError, Placed, SpannedError, Table, header_name, place, read_jwt_settings};
+use super::toml_table::{MappingError, Placed, SpannedError, Table, header_name, read_jwt_settings};
 use crate::authzen::Actions;
 
 /// The rules of a mapping file.
@@ -112,7 +113,7 @@ impl Rules {
             Some(text) if text.value == "allow" => true,
             Some(text) => return Err(SpannedError::new(text.at, "`odd_paths` is either \"refuse\" or \"allow\"")),
         };
-        let line = |at: usize| place(text, at).0;
+        let line = |at: usize| line_and_column(text, at).0;
         let actions = table.named("actions")?.into_iter();
         let actions = actions.map(|(name, permission)| Ok((name, relation(&permission)?, line(permission.at))));
         let actions = actions.collect::<Result<Vec<_>, SpannedError>>()?;

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use http::HeaderName;
 use http::header::AUTHORIZATION;
+use quorate_core::text_encoding::line_and_column;
 use quorate_io::Proxy;
 use quorate_tokens::{ALGORITHMS, JwtSettings, token_type};
 use serde_json::{Map, Number, Value};
@@ -274,15 +275,8 @@ impl SpannedError {
     }
 
     pub(super) fn in_file(self, file: &str, text: &str) -> MappingError {
-        MappingError { file: file.to_owned(), place: Some(place(text, self.at)), message: self.message }
+        MappingError { file: file.to_owned(), place: Some(line_and_column(text, self.at)), message: self.message }
     }
-}
-
-/// The line and the character of a byte.
-pub(super) fn place(text: &str, at: usize) -> (usize, usize) {
-    let before = text.get(..at).unwrap_or(text);
-    let line_begins = before.rfind('\n').map_or(0, |end| end + 1);
-    (before.matches('\n').count() + 1, before[line_begins..].chars().count() + 1)
 }
 
 #[cfg(test)]

@@ -142,7 +142,7 @@ impl NodeOverrides {
     fn from_toml(text: &str, path: &Path) -> Result<Self, ConfigError> {
         toml::from_str(text).map_err(|error| ConfigError::Malformed {
             path: path.to_owned(),
-            line: error.span().map(|span| 1 + text[..span.start].matches('\n').count()),
+            line: error.span().map(|span| text_encoding::line_and_column(text, span.start).0),
             problem: problem(&error, text),
         })
     }

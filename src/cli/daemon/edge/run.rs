@@ -192,8 +192,8 @@ fn problem(error: &toml::de::Error, text: &str) -> String {
         let about_value = said.rsplit_once(", expected ").filter(|(found, _)| found.starts_with("invalid "));
         about_value.map_or_else(|| said.clone(), |(_, expected)| format!("this value must be {expected}"))
     };
-    let before = error.span().and_then(|span| text.get(..span.start));
-    before.map_or_else(|| problem.clone(), |before| format!("line {}: {problem}", before.matches('\n').count() + 1))
+    let Some(span) = error.span() else { return problem };
+    format!("line {}: {problem}", text_encoding::line_and_column(text, span.start).0)
 }
 
 impl EdgeSettings {

@@ -1,0 +1,20 @@
+//! What a message shows of a user's text: a position in the text, or a beginning of bounded length.
+
+/// The line and the column of the byte at `offset`. Both count from 1, and the column counts characters.
+pub fn line_and_column(text: &str, offset: usize) -> (usize, usize) {
+    let before = &text[..text.floor_char_boundary(offset)];
+    let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
+    (before.matches('\n').count() + 1, before[line_start..].chars().count() + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_offset_has_a_position() {
+        // The offset 3 is inside of a character, and 99 is after the end.
+        let positions = [0, 2, 3, 4, 99].map(|offset| line_and_column("a\n\u{e9}b", offset));
+        assert_eq!(positions, [(1, 1), (2, 1), (2, 1), (2, 2), (2, 3)]);
+    }
+}
