@@ -114,11 +114,7 @@ impl RowKey {
         }
         if key.len() > Self::MAX_BYTES {
             let digest = format!("\\#{}", blake3::hash(key.as_bytes()).to_hex());
-            let mut end = Self::MAX_BYTES - digest.len();
-            while !key.is_char_boundary(end) {
-                end -= 1;
-            }
-            key.truncate(end);
+            key.truncate(key.floor_char_boundary(Self::MAX_BYTES - digest.len()));
             key.push_str(&digest);
         }
         Self(key)

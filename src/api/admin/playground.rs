@@ -2,6 +2,7 @@
 
 use quorate_convert::from_explanation;
 use quorate_core::model::{Decision, Language, limits};
+use quorate_core::text_encoding::ellipsize;
 use quorate_service::Services;
 use quorate_validation::{
     ClaimVerdict, ComparedMember, Counterexample, Counts, ExplainedCheck, InvariantVerdict, Presence, Questions,
@@ -46,7 +47,7 @@ fn from_report(report: Report, file: &str) -> wire::ValidateFilesResponse {
     let from_invariant = |InvariantVerdict { line, text, verdict }| wire::JudgedInvariant {
         file: file.to_owned(),
         line: short(line),
-        text: cut(text),
+        text: ellipsize(&text, MESSAGE_CHARS),
         judgement: Some(from_verdict(verdict)),
     };
     let assertions = match counts {
@@ -74,17 +75,10 @@ fn from_problem(ValidationProblem { line, column, message, file, evidence }: Val
         file: file.unwrap_or_default().display().to_string(),
         line: line.map_or(0, short),
         column: column.map_or(0, short),
-        message: cut(message),
+        message: ellipsize(&message, MESSAGE_CHARS),
         relationships: evidence.relationships,
         check: evidence.check.unwrap_or_default(),
     }
-}
-
-fn cut(mut message: String) -> String {
-    if let Some((end, _)) = message.char_indices().nth(MESSAGE_CHARS) {
-        message.replace_range(end.., "…");
-    }
-    message
 }
 
 /// All data of the explanation came with the request, so there is nothing to redact for any key.
@@ -98,14 +92,16 @@ fn from_check(check: Result<ExplainedCheck, ValidationProblem>) -> wire::FileChe
             },
             error: String::new(),
         },
-        Err(problem) => wire::FileCheck { error: cut(problem.message), ..Default::default() },
+        Err(problem) => wire::FileCheck { error: ellipsize(&problem.message, MESSAGE_CHARS), ..Default::default() },
     }
 }
 
 fn from_comparison(comparison: Result<SchemaComparison, ValidationProblem>) -> wire::SchemaComparison {
     let members = match comparison {
         Ok(comparison) => comparison.members,
-        Err(problem) => return wire::SchemaComparison { error: cut(problem.message), ..Default::default() },
+        Err(problem) => {
+            return wire::SchemaComparison { error: ellipsize(&problem.message, MESSAGE_CHARS), ..Default::default() };
+        }
     };
     let mut answer = wire::SchemaComparison::default();
     for member in members {

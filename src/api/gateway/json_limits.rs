@@ -205,9 +205,7 @@ impl<'de> Visitor<'de> for ValueScan<'_, '_> {
 
 /// Shortens a name for an error message.
 fn shorten(name: &str) -> &str {
-    const LONGEST: usize = 100;
-    let end = (0..=LONGEST.min(name.len())).rev().find(|end| name.is_char_boundary(*end));
-    &name[..end.unwrap_or_default()]
+    &name[..name.floor_char_boundary(100)]
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use super::json_values::{address, is_in_mapped_network, is_in_network};
 use super::signatures::{Function, TimePart};
 use super::time::{Timestamp, duration_text, parse_duration};
 use super::value::{Key, Value, equal, sum};
+use crate::text_encoding::excerpt;
 
 /// The cost of a call in steps, in addition to the one step for its node.
 pub(super) fn cost(function: Function, args: &[Value]) -> u64 {
@@ -61,7 +62,7 @@ pub(super) fn call(function: Function, args: &[Value]) -> Result<Value, String> 
         (Function::InCidr | Function::InMappedCidr, [Value::Ip(address, zone), Value::String(network)]) => {
             let is_inside = if function == Function::InCidr { is_in_network } else { is_in_mapped_network };
             let inside = is_inside(*address, zone.as_deref(), network);
-            inside.map(Value::Bool).ok_or_else(|| format!("{:?} is not a network like 10.0.0.0/8", shortened(network)))
+            inside.map(Value::Bool).ok_or_else(|| format!("{:?} is not a network like 10.0.0.0/8", excerpt(network)))
         }
         (Function::IsSubtreeOf, [Value::Map(part), Value::Map(whole)]) => Ok(Value::Bool(is_subtree(part, whole)?)),
         (Function::OptionalOf, [value]) => Ok(Value::some(value.clone())),
@@ -87,14 +88,10 @@ pub(super) fn no_overload(function: Function, args: &[Value]) -> String {
 /// A value in an error: scalars as text, others by their type.
 pub(super) fn shown(value: &Value) -> String {
     match (value, as_text(value)) {
-        (Value::String(text), _) => format!("{:?}", shortened(text)),
-        (_, Some(text)) => shortened(&text),
+        (Value::String(text), _) => format!("{:?}", excerpt(text)),
+        (_, Some(text)) => excerpt(&text),
         (_, None) => value.type_name().to_owned(),
     }
-}
-
-fn shortened(text: &str) -> String {
-    text.chars().take(80).collect()
 }
 
 fn size(value: &Value) -> Option<Value> {

@@ -14,6 +14,7 @@ use super::dialect::Dialect;
 use super::parameter_type::ParameterType;
 use super::time::{self, Timestamp};
 use super::value::{Key, Value};
+use crate::text_encoding::excerpt;
 
 /// Converts `json` to a value of type `of`, by the rules of `dialect`.
 pub(super) fn convert(dialect: Dialect, of: &ParameterType, json: &Json) -> Result<Value, String> {
@@ -57,7 +58,7 @@ pub(super) fn convert(dialect: Dialect, of: &ParameterType, json: &Json) -> Resu
             let entries = json.as_object().ok_or_else(|| wanted("an object", json))?.iter();
             let convert = |(name, e): (&String, &Json)| match convert(dialect, inner, e) {
                 Ok(value) => Ok((Key::String(Arc::from(name.as_str())), value)),
-                Err(why) => Err(format!("value of {:?}: {why}", shortened(name))),
+                Err(why) => Err(format!("value of {:?}: {why}", excerpt(name))),
             };
             Ok(Value::map(entries.map(convert).collect::<Result<_, _>>()?))
         }
@@ -82,16 +83,12 @@ fn text<'j>(json: &'j Json, what: &str) -> Result<&'j str, String> {
     json.as_str().ok_or_else(|| wanted(what, json))
 }
 
-fn shortened(text: &str) -> String {
-    text.chars().take(80).collect()
-}
-
 fn wanted(what: &str, found: &Json) -> String {
     let found = match found {
         Json::Null => "null".to_owned(),
         Json::Bool(b) => b.to_string(),
         Json::Number(number) => number.to_string(),
-        Json::String(text) => format!("{:?}", shortened(text)),
+        Json::String(text) => format!("{:?}", excerpt(text)),
         Json::Array(_) => "a list".to_owned(),
         Json::Object(_) => "an object".to_owned(),
     };

@@ -4,6 +4,8 @@ use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime};
 use jiff::tz::{Offset, TimeZoneDatabase};
 
+use crate::text_encoding::excerpt;
+
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 /// The first moment of the year 1 and the last of the year 9999, in seconds since 1970: the range of arithmetic
 /// results.
@@ -107,7 +109,7 @@ impl Timestamp {
     /// The date and the time of day in a zone: `""` for UTC, `+01:00`, `Europe/Berlin`. The error says why that is
     /// impossible.
     pub(super) fn in_zone(&self, zone: &str) -> Result<DateTime, String> {
-        let offset = self.zone_offset(zone).ok_or_else(|| format!("unknown time zone {:?}", shortened(zone)))?;
+        let offset = self.zone_offset(zone).ok_or_else(|| format!("unknown time zone {:?}", excerpt(zone)))?;
         self.civil(offset).ok_or_else(|| "the date is out of range".to_owned())
     }
 
@@ -159,10 +161,6 @@ impl std::fmt::Display for Timestamp {
         let minutes = self.offset_seconds.abs() / 60;
         write!(f, "{sign}{:02}:{:02}", minutes / 60, minutes % 60)
     }
-}
-
-fn shortened(text: &str) -> String {
-    text.chars().take(80).collect()
 }
 
 fn digits(text: &str) -> Option<i32> {

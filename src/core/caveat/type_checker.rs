@@ -13,6 +13,7 @@ use super::signatures::{Function, ResolveError, function_result, index_result, t
 use super::typed_ast::{ComprehensionNode, MapEntry, Node};
 use super::types::Type;
 use super::value::Value;
+use crate::text_encoding::excerpt;
 
 /// Names of types, unless a variable has the same name.
 const TYPE_NAMES: [&str; 10] = ["bool", "bytes", "double", "int", "list", "map", "null_type", "string", "type", "uint"];
@@ -197,7 +198,7 @@ impl Checker<'_> {
         let name = namespaced.as_deref().unwrap_or(name);
         let (function, result) =
             function_result(self.dialect, name, target.is_some(), &types).map_err(|why| match why {
-                ResolveError::Unknown => CompileError::at(at, format!("unknown function {}", shortened(name))),
+                ResolveError::Unknown => CompileError::at(at, format!("unknown function {}", excerpt(name))),
                 ResolveError::Mismatch => mismatch(name, &types, at),
             })?;
         let takes_int = types.first() == Some(&Type::Int);
@@ -373,10 +374,6 @@ fn held_type(of: Type, optional: bool, at: u32) -> Result<Type, CompileError> {
     }
 }
 
-fn shortened(name: &str) -> String {
-    name.chars().take(80).collect()
-}
-
 fn mismatch(name: &str, types: &[Type], at: u32) -> CompileError {
     // In SpiceDB's language, a parameter of type uint is an int, which nobody expects.
     let advice = match types {
@@ -384,5 +381,5 @@ fn mismatch(name: &str, types: &[Type], at: u32) -> CompileError {
         _ => "",
     };
     let types: Vec<String> = types.iter().take(8).map(Type::to_string).collect();
-    CompileError::at(at, format!("{} cannot be called with ({}){advice}", shortened(name), types.join(", ")))
+    CompileError::at(at, format!("{} cannot be called with ({}){advice}", excerpt(name), types.join(", ")))
 }

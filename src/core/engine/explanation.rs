@@ -215,11 +215,7 @@ impl Condition {
 
     fn bounded(mut self) -> Self {
         if self.expression.len() > Self::MAX_EXPRESSION_BYTES {
-            let mut end = Self::MAX_EXPRESSION_BYTES;
-            while !self.expression.is_char_boundary(end) {
-                end -= 1;
-            }
-            self.expression.truncate(end);
+            self.expression.truncate(self.expression.floor_char_boundary(Self::MAX_EXPRESSION_BYTES));
             self.expression.push('…');
         }
         self

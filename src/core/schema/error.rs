@@ -1,10 +1,12 @@
 //! Errors in a schema text, with their position. Independent of the schema language.
 
 use crate::model::{Error, ErrorCode};
-use crate::text_encoding::line_and_column;
+use crate::text_encoding::{ellipsize, line_and_column};
 
 /// How many characters of a hostile token a message repeats.
 const SHOWN_CHARS: usize = 80;
+/// The most characters of the client's own text that an error repeats.
+const SOURCE_CODE_CHARS: usize = 1000;
 
 /// Which check a schema text failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -56,7 +58,8 @@ impl SchemaError {
     pub(super) fn with_source(mut self, text: &str, end: usize, source_code: impl Into<String>) -> Self {
         let last = text.get(..end).and_then(|before| before.char_indices().next_back());
         self.end = last.map_or(self.start, |(last, _)| position(text, last));
-        self.source_code = shortened(source_code.into());
+        let source_code: String = source_code.into();
+        self.source_code = ellipsize(&source_code, SOURCE_CODE_CHARS);
         self
     }
 
@@ -76,16 +79,6 @@ impl SchemaError {
 pub(super) fn position(text: &str, offset: usize) -> Position {
     let (line, column) = line_and_column(text, offset);
     Position { line, column }
-}
-
-/// Cuts the client's own text to a length that a person would read.
-fn shortened(mut text: String) -> String {
-    const MAX_BYTES: usize = 1000;
-    if let Some((end, _)) = text.char_indices().nth(MAX_BYTES) {
-        text.truncate(end);
-        text.push('…');
-    }
-    text
 }
 
 impl From<SchemaError> for Error {
@@ -117,10 +110,7 @@ impl From<SchemaError> for Error {
 
 /// `text` in backticks, cut to what a person would read.
 pub(super) fn quoted(text: &str) -> String {
-    match text.char_indices().nth(SHOWN_CHARS) {
-        None => format!("`{text}`"),
-        Some((end, _)) => format!("`{}…`", &text[..end]),
-    }
+    format!("`{}`", ellipsize(text, SHOWN_CHARS))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::validate::SchemaViolation;
 use super::{AllowedSubject, Definition, Member, Position, Relation, Rewrite, Schema};
 use crate::model::{Language, RelationName, TypeName};
+use crate::text_encoding::ellipsize;
 
 /// The maximum number of warnings about one schema.
 pub const MAX_WARNINGS: usize = 100;
@@ -34,10 +35,7 @@ pub struct SchemaPart<'a> {
 
 /// The warning about a permission whose text has `-` or `&` beside `+` without parentheses.
 pub(super) fn mixed_operators(definition: &TypeName, name: &RelationName, rewrite: &Rewrite) -> String {
-    let mut read = rewrite.to_text(Language::Spicedb);
-    if let Some((end, _)) = read.char_indices().nth(SHOWN_CHARS) {
-        read.replace_range(end.., "…");
-    }
+    let read = ellipsize(&rewrite.to_text(Language::Spicedb), SHOWN_CHARS);
     format!(
         "`{definition}#{name}` is read as `{read}`, since `+` binds more tightly than `&` and `-`; add parentheses to say \
          what is meant"

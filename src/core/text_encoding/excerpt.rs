@@ -7,6 +7,16 @@ pub fn line_and_column(text: &str, offset: usize) -> (usize, usize) {
     (before.matches('\n').count() + 1, before[line_start..].chars().count() + 1)
 }
 
+/// The first 80 characters of a name or a value.
+pub(crate) fn excerpt(text: &str) -> String {
+    text.chars().take(80).collect()
+}
+
+/// `text` if it has at most `max_chars` characters, and otherwise that many and an ellipsis.
+pub fn ellipsize(text: &str, max_chars: usize) -> String {
+    text.char_indices().nth(max_chars).map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -16,5 +26,10 @@ mod tests {
         // The offset 3 is inside of a character, and 99 is after the end.
         let positions = [0, 2, 3, 4, 99].map(|offset| line_and_column("a\n\u{e9}b", offset));
         assert_eq!(positions, [(1, 1), (2, 1), (2, 1), (2, 2), (2, 3)]);
+    }
+
+    #[test]
+    fn only_a_text_that_is_cut_gets_an_ellipsis() {
+        assert_eq!([1, 2].map(|max_chars| ellipsize("\u{e9}b", max_chars)), ["\u{e9}…", "\u{e9}b"]);
     }
 }

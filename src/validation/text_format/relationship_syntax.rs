@@ -10,7 +10,7 @@ use quorate_core::model::{
     CaveatName, CaveatUse, Language, NameError, ObjectRef, Qualifiers, RelationName, SubjectRef, TimestampMs, Tuple,
     TupleKey, TypeName,
 };
-use quorate_core::text_encoding::{escape_name, look_alike, unescape_name};
+use quorate_core::text_encoding::{ellipsize, escape_name, look_alike, unescape_name};
 use quorate_wire::authzed::v1 as wire;
 use serde_json::{Value, json};
 
@@ -336,11 +336,7 @@ pub fn look_alike_in(text: &str) -> String {
 
 /// Shortens a text for an error message: a line of a wrong file can be long, and nobody reads more than its beginning.
 fn shorten(text: &str) -> String {
-    const READABLE: usize = 120;
-    match text.char_indices().nth(READABLE) {
-        None => text.to_owned(),
-        Some((end, _)) => format!("{}…", &text[..end]),
-    }
+    ellipsize(text, 120)
 }
 
 #[cfg(test)]

@@ -50,10 +50,7 @@ impl<'t> Node<'t> {
         let value: &RawValue = serde_json::from_str(text).map_err(|error| {
             let line = text.split_inclusive('\n').take(error.line().saturating_sub(1)).map(str::len).sum::<usize>();
             // The column counts bytes, and may lie in the middle of a character.
-            let mut at = (line + error.column().saturating_sub(1)).min(text.len());
-            while !text.is_char_boundary(at) {
-                at -= 1;
-            }
+            let at = text.floor_char_boundary(line + error.column().saturating_sub(1));
             SchemaError::parse(text, at, format!("not JSON: {error}"))
         })?;
         Ok(Self { whole: text, value: value.get() })
