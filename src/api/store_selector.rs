@@ -10,6 +10,7 @@ use std::time::Instant;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::{Extensions, HeaderMap, HeaderName};
+use quorate_convert::STORE_METADATA;
 use quorate_core::model::{
     Error, ErrorCode, Language, SchemaVersionId, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid,
 };
@@ -26,9 +27,7 @@ use crate::methods::{Method, Property};
 use crate::quotas::StoreRates;
 use crate::to_status;
 
-/// The id or the name of a store.
-const STORE: &str = "quorate-store";
-static STORE_HEADER: HeaderName = HeaderName::from_static(STORE);
+static STORE_HEADER: HeaderName = HeaderName::from_static(STORE_METADATA);
 /// A version of the schema, as `quorate schema versions` lists it.
 const SCHEMA_VERSION: &str = "quorate-schema-version";
 static SCHEMA_VERSION_HEADER: HeaderName = HeaderName::from_static(SCHEMA_VERSION);
@@ -94,7 +93,9 @@ impl StoreSelector {
             decides: called.and_then(|called| called.method).is_none_or(Method::decides),
             named: called.ok_or_else(not_admitted).and_then(|_| named(metadata)),
             bound: called.and_then(|called| called.bound.clone()),
-            read_store: called.and_then(|called| called.read_store.clone()).filter(|_| !metadata.contains_key(STORE)),
+            read_store: called
+                .and_then(|called| called.read_store.clone())
+                .filter(|_| !metadata.contains_key(STORE_METADATA)),
             rates: called.and_then(|called| called.rates.clone()),
             version: if called.and_then(|called| called.method).is_none_or(|method| method.has(Property::Version)) {
                 version(metadata)
@@ -229,7 +230,7 @@ mod tests {
     fn asked(named: &[&str], bound: Option<&[&str]>) -> StoreSelector {
         let mut metadata = MetadataMap::new();
         for name in named {
-            metadata.append(STORE, name.parse().expect("plain text"));
+            metadata.append(STORE_METADATA, name.parse().expect("plain text"));
         }
         let bound = bound.map(|stores| stores.iter().map(|store| store.parse().expect("valid")).collect());
         let mut extensions = Extensions::new();

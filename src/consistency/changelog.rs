@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_core::model::{Error, ErrorCode, Revision, StoreId, TimestampMs};
+use quorate_core::model::{Error, ErrorCode, Revision, StoreId, TimestampMs, millis};
 use quorate_raft::{AppliedMark, Fence, Replica};
 use quorate_storage::store::{ChangeRecord, ExpiredChanges, StateStore, StoreError};
 use tokio::sync::watch;
@@ -175,7 +175,7 @@ impl ChangeSource for ReplicaChanges {
             // Whatever the newest entry lets expire was followed by another state that long before it.
             ExpiredChanges::Unknown => {
                 let TimestampMs(now) = self.applied.borrow().cluster_time;
-                TimestampMs(now.saturating_sub(u64::try_from(self.retain.as_millis()).unwrap_or(u64::MAX)))
+                TimestampMs(now.saturating_sub(millis(self.retain)))
             }
         })
     }

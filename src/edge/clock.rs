@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use quorate_core::enforcement::SafetyRule;
-use quorate_core::model::{ClockGuard, ClockReading, TimeBounds, TimestampMs};
+use quorate_core::model::{ClockGuard, ClockReading, TimeBounds, TimestampMs, millis};
 
 /// The time since some moment before this process began.
 #[cfg(target_os = "linux")]
@@ -106,8 +106,4 @@ fn with_guard<T>(with: impl FnOnce(&mut ClockGuard, ClockReading) -> T) -> T {
 
 fn read_clocks() -> ClockReading {
     ClockReading { elapsed: now(), wall: wall_time() }
-}
-
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

@@ -4,13 +4,13 @@ use std::ffi::OsString;
 use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use quorate_core::model::TimestampMs;
+use quorate_core::model::{TimestampMs, millis};
 
 /// The current time of the machine's clock.
 pub fn wall_clock() -> TimestampMs {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let ahead = if cfg!(debug_assertions) { ahead_of_test() } else { 0 };
-    TimestampMs(u64::try_from(since.as_millis()).unwrap_or(u64::MAX).saturating_add(ahead))
+    TimestampMs(millis(since).saturating_add(ahead))
 }
 
 /// The offset by which a test gives a node a wrong clock: in `QUORATE_CLOCK_AHEAD_MS`, or, for a clock that jumps, in the

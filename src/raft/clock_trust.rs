@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use quorate_core::model::TimestampMs;
+use quorate_core::model::{TimestampMs, millis};
 
 /// The trusted view of the time.
 #[derive(Debug)]
@@ -18,10 +18,6 @@ pub(crate) struct ClockTrust {
     known: Option<(Duration, TimestampMs)>,
     /// The time since which the clocks are too far ahead.
     doubted_since: Option<Duration>,
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl ClockTrust {

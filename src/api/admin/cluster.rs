@@ -9,7 +9,7 @@ use futures::stream::BoxStream;
 use prost::Message as _;
 use quorate_audit::{AdminRequest, AnswerSummary};
 use quorate_convert::from_timestamp;
-use quorate_core::model::{Error, ErrorCode, LocalityName, Revision, limits};
+use quorate_core::model::{Error, ErrorCode, LocalityName, Revision, limits, millis};
 use quorate_runtime::request_attributes::{note_answer, note_what};
 use quorate_runtime::telemetry::{Latency, METRICS, Sample};
 use quorate_service::{
@@ -333,10 +333,6 @@ fn from_report(node_status: MemberReport) -> wire::MemberReport {
 /// Encodes the report of this node, which others decode with `from_report`.
 pub fn write_report(status: ClusterStatus) -> Vec<u8> {
     from_status(status).encode_to_vec()
-}
-
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn from_latency(Latency { calls, median, p99 }: Latency) -> wire::Latency {

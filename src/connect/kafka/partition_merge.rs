@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use quorate_core::model::millis;
+
 use super::broker::{Broker, Offsets, PartitionConsumer, PartitionEnd, Topic};
 use super::change_batches::{BatchBuilder, Message};
 use super::transactions::Transactions;
@@ -48,7 +50,7 @@ enum Next {
 /// Milliseconds since 1970.
 pub(super) fn now() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    millis(since)
 }
 
 impl<'b> PartitionMerge<'b> {

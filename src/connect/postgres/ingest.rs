@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use quorate_core::model::may_remove_rows;
+use quorate_core::model::{may_remove_rows, millis};
 use quorate_wire::quorate::v1 as wire;
 
 use super::change_batches::Batch;
@@ -222,5 +222,5 @@ impl<C: ConnectorApi> DatabaseIngester<'_, C> {
 /// The milliseconds since 1970.
 fn now() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    millis(since)
 }

@@ -58,7 +58,7 @@ pub use suspension::{
 };
 pub use suspension_history::{Suspension, SuspensionHistory, SuspensionScope, SuspensionTerms};
 pub use time_bounds::TimeBounds;
-pub use tuple::{CaveatUse, Qualifiers, TimestampMs, Tuple, TupleKey};
+pub use tuple::{CaveatUse, Qualifiers, TimestampMs, Tuple, TupleKey, millis};
 pub use tuple_update::{Precondition, PreconditionKind, TupleUpdate, UpdateKind};
 pub use ulid::{ModelUlid, StoreUlid};
 pub use write_record::{Author, WriteRecord};

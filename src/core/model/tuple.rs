@@ -1,6 +1,7 @@
 //! Tuples: `resource#relation@subject`, with their qualifiers, and the timestamps at which they expire.
 
 use std::fmt;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +32,11 @@ impl TimestampMs {
         let time = i64::try_from(self.0).ok().and_then(|millis| jiff::Timestamp::from_millisecond(millis).ok());
         time.map_or_else(|| self.0.to_string(), |time| time.to_string())
     }
+}
+
+/// The whole milliseconds of a duration, or `u64::MAX` if there are more.
+pub fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// A caveat named by a tuple, with the context stored beside it.

@@ -3,6 +3,7 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use quorate_audit::ACTOR;
+use quorate_convert::STORE_METADATA;
 use quorate_core::model::{Error, ErrorCode, Language};
 
 use super::keys::KEY;
@@ -10,8 +11,6 @@ use crate::shared::Shared;
 
 /// The prefix of the cluster's own metadata, which change the meaning of a question.
 const OWN: &str = "quorate-";
-/// The metadata that names the store of a question.
-const STORE: &str = "quorate-store";
 /// The header that names a model, in stores of OpenFGA's.
 const MODEL: &str = "openfga-authorization-model-id";
 
@@ -23,11 +22,11 @@ pub(crate) fn check(shared: &Shared, headers: &HeaderMap, protocol: &[HeaderName
             || *name == KEY
             || *name == ACTOR
             || protocol.contains(name)
-            || (name == STORE && shared.follows(value.as_bytes()))
+            || (name == STORE_METADATA && shared.follows(value.as_bytes()))
     };
     match headers.iter().find(|&(name, value)| !is_supported(name, value)) {
         None => Ok(()),
-        Some((name, _)) if name == STORE => {
+        Some((name, _)) if name == STORE_METADATA => {
             const MESSAGE: &str = "this edge follows another store than `quorate-store` names, or was started without \
                                    --store; send this question to a node";
             Err(Error::new(ErrorCode::Unsupported, MESSAGE))
@@ -73,7 +72,8 @@ mod tests {
                 ClusterEndpoints { store: own.map(MetadataValue::from_static), ..Node::start().await.endpoints };
             let settings = Settings::new("test", vec!["document".parse().expect("valid")], endpoints);
             let edge = Edge::connect(settings).expect("it begins");
-            let headers = HeaderMap::from_iter([(HeaderName::from_static(STORE), HeaderValue::from_static(named))]);
+            let headers =
+                HeaderMap::from_iter([(HeaderName::from_static(STORE_METADATA), HeaderValue::from_static(named))]);
             assert_eq!(check(&edge.shared, &headers, &[]).is_ok(), expected, "{own:?} {named}");
         }
     }

@@ -9,7 +9,7 @@ use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{FutureExt as _, StreamExt as _};
 use quorate_consistency::{Requirement, ViewSource};
 use quorate_core::enforcement::{Predecessor, SafetyRule};
-use quorate_core::model::{Error, ErrorCode, Revision, StoreId, limits};
+use quorate_core::model::{Error, ErrorCode, Revision, StoreId, limits, millis};
 use quorate_raft::{
     ChangePoints, EnforcementPoints, FeatureLevel, PointChange, PointConnection, PointRefusal, PointTable,
     RegisterPoint, RenewalResult, SharedDeliveryState,
@@ -220,7 +220,7 @@ impl PointSession {
         let change = match max_staleness {
             None => PointChange::Register(register),
             Some(age) => {
-                let max_staleness_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+                let max_staleness_ms = millis(age);
                 PointChange::RegisterUnawaited { register, max_staleness_ms }
             }
         };

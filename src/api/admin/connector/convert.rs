@@ -7,7 +7,7 @@ use quorate_convert::{from_timestamp, from_tuple, to_tuple};
 use quorate_core::caveat::ValueType;
 use quorate_core::model::{
     Error, ErrorCode, Language, RelationName, RowName, RowVersion, SourceFindings, SourceName, TimestampMs, TypeName,
-    TypeRelation,
+    TypeRelation, millis,
 };
 use quorate_service::{
     Call, Ingest, IngestResult, ListedSource, OpenRequest, OpenResult, Phase, ReadRows, ReconcileReason, Row,
@@ -72,7 +72,7 @@ pub(super) fn from_opened(opened: OpenResult) -> wire::OpenSourceResponse {
             counts: Some(from_counts(counts)),
         }),
         OpenResult::HeldBy { holder, lapses_in } => {
-            let lapses_in_ms = u64::try_from(lapses_in.as_millis()).unwrap_or(u64::MAX);
+            let lapses_in_ms = millis(lapses_in);
             Answer::Held(wire::SourceHeld { holder, lapses_in_ms })
         }
     };

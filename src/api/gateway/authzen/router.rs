@@ -8,6 +8,7 @@ use axum::routing::post;
 use http::header::CONNECTION;
 use http::request::Parts;
 use http::{HeaderValue, Request, Response};
+use quorate_convert::STORE_METADATA;
 use quorate_gate::authzen::{Actions, Endpoint, answer, refuse};
 use quorate_runtime::security::ConnectionHandle;
 use tonic::Status;
@@ -22,8 +23,6 @@ use crate::headers::refuse_past;
 use crate::quotas::MemoryBudget;
 use crate::request_id::{HEADER as REQUEST_ID, choose as choose_id};
 use crate::store_selector::LanguageLookup;
-
-const STORE: &str = "quorate-store";
 
 /// The state for answering requests.
 #[derive(Clone)]
@@ -105,7 +104,7 @@ impl AuthZen {
         headers.insert(REQUEST_ID, id);
         if let Some(store) = store {
             const WRONG: &str = "the path names no store";
-            headers.append(STORE, HeaderValue::try_from(store).map_err(|_| Status::invalid_argument(WRONG))?);
+            headers.append(STORE_METADATA, HeaderValue::try_from(store).map_err(|_| Status::invalid_argument(WRONG))?);
         }
         GrpcBackend::begin(&self.services, &self.key, headers, parts.extensions.clone(), first)
     }

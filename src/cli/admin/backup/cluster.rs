@@ -11,6 +11,7 @@ use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{Connection, ConnectionArgs};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::note;
+use quorate_core::model::millis;
 use quorate_wire::quorate::v1::read_log_response::Outcome;
 use quorate_wire::quorate::v1::{
     self as wire, ForgetBackupRequest, ListBackupsRequest, ReadLogRequest, ReportBackupRequest,
@@ -73,10 +74,8 @@ impl Cluster for Nodes {
     /// A report can be repeated like a read.
     async fn report(&self, report: Report) -> Result<bool, BackupError> {
         let Report { location: place, cluster, process, replaces, progress, is_last, full_backup } = report;
-        let full_backup = full_backup.map(|it| wire::FullBackup {
-            taken_ms: it.taken_ms,
-            interval_ms: u64::try_from(it.interval.as_millis()).unwrap_or(u64::MAX),
-        });
+        let full_backup =
+            full_backup.map(|it| wire::FullBackup { taken_ms: it.taken_ms, interval_ms: millis(it.interval) });
         let progress = progress.map(|it| wire::BackupProgress { index: it.index, until_ms: it.until_ms });
         let request = ReportBackupRequest {
             place,
