@@ -3,7 +3,6 @@
 //!
 //! Converts, authenticates, maps errors; decides nothing. Must not know storage or replication.
 
-pub use admin::write_report;
 pub use connection_auth::proving_nodes;
 pub use key_binding::{ServedCall, served_calls};
 pub use per_key::{KeyServices, PerKey, serve_per_key};

@@ -18,8 +18,8 @@ use quorate_core::model::{Error, ErrorCode, LocalityName, Revision, StoreId};
 use quorate_runtime::security::{ConnectionLimits, Keyring, Listener, ListenerSettings, Protocol, RateLimits};
 use quorate_service::testing::{LINEAGE, SCHEMA, TestNode, limits};
 use quorate_service::{
-    BackupRequest, BackupStream, ClusterAdmin, ClusterFormed, ClusterStatus, FeatureLevel, JoinAs, JoinProgress,
-    JoinStage, MemberChange, MemberChangeResult, MemberReport, NodeId, NodePosition, Services, SnapshotTaken, Work,
+    BackupRequest, BackupStream, ClusterAdmin, JoinAs, MemberChange, MemberChangeResult, MemberReport, NodeId,
+    NodePosition, Services,
 };
 use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response as PairResponse;
@@ -52,7 +52,7 @@ pub(crate) const KEY: &str = "a key";
 pub(crate) struct TestAdmin;
 
 impl ClusterAdmin for TestAdmin {
-    fn init(&self) -> BoxFuture<'_, Result<ClusterFormed, Error>> {
+    fn init(&self) -> BoxFuture<'_, Result<cluster_wire::InitResponse, Error>> {
         async { Err(Error::new(ErrorCode::Unavailable, "cannot")) }.boxed()
     }
 
@@ -60,19 +60,30 @@ impl ClusterAdmin for TestAdmin {
         &self,
         _: Vec<String>,
         join_as: JoinAs,
-    ) -> BoxFuture<'_, Result<BoxStream<'static, Result<JoinProgress, Error>>, Error>> {
-        let report = |stage| {
-            let applied = Revision::new(1);
-            let target = Revision::new(2);
-            Ok(JoinProgress { stage, node_id: NodeId(2), applied, target, leader_id: Some(NodeId(1)), snapshot: None })
+    ) -> BoxFuture<'_, Result<BoxStream<'static, Result<cluster_wire::JoinProgress, Error>>, Error>> {
+        use cluster_wire::join_progress::Stage;
+        let report = |stage: Stage| {
+            Ok(cluster_wire::JoinProgress {
+                stage: stage.into(),
+                node_id: 2,
+                applied_index: 1,
+                target_index: 2,
+                leader_id: 1,
+                ..Default::default()
+            })
         };
-        let goal = if join_as == JoinAs::Learner { JoinStage::Learner } else { JoinStage::Voter };
-        let reports = [JoinStage::Admitted, JoinStage::CatchingUp, goal].map(report);
+        let goal = if join_as == JoinAs::Learner { Stage::Learner } else { Stage::Voter };
+        let reports = [Stage::Admitted, Stage::CatchingUp, goal].map(report);
         async { Ok(stream::iter(reports).boxed()) }.boxed()
     }
 
-    fn status(&self) -> BoxFuture<'_, Result<ClusterStatus, Error>> {
-        let status = ClusterStatus::waiting(Work::default(), FeatureLevel::new(2));
+    fn status(&self) -> BoxFuture<'_, Result<cluster_wire::StatusResponse, Error>> {
+        let status = cluster_wire::StatusResponse {
+            state: cluster_wire::status_response::State::Waiting.into(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            highest_feature_level: 2,
+            ..Default::default()
+        };
         async { Ok(status) }.boxed()
     }
 
@@ -102,8 +113,8 @@ impl ClusterAdmin for TestAdmin {
         async { Err(Error::new(ErrorCode::Unavailable, "cannot")) }.boxed()
     }
 
-    fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotTaken, Error>> {
-        async { Ok(SnapshotTaken { snapshot: Revision::new(5), purged: Revision::new(3) }) }.boxed()
+    fn snapshot(&self) -> BoxFuture<'_, Result<cluster_wire::SnapshotResponse, Error>> {
+        async { Ok(cluster_wire::SnapshotResponse { snapshot_index: 5, purged_index: 3 }) }.boxed()
     }
 }
 

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use futures::stream::BoxStream;
-use quorate_core::model::{Error, Revision, TimestampMs};
+use quorate_core::model::{Error, Revision, TimestampMs, millis};
+use quorate_wire::quorate::v1 as wire;
 
-use crate::{BackupTable, FullBackup, Lineage, NodeId};
+use crate::{BackupTable, FullBackup};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupRequest {
@@ -16,41 +17,10 @@ pub struct BackupRequest {
     pub allow_stale: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BackupFile {
-    /// Its name, without any folder.
-    pub name: String,
-    /// Its length.
-    pub bytes: u64,
-    /// Its BLAKE3 hash.
-    pub blake3: [u8; 32],
-}
-
-/// The content of a backup.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BackupManifest {
-    /// The lineage of the cluster.
-    pub lineage: Lineage,
-    /// The node that made the backup.
-    pub node_id: NodeId,
-    /// The index of the state.
-    pub revision: Revision,
-    /// The term of the entry at this index.
-    pub term: u64,
-    /// The oldest revision that can be read in it.
-    pub oldest: Revision,
-    /// The hash chain at the index, in hexadecimal.
-    pub state_hash: String,
-    /// The files, sorted by name.
-    pub files: Vec<BackupFile>,
-    /// Whether the state is known to have all that was committed before the request.
-    pub is_confirmed: bool,
-}
-
 /// A backup that is streamed to the client. Dropping it cancels the backup.
 pub struct BackupStream {
     /// The content of the backup.
-    pub manifest: BackupManifest,
+    pub manifest: wire::BackupManifest,
     /// The bytes of the requested files, one after another. Ends after the last one, or after an error.
     pub chunks: BoxStream<'static, Result<Vec<u8>, Error>>,
 }
@@ -92,5 +62,16 @@ impl ContinuousBackup {
             }
         });
         each.collect()
+    }
+
+    pub fn into_message(self) -> wire::ContinuousBackup {
+        wire::ContinuousBackup {
+            place: self.place,
+            index: self.through.map_or(0, Revision::index),
+            lag_ms: millis(self.lag),
+            reported_index: self.reported_at.index(),
+            stopped: self.is_stopped,
+            full_backup_age_ms: self.full.map(|(age, _)| millis(age)),
+        }
     }
 }

@@ -51,13 +51,10 @@ mod tuples;
 mod watch;
 
 pub use backend::{QuestionState, ServiceLimits, WriteReceipt, with_author};
-pub use backup::{BackupFile, BackupManifest, BackupRequest, BackupStream, ContinuousBackup};
+pub use backup::{BackupRequest, BackupStream, ContinuousBackup};
 pub use call::{Call, Past};
 pub use check::{BulkCheckAnswer, CheckAnswer, CheckService, Explain};
-pub use cluster::{
-    ClusterAdmin, ClusterFormed, ClusterStatus, JoinAs, JoinProgress, JoinStage, LocalReadStatus, MemberStatus,
-    NodePosition, NodeState, SnapshotTaken, Work,
-};
+pub use cluster::{ClusterAdmin, JoinAs, NodeGauges, NodePosition};
 pub use counters::{Count, CounterService};
 pub use enforcement::{
     EnforcementService, Follow, FollowedSchema, NewPoint, PointEvent, PointLimits, PointList, PointMessage,
@@ -85,7 +82,7 @@ pub use quorate_core::model::{RolloutShare, SchemaVersionId};
 pub use quorate_raft::{
     BackupOverview, BackupProgress, BackupRecord, BackupTable, CallError, ChangeBackups, ClockAnswer, ClockSurvey,
     Enforcement, FeatureLevel, Fence, FullBackup, HistoryPosition, Lineage, LogExport, LogPiece, LogRead, MemberChange,
-    MemberChangeResult, MemberReport, NodeId, SnapshotProgress, StoreSize, TimeRepairPlan,
+    MemberChangeResult, MemberReport, NodeId, StoreSize, TimeRepairPlan,
 };
 pub use quorate_storage::store::Footprint;
 pub use schema::{

@@ -1,6 +1,6 @@
 //! The code generated from `proto/`: messages, clients and servers. It uses no other module, and only the outermost
-//! ones use it, such as the front ends in `api`, the network of `raft` and the command line. No use case takes or
-//! returns a type of this module.
+//! ones use it, such as the front ends in `api`, the network of `raft` and the command line. A use case takes no type of
+//! this module, and returns one only if no other API shares the use case.
 
 #![allow(unreachable_pub, clippy::all)] // Generated; the documentation is the comments of `proto/`.
 

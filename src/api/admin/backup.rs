@@ -9,8 +9,8 @@ use quorate_audit::AdminRequest;
 use quorate_core::model::{Error, ErrorCode, Revision, TimestampMs, limits};
 use quorate_runtime::request_attributes::note_what;
 use quorate_service::{
-    BackupFile, BackupManifest, BackupProgress, BackupRequest, BackupStream, ChangeBackups, ClusterAdmin,
-    ContinuousBackup, FullBackup, HistoryPosition, Lineage, LogPiece, LogRead,
+    BackupProgress, BackupRequest, BackupStream, ChangeBackups, ClusterAdmin, ContinuousBackup, FullBackup,
+    HistoryPosition, Lineage, LogPiece, LogRead,
 };
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::backup_part::Part;
@@ -18,7 +18,6 @@ use quorate_wire::quorate::v1::backup_service_server::BackupService;
 use quorate_wire::quorate::v1::read_log_response::Outcome;
 use tonic::{Request, Response, Status};
 
-use super::cluster::{from_backup, lineage_text};
 use crate::to_status;
 
 /// Short: a backup that waits for one node could ask another.
@@ -51,7 +50,7 @@ impl BackupService for Backup {
         })?;
         let BackupStream { manifest, chunks } =
             self.admin.backup(BackupRequest { have, allow_stale }).await.map_err(to_status)?;
-        let first = stream::iter([Ok(part(Part::Manifest(from_manifest(manifest))))]);
+        let first = stream::iter([Ok(part(Part::Manifest(manifest)))]);
         let chunks = chunks.map(|chunk| chunk.map(|chunk| part(Part::Chunk(chunk))).map_err(to_status));
         Ok(Response::new(first.chain(chunks).boxed()))
     }
@@ -81,12 +80,12 @@ impl BackupService for Backup {
     ) -> Result<Response<wire::ListBackupsResponse>, Status> {
         let overview = async { self.admin.log_export()?.overview(deadline()).await }.await.map_err(to_status)?;
         Ok(Response::new(wire::ListBackupsResponse {
-            lineage: lineage_text(overview.lineage),
-            ancestors: overview.ancestors.into_iter().map(lineage_text).collect(),
+            lineage: format!("{:016x}", overview.lineage),
+            ancestors: overview.ancestors.into_iter().map(|lineage| format!("{lineage:016x}")).collect(),
             now_ms: overview.now.0,
             backups: ContinuousBackup::all(overview.places, &overview.full_backups, overview.now)
                 .into_iter()
-                .map(from_backup)
+                .map(ContinuousBackup::into_message)
                 .collect(),
         }))
     }
@@ -149,19 +148,4 @@ fn to_place(text: String) -> Result<String, Error> {
 
 fn part(part: Part) -> wire::BackupPart {
     wire::BackupPart { part: Some(part) }
-}
-
-fn from_manifest(manifest: BackupManifest) -> wire::BackupManifest {
-    let file = |BackupFile { name, bytes, blake3 }| wire::BackupFile { name, bytes, blake3: blake3.to_vec() };
-    wire::BackupManifest {
-        lineage: lineage_text(manifest.lineage),
-        node_id: manifest.node_id.0,
-        index: manifest.revision.index(),
-        term: manifest.term,
-        oldest_index: manifest.oldest.index(),
-        state_hash: manifest.state_hash,
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        files: manifest.files.into_iter().map(file).collect(),
-        confirmed: Some(manifest.is_confirmed),
-    }
 }

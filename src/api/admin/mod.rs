@@ -16,8 +16,7 @@ mod stores;
 mod suspensions;
 
 pub(super) use backup::Backup;
-pub(super) use cluster::Cluster;
-pub use cluster::write_report;
+pub(super) use cluster::{Cluster, overview};
 pub(super) use connector::Connectors;
 pub(super) use consistency::Consistency;
 pub(super) use edge::Edge;

@@ -66,13 +66,11 @@ impl SchemaShadowService for Shadows {
         let ShadowReport { tried, compared, dropped, differences } =
             self.services.shadows.shadow_report(call).await.map_err(to_status)?;
         let status = self.cluster.status().await.map_err(to_status)?;
-        let node = |member: quorate_service::MemberStatus| wire::ShadowNode {
-            node_id: member.node_id.0,
-            client_address: member.client_address,
-        };
+        let node =
+            |member: wire::Member| wire::ShadowNode { node_id: member.node_id, client_address: member.client_address };
         Ok(Response::new(wire::GetShadowResponse {
             shadow: tried.map(from_tried),
-            node_id: status.node_id.0,
+            node_id: status.node_id,
             nodes: status.members.into_iter().map(node).collect(),
             compared,
             dropped,

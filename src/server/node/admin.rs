@@ -1,6 +1,6 @@
 //! What a node offers its operator: create a cluster, join one, report the status, write a snapshot.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -8,17 +8,19 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use quorate_core::model::{Effect, Error, ErrorCode, LocalityName, Revision, StoreRecord, StoreUlid, limits};
+use quorate_core::model::{Effect, Error, ErrorCode, LocalityName, Revision, StoreRecord, limits};
 use quorate_raft::{
-    FeatureLevel, Fence, LogExport, Replica, ReplicaStatus, Role, SourceSummary, StoreSize, SupportedLevels,
-    disk_warning_bytes, read_backups, read_full_backups, spawn_for_call,
+    FeatureLevel, Fence, LogExport, Replica, SourceSummary, StoreSize, disk_warning_bytes, read_backups,
+    read_full_backups, spawn_for_call,
 };
 use quorate_runtime::telemetry::{CertificateLabels, DiskSpace, METRICS, PartLabels, Warning, WarningKind};
 use quorate_service::{
-    BackupRequest, BackupStream, ClockSurvey, ClusterAdmin, ClusterFormed, ClusterStatus, ContinuousBackup, JoinAs,
-    JoinProgress, JoinStage, LocalReadStatus, MemberChange, MemberChangeResult, MemberReport, MemberStatus,
-    NodePosition, NodeState, SnapshotTaken, TimeRepairPlan, Work,
+    BackupRequest, BackupStream, ClockSurvey, ClusterAdmin, ContinuousBackup, JoinAs, MemberChange, MemberChangeResult,
+    MemberReport, NodeGauges, NodePosition, TimeRepairPlan,
 };
+use quorate_wire::quorate::v1 as wire;
+use quorate_wire::quorate::v1::join_progress::Stage;
+use quorate_wire::quorate::v1::status_response::State;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -27,6 +29,7 @@ use super::backup::Backups;
 use super::formation;
 use super::identity::Origin;
 use super::lifecycle::{LifecycleError, MembershipState, Node};
+use super::status::{from_sample, member_status, waiting_status};
 
 /// A join ends after this long without progress, and has no other time limit. Repeating the request continues it.
 const JOIN_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -69,7 +72,7 @@ impl Admin {
 }
 
 impl ClusterAdmin for Admin {
-    fn init(&self) -> BoxFuture<'_, Result<ClusterFormed, Error>> {
+    fn init(&self) -> BoxFuture<'_, Result<wire::InitResponse, Error>> {
         // In a task of its own: a caller that disconnects must not leave a half-formed cluster.
         let forming = spawn_for_call(form(Arc::clone(&self.node)));
         async move { forming.await.map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))? }.boxed()
@@ -79,7 +82,7 @@ impl ClusterAdmin for Admin {
         &self,
         peers: Vec<String>,
         join_as: JoinAs,
-    ) -> BoxFuture<'_, Result<BoxStream<'static, Result<JoinProgress, Error>>, Error>> {
+    ) -> BoxFuture<'_, Result<BoxStream<'static, Result<wire::JoinProgress, Error>>, Error>> {
         async move {
             if peers.is_empty() {
                 return Err(Error::new(ErrorCode::InvalidArgument, "name the peer address of at least one member"));
@@ -100,7 +103,7 @@ impl ClusterAdmin for Admin {
         .boxed()
     }
 
-    fn status(&self) -> BoxFuture<'_, Result<ClusterStatus, Error>> {
+    fn status(&self) -> BoxFuture<'_, Result<wire::StatusResponse, Error>> {
         let status = own_status(&self.node);
         async move { Ok(status) }.boxed()
     }
@@ -182,18 +185,26 @@ impl ClusterAdmin for Admin {
         Ok(self.replica()?.log_export())
     }
 
-    fn store_sizes(&self) -> Vec<(StoreUlid, StoreSize)> {
-        let Ok(state) = self.replica().map(|replica| replica.store()) else { return Vec::new() };
+    fn gauges(&self) -> NodeGauges {
+        let MembershipState::Member(member) = self.node.membership_state() else { return NodeGauges::default() };
+        let state = member.replica.store();
         // A store that cannot be read stops the node by itself.
         let stores = state
             .list_stores(None, limits::STORES_PER_LIST)
             .unwrap_or_default()
             .into_iter()
             .chain([StoreRecord::of_default()]);
-        stores.filter_map(|store| Some((store.ulid, StoreSize::read(&**state, store.id).ok()?))).collect()
+        NodeGauges {
+            store: member.replica.status().store,
+            state_age: member.state_age(),
+            backups: continuous_backups(&member.replica),
+            store_sizes: stores
+                .filter_map(|store| Some((store.ulid, StoreSize::read(&**state, store.id).ok()?)))
+                .collect(),
+        }
     }
 
-    fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotTaken, Error>> {
+    fn snapshot(&self) -> BoxFuture<'_, Result<wire::SnapshotResponse, Error>> {
         async move {
             let replica = self.replica()?;
             // A snapshot purges the log, which may be the only one with some acknowledged writes.
@@ -206,13 +217,13 @@ impl ClusterAdmin for Admin {
                 .await
                 .map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
             let status = replica.status();
-            Ok(SnapshotTaken { snapshot: Revision::new(status.snapshot), purged: Revision::new(status.purged) })
+            Ok(wire::SnapshotResponse { snapshot_index: status.snapshot, purged_index: status.purged })
         }
         .boxed()
     }
 }
 
-async fn form(node: Arc<Node>) -> Result<ClusterFormed, Error> {
+async fn form(node: Arc<Node>) -> Result<wire::InitResponse, Error> {
     let Some(transition) = node.transition() else { return Err(busy()) };
     if let Some(member) = transition.resume().await.map_err(internal)? {
         return Err(member_already(&member.replica));
@@ -220,10 +231,10 @@ async fn form(node: Arc<Node>) -> Result<ClusterFormed, Error> {
     formation::check_listed_nodes(&node).await?;
     let replica = &formation::found(&transition).await.map_err(internal)?.replica;
     formation::raise_to_highest(&node, replica).await?;
-    Ok(ClusterFormed { lineage: replica.lineage(), node_id: replica.node_id() })
+    Ok(wire::InitResponse { lineage: format!("{:016x}", replica.lineage()), node_id: replica.node_id().0 })
 }
 
-type Reports = mpsc::Sender<Result<JoinProgress, Error>>;
+type Reports = mpsc::Sender<Result<wire::JoinProgress, Error>>;
 
 async fn join(
     node: &Node,
@@ -252,15 +263,15 @@ async fn join(
         return Err(Error::new(ErrorCode::WrongState, format!("this node is fenced: {fence}")));
     }
     let (goal, name) = match join_as {
-        JoinAs::Voter => (JoinStage::Voter, "voter"),
-        JoinAs::Learner => (JoinStage::Learner, "learner that has caught up"),
+        JoinAs::Voter => (Stage::Voter, "voter"),
+        JoinAs::Learner => (Stage::Learner, "learner that has caught up"),
     };
     if join_as == JoinAs::Learner && votes(replica) {
         const MESSAGE: &str = "this node is already a voter; `quorate cluster demote` makes it a learner";
         return Err(Error::new(ErrorCode::WrongState, MESSAGE));
     }
     replica.members().confirm_move();
-    report(replica, reports, JoinStage::Admitted);
+    report(replica, reports, Stage::Admitted);
     let address = node.address().clone();
     let voter = join_as == JoinAs::Voter;
     let promotion = async {
@@ -287,7 +298,7 @@ async fn join(
             }
         };
         match step {
-            Err(_) => report(replica, reports, JoinStage::CatchingUp),
+            Err(_) => report(replica, reports, Stage::CatchingUp),
             Ok(Ok(())) => break,
             Ok(Err(_)) if *replica.removed().borrow() => return Err(removed(replica)),
             // The node is not half way into a cluster: it belongs to one, most likely not to that of the peers.
@@ -327,20 +338,21 @@ fn votes(replica: &Replica) -> bool {
 }
 
 /// Skips the report if the client does not keep up: the join does not wait for it.
-fn report(replica: &Replica, reports: &Reports, stage: JoinStage) {
+fn report(replica: &Replica, reports: &Reports, stage: Stage) {
     let _ = reports.try_send(Ok(progress(replica, stage)));
 }
 
-fn progress(replica: &Replica, stage: JoinStage) -> JoinProgress {
-    let status = replica.status();
-    let target = status.committed.max(status.last_log);
-    JoinProgress {
-        stage,
-        node_id: status.node_id,
-        applied: status.applied.revision,
-        target: Revision::new(target),
-        leader_id: status.leader,
-        snapshot: replica.snapshots().arrival(),
+fn progress(replica: &Replica, stage: Stage) -> wire::JoinProgress {
+    let (status, snapshot) = (replica.status(), replica.snapshots().arrival());
+    wire::JoinProgress {
+        stage: stage.into(),
+        node_id: status.node_id.0,
+        applied_index: status.applied.revision.index(),
+        target_index: status.committed.max(status.last_log),
+        leader_id: status.leader.unwrap_or_default().0,
+        snapshot_bytes: snapshot.map(|arrival| arrival.bytes),
+        snapshot_total_bytes: snapshot.map(|arrival| arrival.total),
+        snapshot_from: snapshot.map_or(0, |arrival| arrival.from.0),
     }
 }
 
@@ -379,38 +391,45 @@ fn internal(error: LifecycleError) -> Error {
 }
 
 /// What the node knows of itself and the cluster.
-pub(super) fn own_status(node: &Node) -> ClusterStatus {
-    let mut status = match node.membership_state() {
+pub(super) fn own_status(node: &Node) -> wire::StatusResponse {
+    let (status, mut warnings, backups) = match node.membership_state() {
         MembershipState::Member(member) => {
-            let replica = &member.replica;
-            let (table, fulls) = (read_backups(&**replica.store()), read_full_backups(&**replica.store()));
-            let backups =
-                ContinuousBackup::all(table.unwrap_or_default(), &fulls.unwrap_or_default(), replica.clock().now());
-            ClusterStatus { backups, ..cluster_status(replica.status(), member.state_age()) }
+            let replica = member.replica.status();
+            (member_status(&replica, member.state_age()), replica.warnings, continuous_backups(&member.replica))
         }
-        MembershipState::Waiting => ClusterStatus::waiting(work(), SupportedLevels::supported_here().highest),
+        MembershipState::Waiting => (waiting_status(), Vec::new(), Vec::new()),
     };
     // Only the leader: any other node may lack the last reports.
-    if status.state == NodeState::Leader {
-        status.warnings.extend(status.backups.iter().filter_map(backup_warning));
+    if status.state() == State::Leader {
+        warnings.extend(backups.iter().filter_map(backup_warning));
     }
-    status.warnings.extend(certificates_that_end().map(|text| WarningKind::CertificateEnds.says(text)));
-    if status.warnings.iter().all(|warning| warning.kind != WarningKind::DiskFull) {
-        status.warnings.extend(
+    warnings.extend(certificates_that_end().map(|text| WarningKind::CertificateEnds.says(text)));
+    if warnings.iter().all(|warning| warning.kind != WarningKind::DiskFull) {
+        warnings.extend(
             DiskSpace::measure_data_folder()
                 .and_then(|disk| nearly_full(disk, node.config().store.disk_reserve_percent)),
         );
     }
     let inodes = |part| METRICS.disk_inodes.get(&PartLabels { part }).map_or(0, |gauge| gauge.get());
-    status.warnings.extend(few_inodes(inodes("free"), inodes("total")));
+    warnings.extend(few_inodes(inodes("free"), inodes("total")));
     if METRICS.trail.failing.get() > 0 {
-        status.warnings.push(WarningKind::AuditFails.says("the trail of changes cannot be written: the log says why"));
+        warnings.push(WarningKind::AuditFails.says("the trail of changes cannot be written: the log says why"));
     }
     if METRICS.audit.is_failing() {
-        status.warnings.push(WarningKind::AuditFails.says("the audit log cannot be written: the node's log says why"));
+        warnings.push(WarningKind::AuditFails.says("the audit log cannot be written: the node's log says why"));
     }
-    status.last_hour = node.last_hour().samples();
-    status
+    wire::StatusResponse {
+        backups: backups.into_iter().map(ContinuousBackup::into_message).collect(),
+        warning_codes: warnings.iter().map(|warning| warning.kind.code().to_owned()).collect(),
+        warnings: warnings.into_iter().map(|warning| warning.text).collect(),
+        last_hour: node.last_hour().samples().into_iter().map(from_sample).collect(),
+        ..status
+    }
+}
+
+fn continuous_backups(replica: &Replica) -> Vec<ContinuousBackup> {
+    let (table, fulls) = (read_backups(&**replica.store()), read_full_backups(&**replica.store()));
+    ContinuousBackup::all(table.unwrap_or_default(), &fulls.unwrap_or_default(), replica.clock().now())
 }
 
 fn backup_warning(ContinuousBackup { place, through, lag, .. }: &ContinuousBackup) -> Option<Warning> {
@@ -465,76 +484,6 @@ fn ends_soon(listener: &str, kind: &str, left: f64) -> Option<String> {
         _ => format!("ends in {:.0} hours", (left / 3600.0).floor()),
     };
     Some(format!("{what} for {whose} {when}: renew it"))
-}
-
-fn work() -> Work {
-    Work { checks: METRICS.checks.get(), writes: METRICS.writes.get(), leader_changes: METRICS.leader_changes.get() }
-}
-
-fn local_reads(status: quorate_raft::LocalReadStatus) -> Option<LocalReadStatus> {
-    let is_on = !status.regions.is_empty() || !status.holders.is_empty();
-    let mut awaited = BTreeMap::new();
-    for (node_id, progress) in status.holders.iter().filter_map(|holder| Some((holder.node_id, holder.progress?))) {
-        // After a crash, a node is listed with two processes. The earlier one comes first, and holds writes up.
-        awaited.entry(node_id).or_insert(progress.applied);
-    }
-    is_on.then(|| LocalReadStatus {
-        regions: status.regions,
-        lease: status.lease_left,
-        lease_missing: status.lease_missing,
-        stable: status.stable,
-        reads_by_lease: METRICS.local_reads.by_lease.get(),
-        reads_by_read_index: METRICS.local_reads.by_read_index.get(),
-        awaited,
-    })
-}
-
-fn cluster_status(status: ReplicaStatus, state_age: Option<Duration>) -> ClusterStatus {
-    let members = status.members.into_iter().map(|member| MemberStatus {
-        node_id: member.node_id,
-        client_address: member.address.client,
-        peer_address: member.address.peer,
-        voter: member.voter,
-        locality: member.locality,
-        matched: member.matched.map(Revision::new),
-        round_trip: member.round_trip,
-    });
-    ClusterStatus {
-        state: match status.role {
-            Role::Learner => NodeState::Learner,
-            Role::Follower => NodeState::Follower,
-            Role::Candidate => NodeState::Candidate,
-            Role::Leader => NodeState::Leader,
-            Role::Stopped => NodeState::Faulted,
-            Role::Removed => NodeState::Removed,
-            Role::Fenced => NodeState::Fenced,
-        },
-        node_id: status.node_id,
-        lineage: Some(status.lineage),
-        term: status.term,
-        leader_id: status.leader,
-        last_log: Revision::new(status.last_log),
-        committed: Revision::new(status.committed),
-        applied: status.applied.revision,
-        oldest: status.oldest,
-        snapshot: Revision::new(status.snapshot),
-        purged: Revision::new(status.purged),
-        state_hash: blake3::Hash::from_bytes(status.applied.chain).to_hex().to_string(),
-        members: members.collect(),
-        log_entries_appended: status.log_entries_appended,
-        log_fsyncs: status.log_fsyncs,
-        state_age,
-        work: work(),
-        store: status.store,
-        feature_level: Some(status.settings.level),
-        highest_level: status.supported.highest,
-        home_region: status.settings.home_region.clone(),
-        local_reads: local_reads(status.local_reads),
-        backups: Vec::new(),
-        confirmed: status.confirmed,
-        warnings: status.warnings,
-        last_hour: Vec::new(),
-    }
 }
 
 #[cfg(test)]

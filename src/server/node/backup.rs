@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 use futures::StreamExt as _;
 use quorate_core::model::{Error, ErrorCode};
 use quorate_raft::{BackupFiles, Replica};
-use quorate_service::{BackupFile, BackupManifest, BackupRequest, BackupStream};
+use quorate_service::{BackupRequest, BackupStream};
 use quorate_storage::store::FileEntry;
+use quorate_wire::quorate::v1 as wire;
 use tokio::fs::File;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -78,17 +79,22 @@ impl Backups {
     }
 }
 
-fn manifest(files: &BackupFiles, is_confirmed: bool) -> BackupManifest {
-    let file = |entry: &FileEntry| BackupFile { name: entry.name.clone(), bytes: entry.bytes, blake3: entry.blake3 };
-    BackupManifest {
-        lineage: files.lineage,
-        node_id: files.node_id,
-        revision: files.revision,
+fn manifest(files: &BackupFiles, is_confirmed: bool) -> wire::BackupManifest {
+    let file = |entry: &FileEntry| wire::BackupFile {
+        name: entry.name.clone(),
+        bytes: entry.bytes,
+        blake3: entry.blake3.to_vec(),
+    };
+    wire::BackupManifest {
+        lineage: format!("{:016x}", files.lineage),
+        node_id: files.node_id.0,
+        index: files.revision.index(),
         term: files.term,
-        oldest: files.oldest,
+        oldest_index: files.oldest.index(),
         state_hash: blake3::Hash::from_bytes(files.chain).to_hex().to_string(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
         files: files.list().iter().map(file).collect(),
-        is_confirmed,
+        confirmed: Some(is_confirmed),
     }
 }
 

@@ -16,6 +16,7 @@ mod restoration;
 mod secrets;
 mod serve;
 mod serve_error;
+mod status;
 mod suspension_ends;
 mod test_server;
 mod trail;

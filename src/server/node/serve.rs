@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use prost::Message as _;
 use quorate_api::{ApiServices, RequestLimits};
 use quorate_audit::{AuditLog, AuditOptions};
 use quorate_raft::{Connections, PeerServer, ReplicaError};
@@ -87,9 +88,8 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     let answering = peer_services.clone();
     let node = Arc::new(Node::new(config, data, address, shared, answering, connections, raft.clone()));
     let reporter = Arc::downgrade(&node);
-    peer_services.report_with(move || {
-        reporter.upgrade().map_or_else(Vec::new, |node| quorate_api::write_report(own_status(&node)))
-    });
+    peer_services
+        .report_with(move || reporter.upgrade().map_or_else(Vec::new, |node| own_status(&node).encode_to_vec()));
     node.resume().await.map_err(not_a_member)?;
 
     let trail = trail.map(|folder| folder.start(Arc::clone(&node))).transpose().map_err(ServeError::Trail)?;

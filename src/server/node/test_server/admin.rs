@@ -7,14 +7,16 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use quorate_consistency::ViewSource as _;
-use quorate_core::model::{Error, ErrorCode, Locality, LocalityName};
-use quorate_raft::{NodeId, SupportedLevels};
+use quorate_core::model::{Error, ErrorCode, LocalityName};
+use quorate_raft::NodeId;
 use quorate_service::{
-    BackupRequest, BackupStream, ClusterAdmin, ClusterFormed, ClusterStatus, JoinAs, JoinProgress, MemberChange,
-    MemberChangeResult, MemberReport, MemberStatus, NodePosition, NodeState, SnapshotTaken, Work,
+    BackupRequest, BackupStream, ClusterAdmin, JoinAs, MemberChange, MemberChangeResult, MemberReport, NodeGauges,
+    NodePosition,
 };
+use quorate_wire::quorate::v1 as wire;
 
 use super::key_store::TestStore;
+use crate::node::status::waiting_status;
 
 /// The administration of one store, or of none.
 pub(in crate::node) struct StoreAdmin {
@@ -41,7 +43,7 @@ fn refuse<T: Send + 'static>() -> BoxFuture<'static, Result<T, Error>> {
 }
 
 impl ClusterAdmin for StoreAdmin {
-    fn init(&self) -> BoxFuture<'_, Result<ClusterFormed, Error>> {
+    fn init(&self) -> BoxFuture<'_, Result<wire::InitResponse, Error>> {
         refuse()
     }
 
@@ -49,41 +51,43 @@ impl ClusterAdmin for StoreAdmin {
         &self,
         _: Vec<String>,
         _: JoinAs,
-    ) -> BoxFuture<'_, Result<BoxStream<'static, Result<JoinProgress, Error>>, Error>> {
+    ) -> BoxFuture<'_, Result<BoxStream<'static, Result<wire::JoinProgress, Error>>, Error>> {
         refuse()
     }
 
-    fn status(&self) -> BoxFuture<'_, Result<ClusterStatus, Error>> {
-        let level = SupportedLevels::supported_here().highest;
-        let none = ClusterStatus::waiting(Work::default(), level);
-        let Some(store) = &self.store else { return std::future::ready(Ok(none)).boxed() };
+    fn status(&self) -> BoxFuture<'_, Result<wire::StatusResponse, Error>> {
+        // The counts of the process are of all stores together.
+        let waiting = wire::StatusResponse { checks_answered: Some(0), writes_committed: Some(0), ..waiting_status() };
+        let Some(store) = &self.store else { return std::future::ready(Ok(waiting)).boxed() };
         let applied = store.applied();
-        let node_id = NodeId::FIRST;
-        let member = MemberStatus {
+        let (node_id, index) = (NodeId::FIRST.0, applied.revision.index());
+        let member = wire::Member {
             node_id,
             client_address: self.address.clone(),
-            peer_address: String::new(),
             voter: true,
-            locality: Locality::default(),
-            matched: Some(applied.revision),
-            round_trip: None,
+            matched_index: Some(index),
+            ..Default::default()
         };
-        let status = ClusterStatus {
-            state: NodeState::Leader,
+        let status = wire::StatusResponse {
+            state: wire::status_response::State::Leader.into(),
             node_id,
-            lineage: Some(store.lineage()),
+            lineage: format!("{:016x}", store.lineage()),
             term: 1,
-            leader_id: Some(node_id),
-            last_log: applied.revision,
-            committed: applied.revision,
-            applied: applied.revision,
+            leader_id: node_id,
+            last_log_index: index,
+            committed_index: index,
+            applied_index: index,
             state_hash: blake3::Hash::from_bytes(applied.chain).to_hex().to_string(),
             members: vec![member],
-            state_age: Some(Duration::ZERO),
-            feature_level: Some(level),
-            ..none
+            state_age_ms: Some(0),
+            feature_level: waiting.highest_feature_level,
+            ..waiting
         };
         std::future::ready(Ok(status)).boxed()
+    }
+
+    fn gauges(&self) -> NodeGauges {
+        NodeGauges { state_age: self.store.as_ref().map(|_| Duration::ZERO), ..NodeGauges::default() }
     }
 
     fn ask_members(&self, _: Duration) -> BoxFuture<'_, Vec<MemberReport>> {
@@ -107,7 +111,7 @@ impl ClusterAdmin for StoreAdmin {
         refuse()
     }
 
-    fn snapshot(&self) -> BoxFuture<'_, Result<SnapshotTaken, Error>> {
+    fn snapshot(&self) -> BoxFuture<'_, Result<wire::SnapshotResponse, Error>> {
         refuse()
     }
 }
