@@ -60,6 +60,8 @@ pub enum ProblemKind {
     SourceUnconfirmed,
     /// An identity provider has not sent everything, for all that is known.
     SourceIncomplete,
+    /// A source has exceeded its maximum silence, so queries fail.
+    SourceUnavailable,
 }
 
 impl ProblemKind {
@@ -88,6 +90,7 @@ impl ProblemKind {
             Self::SourceStalled => ("SOURCE_STALLED", "a-source-has-stalled", true),
             Self::SourceUnconfirmed => ("SOURCE_UNCONFIRMED", "a-source-waits-for-a-confirmation", false),
             Self::SourceIncomplete => ("SOURCE_INCOMPLETE", "a-source-is-incomplete", false),
+            Self::SourceUnavailable => ("SOURCE_UNAVAILABLE", "a-source-has-exceeded-its-maximum-silence", true),
         }
     }
 
@@ -309,7 +312,14 @@ pub(crate) fn source_problems(sources: &SourceSummary) -> impl Iterator<Item = P
     let incomplete = sources.findings.incomplete.then(|| {
         ProblemKind::SourceIncomplete.about_cluster(format!("an identity provider must send everything again: {LIST}"))
     });
-    stalled.into_iter().chain(unconfirmed).chain(incomplete)
+    let unavailable = (sources.unavailable > 0).then(|| {
+        let message = format!(
+            "queries fail because sources have exceeded their maximum silence ({}): {LIST}",
+            sources.unavailable
+        );
+        ProblemKind::SourceUnavailable.about_cluster(message)
+    });
+    unavailable.into_iter().chain(stalled).chain(unconfirmed).chain(incomplete)
 }
 
 #[cfg(test)]
@@ -452,7 +462,8 @@ mod tests {
             NodeWarns => SourceStalled,
             SourceStalled => SourceUnconfirmed,
             SourceUnconfirmed => SourceIncomplete,
-            SourceIncomplete => return None,
+            SourceIncomplete => SourceUnavailable,
+            SourceUnavailable => return None,
         })
     }
 

@@ -221,6 +221,9 @@ pub enum SourceRequest {
     Retry {
         table: String,
     },
+    MaxSilence {
+        max_silence_ms: u64,
+    },
 }
 
 /// The rows of a source that `changed` relationships, or why they are `left_out`.

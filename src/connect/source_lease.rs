@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_core::model::SourceFindings;
+use quorate_core::model::{SourceFindings, millis};
 use quorate_wire::quorate::v1::{
     self as wire, begin_reconcile_response, ingest_response, open_source_response, sweep_response,
 };
+use tokio::sync::watch;
 
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
@@ -44,6 +45,19 @@ pub struct PositionUpdate {
     pub progress: wire::SourceProgress,
 }
 
+/// The cluster's time in a response, and when that response arrived.
+pub(crate) struct ClusterTime {
+    time_ms: u64,
+    heard: Instant,
+}
+
+impl ClusterTime {
+    /// The cluster's time is at least this now.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.time_ms.saturating_add(millis(self.heard.elapsed()))
+    }
+}
+
 /// A source that was opened.
 pub struct SourceLease<'c, C> {
     cluster: &'c C,
@@ -56,6 +70,10 @@ pub struct SourceLease<'c, C> {
     heartbeat: Duration,
     /// What is stored with the next position, for people.
     pub(crate) findings: SourceFindings,
+    /// `None` while the source has no maximum silence.
+    pub(crate) cluster_time: watch::Sender<Option<ClusterTime>>,
+    /// The next position has all changes that the source had at this time of the cluster; 0 if that is unknown.
+    pub(crate) current_at_ms: u64,
 }
 
 #[derive(Debug)]
@@ -98,6 +116,8 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
                     last_heard: Instant::now(),
                     heartbeat: MAX_HEARTBEAT_INTERVAL.min(claim.lapses_after / 3),
                     findings: SourceFindings::of(&opened.position),
+                    cluster_time: watch::Sender::new(None),
+                    current_at_ms: 0,
                 };
                 Ok((lease, opened))
             }
@@ -141,8 +161,15 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
     ) -> Result<wire::IngestStored, ConnectorError> {
         let PositionUpdate { position, complete_to, settled_below, progress } = mark;
         let to = self.findings.within(position);
-        let request =
-            wire::IngestRequest { changes, progress: Some(progress), complete_to, settled_below, ..self.request(to) };
+        let current_at_ms = std::mem::take(&mut self.current_at_ms);
+        let request = wire::IngestRequest {
+            changes,
+            progress: Some(progress),
+            complete_to,
+            settled_below,
+            current_at_ms,
+            ..self.request(to)
+        };
         self.send(request).await
     }
 
@@ -195,6 +222,8 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
                 self.position = to;
                 self.counts = stored.counts.unwrap_or_default();
                 self.last_heard = Instant::now();
+                let time = ClusterTime { time_ms: stored.cluster_time_ms, heard: self.last_heard };
+                self.cluster_time.send_replace((stored.cluster_time_ms > 0).then_some(time));
                 Ok(stored)
             }
             Some(ingest_response::Result::Elsewhere(_)) => Err(ConnectorError::Later(

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::{self, BoxFuture};
 use futures::{FutureExt as _, TryFutureExt as _};
-use quorate_core::model::{Error, Floors, Revision, StoreId, SuspensionHistory, TimeBounds, TimestampMs};
+use quorate_core::model::{Error, Floors, Revision, SilenceLimit, StoreId, SuspensionHistory, TimeBounds, TimestampMs};
 use quorate_raft::{FeatureLevel, Lineage, Shadow};
 use quorate_storage::recent_changes::TrackedView;
 use quorate_storage::store::{KeyValues, ReadView, StoreCatalog};
@@ -80,6 +80,12 @@ pub trait ViewSource: Send + Sync {
     /// The suspensions that this node has applied: at least all changes up to the revision of any view that it has
     /// returned.
     fn suspensions(&self) -> Arc<SuspensionHistory>;
+
+    /// The maximum silences of the sources of a store, in the state that this node has applied; `None` if the store never had
+    /// one.
+    fn silence_limits(&self, _: StoreId) -> Option<Arc<[SilenceLimit]>> {
+        None
+    }
 
     /// The shadow schema that checks of `store` are also tried with. Costs next to nothing if there is none.
     fn shadow(&self, store: StoreId) -> Option<Arc<Shadow>>;

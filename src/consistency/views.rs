@@ -5,10 +5,12 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use quorate_core::model::{Error, ErrorCode, Floors, Revision, StoreId, SuspensionHistory, TimeBounds, TimestampMs};
+use quorate_core::model::{
+    Error, ErrorCode, Floors, Revision, SilenceLimit, StoreId, SuspensionHistory, TimeBounds, TimestampMs,
+};
 use quorate_raft::{
     AppliedMark, ClusterSettings, FeatureLevel, Fence, FloorTable, Lineage, PreviousCluster, ReadIndex, ReadLeases,
-    Replica, RunningShadows, Shadow, previous_clusters, stored_revision,
+    Replica, RunningShadows, Shadow, SilenceTable, previous_clusters, stored_revision,
 };
 use quorate_runtime::clock::{BootInstant, WallClock, monotonic};
 use quorate_runtime::log_info;
@@ -41,6 +43,7 @@ pub struct ReplicaViews {
     floors: watch::Receiver<Arc<FloorTable>>,
     shadows: Arc<RunningShadows>,
     suspensions: watch::Receiver<Arc<SuspensionHistory>>,
+    silences: watch::Receiver<Arc<SilenceTable>>,
     read_index: ReadIndex,
     read_leases: Arc<ReadLeases>,
     recent_changes: Arc<RecentChanges>,
@@ -72,6 +75,7 @@ impl ReplicaViews {
             floors: replica.tables().floors.clone(),
             shadows: Arc::clone(&replica.tables().shadows),
             suspensions: replica.tables().suspensions.clone(),
+            silences: replica.tables().silences.clone(),
             read_index: replica.read_index().clone(),
             read_leases: Arc::clone(replica.read_leases()),
             recent_changes: Arc::clone(replica.recent_changes()),
@@ -321,6 +325,10 @@ impl ViewSource for ReplicaViews {
 
     fn suspensions(&self) -> Arc<SuspensionHistory> {
         Arc::clone(&self.suspensions.borrow())
+    }
+
+    fn silence_limits(&self, store: StoreId) -> Option<Arc<[SilenceLimit]>> {
+        self.silences.borrow().get(&store).cloned()
     }
 
     fn shadow(&self, store: StoreId) -> Option<Arc<Shadow>> {

@@ -35,7 +35,8 @@ pub enum NoAnswer {
     /// The question takes more work than the calling thread should do.
     #[error("the question takes too much work to be answered at once")]
     Large,
-    /// The question itself is invalid.
+    /// A node would refuse the question too: it is invalid, or, with the code `Unavailable`, it depends on a source that has
+    /// exceeded its maximum silence.
     #[error(transparent)]
     Wrong(Error),
 }

@@ -10,7 +10,7 @@ use quorate_core::engine::{
     BatchContext, Budget, CancelToken, CheckError, CheckItem, Explanation, FoundResource, FoundSubject, LookupBudget,
     LookupError, ResourceLookup, ResourceQuestion, SubjectLookup, SubjectQuestion,
 };
-use quorate_core::model::{Decision, Error, Revision, TypeName};
+use quorate_core::model::{Decision, Error, ObjectRef, RelationName, Revision, TypeName};
 use quorate_core::store::StoreError;
 
 use crate::answer::{Answer, NoAnswer};
@@ -121,7 +121,7 @@ impl Shared {
                     // If one question needs a node, all are sent there, since all answers must come from one state.
                     Err(error @ CheckError::Store(_)) => Err(error),
                     Err(error) if is_first && is_budget_exceeded(&error) => Err(error),
-                    answered => Ok(answered.map_err(Error::from)),
+                    answered => Ok(state.refuse_silent_check(item).and(answered.map_err(Error::from))),
                 });
                 let decisions = answers.collect::<Result<Vec<_>, CheckError>>()?;
                 let explained = |(item, decision): (&CheckItem, &Result<Decision, Error>)| {
@@ -160,7 +160,7 @@ impl Shared {
         freshness: &Freshness,
     ) -> Result<ListResult<FoundResource>, NoAnswer> {
         self.note_lookup(|| resource_lookup(&question), freshness);
-        let about = question.resource_type.clone();
+        let about = (question.resource_type.clone(), question.permission.clone(), question.subject.object.clone());
         self.list(about, freshness, move |state, cancel_token| {
             let plan = state.plan_for_list(&question.subject.object);
             let check_context = state.check_context(context);
@@ -183,7 +183,7 @@ impl Shared {
         freshness: &Freshness,
     ) -> Result<ListResult<FoundSubject>, NoAnswer> {
         self.note_lookup(|| subject_lookup(&question), freshness);
-        let about = question.resource.object_type.clone();
+        let about = (question.resource.object_type.clone(), question.permission.clone(), question.resource.clone());
         self.list(about, freshness, move |state, cancel_token| {
             let plan = state.plan_for_list(&question.resource);
             let check_context = state.check_context(context);
@@ -201,7 +201,7 @@ impl Shared {
 
     async fn list<T: Send + 'static>(
         self: &Arc<Self>,
-        about: TypeName,
+        (about, permission, asked_for): (TypeName, RelationName, ObjectRef),
         freshness: &Freshness,
         lookup: impl FnOnce(&State, &CancelToken) -> Result<Vec<T>, LookupError> + Send + 'static,
     ) -> Result<ListResult<T>, NoAnswer> {
@@ -211,6 +211,7 @@ impl Shared {
             // Separates errors of the lookup from errors of the edge.
             let ((found, since), zookie) = shared.answer(|state| {
                 shared.meets_floors(state, [&about])?;
+                state.refuse_silent(state.plan_for_list(&asked_for), &about, &permission).map_err(NoAnswer::Wrong)?;
                 Ok((lookup(state, cancel_token), state.since()))
             })?;
             match found {

@@ -250,6 +250,7 @@ impl Shared {
     pub(crate) fn check(&self, item: &CheckItem, budget: &Budget) -> Result<Answer, NoAnswer> {
         self.answer(|state| {
             self.meets_floors(state, [&item.resource.object_type])?;
+            state.refuse_silent_check(item).map_err(NoAnswer::Wrong)?;
             let decision = state.check(item, budget)?;
             self.sample(item, &decision, state);
             Ok(decision)

@@ -10,10 +10,10 @@ use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{self, Budget, CheckContext, CheckError, CheckItem, Explanation, Plan};
 use quorate_core::graph::{GraphSize, GraphView};
 use quorate_core::model::{
-    Decision, EnforcementModes, Floors, Language, ObjectRef, RelationName, Revision, Rollout, SubjectMap,
-    SuspendedSubjects, SuspensionStart, TimeBounds, TimestampMs, TypeName,
+    Decision, EnforcementModes, Error, Floors, Language, ObjectRef, RelationName, Revision, Rollout, SilenceLimit,
+    SubjectMap, SuspendedSubjects, SuspensionStart, TimeBounds, TimestampMs, TypeName,
 };
-use quorate_core::schema::Schema;
+use quorate_core::schema::{Schema, SilentSources};
 use quorate_core::store::TupleRow;
 use quorate_wire::quorate::v1::{FollowedSchema, PointFloors, PointModes};
 
@@ -61,6 +61,8 @@ pub(crate) struct State {
     pub(crate) floors: Arc<Floors>,
     /// The same as the node sent it.
     pub(crate) sent_floors: Option<PointFloors>,
+    /// The maximum silences of sources, which come with the floors.
+    pub(crate) silence_limits: Arc<[SilenceLimit]>,
     /// The subjects that are denied everything.
     pub(crate) suspended: SuspendedSubjects,
     /// The same as the node sent it.
@@ -118,6 +120,33 @@ impl State {
     /// What the engine needs besides a question with this context.
     pub(crate) fn check_context(&self, context: CaveatContext) -> CheckContext {
         CheckContext { now: self.now(), context, suspended: self.suspended.clone() }
+    }
+
+    /// Fails if a permission depends on a source that has exceeded its maximum silence. The cluster's clock comes with each lease
+    /// and runs on without the cluster, so this machine's clock counts only while that of the cluster is unknown.
+    pub(crate) fn refuse_silent(
+        &self,
+        plan: &Plan,
+        object_type: &TypeName,
+        permission: &RelationName,
+    ) -> Result<(), Error> {
+        if self.silence_limits.is_empty() || quorate_core::mutant::chosen() == Some("edge-ignores-silence") {
+            return Ok(());
+        }
+        let now = match clock::cluster_clock_ms() {
+            0 => self.now().latest,
+            time => TimestampMs(time),
+        };
+        SilentSources::among(&self.silence_limits, self.revision(), now).refuse(plan.schema(), object_type, permission)
+    }
+
+    /// The same for a check.
+    pub(crate) fn refuse_silent_check(&self, item: &CheckItem) -> Result<(), Error> {
+        self.refuse_silent(
+            self.plan(&item.resource, &item.subject.object),
+            &item.resource.object_type,
+            &item.permission,
+        )
     }
 
     /// The answer to one question.

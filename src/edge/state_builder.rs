@@ -13,8 +13,8 @@ use quorate_core::engine::Plan;
 use quorate_core::graph::{GraphFull, GraphRevision, GraphWriter, RelationSet};
 use quorate_core::model::{
     ClockGuard, EnforcementMode, EnforcementModes, Error, Floor, Floors, Language, RelationName, Revision, Rollout,
-    RolloutBy, RolloutShare, StoreId, SubjectMap, SuspensionStart, SuspensionUpdateKind, TimestampMs,
-    TypeEnforcementMode, TypeName,
+    RolloutBy, RolloutShare, SilenceLimit, SourceName, StoreId, SubjectMap, SuspensionStart, SuspensionUpdateKind,
+    TimestampMs, TypeEnforcementMode, TypeName, TypeRelation,
 };
 use quorate_core::schema;
 use quorate_core::schema::Schema;
@@ -22,8 +22,8 @@ use quorate_wire::authzed::v1::RelationshipUpdate;
 use quorate_wire::authzed::v1::relationship_update::Operation;
 use quorate_wire::quorate::v1::floor::Least;
 use quorate_wire::quorate::v1::{
-    FollowedChanges, FollowedRelationships, FollowedRollout, FollowedSchema, Following, HeldState, Loaded, PointFloors,
-    PointMode, PointModes, PointSuspensions, Progress, TypeMode,
+    FollowedChanges, FollowedRelation, FollowedRelationships, FollowedRollout, FollowedSchema, Following, HeldState,
+    Loaded, PointFloors, PointMode, PointModes, PointSilenceLimit, PointSuspensions, Progress, TypeMode,
 };
 
 use crate::state::{Relations, Schemas, SentSuspensions, State, to_suspended};
@@ -59,6 +59,7 @@ pub(crate) struct StateBuilder {
     sent_modes: Option<PointModes>,
     floors: Arc<Floors>,
     sent_floors: Option<PointFloors>,
+    silence_limits: Arc<[SilenceLimit]>,
     /// The pages of suspended subjects so far.
     suspension_pages: SubjectMap<SuspensionStart>,
     /// Whether the current stream has said who is suspended.
@@ -261,7 +262,9 @@ impl StateBuilder {
     pub(crate) fn floors(&mut self, message: PointFloors) -> Result<(), StateBuilderError> {
         self.sent_floors = Some(message.clone());
         let mut by_type = BTreeMap::new();
-        for sent in message.floors {
+        self.silence_limits = message.silence_limits.iter().map(silence_limit).collect::<Result<_, _>>()?;
+        let own = message.floors.len().saturating_sub(message.substitute_floors as usize);
+        for sent in message.floors.into_iter().take(own) {
             let age = match sent.least {
                 Some(Least::MaxStaleness(age)) => Duration::try_from(age).ok(),
                 Some(Least::FullyConsistent(_)) | None => None,
@@ -307,6 +310,7 @@ impl StateBuilder {
             sent_modes: self.sent_modes.clone(),
             floors: Arc::clone(&self.floors),
             sent_floors: self.sent_floors.clone(),
+            silence_limits: Arc::clone(&self.silence_limits),
             suspended: to_suspended(&held.suspensions),
             sent_suspensions: held.suspensions.clone(),
         })
@@ -351,8 +355,19 @@ impl Content {
     }
 }
 
-fn relations(message: &FollowedSchema) -> Result<Relations, StateBuilderError> {
-    let names = message.relations.iter().map(|sent| -> Result<_, StateBuilderError> {
+fn silence_limit(sent: &PointSilenceLimit) -> Result<SilenceLimit, StateBuilderError> {
+    let owned = relations(&sent.relations)?.into_iter();
+    Ok(SilenceLimit {
+        source: SourceName::new(&sent.source).map_err(Error::from)?,
+        relations: owned.map(|(object_type, relation)| TypeRelation { object_type, relation }).collect(),
+        max_silence_ms: sent.max_silence_ms,
+        counted_from: TimestampMs(sent.counted_from_ms),
+        resumed_at: Revision::new(sent.resumed_at),
+    })
+}
+
+fn relations(relations: &[FollowedRelation]) -> Result<Relations, StateBuilderError> {
+    let names = relations.iter().map(|sent| -> Result<_, StateBuilderError> {
         let name = |error: quorate_core::model::NameError| StateBuilderError::NotUnderstood(error.to_string());
         Ok((TypeName::kept(&sent.resource_type).map_err(name)?, RelationName::kept(&sent.relation).map_err(name)?))
     });
@@ -372,7 +387,7 @@ fn read(message: &FollowedSchema) -> Result<Schemas, StateBuilderError> {
         Some(rollout) => Some((rule(rollout)?, Plan::beside(parse(&rollout.schema)?, &in_force))),
         None => None,
     };
-    let relations = relations(message)?;
+    let relations = relations(&message.relations)?;
     Ok(Schemas { in_force: Plan::new(in_force), rolled_out, relations, sent: message.clone() })
 }
 

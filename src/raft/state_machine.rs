@@ -13,6 +13,7 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, Raf
 use quorate_core::model::{Revision, SubjectRelationFilter, SuspensionHistory, TimestampMs, TupleFilter, limits};
 use quorate_runtime::log_info;
 use quorate_runtime::telemetry::{METRICS, seconds};
+use quorate_state_machine::SilenceTable;
 use quorate_storage::recent_changes::RecentChanges;
 use quorate_storage::store::{CheckpointStore, StoreError};
 use tokio::sync::watch;
@@ -64,6 +65,7 @@ pub struct AppliedTables {
     pub floors: watch::Receiver<Arc<FloorTable>>,
     pub shadows: Arc<RunningShadows>,
     pub suspensions: watch::Receiver<Arc<SuspensionHistory>>,
+    pub silences: watch::Receiver<Arc<SilenceTable>>,
     pub settings: watch::Receiver<Arc<ClusterSettings>>,
     pub(crate) points: watch::Receiver<Arc<PointTable>>,
     pub(crate) holders: watch::Receiver<Arc<HolderTable>>,
@@ -106,6 +108,7 @@ pub struct StateMachine {
     points: watch::Sender<Arc<PointTable>>,
     holders: watch::Sender<Arc<HolderTable>>,
     suspensions: watch::Sender<Arc<SuspensionHistory>>,
+    silences: watch::Sender<Arc<SilenceTable>>,
     retired: watch::Sender<Arc<BTreeSet<NodeId>>>,
     settings: watch::Sender<Arc<ClusterSettings>>,
     levels: SupportedLevels,
@@ -132,6 +135,7 @@ impl StateMachine {
         let points = watch::Sender::new(Arc::clone(applier.points()));
         let holders = watch::Sender::new(Arc::clone(applier.holders()));
         let suspensions = watch::Sender::new(Arc::clone(applier.suspensions()));
+        let silences = watch::Sender::new(Arc::clone(applier.silences()));
         let retired = watch::Sender::new(Arc::new(applier.state().retired.clone()));
         let settings = watch::Sender::new(Arc::clone(applier.settings()));
         let applied = watch::Sender::new(mark);
@@ -146,6 +150,7 @@ impl StateMachine {
             points,
             holders,
             suspensions,
+            silences,
             retired,
             settings,
             levels,
@@ -173,6 +178,7 @@ impl StateMachine {
             floors: self.floors.subscribe(),
             shadows: Arc::clone(&self.shadows),
             suspensions: self.suspensions.subscribe(),
+            silences: self.silences.subscribe(),
             settings: self.settings.subscribe(),
             points: self.points.subscribe(),
             holders: self.holders.subscribe(),
@@ -197,6 +203,7 @@ impl StateMachine {
         publish_change(&self.points, self.applier.points());
         publish_change(&self.holders, self.applier.holders());
         publish_change(&self.suspensions, self.applier.suspensions());
+        publish_change(&self.silences, self.applier.silences());
         publish_change(&self.settings, self.applier.settings());
         let retired = &self.applier.state().retired;
         self.retired.send_if_modified(|known| {

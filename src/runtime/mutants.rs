@@ -108,6 +108,9 @@ pub enum Mutant {
     NameIsAPerson,
     /// A lookup of subjects forgets the suspensions.
     SuspendedAreListed,
+    /// A maximum silence is not enforced across types or on edges, or a stream that hangs counts as current. The core, edges
+    /// and connectors look for it themselves.
+    MaxSilence,
     /// An undo gives back what a later write spoke against without changing anything.
     UndoIgnoresIntents,
     /// An undo overlooks whom it lets in together with later writes.
@@ -244,6 +247,7 @@ impl Mutant {
             "leaver-forgets-names" => Self::LeaverForgetsNames,
             "name-is-a-person" => Self::NameIsAPerson,
             "suspended-are-listed" => Self::SuspendedAreListed,
+            "silence-ignores-other-types" | "edge-ignores-silence" | "probe-needs-no-stream" => Self::MaxSilence,
             "undo-ignores-intents" => Self::UndoIgnoresIntents,
             "undo-ignores-later-grants" => Self::UndoIgnoresLaterGrants,
             "undo-forgets-versions" => Self::UndoForgetsVersions,

@@ -73,6 +73,12 @@ impl EvaluationContext {
         catch_unwind(AssertUnwindSafe(decide)).ok()?.ok()
     }
 
+    /// Refuses an item that has no answer, whatever the relationships are.
+    fn admit(&self, ready: &ReadySchema, item: &CheckItem) -> Result<(), Error> {
+        engine::refuse_attribute(&ready.plan, item)?;
+        self.0.silent.refuse(ready.schema(), &item.resource.object_type, &item.permission)
+    }
+
     pub(crate) fn decided(
         &self,
         ready: &ReadySchema,
@@ -86,7 +92,7 @@ impl EvaluationContext {
         {
             return Ok(known.clone());
         }
-        engine::refuse_attribute(&ready.plan, item)?;
+        self.admit(ready, item)?;
         let CheckItem { resource, permission, subject, context } = item;
         let check_context = self.0.check_context(context.clone());
         let tuples = self.0.view.reader(reach);
@@ -145,7 +151,7 @@ impl EvaluationContext {
             &budget,
         );
         let answers = outcomes.into_iter().zip(items).map(|(outcome, item)| {
-            engine::refuse_attribute(&ready.plan, item)?;
+            self.admit(&ready, item)?;
             Ok(ItemAnswer { decision: outcome?.decision, explained: None })
         });
         Ok(answers.collect())
@@ -158,7 +164,7 @@ impl EvaluationContext {
         limits: ExplanationLimits,
         budget: &Budget,
     ) -> Result<ItemAnswer, Error> {
-        engine::refuse_attribute(&ready.plan, item)?;
+        self.admit(ready, item)?;
         let begin = Instant::now();
         let tuples = self.0.view.tuples();
         let (outcome, explanation) =

@@ -57,8 +57,8 @@ pub use check::{BulkCheckAnswer, CheckAnswer, CheckService, Explain};
 pub use cluster::{ClusterAdmin, JoinAs, NodeGauges, NodePosition};
 pub use counters::{Count, CounterService};
 pub use enforcement::{
-    EnforcementService, Follow, FollowedSchema, NewPoint, PointEvent, PointLimits, PointList, PointMessage,
-    PointPosition, PointStatus, PointStream,
+    EnforcementService, Follow, FollowedSchema, FollowedSilences, NewPoint, PointEvent, PointLimits, PointList,
+    PointMessage, PointPosition, PointStatus, PointStream,
 };
 pub use evaluation::{Explained, ItemAnswer};
 pub use floors::{FloorService, FloorsAnswer};

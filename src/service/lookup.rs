@@ -165,6 +165,9 @@ impl LookupService {
             let (walked_at, count) = resume_position.map(StreamPosition::candidates).transpose()?.unwrap_or((now, 0));
             let LookupResources { question, context, limit, .. } = request;
             let version = read_context.version_of_list(&question.subject.object);
+            self.backend
+                .refuse_silent(call, &read_context, version, &question.resource_type, &question.permission)
+                .await?;
             let check_context = read_context.check_context(context);
             let begin = move |ready: &ReadySchema, bounds: LookupBudget| {
                 ResourceLookup::new(&ready.plan, question.clone(), check_context.clone(), walked_at, count, bounds)
@@ -225,6 +228,7 @@ impl LookupService {
             let raised = read_context.raised.clone();
             let expand = move |cancel_token: &CancelToken| {
                 let ready = read_context.ready(read_context.version_of_list(&resource))?;
+                read_context.silent.refuse(ready.schema(), &resource.object_type, &permission)?;
                 let tuples = read_context.view.tuples();
                 let suspended = &read_context.suspended;
                 read_context.certain_tree(|now| {

@@ -90,6 +90,8 @@ impl FeatureLevel {
     pub const STORE_COPIES: Self = Self(13);
     /// The cluster knows the time of the last full backup in each backup location.
     pub const FULL_BACKUP_AGE: Self = Self(13);
+    /// A source can have a maximum silence.
+    pub const MAX_SILENCE: Self = Self(13);
 
     /// The highest level that this program implements.
     pub const NEWEST: Self = Self(13);

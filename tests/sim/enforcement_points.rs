@@ -223,7 +223,7 @@ impl Process {
             PointEvent::Schema(_)
             | PointEvent::Relationships(_)
             | PointEvent::Modes(_)
-            | PointEvent::Floors(_)
+            | PointEvent::Floors(..)
             | PointEvent::Suspensions(_) => {}
             PointEvent::Loaded { index, .. } => {
                 reached(index);

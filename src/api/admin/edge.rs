@@ -10,13 +10,13 @@ use http::Extensions;
 use quorate_audit::AdminRequest;
 use quorate_convert::{Zookie, from_suspension_update, from_tuple, to_predecessor, to_questions};
 use quorate_core::model::{
-    EnforcementMode, EnforcementModes, Error, ErrorCode, PointName, Revision, RolloutBy, RolloutShare,
-    TypeEnforcementMode, TypeName,
+    EnforcementMode, EnforcementModes, Error, ErrorCode, Floor, Floors, PointName, Revision, RolloutBy, RolloutShare,
+    SilenceLimit, TypeEnforcementMode, TypeName, TypeRelation,
 };
 use quorate_runtime::request_attributes::note_what;
 use quorate_service::{
-    Follow, FollowedSchema, Lineage, NewPoint, PointEvent, PointLimits, PointMessage, PointPosition, PointStatus,
-    Services,
+    Follow, FollowedSchema, FollowedSilences, Lineage, NewPoint, PointEvent, PointLimits, PointMessage, PointPosition,
+    PointStatus, Services,
 };
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::edge_service_server::EdgeService;
@@ -257,10 +257,7 @@ fn from_event(services: &Services, event: PointEvent) -> Result<wire::FollowResp
             Message::Granted(wire::LeaseGranted { number, lease_ms: 0, fresh_index, age_ms, ceiling_ms, clock_ms })
         }
         PointEvent::Modes(modes) => Message::Modes(from_modes(&modes)),
-        PointEvent::Floors(floors) => Message::Floors(wire::PointFloors {
-            index: floors.version.index(),
-            floors: floors.by_type.iter().map(|(name, floor)| from_floor(name, *floor)).collect(),
-        }),
+        PointEvent::Floors(floors, silences) => Message::Floors(from_floors(&floors, &silences)),
         PointEvent::Suspensions(update) => Message::Suspensions(wire::PointSuspensions {
             history_hash: hash(update.index)?,
             ..from_suspension_update(&update)
@@ -268,6 +265,28 @@ fn from_event(services: &Services, event: PointEvent) -> Result<wire::FollowResp
         PointEvent::Fenced { reason, discard } => Message::Fenced(wire::Fenced { reason, discard }),
     };
     Ok(wire::FollowResponse { message: Some(message) })
+}
+
+/// The substitutes come last: of two floors for one type, a point keeps the later one.
+fn from_floors(floors: &Floors, silences: &FollowedSilences) -> wire::PointFloors {
+    let relation = |owned: &TypeRelation| wire::FollowedRelation {
+        resource_type: owned.object_type.to_string(),
+        relation: owned.relation.to_string(),
+    };
+    let limit = |limit: &SilenceLimit| wire::PointSilenceLimit {
+        source: limit.source.to_string(),
+        relations: limit.relations.iter().map(relation).collect(),
+        max_silence_ms: limit.max_silence_ms,
+        counted_from_ms: limit.counted_from.0,
+        resumed_at: limit.resumed_at.index(),
+    };
+    let substitutes = silences.substituted_types.iter().map(|name| from_floor(name, Floor::FullyConsistent));
+    wire::PointFloors {
+        index: floors.version.index(),
+        floors: floors.by_type.iter().map(|(name, floor)| from_floor(name, *floor)).chain(substitutes).collect(),
+        silence_limits: silences.limits.iter().map(limit).collect(),
+        substitute_floors: u32::try_from(silences.substituted_types.len()).unwrap_or(u32::MAX),
+    }
 }
 
 /// Converts a duration to milliseconds, rounded down.

@@ -255,6 +255,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("WaitForSource", Read, Store, NoObjects, &[]),
         ("RegisterSource", Schema, Store, Obeys, &[DecidesNothing]),
         ("RemoveSource", Schema, Store, Obeys, &[]),
+        ("SetMaxSilence", Admin, Store, Obeys, &[]),
         ("OpenSource", Connect, Store, Obeys, &[DecidesNothing]),
         ("ReleaseSource", Connect, Store, Obeys, &[DecidesNothing]),
         ("Ingest", Connect, Store, Obeys, &[]),

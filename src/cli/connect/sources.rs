@@ -1,17 +1,20 @@
 //! `quorate connect sources`: shows what the cluster knows of each source, and changes it.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Subcommand;
 use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
+use quorate_cli_common::duration::parse_timeout;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note, print_answer, print_line, table};
 use quorate_connect::postgres::ServerLog;
 use quorate_connect::scim;
 use quorate_connect::source_registration::register;
+use quorate_core::model::millis;
 use quorate_wire::quorate::v1::{
-    ConfirmSweepRequest, ListSourcesRequest, ReconcilePhase, RemoveSourceRequest, RetryRowsRequest, Source,
-    SourceCounts, SourceFindings, SourceProgress,
+    ConfirmSweepRequest, ListSourcesRequest, ReconcilePhase, RemoveSourceRequest, RetryRowsRequest,
+    SetMaxSilenceRequest, Source, SourceCounts, SourceFindings, SourceProgress,
 };
 use serde_json::json;
 
@@ -37,6 +40,17 @@ Examples:
 After a full resync, a connector waits for confirmation before it removes more than 5 % of the known rows. This command \
 confirms one such removal. For SCIM, the command declares that the identity provider has sent everything: whatever was not \
 sent is removed.";
+
+const LIMIT: &str = "\
+Examples:
+  quorate connect sources limit crm --max-silence 30s
+  quorate connect sources limit crm --off
+
+Once the cluster has not known the source to be current for that long, queries that depend on the source's relations fail \
+with UNAVAILABLE, until the source has caught up. A quiet database is current.
+
+The source must follow PostgreSQL, with a connector of version 1.1 or later. While the limit is set, an edge of version 1.0 \
+that holds one of the source's relations answers nothing by itself.";
 
 const RETRY: &str = "\
 Examples:
@@ -71,6 +85,8 @@ pub(super) enum SourcesCommand {
     /// Allow a source to remove many rows
     #[command(after_help = CONFIRM)]
     Confirm(NameArgs),
+    /// Fail queries when a source is silent for too long
+    Limit(LimitArgs),
     /// Retry failed rows
     Retry(RetryArgs),
     /// Remove a source with its relationships
@@ -96,6 +112,19 @@ pub(super) struct NameArgs {
     /// Name of the source, as in its mapping
     #[arg(value_name = "NAME")]
     name: String,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = LIMIT)]
+pub(super) struct LimitArgs {
+    #[command(flatten)]
+    source: NameArgs,
+    /// Maximum silence, from 5s to 24h
+    #[arg(long, value_name = "DURATION", value_parser = parse_timeout, required_unless_present = "off")]
+    max_silence: Option<Duration>,
+    /// Lift the limit
+    #[arg(long, conflicts_with = "max_silence")]
+    off: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -128,6 +157,7 @@ pub(super) async fn run(connection: &ConnectionArgs, command: SourcesCommand) ->
         SourcesCommand::List(args) => list(&cluster, connection.json, &args.address).await,
         SourcesCommand::Rows(args) => rows::run(&cluster, connection.json, args).await,
         SourcesCommand::Confirm(args) => confirm(&cluster, connection.json, args).await,
+        SourcesCommand::Limit(args) => limit(&cluster, connection.json, args).await,
         SourcesCommand::Retry(args) => retry(&cluster, connection.json, args).await,
         SourcesCommand::Remove(args) => remove(&cluster, connection.json, args).await,
     }
@@ -213,6 +243,17 @@ fn findings(source: &Source) -> Vec<String> {
         let SourceFindings { compared_rows, differences, .. } = found;
         lines.push(format!("source {name} was compared at {at}: {compared_rows} rows, {differences} repaired"));
     }
+    if let Some(at) = &source.unavailable_at {
+        let limit = Duration::from_millis(source.max_silence_ms);
+        lines.push(if source.unavailable {
+            format!(
+                "source {name} exceeded its maximum silence of {limit:?} at {at}, so queries that depend on it fail; to lift the \
+                 limit: quorate connect sources limit {name} --off"
+            )
+        } else {
+            format!("source {name} has a maximum silence of {limit:?}")
+        });
+    }
     if found.unconfirmed > 0 {
         lines.push(format!(
             "source {name} has {} rows no longer, which still grant access; to remove them: quorate connect sources confirm \
@@ -279,6 +320,9 @@ fn to_json(source: &Source, is_known: bool) -> serde_json::Value {
         "compared_rows": found.compared_rows,
         "differences": found.differences,
         "unconfirmed": found.unconfirmed,
+        "max_silence_ms": source.unavailable_at.is_some().then_some(source.max_silence_ms),
+        "unavailable_at": source.unavailable_at.as_ref().map(ToString::to_string),
+        "unavailable": source.unavailable,
         "notes": scim::describe(source),
         "zookie": source.zookie,
     })
@@ -296,6 +340,20 @@ async fn confirm(cluster: &Connection, json: bool, args: NameArgs) -> Result<Exi
         print_line("confirmed")?;
     }
     Ok(Exit::Done)
+}
+
+async fn limit(cluster: &Connection, json: bool, args: LimitArgs) -> Result<Exit, Failure> {
+    let name = args.source.name;
+    let limit = args.max_silence.filter(|_| !args.off);
+    let max_silence_ms = limit.map(millis);
+    let request = SetMaxSilenceRequest { source: name.clone(), max_silence_ms: max_silence_ms.unwrap_or_default() };
+    cluster.write(async |node| node.connectors().set_max_silence(request.clone()).await).await?;
+    let has = limit.map_or("no maximum silence".to_owned(), |limit| format!("a maximum silence of {limit:?}"));
+    print_answer(
+        json,
+        json!({ "name": name, "max_silence_ms": max_silence_ms }),
+        format_args!("source {name} has {has}"),
+    )
 }
 
 async fn retry(cluster: &Connection, json: bool, args: RetryArgs) -> Result<Exit, Failure> {

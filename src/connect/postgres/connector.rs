@@ -116,11 +116,13 @@ impl Connector for PostgresConnector {
             are_all_stored.cancelled().await;
             comparison.run().await
         };
+        let (probes, cluster_time) = (ingester.source.probes.clone(), ingester.lease.cluster_time.subscribe());
         let stream = Replication::new(connection, builder, journal, ingester.position.lsn, until).with_rows(rows);
         let ended = tokio::select! {
             ingester = stream.run(ingester, stop) => ingester,
             error = read(load, tables, listener) => Err(error.into()),
             never = comparison => match never {},
+            never = probes.run(&self.address, cluster_time, listener) => match never {},
             altered = followed.altered(&self.address, tables, names) => Err(altered.into()),
         };
         progress.has_all = are_all_stored.is_cancelled();

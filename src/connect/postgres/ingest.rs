@@ -8,6 +8,7 @@ use quorate_wire::quorate::v1 as wire;
 use super::change_batches::Batch;
 use super::ddl_detection::DdlDetector;
 use super::initial_load::{OvertakenRows, SnapshotRows};
+use super::log_probes::LogProbes;
 use super::pgoutput::{Lsn, lsn_text};
 use super::position::DatabasePosition;
 use super::stream_journal::{ComparisonSummary, Repairs, StreamJournal, SuspectRows};
@@ -41,6 +42,8 @@ pub(super) enum IngestStep {
     Retry,
     /// Rows that a comparison found different.
     Repair(SuspectRows),
+    /// The report that the stored position has all changes from before this time of the cluster.
+    Current(u64),
 }
 
 /// A database that is followed.
@@ -57,6 +60,7 @@ pub(super) struct Database<'c> {
     time: Option<i64>,
     /// What the comparison beside the stream has to know.
     pub(super) journal: StreamJournal,
+    pub(super) probes: LogProbes,
 }
 
 impl<'c> Database<'c> {
@@ -64,7 +68,7 @@ impl<'c> Database<'c> {
     pub(super) fn new(tables: &'c Tables, followed: &'c DdlDetector, server: Lsn) -> Self {
         let overtaken = OvertakenRows::default();
         let journal = StreamJournal::default();
-        Self { tables, followed, overtaken, is_whole: false, server, time: None, journal }
+        Self { tables, followed, overtaken, is_whole: false, server, time: None, journal, probes: LogProbes::default() }
     }
 
     /// What the catalog says of the tables.
@@ -137,6 +141,10 @@ impl<C: ConnectorApi> DatabaseIngester<'_, C> {
             IngestStep::Sweep => self.sweep().await?,
             IngestStep::Retry => self.retry().await?,
             IngestStep::Repair(rows) => self.repair(rows).await?,
+            IngestStep::Current(time_ms) => {
+                self.lease.current_at_ms = time_ms;
+                self.store(Vec::new(), self.position).await?;
+            }
         }
         self.report_unapplied();
         Ok(())

@@ -13,6 +13,7 @@ mod ddl_detection;
 mod error;
 mod ingest;
 mod initial_load;
+mod log_probes;
 mod open_transactions;
 mod output_functions;
 mod output_position;

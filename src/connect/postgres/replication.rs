@@ -145,6 +145,12 @@ impl Replication {
         if let Some(rows) = self.journal.take(ingester.position.lsn) {
             return Some(IngestStep::Repair(rows));
         }
+        // Trouble with the tables, such as deletions that are not published, means that the stream may lack changes.
+        if let Some(time_ms) = ingester.source.probes.take_reached(ingester.position.lsn)
+            && ingester.source.followed().trouble().is_empty()
+        {
+            return Some(IngestStep::Current(time_ms));
+        }
         // The changes of more rows are only remembered once some of the tables are read.
         let overtaken = &ingester.source.overtaken;
         // A table can be truncated only after it was read: its rows that still wait here are older, and go first.

@@ -152,6 +152,8 @@ pub const SOURCE_NAME_BYTES: usize = 63;
 pub const SOURCES: usize = 1000;
 /// Relations that one source owns.
 pub const RELATIONS_PER_SOURCE: usize = 100;
+/// The maximum silence of a source, in milliseconds. A connector learns of a new limit with a heartbeat, within three seconds.
+pub const MAX_SILENCE_MS: std::ops::RangeInclusive<u64> = 5_000..=86_400_000;
 /// Rows of a source in one call, which is one log entry. With them come at most [`IMPORT_ENTRY_BYTES`] of
 /// relationships.
 pub const ROWS_PER_INGEST: usize = 20_000;

@@ -50,7 +50,7 @@ pub use revision::{Revision, StoreId};
 pub use schema_version::{
     KeptSchema, RetiredSchema, Rollout, RolloutBy, RolloutShare, SchemaReleases, SchemaVersionId, text_hash,
 };
-pub use source::{RowName, RowVersion, SourceFindings, TypeRelation, may_remove_rows};
+pub use source::{RowName, RowVersion, SilenceLimit, SourceFindings, TypeRelation, may_remove_rows};
 pub use store::{StoreRecord, StoreRef};
 pub use suspension::{
     SubjectMap, SuspendedSubjects, SuspensionLookup, SuspensionStart, SuspensionStatus, SuspensionUpdate,

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Error, ErrorCode, RelationName, TypeName, limits};
+use super::{Error, ErrorCode, RelationName, Revision, SourceName, TimestampMs, TypeName, limits};
 
 /// A relation of an object type: `folder#parent`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -18,6 +18,30 @@ pub struct TypeRelation {
 impl fmt::Display for TypeRelation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}#{}", self.object_type, self.relation)
+    }
+}
+
+/// The maximum silence of a source, and how much of it has passed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SilenceLimit {
+    pub source: SourceName,
+    /// The relations that the source owns.
+    pub relations: Vec<TypeRelation>,
+    pub max_silence_ms: u64,
+    /// When the source was last known to be current, or else when the limit was first set; by the cluster's time.
+    pub counted_from: TimestampMs,
+    /// The entry that ended the last silence beyond the limit.
+    pub resumed_at: Revision,
+}
+
+impl SilenceLimit {
+    /// When queries begin to fail, unless the connector reports again.
+    pub fn deadline(&self) -> TimestampMs {
+        TimestampMs(self.counted_from.0.saturating_add(self.max_silence_ms))
+    }
+
+    pub fn is_exceeded(&self, now: TimestampMs) -> bool {
+        now >= self.deadline()
     }
 }
 

@@ -19,6 +19,7 @@ mod implication;
 mod ir;
 pub mod openfga;
 mod reflect;
+mod silent_sources;
 mod spelling;
 pub mod spicedb;
 mod tuple_validation;
@@ -41,6 +42,7 @@ pub use ir::{
 pub use reflect::{
     CaveatShape, DefinitionShape, ParameterShape, PermissionShape, Reflection, ReflectionFilter, RelationShape, reflect,
 };
+pub use silent_sources::SilentSources;
 pub use warnings::{MAX_WARNINGS, SchemaPart, SchemaWarning};
 
 use crate::model::Language;

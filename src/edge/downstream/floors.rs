@@ -34,6 +34,6 @@ impl FollowerFloors {
             return self.own.clone();
         }
         let floor = |name: &String| Floor { object_type: name.clone(), least: Some(Least::FullyConsistent(true)) };
-        PointFloors { index: 0, floors: self.types.iter().map(floor).collect() }
+        PointFloors { index: 0, floors: self.types.iter().map(floor).collect(), ..PointFloors::default() }
     }
 }

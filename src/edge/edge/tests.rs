@@ -401,7 +401,7 @@ async fn an_answer_promises_what_the_floor_of_its_type_demands_or_there_is_none(
     edge.ready().await;
     let floors = |object_type: &str, least| {
         let floor = quorate_wire::quorate::v1::Floor { object_type: object_type.to_owned(), least: Some(least) };
-        [Message::Floors(PointFloors { index: 5, floors: vec![floor] })]
+        [Message::Floors(PointFloors { index: 5, floors: vec![floor], ..PointFloors::default() })]
     };
     let within = |age: Duration| Least::MaxStaleness(age.try_into().expect("short"));
     let answers = |edge: &Edge| match allows(edge, "document:a#view@user:tom") {

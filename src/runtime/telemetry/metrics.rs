@@ -272,6 +272,8 @@ metrics! {
         pub outdated: Counter, "outdated_rows";
         /// Sources of relationships, by whether a connector follows them.
         pub states: Family<SourceStateLabels, Gauge>, "sources";
+        /// Sources that have exceeded their maximum silence, so that queries fail.
+        pub unavailable: Gauge, "sources_unavailable";
         /// Rows that their source has no longer, and whose removal waits for a confirmation.
         pub unconfirmed: Gauge, "source_unconfirmed_rows";
         /// Rows that the last comparison of each source found different, and repaired.

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use quorate_consistency::{AnswerTypes, Requirement};
-use quorate_core::model::{Error, ErrorCode, Tuple, TupleKey};
-use quorate_core::schema::Schema;
+use quorate_core::model::{Error, ErrorCode, RelationName, Revision, Tuple, TupleKey, TypeName};
+use quorate_core::schema::{Schema, SilentSources};
 use quorate_raft::FeatureLevel;
 use quorate_runtime::request_attributes::with_decisions;
 use quorate_storage::store::Overlay;
 
-use super::{Backend, ReadContext, ReadPath};
+use super::{Backend, ReadContext, ReadPath, SchemaChoice};
 use crate::{Call, Consistency};
 
 /// The state that a question about permissions is asked in.
@@ -65,7 +65,38 @@ impl Backend {
             return Err(Error::new(ErrorCode::RevisionExpired, message));
         }
         read_context.suspended = history.subjects(call.store, at, is_of_present);
+        // The client has chosen this state, however old: only a silence that lasts counts, not one that has ended since.
+        read_context.silent = self.silent_sources(call, Revision::new(u64::MAX))?;
         Ok(read_context)
+    }
+
+    /// The sources that are silent now, for an answer from the state at `revision`. None for a call that is declared to be about
+    /// the past. While a jump of the clock is doubted, the later time counts.
+    pub(super) fn silent_sources(&self, call: Call, revision: Revision) -> Result<SilentSources, Error> {
+        let views = self.views()?;
+        Ok(match views.silence_limits(call.store) {
+            Some(limits) if !call.past.is_declared => {
+                SilentSources::among(&limits, revision, views.time_bounds().latest)
+            }
+            Some(_) | None => SilentSources::default(),
+        })
+    }
+
+    /// Refuses a list that depends on a silent source, for callers that have no schema at hand.
+    pub(crate) async fn refuse_silent(
+        &self,
+        call: Call,
+        read_context: &ReadContext,
+        version: SchemaChoice,
+        object_type: &TypeName,
+        permission: &RelationName,
+    ) -> Result<(), Error> {
+        if read_context.silent.is_empty() {
+            return Ok(());
+        }
+        let (context, object_type, permission) = (read_context.clone(), object_type.clone(), permission.clone());
+        let refuse = move || context.silent.refuse(context.ready(version)?.schema(), &object_type, &permission);
+        self.pool.run(call.deadline, refuse).await
     }
 
     /// Adds the relationships that come with a question.
@@ -110,7 +141,7 @@ fn check_contextual(schema: &Schema, key: &TupleKey) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use quorate_core::caveat::CaveatContext;
-    use quorate_core::model::{Decision, TypeName, UpdateKind};
+    use quorate_core::model::{Decision, UpdateKind};
 
     use super::*;
     use crate::testing::{SCHEMA, TestNode, call, key, update};

@@ -13,6 +13,7 @@ use quorate_core::model::{
     Error, ErrorCode, ObjectRef, Revision, Rollout, SchemaReleases, SchemaVersionId, StoreId, SuspendedSubjects,
     TimeBounds, TimestampMs,
 };
+use quorate_core::schema::SilentSources;
 use quorate_runtime::mutants::Mutant;
 use quorate_runtime::request_attributes::{note_consistency, note_view};
 use quorate_storage::store::ReadView;
@@ -44,6 +45,8 @@ pub(crate) struct ReadContext {
     pub(crate) raised: Option<RaisedFloor>,
     /// Who is suspended, in this state.
     pub(crate) suspended: SuspendedSubjects,
+    /// The sources that no answer about permissions may depend on.
+    pub(crate) silent: SilentSources,
     /// Whether the request names this very state.
     pub(super) is_exact: bool,
     schemas: Arc<SchemaCache>,
@@ -335,6 +338,7 @@ impl Backend {
         let releases = view.metadata().releases()?;
         let pinned = call.version.map(|id| released(id, releases.as_deref(), view.revision())).transpose()?;
         let suspended = self.views()?.suspensions().subjects(call.store, view.revision(), false);
+        let silent = self.silent_sources(call, view.revision())?;
         Ok(ReadContext {
             store: call.store,
             view,
@@ -343,6 +347,7 @@ impl Backend {
             time_bounds,
             raised,
             suspended,
+            silent,
             is_exact: false,
             schemas: Arc::clone(&self.schemas),
             releases,

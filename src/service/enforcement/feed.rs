@@ -21,7 +21,8 @@ use quorate_consistency::{ChangeSource, Changes, Requirement, ViewSource};
 use quorate_core::enforcement::DeliveryState;
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{
-    EnforcementModes, Error, ErrorCode, Floor, Floors, Revision, SuspensionUpdate, TupleUpdate, TypeName,
+    EnforcementModes, Error, ErrorCode, Floor, Floors, Revision, SilenceLimit, SuspensionUpdate, TupleUpdate, TypeName,
+    TypeRelation,
 };
 use quorate_core::schema::Question;
 use quorate_raft::{AwaitedRevisions, EnforcementPoints, PointConnection, SharedDeliveryState};
@@ -32,7 +33,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::EnforcementService;
 use super::ack_prediction::AckPrediction;
-use super::messages::{Follow, FollowedSchema, PointEvent, PointMessage};
+use super::messages::{Follow, FollowedSchema, FollowedSilences, PointEvent, PointMessage};
 use super::relation_scope::{ActiveSchemas, RelationScope, Relations, by_type, needed, page};
 use super::session::{PointSession, stopping};
 use crate::Call;
@@ -105,6 +106,7 @@ impl EnforcementService {
                 views: Arc::clone(self.backend.views()?),
                 modes: Revision::ZERO,
                 floors: Revision::ZERO,
+                silences: None,
                 knows_suspensions: follow.knows_suspensions,
                 // It may still have the substitute of an earlier stream.
                 substituted: self.backend.views()?.suspensions().was_used_in(call.store).then(BTreeSet::new),
@@ -195,6 +197,8 @@ pub(super) struct PointFeed {
     modes: Revision,
     /// The revision of the floors that were sent last.
     floors: Revision,
+    /// The maximum silences that were sent last.
+    silences: Option<FollowedSilences>,
     knows_suspensions: bool,
     /// The types that were sent the floor `fully_consistent` in place of suspensions, while the point may have that.
     substituted: Option<BTreeSet<TypeName>>,
@@ -398,10 +402,24 @@ impl PointFeed {
             self.concern(floors.version);
             self.floors = floors.version;
         }
+        let silences = self.followed_silences();
+        let floors = floors.or_else(|| (silences != self.silences).then(|| self.views.floors(self.call.store)));
+        self.silences = silences;
         if let Some(floors) = self.floors_to_send(floors) {
-            events.reserve().await?.send(PointEvent::Floors(floors));
+            let silences = self.silences.clone().unwrap_or_default();
+            events.reserve().await?.send(PointEvent::Floors(floors, silences));
         }
         Ok(())
+    }
+
+    /// The maximum silences that concern the point; `None` if its store never had one.
+    fn followed_silences(&self) -> Option<FollowedSilences> {
+        let is_held = |owned: &TypeRelation| self.held.contains(&(owned.object_type.clone(), owned.relation.clone()));
+        let all = self.views.silence_limits(self.call.store)?;
+        let limits: Vec<SilenceLimit> =
+            all.iter().filter(|limit| limit.relations.iter().any(is_held)).cloned().collect();
+        let substituted_types = self.schemas.types().filter(|_| !limits.is_empty()).cloned().collect();
+        Some(FollowedSilences { limits, substituted_types })
     }
 
     /// Sends the schema that the entry at `index` wrote. If that needs more relations, sends all relationships again,

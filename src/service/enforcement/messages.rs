@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use quorate_core::enforcement::Predecessor;
 use quorate_core::model::{
-    EnforcementModes, Floors, Language, PointName, RelationName, Revision, Rollout, StoreId, SuspensionUpdate,
-    TimestampMs, TupleUpdate, TypeName,
+    EnforcementModes, Floors, Language, PointName, RelationName, Revision, Rollout, SilenceLimit, StoreId,
+    SuspensionUpdate, TimestampMs, TupleUpdate, TypeName,
 };
 use quorate_core::schema::{PointLimits, Question};
 use quorate_raft::Lineage;
@@ -69,8 +69,8 @@ pub enum PointEvent {
     },
     /// The modes of the point's decisions, from an index on. Without this message, the decisions are enforced.
     Modes(Arc<EnforcementModes>),
-    /// The minimum consistency of its answers, from an index on.
-    Floors(Arc<Floors>),
+    /// The minimum consistency of its answers, from an index on, and the limits that it must enforce.
+    Floors(Arc<Floors>, FollowedSilences),
     /// Who is suspended: all before each `Loaded`, and then each change. Only for points that know suspensions.
     Suspensions(SuspensionUpdate),
     /// Everything up to the index was sent.
@@ -105,6 +105,14 @@ pub enum PointEvent {
         /// Whether the point must not answer from the state that it has, even without a lease.
         discard: bool,
     },
+}
+
+/// The maximum silences of the sources that own a relation of a point.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct FollowedSilences {
+    pub limits: Vec<SilenceLimit>,
+    /// A point of 1.0 does not know the limits. It gets the floor `fully_consistent` for these types, so that it asks a node.
+    pub substituted_types: BTreeSet<TypeName>,
 }
 
 /// The schemas that a point decides by.

@@ -16,7 +16,7 @@ use std::sync::atomic::AtomicU64;
 
 pub use administration::{PointList, PointStatus};
 pub use feed::PointStream;
-pub use messages::{Follow, FollowedSchema, NewPoint, PointEvent, PointMessage, PointPosition};
+pub use messages::{Follow, FollowedSchema, FollowedSilences, NewPoint, PointEvent, PointMessage, PointPosition};
 pub use quorate_core::schema::PointLimits;
 
 use crate::backend::Backend;

@@ -106,7 +106,13 @@ fn evaluate(
     let check_context = read_context.check_context(context);
     let tuples = read_context.view.tuples();
     let under = |version| -> Result<RowFilter, Error> {
-        Ok(engine::filter(&read_context.ready(version)?.plan, &*tuples, question, &check_context, cancel_token)?)
+        let ready = read_context.ready(version)?;
+        read_context.silent.refuse(
+            ready.schema(),
+            &question.resources.resource_type,
+            &question.resources.permission,
+        )?;
+        Ok(engine::filter(&ready.plan, &*tuples, question, &check_context, cancel_token)?)
     };
     match versions(read_context, &question.resources.subject.object) {
         (version, None) => under(version),

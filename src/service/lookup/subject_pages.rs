@@ -76,6 +76,8 @@ impl LookupService {
             let raised = read_context.raised.clone();
             let LookupSubjects { question, context, wildcards, .. } = request;
             let version = read_context.version_of_list(&question.resource);
+            let object_type = &question.resource.object_type;
+            self.backend.refuse_silent(call, &read_context, version, object_type, &question.permission).await?;
             let mut check_context = read_context.check_context(context);
             if Mutant::SuspendedAreListed.is_on() {
                 check_context.suspended = SuspendedSubjects::NONE;

@@ -65,6 +65,7 @@ impl OpenfgaService {
             let model_context = self.rolled_out(call, model_context, |rollout| rollout.has(&object)).await?;
             let fits = validation::object(model_context.ready.schema(), &object, &relation);
             fits.map_err(|problem| OpenfgaError::Validation(problem.to_string()))?;
+            model_context.read_context.silent.refuse(model_context.ready.schema(), &object.object_type, &relation)?;
             let model_context = model_context.with(contextual)?;
             let read_context = model_context.read_context.clone();
             let ready = model_context.ready.clone();

@@ -41,6 +41,7 @@ impl OpenfgaService {
             validation::relation(schema, &question.resource_type, &question.permission)?;
             let invalid = |problem| OpenfgaError::Validation(format!("invalid 'user' value: {problem}"));
             validation::user(schema, &question.subject).map_err(invalid)?;
+            model_context.read_context.silent.refuse(schema, &question.resource_type, &question.permission)?;
             let model_context = model_context.with(options.contextual)?;
             let now = model_context.read_context.now;
             let check_context = model_context.read_context.check_context(options.context);
@@ -82,6 +83,7 @@ impl OpenfgaService {
                 Some(name) => validation::relation(schema, &question.subject_type, name).map(drop)?,
             }
             validation::relation(schema, &question.resource.object_type, &question.permission)?;
+            model_context.read_context.silent.refuse(schema, &question.resource.object_type, &question.permission)?;
             let model_context = model_context.with(options.contextual)?;
             if question.resource.object_id.is_wildcard() {
                 // No relationship can be about a wildcard object, so OpenFGA only finds the userset itself.

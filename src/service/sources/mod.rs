@@ -2,7 +2,7 @@
 //!
 //! Read in this order: `lease` (who may send rows), `ingest` (incoming rows), `row_validation` and `marks`
 //! (what they give by the schema), `reconcile` (rows that were not sent again), `retry` (rows that wait or failed),
-//! `wait` (checks that must see a commit), `rows` and this file (what is stored).
+//! `wait` (checks that must see a commit), `silence` (a bound on the delay), `rows` and this file (what is stored).
 
 mod ingest;
 mod lease;
@@ -13,6 +13,7 @@ mod retry;
 mod row_log;
 mod row_validation;
 mod rows;
+mod silence;
 #[cfg(test)]
 mod tests;
 mod wait;
@@ -24,7 +25,7 @@ pub use ingest::IngestResult;
 pub use lease::{OpenRequest, OpenResult, SourceRegistration};
 pub(crate) use marks::unmarked_value;
 use quorate_consistency::{Requirement, Zookie};
-use quorate_core::model::{Error, ErrorCode, SourceName, StoreId, TypeRelation};
+use quorate_core::model::{Error, ErrorCode, SilenceLimit, SourceName, StoreId, TypeRelation};
 use quorate_raft::{
     ChangeRefusal, ChangeSource, FeatureLevel, ProposalResult, SourceChange, SourceRefusal, SourceReport,
 };
@@ -49,6 +50,9 @@ pub struct ListedSource {
     pub state: SourceState,
     /// Whether a connector holds it now.
     pub is_held: bool,
+    pub silence_limit: Option<SilenceLimit>,
+    /// Whether that limit is exceeded now.
+    pub is_unavailable: bool,
     /// The first state that includes its position.
     pub zookie: Zookie,
 }
@@ -159,10 +163,13 @@ impl SourceService {
                 }
             }
             let now = self.backend.views()?.now();
+            let latest = self.backend.views()?.time_bounds().latest;
             let shown = |(name, state): (SourceName, SourceState)| {
                 let is_held = state.is_held(now);
                 let zookie = self.backend.zookie(call.store, state.stored_at)?;
-                Ok(ListedSource { name, state, is_held, zookie })
+                let silence_limit = self.silence_limit(call.store, &name);
+                let is_unavailable = silence_limit.as_ref().is_some_and(|limit| limit.is_exceeded(latest));
+                Ok(ListedSource { name, state, is_held, silence_limit, is_unavailable, zookie })
             };
             found.into_iter().map(shown).collect()
         })

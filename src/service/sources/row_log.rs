@@ -58,6 +58,8 @@ impl EntryRows {
             | SourceChange::StartSweep { .. }
             | SourceChange::ConfirmSweep
             | SourceChange::Forget { .. }
+            | SourceChange::SetMaxSilence { .. }
+            | SourceChange::Current { .. }
             | SourceChange::Remove { .. } => return None,
         };
         Some(Self { names: names.clone(), ..Self::default() })

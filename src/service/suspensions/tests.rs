@@ -163,7 +163,7 @@ async fn told(events: &mut PointStream, count: usize) -> Vec<String> {
                 let subjects = update.subjects.iter().map(|(subject, start)| format!(" {subject}={}", start.is_some()));
                 format!("{kind}{}", subjects.collect::<String>())
             }
-            PointEvent::Floors(floors) => {
+            PointEvent::Floors(floors, _) => {
                 assert!(floors.by_type.values().all(|floor| *floor == Floor::FullyConsistent));
                 format!("floors{}", floors.by_type.keys().map(|name| format!(" {name}")).collect::<String>())
             }

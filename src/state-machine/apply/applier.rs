@@ -16,8 +16,8 @@ use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError, histor
 use super::applied_state::AppliedState;
 use super::command_context::CommandContext;
 use super::{
-    ClusterSettings, FloorTable, HolderTable, PointTable, RecentHashes, ShadowTable, SourceTable, backups,
-    cluster_settings, counters, enforcement_points, floors, history, idempotency, openfga, read_leases,
+    ClusterSettings, FloorTable, HolderTable, PointTable, RecentHashes, ShadowTable, SilenceTable, SourceTable,
+    backups, cluster_settings, counters, enforcement_points, floors, history, idempotency, openfga, read_leases,
     schema_versions, shadows, sources, store_sizes, stores, suspensions, time_repair, trail, tuples,
 };
 use crate::entry::{Entry, LogPosition, Payload};
@@ -106,6 +106,9 @@ pub trait Apply: Send + Sync {
     /// The suspensions. Each change makes a new value.
     fn suspensions(&self) -> &Arc<SuspensionHistory>;
 
+    /// The maximum silences of sources. Each change makes a new table.
+    fn silences(&self) -> &Arc<SilenceTable>;
+
     /// The cluster's settings in force. Each change makes a new value.
     fn settings(&self) -> &Arc<ClusterSettings>;
 
@@ -144,6 +147,10 @@ impl<S: StateStore> Apply for Applier<S> {
 
     fn suspensions(&self) -> &Arc<SuspensionHistory> {
         &self.suspensions
+    }
+
+    fn silences(&self) -> &Arc<SilenceTable> {
+        &self.sources.silences
     }
 
     fn settings(&self) -> &Arc<ClusterSettings> {
@@ -393,7 +400,9 @@ impl<S: StateStore> Applier<S> {
             CommandBody::SetHomeRegion { region } => {
                 cluster_settings::set_home(batch, &mut self.settings, region.as_ref())
             }
-            CommandBody::RepairTime(repair) => time_repair::repair(batch, &mut self.state, context, *repair),
+            CommandBody::RepairTime(repair) => {
+                time_repair::repair(batch, &mut self.state, &mut self.sources, context, *repair)
+            }
             CommandBody::AnnounceMemberChange => Ok(Outcome::Done),
             CommandBody::RemoveExpired(remove) => tuples::remove_expired(batch, context, remove),
             CommandBody::DeleteStep(step) => tuples::delete_step(store, batch, context, step, None),

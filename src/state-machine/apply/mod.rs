@@ -47,6 +47,6 @@ pub use read_leases::{HolderRecord, HolderTable};
 pub use recent_hashes::{ChainLink, RecentHashes};
 pub use restored_stores::{DeletedCopy, RestoredStore};
 pub use shadows::{RunningShadows, Shadow, ShadowTable};
-pub use sources::SourceTable;
+pub use sources::{SilenceTable, SourceTable};
 pub use store_sizes::StoreSize;
 pub use suspensions::read as read_suspensions;

@@ -2,16 +2,19 @@
 //!
 //! The times of earlier writes stay as they are. They no longer fit the later ones, so the timeline begins anew here.
 
+use std::sync::Arc;
+
 use quorate_storage::store::{StateBatch, StoreError};
 
 use super::applied_state::AppliedState;
 use super::command_context::CommandContext;
-use super::{history, sources};
+use super::{SourceTable, history, sources};
 use crate::{Outcome, Refusal, RepairTime};
 
 pub(super) fn repair<B: StateBatch>(
     batch: &mut B,
     state: &mut AppliedState,
+    table: &mut Arc<SourceTable>,
     context: CommandContext<'_>,
     RepairTime { from, to }: RepairTime,
 ) -> Result<Outcome, StoreError> {
@@ -22,6 +25,6 @@ pub(super) fn repair<B: StateBatch>(
     state.cluster_time = to;
     state.oldest_request = state.oldest_request.map(|(at, time)| (at, time.min(to)));
     history::begin(batch, context)?;
-    sources::repair_time(batch, context)?;
+    sources::repair_time(batch, table, context)?;
     Ok(Outcome::Done)
 }

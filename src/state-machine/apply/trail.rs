@@ -131,9 +131,10 @@ fn action(context: CommandContext<'_>, command: &AppliedCommand<'_>) -> Option<T
         CommandBody::RemoveExpired(_) => if_tuples_changed(TrailAction::Expire),
         CommandBody::Ingest(ingest) => if_tuples_changed(TrailAction::Rows(ingest.source.clone())),
         CommandBody::ChangeSource(change) => match change.change {
-            SourceChange::Register { .. } | SourceChange::Remove { .. } | SourceChange::ConfirmSweep => {
-                as_it_is(command.change.clone())
-            }
+            SourceChange::Register { .. }
+            | SourceChange::Remove { .. }
+            | SourceChange::ConfirmSweep
+            | SourceChange::SetMaxSilence { .. } => as_it_is(command.change.clone()),
             SourceChange::Open(_)
             | SourceChange::Release(_)
             | SourceChange::BeginReconcile { .. }
@@ -141,6 +142,7 @@ fn action(context: CommandContext<'_>, command: &AppliedCommand<'_>) -> Option<T
             | SourceChange::Sweep(_)
             | SourceChange::Retry { .. }
             | SourceChange::Forget { .. }
+            | SourceChange::Current { .. }
             | SourceChange::RemoveStep { .. } => if_tuples_changed(TrailAction::Rows(change.source.clone())),
         },
         CommandBody::WriteSchema(write) => {

@@ -15,7 +15,7 @@ use crate::entry::KeptRecord;
 use crate::{
     AlterStore, AuthoredChange, ChangeBackups, ChangePoints, ChangeReadLeases, ChangeReleases, ChangeSource,
     ChangeSuspensions, FeatureLevel, GuardedUndo, Ingest, NodeId, OpenfgaChange, PointChange, PrescannedChange,
-    RepairTime, SetShadow, SourceRefusal, SourceReport, TupleChange, UndoTuples,
+    RepairTime, SetShadow, SourceChange, SourceRefusal, SourceReport, TupleChange, UndoTuples,
 };
 
 /// One entry of the log.
@@ -285,6 +285,10 @@ impl CommandBody {
             Self::Ingest(ingest) if ingest.changes.iter().any(|change| change.state.is_partial()) => {
                 FeatureLevel::PARTIAL_ROWS
             }
+            Self::ChangeSource(ChangeSource {
+                change: SourceChange::SetMaxSilence { .. } | SourceChange::Current { .. },
+                ..
+            }) => FeatureLevel::MAX_SILENCE,
             Self::Ingest(_) | Self::ChangeSource(_) => FeatureLevel::INGESTION,
             Self::ChangePoints(change) => change.change.level(),
             Self::Modelled(change) => change.level(),

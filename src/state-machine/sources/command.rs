@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use quorate_core::model::{Revision, RowName, RowVersion, SourceName, StoreId, Tuple, TupleKey, TypeRelation};
+use quorate_core::model::{
+    Revision, RowName, RowVersion, SourceName, StoreId, TimestampMs, Tuple, TupleKey, TypeRelation,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{ReconcileReason, SourceCounts, SourceLeaseToken, SourceProgress};
@@ -170,6 +172,10 @@ pub enum SourceChange {
         /// Whether this is the last step: nothing else was found.
         last: bool,
     },
+    /// Set the maximum silence; 0 lifts it.
+    SetMaxSilence { max_silence_ms: u64 },
+    /// The stored position has all changes that the source had at this time, by the cluster's clock.
+    Current { session: SourceLeaseToken, time: TimestampMs },
 }
 
 /// A connector's request to hold a source.

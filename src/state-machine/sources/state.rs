@@ -315,6 +315,8 @@ pub struct SourceSummary {
     pub health: BTreeMap<SourceHealth, u64>,
     /// What the connectors found, added up; `compared_at` is that of the source that was not compared for the longest time.
     pub findings: SourceFindings,
+    /// The number of sources that have exceeded their maximum silence.
+    pub unavailable: u64,
 }
 
 impl SourceSummary {
@@ -332,8 +334,11 @@ impl SourceSummary {
 
     /// Reads all sources.
     pub fn read(store: &dyn StateStore, now: TimestampMs) -> Result<Self, StoreError> {
-        let mut found = Self::default();
-        for (of, source) in SourceTable::read(store)?.sources() {
+        let table = SourceTable::read(store)?;
+        let limits = table.silences.values().flat_map(|limits| limits.iter());
+        let mut found =
+            Self { unavailable: limits.filter(|limit| limit.is_exceeded(now)).count() as u64, ..Self::default() };
+        for (of, source) in table.sources() {
             if let Some(state) = find_source(store, of, &source)? {
                 found.add(&state, now);
             }

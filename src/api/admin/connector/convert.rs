@@ -119,7 +119,8 @@ fn from_findings(findings: SourceFindings) -> wire::SourceFindings {
     }
 }
 
-pub(super) fn from_source(ListedSource { name, state, is_held, zookie }: ListedSource) -> wire::Source {
+pub(super) fn from_source(source: ListedSource) -> wire::Source {
+    let ListedSource { name, state, is_held, silence_limit, is_unavailable, zookie } = source;
     let relation = |TypeRelation { object_type, relation }: &TypeRelation| wire::SourceRelation {
         object_type: object_type.to_string(),
         relation: relation.to_string(),
@@ -150,6 +151,9 @@ pub(super) fn from_source(ListedSource { name, state, is_held, zookie }: ListedS
         removing: state.removing.is_some(),
         held: is_held,
         confirmed: state.confirmed,
+        max_silence_ms: silence_limit.as_ref().map_or(0, |limit| limit.max_silence_ms),
+        unavailable_at: silence_limit.map(|limit| from_timestamp(limit.deadline())),
+        unavailable: is_unavailable,
     }
 }
 
@@ -159,8 +163,7 @@ pub(super) fn to_ingest(
     source: SourceName,
     request: wire::IngestRequest,
 ) -> Result<(Ingest, RowRemainders), Error> {
-    let wire::IngestRequest { source: _, epoch, holder, from, to, changes, progress, complete_to, settled_below } =
-        request;
+    let wire::IngestRequest { epoch, holder, from, to, changes, progress, complete_to, settled_below, .. } = request;
     let progress = progress.map(|progress| SourceProgress {
         position: progress.position,
         committed_at: progress.committed_at.and_then(to_time),
@@ -267,12 +270,13 @@ fn add_relationships(
     first
 }
 
-pub(super) fn from_ingested(ingested: IngestResult) -> wire::IngestResponse {
+pub(super) fn from_ingested(ingested: IngestResult, cluster_time: Option<TimestampMs>) -> wire::IngestResponse {
     use wire::ingest_response::Result as Answer;
     let result = match ingested {
         IngestResult::Stored { zookie, repeated, outdated, counts } => {
             let counts = Some(from_counts(counts));
-            Answer::Stored(wire::IngestStored { zookie: zookie.encode(), repeated, outdated, counts })
+            let cluster_time_ms = cluster_time.map_or(0, |time| time.0);
+            Answer::Stored(wire::IngestStored { zookie: zookie.encode(), repeated, outdated, counts, cluster_time_ms })
         }
         IngestResult::Elsewhere(position) => Answer::Elsewhere(wire::IngestElsewhere { position }),
         IngestResult::Lost(session) => Answer::Lost(from_session(session)),

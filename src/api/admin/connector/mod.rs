@@ -8,9 +8,9 @@ mod convert;
 use std::sync::Arc;
 
 use quorate_audit::{AnswerSummary, RequestSummary, SourceRequest};
-use quorate_core::model::{Error, ErrorCode, SourceName, TypeName};
+use quorate_core::model::{Error, ErrorCode, SourceName, TimestampMs, TypeName};
 use quorate_runtime::request_attributes::{note_answer, note_what};
-use quorate_service::{Call, ListedSource, RowRemainder, Services, SweepAnswer, WaitForSource};
+use quorate_service::{Call, IngestResult, ListedSource, RowRemainder, Services, SweepAnswer, WaitForSource};
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::connector_service_server::ConnectorService;
 use tonic::{Request, Response, Status};
@@ -129,6 +129,17 @@ impl ConnectorService for Connectors {
         Ok(Response::new(wire::WaitForSourceResponse { zookie: zookie.encode() }))
     }
 
+    async fn set_max_silence(
+        &self,
+        request: Request<wire::SetMaxSilenceRequest>,
+    ) -> Result<Response<wire::SetMaxSilenceResponse>, Status> {
+        let (call, source) = self.reach(&request, &request.get_ref().source).await?;
+        let max_silence_ms = request.into_inner().max_silence_ms;
+        note_what(|| RequestSummary::source(source.as_str(), SourceRequest::MaxSilence { max_silence_ms }));
+        self.services.sources.set_max_silence(call, source, max_silence_ms).await.map_err(to_status)?;
+        Ok(Response::new(wire::SetMaxSilenceResponse {}))
+    }
+
     async fn open_source(
         &self,
         request: Request<wire::OpenSourceRequest>,
@@ -158,7 +169,9 @@ impl ConnectorService for Connectors {
     async fn ingest(&self, request: Request<wire::IngestRequest>) -> Result<Response<wire::IngestResponse>, Status> {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let binding = binding(&request)?;
-        let (ingest, remainders) = convert::to_ingest(call, source, request.into_inner()).map_err(to_status)?;
+        let current_at = Some(request.get_ref().current_at_ms).filter(|time| *time > 0).map(TimestampMs);
+        let (ingest, remainders) = convert::to_ingest(call, source.clone(), request.into_inner()).map_err(to_status)?;
+        let session = ingest.session.clone();
         note_what(|| {
             RequestSummary::source(ingest.source.as_str(), SourceRequest::Ingest { rows: ingest.changes.len() })
         });
@@ -168,7 +181,12 @@ impl ConnectorService for Connectors {
         binding.require_all(given.map(|tuple| &tuple.key.resource.object_type)).map_err(to_status)?;
         let ingested =
             self.services.sources.ingest_with_remainders(call, ingest, remainders).await.map_err(to_status)?;
-        Ok(Response::new(convert::from_ingested(ingested)))
+        let cluster_time = if matches!(ingested, IngestResult::Stored { .. }) {
+            self.services.sources.report_current(call, source, session, current_at).await
+        } else {
+            None
+        };
+        Ok(Response::new(convert::from_ingested(ingested, cluster_time)))
     }
 
     async fn begin_reconcile(

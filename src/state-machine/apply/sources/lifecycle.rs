@@ -11,7 +11,7 @@ use super::super::preconditions;
 use super::change_set::ChangeSet;
 use super::ingest::{record_heartbeat, session};
 use super::ownership::{self, SourceTable};
-use super::{reconcile, refused};
+use super::{reconcile, refused, silence};
 use crate::sources::{
     ChangeSource, OpenSource, OwnedRelation, Phase, ReconcileReason, Row, RowState, SourceChange, SourceKey,
     SourceLeaseToken, SourceRefusal, SourceReport, SourceState, is_leftover,
@@ -72,6 +72,18 @@ pub(in crate::apply) fn change<B: StateBatch>(
         SourceChange::RemoveStep { rows, others, last } => {
             return remove(batch, table, draft, context, rows, others, *last);
         }
+        SourceChange::SetMaxSilence { max_silence_ms } => {
+            silence::set(batch, table, context, &draft, *max_silence_ms)?;
+            None
+        }
+        SourceChange::Current { session: by, time } => {
+            let refusal = session(&draft.state, by);
+            // Until a reconcile has ended, rows that the source no longer has still grant access.
+            if refusal.is_none() && draft.state.phase == Phase::Settled {
+                silence::record_current(batch, table, context, (*store, source), *time)?;
+            }
+            refusal
+        }
     };
     match refusal {
         Some(refusal) => Ok(refused(refusal)),
@@ -83,8 +95,10 @@ pub(in crate::apply) fn change<B: StateBatch>(
 /// Its lease would last until that time, and its rows gave no relationships that seemed to have expired.
 pub(in crate::apply) fn repair_time<B: StateBatch>(
     batch: &mut B,
+    table: &mut Arc<SourceTable>,
     context: CommandContext<'_>,
 ) -> Result<(), StoreError> {
+    silence::repair_time(batch, table, context.now)?;
     for (store, name) in context.sources.sources() {
         let Some(mut draft) = ChangeSet::read(batch, store, &name)? else { continue };
         let state = &mut draft.state;

@@ -6,7 +6,7 @@
 //!
 //! Reads downward: `ingest` (incoming rows), `lifecycle` (all other commands about a source), `reconcile` (a part of
 //! that) → `change_set` (a command's effect on rows) → `reference_counts` (on relationships). `ownership` says which
-//! source owns which relation.
+//! source owns which relation, and `silence` how long a source may be silent.
 
 mod change_set;
 mod ingest;
@@ -14,11 +14,13 @@ mod lifecycle;
 mod ownership;
 mod reconcile;
 mod reference_counts;
+mod silence;
 
 pub(super) use ingest::ingest;
 pub(super) use lifecycle::{change, repair_time};
 pub use ownership::SourceTable;
 pub(super) use ownership::forget;
+pub use silence::SilenceTable;
 
 use crate::sources::SourceRefusal;
 use crate::{Outcome, Refusal};

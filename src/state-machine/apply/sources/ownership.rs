@@ -6,6 +6,7 @@ use std::sync::Arc;
 use quorate_core::model::{RelationName, SourceName, StoreId, TupleKey, TypeName, TypeRelation, limits};
 use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
 
+use super::silence::{self, SilenceTable};
 use crate::{Refusal, codec};
 
 type RelationOwners = BTreeMap<TypeName, BTreeMap<RelationName, SourceName>>;
@@ -13,18 +14,20 @@ type RelationOwners = BTreeMap<TypeName, BTreeMap<RelationName, SourceName>>;
 // An unreadable table would keep every node from starting.
 const _: () = assert!(limits::SOURCES * limits::RELATIONS_PER_SOURCE * 512 <= codec::STATE_BYTES);
 
-/// The relations that sources own, by store.
+/// The relations that sources own, and their maximum silences, by store. The silences change each second, so a copy of the
+/// table shares both parts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SourceTable {
-    by_store: BTreeMap<StoreId, RelationOwners>,
+    by_store: Arc<BTreeMap<StoreId, RelationOwners>>,
+    pub(crate) silences: Arc<SilenceTable>,
 }
 
 impl SourceTable {
     pub(crate) fn read(store: &(impl StateStore + ?Sized)) -> Result<Self, StoreError> {
         let Some(record) = store.meta(MetaKey::Sources)? else { return Ok(Self::default()) };
-        let by_store =
+        let by_store: BTreeMap<StoreId, RelationOwners> =
             codec::decode_large(&record).map_err(|e| StoreError::Corrupt { place: "owners", what: e.to_string() })?;
-        Ok(Self { by_store })
+        Ok(Self { by_store: Arc::new(by_store), silences: Arc::new(silence::read(store)?) })
     }
 
     /// All sources, each with its store.
@@ -70,7 +73,7 @@ impl SourceTable {
     }
 
     fn write<B: StateBatch>(&self, batch: &mut B) -> Result<(), StoreError> {
-        batch.put_meta(MetaKey::Sources, &codec::encode(&self.by_store))
+        batch.put_meta(MetaKey::Sources, &codec::encode(&*self.by_store))
     }
 }
 
@@ -82,8 +85,16 @@ pub(super) fn set<'a, B: StateBatch>(
     source: &SourceName,
     relations: impl Iterator<Item = &'a TypeRelation>,
 ) -> Result<(), StoreError> {
+    let relations: Vec<&TypeRelation> = relations.collect();
+    silence::update(batch, table, store, |limits| {
+        for limit in limits.iter_mut().filter(|limit| limit.source == *source) {
+            limit.relations = relations.iter().copied().cloned().collect();
+        }
+        limits.retain(|limit| !limit.relations.is_empty());
+    })?;
     let table = Arc::make_mut(table);
-    let owners = table.by_store.entry(store).or_default();
+    let by_store = Arc::make_mut(&mut table.by_store);
+    let owners = by_store.entry(store).or_default();
     for relations in owners.values_mut() {
         relations.retain(|_, owner| owner != source);
     }
@@ -92,7 +103,7 @@ pub(super) fn set<'a, B: StateBatch>(
     }
     owners.retain(|_, relations| !relations.is_empty());
     if owners.is_empty() {
-        table.by_store.remove(&store);
+        by_store.remove(&store);
     }
     table.write(batch)
 }
@@ -103,10 +114,11 @@ pub(in crate::apply) fn forget<B: StateBatch>(
     table: &mut Arc<SourceTable>,
     store: StoreId,
 ) -> Result<(), StoreError> {
+    silence::forget(batch, table, store)?;
     if !table.by_store.contains_key(&store) {
         return Ok(());
     }
     let table = Arc::make_mut(table);
-    table.by_store.remove(&store);
+    Arc::make_mut(&mut table.by_store).remove(&store);
     table.write(batch)
 }

@@ -1,0 +1,89 @@
+//! Which queries fail because a source has exceeded its maximum silence. Nodes and edges decide that here.
+//!
+//! The schema alone says whether a query depends on a source: the missing changes could lead an evaluation anywhere.
+
+use std::time::Duration;
+
+use super::{Question, Schema, stored_for_known};
+use crate::model::{Error, ErrorCode, RelationName, Revision, SilenceLimit, TimestampMs, TypeName, TypeRelation};
+
+/// The sources that one answer must not depend on. Almost always empty, and then free.
+#[derive(Debug, Clone, Default)]
+pub struct SilentSources(Vec<SilenceLimit>);
+
+impl SilentSources {
+    /// The sources that are silent for an answer from the state at `revision`. A state from before the end of a source's last
+    /// silence may lack the revocations of all that time.
+    pub fn among(limits: &[SilenceLimit], revision: Revision, now: TimestampMs) -> Self {
+        Self(limits.iter().filter(|limit| limit.is_exceeded(now) || revision < limit.resumed_at).cloned().collect())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Fails if the permission or relation can depend on a relation of a silent source.
+    pub fn refuse(&self, schema: &Schema, object_type: &TypeName, permission: &RelationName) -> Result<(), Error> {
+        if self.is_empty() {
+            return Ok(());
+        }
+        let question = Question { definition: object_type.clone(), member: Some(permission.clone()) };
+        let mut read = stored_for_known(schema, &[question]);
+        if crate::mutant::chosen() == Some("silence-ignores-other-types") {
+            read.retain(|(of, _)| of == object_type);
+        }
+        let is_read = |owned: &TypeRelation| read.contains(&(owned.object_type.clone(), owned.relation.clone()));
+        let Some(limit) = self.0.iter().find(|limit| limit.relations.iter().any(is_read)) else { return Ok(()) };
+        let message = format!(
+            "{object_type}#{permission} depends on the source {}, which has exceeded its maximum silence of {:?}: revocations \
+             may be missing; see `quorate connect sources list`",
+            limit.source,
+            Duration::from_millis(limit.max_silence_ms)
+        );
+        Err(Error::new(ErrorCode::Unavailable, message).with("source", &limit.source))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{Language, SourceName};
+
+    const SCHEMA: &str = "
+        definition user {}
+        definition team { relation member: user }
+        definition doc {
+            relation owner: user
+            relation team: team
+            relation banned: team#member
+            permission edit = owner
+            permission view = owner + team->member
+            permission share = owner - banned
+        }";
+
+    #[test]
+    fn only_what_depends_on_a_silent_source_is_refused() {
+        let schema = crate::schema::read(Language::Spicedb, SCHEMA).unwrap();
+        let member = TypeRelation {
+            object_type: TypeName::new("team").unwrap(),
+            relation: RelationName::new("member").unwrap(),
+        };
+        let limits = [SilenceLimit {
+            source: SourceName::new("crm").unwrap(),
+            relations: vec![member],
+            max_silence_ms: 5_000,
+            counted_from: TimestampMs(1_000),
+            resumed_at: Revision::new(7),
+        }];
+        let refused = |revision: u64, now: u64| {
+            let silent = SilentSources::among(&limits, Revision::new(revision), TimestampMs(now));
+            let doc = TypeName::new("doc").unwrap();
+            let mut names = vec!["owner", "team", "banned", "edit", "view", "share", "unknown"];
+            names.retain(|name| silent.refuse(&schema, &doc, &RelationName::new(name).unwrap()).is_err());
+            names
+        };
+        assert!(refused(7, 5_999).is_empty());
+        assert_eq!(refused(7, 6_000), ["banned", "view", "share"]);
+        assert_eq!(refused(6, 2_000), ["banned", "view", "share"], "a state from before the source caught up");
+    }
+}
