@@ -6,13 +6,12 @@ use std::io;
 use openraft::RaftTypeConfig;
 use openraft::errors::{ErrorSource, Fatal};
 use quorate_storage::store::StoreError;
-use serde::{Deserialize, Serialize};
 
 use crate::apply::ApplyError;
 use crate::log::LogError;
 
 /// A fault of a node's files that an operator can do something about.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DiskFault {
     /// A file is damaged or missing.
     Damaged,
@@ -44,7 +43,7 @@ impl DiskFault {
 }
 
 /// What openraft keeps of an error.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct Cause {
     text: String,

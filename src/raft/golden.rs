@@ -8,10 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::impls::leader_id_std::LeaderId;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
-};
+use openraft::raft::{self, AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest};
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, Membership};
 use quorate_core::model::{
@@ -32,12 +29,16 @@ use crate::enforcement::messages::{
     Confirmations, LeaseRemainder, MissingPoints, NodeSilence, PointRequest, PointState, PointStates, Renewal,
     RenewalResult, RenewalResults,
 };
-use crate::entry::Members;
+use crate::formats::{
+    AppendResponse, SnapshotRecord, TransferRefusal, TransferRequest, VoteRequest, VoteResponse, decode_append,
+    encode_append,
+};
 use crate::forward::ForwardedProposal;
 use crate::network::snapshot_delegation::{Delegation, DelegationError, DelegationResult};
 use crate::network::{AdmitReply, AdmitRequest, MessageKind, PromoteRequest, Rejection};
 use crate::openraft_types::{
-    Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote, meta_of, position_of, to_apply,
+    Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote, decode_entry, members_of, meta_of, position_of,
+    record_of, to_apply,
 };
 use crate::{
     Applied, ChangeCounter, ChangePoints, ChangeReleases, ChangeSource, ChangeSuspensions, Command, CommandBody,
@@ -72,10 +73,13 @@ impl Golden {
         assert_eq!(bytes, codec::encode_at(FeatureLevel::FIRST, value), "{name}");
     }
 
-    /// Like [`Golden::record`]. The state machine hashes the bytes of its own form of an entry.
+    /// Like [`Golden::record`]. The log has the same bytes that the state machine hashes.
     fn entry(&mut self, name: &'static str, entry: Entry) {
+        let record = record_of(&entry).into_owned();
+        assert_eq!(decode_entry(&record).as_ref(), Ok(&entry), "{name}");
+        let entry = to_apply(entry);
+        assert_eq!(record, codec::encode(&entry), "{name}");
         self.record(name, &entry);
-        assert_eq!(codec::encode(&entry), codec::encode(&to_apply(entry)), "{name}");
     }
 
     /// Like [`Golden::record`], for a type without equality.
@@ -447,10 +451,7 @@ fn log_and_state(golden: &mut Golden) {
     let state = AppliedState {
         last: Some(position_of(log_id(41))),
         members_since: Some(position_of(log_id(40))),
-        members: Members {
-            voters: membership().get_joint_config().clone(),
-            nodes: membership().nodes().map(|(id, address)| (*id, address.clone())).collect(),
-        },
+        members: members_of(&membership()),
         chain: [8; 32],
         cluster_time: TimestampMs(55),
         next_node_id: NodeId(4),
@@ -458,7 +459,9 @@ fn log_and_state(golden: &mut Golden) {
         retired: BTreeSet::from([2, 9].map(NodeId)),
     };
     golden.record("applied_state", &state);
-    golden.record("snapshot_meta", &meta_of(&state));
+    let snapshot = SnapshotRecord::from(&meta_of(&state));
+    golden.record("snapshot_meta", &snapshot);
+    assert_eq!(snapshot.into_meta(), Ok(meta_of(&state)));
     let by_type = BTreeMap::from([(TypeName::new("payment").unwrap(), Floor::FullyConsistent)]);
     let floors = Arc::new(Floors { version: Revision::new(6), by_type });
     golden.record("floors", &BTreeMap::from([(StoreId::DEFAULT, floors)]));
@@ -485,9 +488,9 @@ fn messages(golden: &mut Golden) {
         entries: vec![Entry { log_id: log_id(41), payload: EntryPayload::Blank }],
         leader_commit: Some(log_id(39)),
     };
-    let hex = codec::encode(&append);
-    let back: AppendEntriesRequest<TypeConfig> = codec::decode(&hex).unwrap();
-    assert_eq!(codec::encode(&back), hex);
+    let encode = |append: &AppendEntriesRequest<TypeConfig>| encode_append(append, &[record_of(&append.entries[0])]);
+    let hex = encode(&append);
+    assert_eq!(encode(&decode_append(&hex).unwrap()), hex);
     golden.record("append_entries", &Bytes(hex));
     golden.record("admitted", &Bytes(codec::encode(&AdmitReply { lineage: Lineage(7), node_id: NodeId(4) })));
     let promote = PromoteRequest { node_id: NodeId(4), address: address(), voter: true };
@@ -526,39 +529,37 @@ fn messages(golden: &mut Golden) {
     golden.record("proposed_many", &attempts);
 }
 
-/// The requests and replies of `Append`, `Vote`, `PreVote` and `TransferLeader`, which are openraft's types.
+/// The requests and replies of `Append`, `Vote`, `PreVote` and `TransferLeader`, made from openraft's types.
 fn raft_messages(golden: &mut Golden) {
+    use AppendResponse::{Conflict, HigherVote, PartialSuccess, Success};
+
     let vote = Vote::new_committed(3, NodeId(2));
     let last = Some(log_id(40));
-    let appended: [AppendEntriesResponse<TypeConfig>; 4] = [
-        AppendEntriesResponse::Success,
-        AppendEntriesResponse::PartialSuccess(last),
-        AppendEntriesResponse::Conflict,
-        AppendEntriesResponse::HigherVote(vote),
-    ];
-    golden.message("append_replies", &appended);
-    golden.message("vote_request", &VoteRequest::<TypeConfig> { vote, last_log_id: last, leadership_transfer: true });
-    golden.message("vote_reply", &VoteResponse::<TypeConfig>::new(vote, last, true));
-    golden.message("transfer_request", &TransferLeaderRequest::<TypeConfig>::new(vote, NodeId(4), last));
-    let transferred: [TransferLeaderResponse<TypeConfig>; 3] = [
+    golden.message("append_replies", &[Success, PartialSuccess(last.map(position_of)), Conflict, HigherVote(vote)]);
+    let request = raft::VoteRequest::<TypeConfig> { vote, last_log_id: last, leadership_transfer: true };
+    golden.message("vote_request", &VoteRequest::from(request));
+    golden.message("vote_reply", &VoteResponse::from(raft::VoteResponse::<TypeConfig>::new(vote, last, true)));
+    let transfer = TransferLeaderRequest::<TypeConfig>::new(vote, NodeId(4), last);
+    golden.message("transfer_request", &TransferRequest::from(transfer));
+    let transferred: [Result<(), TransferLeaderError<TypeConfig>>; 3] = [
         Ok(()),
         Err(TransferLeaderError::VoteChanged { expected: vote, actual: Vote::new_committed(4, NodeId(1)) }),
         Err(TransferLeaderError::LogNotFlushed { expected: last, actual: None }),
     ];
-    golden.message("transfer_replies", &transferred);
+    golden.message("transfer_replies", &transferred.map(|response| response.map_err(TransferRefusal::from)));
 }
 
 /// `Snapshot`, `SnapshotHave`, `SnapshotRest` and `DelegateSnapshot`.
 fn snapshot_messages(golden: &mut Golden) {
     let vote = Vote::new_committed(3, NodeId(2));
     let last_membership = StoredMembership::new(Some(log_id(40)), membership());
-    let meta = SnapshotMeta { last_log_id: Some(log_id(41)), last_membership };
+    let meta = SnapshotRecord::from(&SnapshotMeta { last_log_id: Some(log_id(41)), last_membership });
     let files = vec![FileEntry { name: "000007.sst".into(), bytes: 4096, blake3: [6; 32] }];
     golden.message("snapshot_have_request", &files);
     golden.message("snapshot_have_reply", &vec![1024_u64]);
     golden.message("snapshot_header", &(vote, meta.clone(), files.clone()));
     golden.message("snapshot_rest_header", &(vote, meta, files, vec![1024_u64]));
-    golden.message("snapshot_reply", &SnapshotResponse::<TypeConfig>::new(vote));
+    golden.message("snapshot_reply", &vote);
     golden.message("delegation_request", &Delegation { to: NodeId(4), vote, covering: 41 });
     let delegated: [DelegationResult; 4] = [
         None,

@@ -43,7 +43,6 @@ use std::time::{Duration, Instant};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::{RaftState, ReadPolicy, ServerState};
 use parking_lot::Mutex;
 use quorate_core::model::Revision;
@@ -55,6 +54,7 @@ use tokio::sync::oneshot;
 use tracing::Span;
 
 use crate::disk_health::DiskHealth;
+use crate::formats::{VoteRequest, VoteResponse};
 use crate::network::{CallError, MessageKind, Peers, Rejection, Rpc};
 use crate::openraft_types::{StoredMembership, TypeConfig, Vote};
 use crate::shared_calls::{Answer, NEAR, SharedCalls};
@@ -340,9 +340,9 @@ async fn ask_for_vote(peers: Arc<Peers>, id: NodeId, timeout: Duration) -> Answe
             Err(error) => return Err(error.to_string()),
         }
     }
-    let request = VoteRequest::<TypeConfig>::new(Vote::new(0, peers.node_id()), None);
+    let request = VoteRequest { vote: Vote::new(0, peers.node_id()), last: None, is_transfer: false };
     let reply = call(MessageKind::PreVote, codec::encode(&request)).await.map_err(|error| error.to_string())?;
-    let refusal: VoteResponse<TypeConfig> = codec::decode(&reply).map_err(|error| error.to_string())?;
+    let refusal: VoteResponse = codec::decode(&reply).map_err(|error| error.to_string())?;
     Ok(VoteReport { vote: refusal.vote, disk_is_prompt: false })
 }
 

@@ -24,6 +24,7 @@ mod tests;
 mod clock_trust;
 mod expiration;
 mod flow_control;
+mod formats;
 mod forward;
 #[cfg(test)]
 mod golden;

@@ -7,16 +7,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use openraft::EntryPayload;
 use quorate_runtime::clock::WallClock;
 use quorate_storage::store::CheckpointStore;
 use quorate_wire::quorate::peer::Envelope;
 
 use crate::codec::{self, CodecError};
+use crate::entry::{Entry, Payload};
 use crate::log::{LogCounters, LogDevice, LogStore};
 use crate::network::{MessageKind, Transport};
 pub use crate::network::{MessageStream, RequestQueue};
-use crate::openraft_types::Entry;
 use crate::replica::Replica;
 use crate::replica_error::ReplicaError;
 use crate::replica_options::ReplicaOptions;
@@ -77,10 +76,10 @@ impl LoggedEntry {
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let entry: Entry = codec::decode(bytes)?;
         let (command, members) = match entry.payload {
-            EntryPayload::Normal(command) => (Some(command), None),
-            EntryPayload::Blank => (None, None),
-            EntryPayload::Membership(members) => (None, Some(members.nodes().map(|(id, _)| *id).collect())),
+            Payload::Command(command) => (Some(command), None),
+            Payload::Blank => (None, None),
+            Payload::Members(members) => (None, Some(members.nodes.into_keys().collect())),
         };
-        Ok(Self { index: entry.log_id.index, term: entry.log_id.leader_id.term, command, members })
+        Ok(Self { index: entry.position.index, term: entry.position.term, command, members })
     }
 }

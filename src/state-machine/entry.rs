@@ -1,7 +1,5 @@
 //! An entry of the log, and its record: its bytes on disk, in messages between nodes, and in the hash chain. An entry is encoded
 //! once on each node, and everything else copies the record.
-//!
-//! Invariant: these types have the same bytes as those that replication stores and sends. `src/raft/golden.rs` compares them.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,7 +59,7 @@ impl Entry {
 
     /// Its record: the same bytes as [`codec::encode`] returns.
     pub(crate) fn record(&self) -> Cow<'_, [u8]> {
-        self.command().map_or_else(|| codec::encode(self).into(), |command| command.record(self.position, self))
+        self.command().map_or_else(|| codec::encode(self).into(), |command| command.record(self.position))
     }
 }
 
@@ -95,12 +93,12 @@ impl fmt::Debug for KeptRecord {
 }
 
 impl Command {
-    /// The record of `entry`, which carries this command at `position`.
-    pub fn record(&self, position: LogPosition, entry: &impl Serialize) -> Cow<'_, [u8]> {
+    /// The record of the entry that carries this command at `position`.
+    pub fn record(&self, position: LogPosition) -> Cow<'_, [u8]> {
         if let Some(record) = self.kept.get(position) {
             return Cow::Borrowed(record);
         }
-        let record = codec::encode(entry);
+        let record = codec::encode(&Entry { position, payload: Payload::Command(self.clone()) });
         if record.len() > KEPT_BYTES {
             return Cow::Owned(record);
         }

@@ -11,11 +11,12 @@ use std::time::Duration;
 use openraft::RaftState;
 use openraft::errors::RaftError;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::vote::RaftVote as _;
 use quorate_runtime::mutants::Mutant;
 
 use crate::leader::LeaderWatch;
 use crate::leader_confirmation::read_core;
-use crate::openraft_types::{LogId, TypeConfig};
+use crate::openraft_types::{LogId, TypeConfig, Vote};
 use crate::state_machine::Raft;
 
 /// Sends a heartbeat every `interval` while this node leads others, for as long as the replica lives.
@@ -47,7 +48,10 @@ pub(crate) async fn answer_append(
     let index = |id: Option<LogId>| id.map(|id| id.index);
     let is_heartbeat = append.entries.is_empty() && !Mutant::ConfirmWaitsForDisk.is_on();
     let synced = if is_heartbeat { raft.watch_log_progress().get() } else { None };
-    let Some(synced) = synced.filter(|synced| synced.vote == vote && index(synced.last_log_id) >= index(named)) else {
+    let Some(synced) = synced.filter(|synced| {
+        Vote::from_leader_id(synced.vote.leader_id, synced.vote.committed) == vote
+            && index(synced.last_log_id) >= index(named)
+    }) else {
         return raft.append_entries(append).await;
     };
     let still_holds = move |state: &RaftState<TypeConfig>| {

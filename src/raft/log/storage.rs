@@ -35,7 +35,7 @@ use super::keys::Record;
 use super::rocks::RocksDevice;
 use crate::entry::LogPosition;
 use crate::fencing::Fence;
-use crate::openraft_types::{Entry, LogId, TypeConfig, Vote, record_of};
+use crate::openraft_types::{Entry, LogId, TypeConfig, Vote, decode_entry, log_id_at, position_of, record_of};
 use crate::{blocking, codec};
 
 /// Appends of so many bytes let other tasks continue on another thread: heartbeats must not wait for the disk.
@@ -78,8 +78,8 @@ impl LogStore {
     /// Synced.
     pub(crate) async fn begin_after(&self, last: LogId, vote: Vote) -> io::Result<()> {
         let records = vec![
-            put_record(Record::Purged, &last),
-            put_record(Record::Committed, &Some(last)),
+            put_record(Record::Purged, &position_of(last)),
+            put_record(Record::Committed, &Some(position_of(last))),
             put_record(Record::Vote, &vote),
         ];
         self.write_synced(records).await?;
@@ -90,7 +90,7 @@ impl LogStore {
 
     fn last_entry(&self) -> io::Result<Option<Entry>> {
         let Some(value) = self.inner.device.last(&keys::entry(0), &keys::entries_end())? else { return Ok(None) };
-        codec::decode(&value)
+        decode_entry(&value)
             .map(Some)
             .map_err(|e| io::Error::new(io::ErrorKind::InvalidData, format!("last entry: {e}")))
     }
@@ -104,7 +104,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        let last_purged_log_id: Option<LogId> = self.record(Record::Purged, "purge mark").map_err(io::Error::other)?;
+        let last_purged_log_id = self.record(Record::Purged, "purge mark").map_err(io::Error::other)?.map(log_id_at);
         let last_log_id = self.last_entry()?.map(|entry| entry.log_id()).or(last_purged_log_id);
         Ok(LogState { last_purged_log_id, last_log_id })
     }
@@ -137,9 +137,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if let Some(committed) = *self.inner.committed.lock() {
             return Ok(committed);
         }
-        let committed: Option<Option<LogId>> =
+        let committed: Option<Option<LogPosition>> =
             self.record(Record::Committed, "committed mark").map_err(io::Error::other)?;
-        Ok(committed.flatten())
+        Ok(committed.flatten().map(log_id_at))
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
@@ -150,7 +150,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut changes = Vec::new();
         let mut appended = Vec::new();
         // The committed index is only a hint, which is not worth a write of its own.
-        changes.extend(self.inner.committed.lock().take().map(|committed| put_record(Record::Committed, &committed)));
+        let committed = self.inner.committed.lock().take();
+        changes.extend(committed.map(|committed| put_record(Record::Committed, &committed.map(position_of))));
         let mut end = *self.inner.end.lock();
         for entry in entries {
             let index = entry.log_id().index;
@@ -198,7 +199,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let mut end = self.inner.end.lock();
             *end = (*end).max(Some(log_id.index + 1));
         }
-        let mark = put_record(Record::Purged, &log_id);
+        let mark = put_record(Record::Purged, &position_of(log_id));
         let end = keys::entry(log_id.index + 1);
         self.write(vec![mark, remove(&keys::entry(0), &end)])?;
         self.inner.device.trim(&end);
@@ -265,7 +266,7 @@ impl LogStore {
     /// later ones. Refuses a log that lacks synced entries: a node that continued from it would acknowledge, by its
     /// last entry, entries that it does not have. Returns the index of the next entry, if the log ever had one.
     fn end_at_hole(&self) -> Result<Option<u64>, LogError> {
-        let purged: Option<LogId> = self.record(Record::Purged, "purge mark")?;
+        let purged: Option<LogPosition> = self.record(Record::Purged, "purge mark")?;
         let mut expected = purged.map(|id| id.index + 1);
         let mut hole = None;
         self.inner.device.scan(&keys::entry(0), &keys::entries_end(), &mut |key, _| {
@@ -283,7 +284,7 @@ impl LogStore {
         }
         log_warn!(missing, index, "the log ends before entries that were not synced when the power failed");
         // The recorded committed index may name an entry that is removed.
-        let hint = put_record(Record::Committed, &None::<LogId>);
+        let hint = put_record(Record::Committed, &None::<LogPosition>);
         self.inner.device.write(vec![remove(&keys::entry(missing), &keys::entries_end()), hint])?;
         Ok(Some(missing))
     }
@@ -366,7 +367,7 @@ impl LogStore {
                 return Err(damaged(format!("entry {index} follows a hole")));
             }
             expected = Some(index + 1);
-            entries.push(codec::decode(value).map_err(|error| damaged(format!("entry {index}: {error}")))?);
+            entries.push(decode_entry(value).map_err(|error| damaged(format!("entry {index}: {error}")))?);
             size += value.len();
             Ok(ControlFlow::Continue(()))
         };
@@ -505,7 +506,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut log = LogStore::open(dir.path()).unwrap();
         let put = |index| {
-            let value = codec::encode(&entry(index));
+            let value = record_of(&entry(index)).into_owned();
             LogChange::Put { space: LogSpace::Entries, key: keys::entry(index).to_vec(), value }
         };
         log.inner.device.write((0..10).map(put).collect()).unwrap();

@@ -25,7 +25,7 @@ use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{self, BoxStream, Fuse};
 use futures::{FutureExt as _, StreamExt as _};
 use openraft::errors::{NetworkError, RPCError, Unreachable};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use quorate_runtime::clock::monotonic;
 use serde::de::DeserializeOwned;
 
@@ -37,6 +37,7 @@ use super::peers::Peers;
 use super::transport::{CallError, OrderedStream, Rpc};
 use crate::NodeId;
 use crate::codec;
+use crate::formats::{AppendResponse, encode_append};
 use crate::openraft_types::{Entry, LogId, TypeConfig, Vote, record_of};
 
 /// The average time between overlapping appends, at least. Under load, a batch gathers in it.
@@ -233,18 +234,18 @@ impl Pipeline<'_> {
     fn conclude_oldest(&mut self, reply: Result<Vec<u8>, CallError>) -> AppendOutcome {
         let append = self.in_flight.pop_front().expect("the reply is that of the oldest append");
         self.bytes_in_flight -= append.bytes;
-        let response = decode_reply::<AppendEntriesResponse<TypeConfig>>(reply);
+        let response = decode_reply::<AppendResponse>(reply);
         self.measure(&append, &response);
         let SentAppend { vote, prev_log_id, last_log_id, acknowledged, .. } = append;
         let Target { peers, node_id, .. } = self.target;
         match (response?, prev_log_id) {
-            (AppendEntriesResponse::Success, _) => {
+            (AppendResponse::Success, _) => {
                 self.is_accepted = true;
                 peers.acknowledgements().note(*node_id, vote, last_log_id);
                 Ok(Ok(last_log_id))
             }
-            (AppendEntriesResponse::HigherVote(higher), _) => Ok(Err(StreamAppendError::HigherVote(higher))),
-            (AppendEntriesResponse::Conflict, Some(missing)) => {
+            (AppendResponse::HigherVote(higher), _) => Ok(Err(StreamAppendError::HigherVote(higher))),
+            (AppendResponse::Conflict, Some(missing)) => {
                 match peers.acknowledgements().conflict(*node_id, vote, missing, acknowledged) {
                     Ok(()) => Ok(Err(StreamAppendError::Conflict(missing))),
                     Err(lost @ AcknowledgedConflict::Lost(_)) => Err(RPCError::Unreachable(Unreachable::new(&lost))),
@@ -253,8 +254,8 @@ impl Pipeline<'_> {
                     }
                 }
             }
-            (response @ (AppendEntriesResponse::Conflict | AppendEntriesResponse::PartialSuccess(_)), _) => {
-                let reason = format!("{response} is no answer to this append");
+            (response @ (AppendResponse::Conflict | AppendResponse::PartialSuccess(_)), _) => {
+                let reason = format!("{response:?} is no answer to this append");
                 Err(rpc_error(&CallError::Lost { address: self.target.address(), reason }))
             }
         }
@@ -310,11 +311,6 @@ fn records_within(entries: &[Entry], limit: usize) -> Vec<Cow<'_, [u8]>> {
         records.push(record);
     }
     records
-}
-
-/// Encodes `request` with the entries that have these `records`, as they are in the log.
-fn encode_append(request: &Request, records: &[Cow<'_, [u8]>]) -> Vec<u8> {
-    codec::encode_around(&(request.vote, request.prev_log_id), records, &request.leader_commit)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The envelope around every message between nodes, and the payloads that are not openraft's.
+//! The envelope around every message between nodes, and the payloads that are not Raft's own (`formats`).
 //!
 //! An envelope for another cluster or another node is refused before its payload is read: a node whose disk was wiped,
 //! or that has the address of another, can neither vote nor acknowledge in another node's name.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::stream::BoxStream;
 use futures::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+use openraft::raft::VoteRequest;
 use openraft::storage::Snapshot as RaftSnapshot;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_error;
@@ -32,13 +32,16 @@ use super::message_stream::replies;
 use super::peers::PEER_MESSAGE_BYTES;
 use super::snapshot_delegation::Delegation;
 use crate::authors::{self, spawn_for_call, with_author};
-use crate::codec::RECORD_BYTES;
+use crate::codec::{CodecError, RECORD_BYTES};
 use crate::election::heartbeats;
 use crate::enforcement::PointRequest;
+use crate::formats::{
+    self, AppendResponse, SnapshotRecord, TransferRefusal, TransferRequest, VoteResponse, decode_append,
+};
 use crate::forward::ForwardedProposal;
 use crate::leader_confirmation::AskerVote;
 use crate::members::JoinRequest;
-use crate::openraft_types::{LogId, SnapshotMeta, TypeConfig, Vote, position_of};
+use crate::openraft_types::{LogId, TypeConfig, Vote, position_of};
 use crate::replica::Replica;
 use crate::snapshot::SnapshotFiles;
 use crate::{CommandBody, MemberChange, MemberChangeError, NodeId, SupportedLevels, blocking, codec};
@@ -170,7 +173,7 @@ impl PeerServer {
             return Err(Status::invalid_argument("a snapshot begins with its header"));
         };
         let (replica, kind) = self.open(&header)?;
-        let (vote, meta, files, have): (Vote, SnapshotMeta, Vec<FileEntry>, Vec<u64>) = match kind {
+        let (vote, meta, files, have): (Vote, SnapshotRecord, Vec<FileEntry>, Vec<u64>) = match kind {
             MessageKind::SnapshotRest => decode(&header.payload)?,
             MessageKind::Snapshot => {
                 let (vote, meta, files) = decode(&header.payload)?;
@@ -178,6 +181,7 @@ impl PeerServer {
             }
             other => return Err(unexpected(other)),
         };
+        let meta = meta.into_meta().map_err(malformed)?;
         let failed = |error: std::io::Error| Status::internal(format!("the snapshot was not taken: {error}"));
         let mut receiving = replica.snapshots.folder.receive(files, have).map_err(failed)?.sent_by(NodeId(header.from));
         while let Some(part) = parts.try_next().await? {
@@ -195,7 +199,7 @@ impl PeerServer {
             replica.fencing.log.extend_waiver(position_of(last)).await.map_err(stopped)?;
         }
         let snapshot = RaftSnapshot { meta, snapshot: files };
-        Ok(reply(replica, &replica.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?))
+        Ok(reply(replica, &replica.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?.vote))
     }
 
     /// Refuses a snapshot that this program cannot continue from, before it replaces anything.
@@ -270,7 +274,11 @@ fn continued(from: u64, traceparent: &str, name: &'static str) -> Span {
 }
 
 fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Status> {
-    codec::decode(payload).map_err(|error| Status::invalid_argument(error.to_string()))
+    codec::decode(payload).map_err(malformed)
+}
+
+fn malformed(error: CodecError) -> Status {
+    Status::invalid_argument(error.to_string())
 }
 
 fn reply<T: Serialize>(replica: &Replica, value: &T) -> Reply {
@@ -309,14 +317,15 @@ fn copy_of(node_id: NodeId) -> Status {
 /// Hands an append to Raft in its turn, and answers it.
 async fn append(replica: &Replica, envelope: &Envelope, mut turn: Turn) -> Result<Reply, Status> {
     turn.begin().await;
-    let append: AppendEntriesRequest<TypeConfig> = decode(&envelope.payload)?;
+    let append = decode_append(&envelope.payload).map_err(malformed)?;
     replica.peers.standing().confirm_address();
     let entries = append.entries.iter().map(|entry| entry.log_id);
     let entries: Vec<LogId> = append.prev_log_id.into_iter().chain(entries).collect();
     replica.fencing.check_leader_completeness(append.vote, &entries).await;
     check_fence(replica, MessageKind::Append)?;
     let response = turn.end_with(pin!(heartbeats::answer_append(&replica.raft, append))).await.map_err(stopped)?;
-    if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+    let response = AppendResponse::from(response);
+    if !matches!(response, AppendResponse::HigherVote(_)) {
         replica.leader.note_heard();
     }
     Ok(reply(replica, &response))
@@ -324,7 +333,7 @@ async fn append(replica: &Replica, envelope: &Envelope, mut turn: Turn) -> Resul
 
 /// The request for a vote, once this node knows that it may give one.
 async fn vote_request(replica: &Replica, envelope: &Envelope) -> Result<VoteRequest<TypeConfig>, Status> {
-    let mut request: VoteRequest<TypeConfig> = decode(&envelope.payload)?;
+    let mut request = decode::<formats::VoteRequest>(&envelope.payload)?.to_raft();
     replica.peers.standing().await_first_comparison().await;
     check_fence(replica, MessageKind::Vote)?;
     replica.peers.standing().screen_candidate(&mut request);
@@ -384,15 +393,16 @@ impl PeerService for PeerServer {
             MessageKind::Append => Ok(Response::new(append(replica, &envelope, Turn::default()).await?)),
             MessageKind::Vote => {
                 let vote = vote_request(replica, &envelope).await?;
-                Ok(Response::new(reply(replica, &raft.vote(vote).await.map_err(stopped)?)))
+                Ok(Response::new(reply(replica, &VoteResponse::from(raft.vote(vote).await.map_err(stopped)?))))
             }
             MessageKind::PreVote => {
                 let vote = vote_request(replica, &envelope).await?;
-                Ok(Response::new(reply(replica, &raft.pre_vote(vote).await.map_err(stopped)?)))
+                Ok(Response::new(reply(replica, &VoteResponse::from(raft.pre_vote(vote).await.map_err(stopped)?))))
             }
             MessageKind::TransferLeader => {
-                let transfer: TransferLeaderRequest<TypeConfig> = decode(&envelope.payload)?;
-                Ok(Response::new(reply(replica, &raft.handle_transfer_leader(transfer).await.map_err(stopped)?)))
+                let transfer: TransferRequest = decode(&envelope.payload)?;
+                let response = raft.handle_transfer_leader(transfer.into()).await.map_err(stopped)?;
+                Ok(Response::new(reply(replica, &response.map_err(TransferRefusal::from))))
             }
             MessageKind::Compare => {
                 let answer = replica.fencing.answer_comparison(NodeId(envelope.from), decode(&envelope.payload)?).await;

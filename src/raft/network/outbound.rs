@@ -26,6 +26,7 @@ use super::peers::Peers;
 use super::snapshot_delegation::{Delegation, delegate};
 use super::snapshot_sender::send_snapshot;
 use super::transport::{CallError, Rpc};
+use crate::formats::{self, TransferRefusal, TransferRequest};
 use crate::log_retention::SnapshotTransfers;
 use crate::openraft_types::{Snapshot, TypeConfig, Vote};
 use crate::snapshot::SnapshotFiles;
@@ -92,6 +93,19 @@ impl RaftPeerClient {
         let address = self.target.address();
         decode_reply(peers.call(Rpc::Heartbeat, &address, *node_id, kind, codec::encode(request), timeout).await)
     }
+
+    async fn ask_for_vote(
+        &self,
+        kind: MessageKind,
+        mut request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.target.peers.standing().screen_candidate(&mut request);
+        // Not `soft_ttl`: nothing is left to clean up, and a distant voter needs all the time that there is.
+        let response: formats::VoteResponse =
+            self.ask(kind, &formats::VoteRequest::from(request), option.hard_ttl()).await?;
+        Ok(response.into())
+    }
 }
 
 impl NetBackoff<TypeConfig> for RaftPeerClient {
@@ -118,21 +132,18 @@ impl NetStreamAppend<TypeConfig> for RaftPeerClient {
 impl NetVote<TypeConfig> for RaftPeerClient {
     async fn vote(
         &mut self,
-        mut request: VoteRequest<TypeConfig>,
+        request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.target.peers.standing().screen_candidate(&mut request);
-        // Not `soft_ttl`: nothing is left to clean up, and a distant voter needs all the time that there is.
-        self.ask(MessageKind::Vote, &request, option.hard_ttl()).await
+        self.ask_for_vote(MessageKind::Vote, request, option).await
     }
 
     async fn pre_vote(
         &mut self,
-        mut request: VoteRequest<TypeConfig>,
+        request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.target.peers.standing().screen_candidate(&mut request);
-        self.ask(MessageKind::PreVote, &request, option.hard_ttl()).await
+        self.ask_for_vote(MessageKind::PreVote, request, option).await
     }
 }
 
@@ -142,7 +153,9 @@ impl NetTransferLeader<TypeConfig> for RaftPeerClient {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(MessageKind::TransferLeader, &request, option.hard_ttl()).await
+        let response: Result<(), TransferRefusal> =
+            self.ask(MessageKind::TransferLeader, &TransferRequest::from(request), option.hard_ttl()).await?;
+        Ok(response.map_err(Into::into))
     }
 }
 
@@ -187,11 +200,11 @@ impl NetSnapshot<TypeConfig> for RaftPeerClient {
                                                              is sent again");
             StreamingError::Unreachable(Unreachable::new(&error))
         })?;
-        let response: SnapshotResponse<TypeConfig> =
+        let receivers_vote: Vote =
             codec::decode(&reply).map_err(|error| StreamingError::Network(NetworkError::new(&error)))?;
-        if response.vote == vote {
+        if receivers_vote == vote {
             peers.acknowledgements().note_snapshot(node_id, vote, last);
         }
-        Ok(response)
+        Ok(SnapshotResponse::new(receivers_vote))
     }
 }

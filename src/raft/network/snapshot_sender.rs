@@ -15,6 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::envelope::MessageKind;
 use super::peers::Peers;
 use super::transport::{CallError, Rpc};
+use crate::formats::SnapshotRecord;
 use crate::openraft_types::{Snapshot, Vote};
 use crate::snapshot::SnapshotFiles;
 use crate::{NodeId, blocking, codec};
@@ -45,7 +46,7 @@ pub(crate) async fn send_snapshot(
 ) -> Result<Vec<u8>, CallError> {
     let address = peers.routes().resolve(to, address);
     let address = address.as_str();
-    let meta = &snapshot.meta;
+    let meta = SnapshotRecord::from(&snapshot.meta);
     let files = snapshot.snapshot.clone();
     if let Some(damage) = files.damage().get() {
         return Err(CallError::NotSent { address: address.into(), reason: damage.to_string() });

@@ -213,12 +213,12 @@ mod tests {
 
     use futures::FutureExt as _;
     use openraft::ChangeMembers;
-    use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
     use quorate_wire::quorate::peer::{Envelope, Reply};
 
     use super::*;
+    use crate::formats::{AppendResponse, decode_append};
     use crate::network::MessageKind;
-    use crate::openraft_types::LogId;
+    use crate::openraft_types::{LogId, position_of};
     use crate::state_machine::metrics_of;
     use crate::testing::{Answers, quick_replica};
     use crate::{
@@ -266,13 +266,13 @@ mod tests {
                 if !matches!(MessageKind::of(&envelope), Ok(MessageKind::Append)) {
                     return Err(CallError::NotSent { address, reason: "it takes nothing but the log".to_owned() });
                 }
-                let append: AppendEntriesRequest<TypeConfig> = codec::decode(&envelope.payload).unwrap();
+                let append = decode_append(&envelope.payload).unwrap();
                 let all = append.entries.last().map(|entry| entry.log_id).or(append.prev_log_id);
                 let taken = append.entries.iter().map(|entry| entry.log_id).take_while(|id| id.index <= has).last();
                 let response = match taken.or(append.prev_log_id) {
-                    Some(LogId { index, .. }) if index > has => AppendEntriesResponse::<TypeConfig>::Conflict,
-                    taken if taken == all => AppendEntriesResponse::Success,
-                    taken => AppendEntriesResponse::PartialSuccess(taken),
+                    Some(LogId { index, .. }) if index > has => AppendResponse::Conflict,
+                    taken if taken == all => AppendResponse::Success,
+                    taken => AppendResponse::PartialSuccess(taken.map(position_of)),
                 };
                 Ok(Reply { payload: codec::encode(&response), ..Reply::default() })
             }

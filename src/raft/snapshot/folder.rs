@@ -24,6 +24,7 @@ use super::receiver::{IncomingFolder, SnapshotProgress, SnapshotReceiver};
 use crate::apply::AppliedState;
 use crate::codec;
 use crate::disk::DamageStatus;
+use crate::formats::SnapshotRecord;
 use crate::openraft_types::{Snapshot, SnapshotMeta, meta_of};
 
 const INCOMING: &str = "incoming";
@@ -228,8 +229,9 @@ fn read_meta(root: &Path, number: &str, damage: &Arc<DamageStatus>) -> io::Resul
     let damaged =
         |what: String| io::Error::new(io::ErrorKind::InvalidData, format!("{} is damaged: {what}", path.display()));
     let number: u64 = number.parse().map_err(|_| damaged("not a snapshot number".into()))?;
-    let (meta, files): (SnapshotMeta, Vec<FileEntry>) =
+    let (record, files): (SnapshotRecord, Vec<FileEntry>) =
         codec::decode(&fs::read(&path)?).map_err(|e| damaged(e.to_string()))?;
+    let meta = record.into_meta().map_err(|e| damaged(e.to_string()))?;
     let files = SnapshotFiles::new(root.join(folder_name(number)), files, Arc::clone(damage));
     files.keep();
     Ok(StoredSnapshot { number, meta, files })
@@ -237,7 +239,7 @@ fn read_meta(root: &Path, number: &str, damage: &Arc<DamageStatus>) -> io::Resul
 
 fn write_meta(root: &Path, kept: &StoredSnapshot) -> io::Result<()> {
     let temporary = root.join(format!("{}.tmp", folder_name(kept.number)));
-    let bytes = codec::encode(&(&kept.meta, kept.files.list()));
+    let bytes = codec::encode(&(SnapshotRecord::from(&kept.meta), kept.files.list()));
     let path = root.join(meta_name(kept.number));
     atomic_file::replace(&path, &temporary, &bytes, Access::Umask, Durability::ContentAndName)
 }

@@ -15,6 +15,7 @@ use tokio::time::sleep;
 use tokio_stream::wrappers::{ReceiverStream, UnboundedReceiverStream};
 
 use super::*;
+use crate::formats::decode_append;
 use crate::network::append_limits::MAX_APPEND_BYTES;
 use crate::network::{Announcement, Transport};
 use crate::{Command, CommandBody, Lineage, NodeAddress, NodeId, NodeIdentity};
@@ -51,12 +52,12 @@ struct Arrived {
 }
 
 impl Arrived {
-    fn answer(self, response: &AppendEntriesResponse<TypeConfig>) {
+    fn answer(self, response: &AppendResponse) {
         self.reply.send(Ok(Reply { payload: codec::encode(response), ..Reply::default() })).expect("it is awaited");
     }
 
     fn accept(self) {
-        self.answer(&AppendEntriesResponse::Success);
+        self.answer(&AppendResponse::Success);
     }
 
     fn indexes(&self) -> Range<u64> {
@@ -84,7 +85,7 @@ impl OrderedStream for Way {
 
     fn enqueue(&self, envelope: Envelope) -> BoxFuture<'static, Result<Reply, CallError>> {
         let (reply, replied) = oneshot::channel();
-        let arrived = Arrived { request: codec::decode(&envelope.payload).unwrap(), stream: self.stream, reply };
+        let arrived = Arrived { request: decode_append(&envelope.payload).unwrap(), stream: self.stream, reply };
         assert!(self.arrive.send(arrived).is_ok(), "the test listens");
         let lost = |_| Err(CallError::Lost { address: "a:1".into(), reason: "the connection broke".into() });
         replied.map(move |reply| reply.unwrap_or_else(lost)).boxed()
@@ -301,8 +302,8 @@ async fn under_load_appends_keep_their_spacing_and_their_number_is_limited() {
 
 #[tokio::test(start_paused = true)]
 async fn the_first_append_that_is_not_accepted_ends_the_session() {
-    let higher = AppendEntriesResponse::HigherVote(Vote::new(2, NodeId(3)));
-    for response in [Some(higher), Some(AppendEntriesResponse::PartialSuccess(None)), None] {
+    let higher = AppendResponse::HigherVote(Vote::new(2, NodeId(3)));
+    for response in [Some(higher), Some(AppendResponse::PartialSuccess(None)), None] {
         let mut session = Session::begun(Some(1), FAR).await;
         (2..5).for_each(|index| session.write(index..index + 1));
         let [first, second, third] = session.arrivals(FAR).await;
@@ -312,8 +313,8 @@ async fn the_first_append_that_is_not_accepted_ends_the_session() {
             None => drop(first),
         }
         match (session.outcome().await, response) {
-            (Ok(Err(StreamAppendError::HigherVote(_))), Some(AppendEntriesResponse::HigherVote(_))) => {}
-            (Err(RPCError::Network(_)), Some(AppendEntriesResponse::PartialSuccess(_)) | None) => {}
+            (Ok(Err(StreamAppendError::HigherVote(_))), Some(AppendResponse::HigherVote(_))) => {}
+            (Err(RPCError::Network(_)), Some(AppendResponse::PartialSuccess(_)) | None) => {}
             other => panic!("{other:?}"),
         }
         assert!(session.outcomes.recv().await.is_none() && third.reply.is_closed());
@@ -326,20 +327,20 @@ async fn a_conflict_is_a_loss_only_of_what_was_acknowledged() {
     let mut session = Session::begun(Some(1), FAR).await;
     session.write(2..3);
     let [append] = session.arrivals(FAR).await;
-    append.answer(&AppendEntriesResponse::Conflict);
+    append.answer(&AppendResponse::Conflict);
     assert!(matches!(session.outcome().await, Err(RPCError::Unreachable(_))) && session.loss_is_noticed());
 
     let mut session = Session::begun(Some(1), FAR).await;
     session.write(3..4);
     let [append] = session.arrivals(FAR).await;
-    append.answer(&AppendEntriesResponse::Conflict);
+    append.answer(&AppendResponse::Conflict);
     assert_eq!(session.outcome().await.unwrap(), Err(StreamAppendError::Conflict(log_id(2))));
     assert!(!session.loss_is_noticed());
 
     let mut session = Session::new(None);
     session.send(Request { prev_log_id: None, ..request(1..1, 0) });
     let [append] = session.arrivals(FAR).await;
-    append.answer(&AppendEntriesResponse::Conflict);
+    append.answer(&AppendResponse::Conflict);
     assert!(matches!(session.outcome().await, Err(RPCError::Network(_))), "nothing was asked of it");
 }
 
@@ -352,7 +353,7 @@ fn an_append_that_overtakes_another_proves_no_loss() {
             session.write(2..3);
             session.write(3..4);
             let [overtaken, overtaking] = session.arrivals(FAR).await;
-            overtaking.answer(&AppendEntriesResponse::Conflict);
+            overtaking.answer(&AppendResponse::Conflict);
             overtaken.accept();
             assert_eq!(session.accepted().await, 2);
             let error = session.outcome().await.expect_err("openraft would take a conflict at entry 2 for its own bug");
@@ -374,14 +375,16 @@ fn an_append_has_the_bytes_of_its_parts() {
     for (count, prev_log_id, leader_commit) in [(0, None, Some(log_id(4))), (3, Some(log_id(4)), None)] {
         let vote = Vote::new_committed(1, NodeId(1));
         let request = Request { vote, prev_log_id, entries: entries[..count].to_vec(), leader_commit };
-        assert_eq!(encode_append(&request, &records_within(&request.entries, usize::MAX)), codec::encode(&request));
+        let decoded = decode_append(&encode_append(&request, &records_within(&request.entries, usize::MAX))).unwrap();
+        assert_eq!((decoded.vote, decoded.prev_log_id, decoded.leader_commit), (vote, prev_log_id, leader_commit));
+        assert_eq!(decoded.entries, request.entries);
     }
 }
 
 #[test]
 fn entries_are_taken_up_to_the_limit_and_one_in_any_case() {
     let entries = request(1..11, 0).entries;
-    let each = codec::encoded_bytes(&entries[0]);
+    let each = record_of(&entries[0]).len();
     for (limit, expected) in [(0, 1), (each, 1), (2 * each - 1, 1), (3 * each, 3), (100 * each, 10)] {
         assert_eq!(records_within(&entries, limit).len(), expected, "{limit}");
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::join_all;
 use openraft::impls::leader_id_std::LeaderId;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 use openraft::vote::RaftLeaderId as _;
 use openraft::{ChangeMembers, EntryPayload};
 use quorate_runtime::security::{ConnectionLimits, Listener, ListenerSettings, Protocol, TlsFiles};
@@ -17,9 +17,10 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tower::Service as _;
 
+use crate::formats::{AppendResponse, encode_append};
 use crate::network::connections::*;
 use crate::network::envelope::MessageKind;
-use crate::openraft_types::{Entry, LogId, TypeConfig, Vote};
+use crate::openraft_types::{Entry, LogId, TypeConfig, Vote, record_of};
 use crate::state_machine::metrics_of;
 use crate::testing::lone_member;
 use crate::{NodeAddress, NodeId, PeerServer, Replica, codec};
@@ -176,7 +177,8 @@ async fn appends_that_follow_one_another_on_the_stream_of_the_log_are_all_accept
             entries: vec![Entry { log_id, payload: EntryPayload::Blank }],
             leader_commit: None,
         };
-        Envelope { from: 2, kind: MessageKind::Append as u32, payload: codec::encode(&request), ..member.question() }
+        let payload = encode_append(&request, &[record_of(&request.entries[0])]);
+        Envelope { from: 2, kind: MessageKind::Append as u32, payload, ..member.question() }
     };
     member.ask(&connections, member.question()).await.unwrap();
     assert!(connections.ordered_stream(&member.address).is_none(), "the log has a stream of its own");
@@ -184,8 +186,7 @@ async fn appends_that_follow_one_another_on_the_stream_of_the_log_are_all_accept
     let stream = connections.ordered_stream(&member.address).expect("the node has said that it keeps the order");
     let replies = join_all((0..250).map(|_| stream.enqueue(append())));
     for reply in tokio::time::timeout(LIMIT, replies).await.expect("all are answered") {
-        let response: AppendEntriesResponse<TypeConfig> = codec::decode(&reply.unwrap().payload).unwrap();
-        assert!(response.is_success(), "{response}");
+        assert_eq!(codec::decode(&reply.unwrap().payload), Ok(AppendResponse::Success));
     }
     let line = connections.line(TrafficClass::Log, &member.address).unwrap();
     line.state.lock().owing_since = monotonic().checked_sub(LONG_SILENCE);
