@@ -6,7 +6,9 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use openraft::raft::{self, AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest};
+use openraft::raft::{
+    self, AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+};
 use openraft::vote::RaftVote;
 use serde::{Deserialize, Serialize};
 
@@ -103,13 +105,12 @@ pub(crate) enum AppendResponse {
     HigherVote(Vote),
 }
 
-impl From<raft::AppendEntriesResponse<TypeConfig>> for AppendResponse {
-    fn from(response: raft::AppendEntriesResponse<TypeConfig>) -> Self {
-        match response {
-            raft::AppendEntriesResponse::Success => Self::Success,
-            raft::AppendEntriesResponse::PartialSuccess(last) => Self::PartialSuccess(last.map(position_of)),
-            raft::AppendEntriesResponse::Conflict => Self::Conflict,
-            raft::AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote),
+impl From<AppendResult<TypeConfig>> for AppendResponse {
+    fn from(result: AppendResult<TypeConfig>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
         }
     }
 }
@@ -126,18 +127,20 @@ pub(crate) struct VoteRequest {
 
 impl From<raft::VoteRequest<TypeConfig>> for VoteRequest {
     fn from(request: raft::VoteRequest<TypeConfig>) -> Self {
-        let is_transfer = request.leadership_transfer;
+        let is_transfer = request.leadership_transfer_from.is_some();
         Self { vote: request.vote, last: request.last_log_id.map(position_of), is_transfer }
     }
 }
 
 impl VoteRequest {
-    pub(crate) fn to_raft(self) -> raft::VoteRequest<TypeConfig> {
-        raft::VoteRequest {
-            vote: self.vote,
-            last_log_id: self.last.map(log_id_at),
-            leadership_transfer: self.is_transfer,
-        }
+    /// The request as a voter takes it that holds the vote `held`.
+    ///
+    /// A transfer ends only the lease of the leader that handed over, which led the term before the candidate's. A voter that
+    /// holds a vote of another term treats the request as an ordinary one.
+    pub(crate) fn for_voter(self, held: Option<Vote>) -> raft::VoteRequest<TypeConfig> {
+        let precedes = |held: &Vote| held.leader_id.term.checked_add(1) == Some(self.vote.leader_id.term);
+        let leadership_transfer_from = held.filter(|held| self.is_transfer && precedes(held));
+        raft::VoteRequest { vote: self.vote, last_log_id: self.last.map(log_id_at), leadership_transfer_from }
     }
 }
 
@@ -247,6 +250,18 @@ mod tests {
 
     use super::*;
     use crate::entry::Payload;
+
+    #[test]
+    fn a_transfer_ends_only_the_lease_of_the_leader_that_handed_over() {
+        let request = VoteRequest { vote: Vote::new(4, NodeId(2)), last: None, is_transfer: true };
+        let leader_of = |term| Some(Vote::new_committed(term, NodeId(1)));
+        assert_eq!(request.for_voter(leader_of(3)).leadership_transfer_from, leader_of(3));
+        for held in [leader_of(2), leader_of(4), leader_of(u64::MAX), None] {
+            assert_eq!(request.for_voter(held).leadership_transfer_from, None, "{held:?}");
+        }
+        let ordinary = VoteRequest { is_transfer: false, ..request };
+        assert_eq!(ordinary.for_voter(leader_of(3)).leadership_transfer_from, None);
+    }
 
     #[test]
     fn a_vote_for_no_node_and_a_voter_without_an_address_are_damage() {

@@ -536,7 +536,7 @@ fn raft_messages(golden: &mut Golden) {
     let vote = Vote::new_committed(3, NodeId(2));
     let last = Some(log_id(40));
     golden.message("append_replies", &[Success, PartialSuccess(last.map(position_of)), Conflict, HigherVote(vote)]);
-    let request = raft::VoteRequest::<TypeConfig> { vote, last_log_id: last, leadership_transfer: true };
+    let request = raft::VoteRequest::<TypeConfig> { vote, last_log_id: last, leadership_transfer_from: Some(vote) };
     golden.message("vote_request", &VoteRequest::from(request));
     golden.message("vote_reply", &VoteResponse::from(raft::VoteResponse::<TypeConfig>::new(vote, last, true)));
     let transfer = TransferLeaderRequest::<TypeConfig>::new(vote, NodeId(4), last);

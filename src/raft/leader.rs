@@ -12,10 +12,11 @@ use parking_lot::Mutex;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::METRICS;
 use quorate_runtime::{log_info, log_warn};
+use tokio::sync::watch;
 
 use crate::network::Peers;
 use crate::openraft_types::{TypeConfig, Vote};
-use crate::{NodeAddress, NodeId};
+use crate::{NodeAddress, NodeId, tasks};
 
 /// Follows the leader. The result may be outdated when it is used; a node that no longer leads says so when asked.
 ///
@@ -24,12 +25,35 @@ use crate::{NodeAddress, NodeId};
 #[derive(Clone)]
 pub(crate) struct LeaderWatch {
     metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    /// Signals the changes of `metrics` that matter.
+    changes: watch::Receiver<()>,
     heard_at: Arc<Mutex<Instant>>,
+}
+
+/// Signals each change of the leader, the term or the members. The metrics also change with each append that a follower takes.
+async fn signal_changes(
+    mut metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    changes: watch::Sender<()>,
+) {
+    let mut known = None;
+    loop {
+        let mut current = metrics.borrow_watched().clone();
+        current.last_leader_contact = None;
+        if known.as_ref() != Some(&current) {
+            known = Some(current);
+            changes.send_replace(());
+        }
+        if metrics.changed().await.is_err() {
+            return;
+        }
+    }
 }
 
 impl LeaderWatch {
     pub(crate) fn new(metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>) -> Self {
-        Self { metrics, heard_at: Arc::new(Mutex::new(monotonic())) }
+        let (signal, changes) = watch::channel(());
+        tasks::spawn(signal_changes(metrics.clone(), signal));
+        Self { metrics, changes, heard_at: Arc::new(Mutex::new(monotonic())) }
     }
 
     /// When this node last accepted a message from a leader.
@@ -43,7 +67,7 @@ impl LeaderWatch {
 
     /// Waits for the next change of the leader, the term or the members; `false` if there will be none.
     pub(crate) async fn changed(&mut self) -> bool {
-        self.metrics.changed().await.is_ok()
+        self.changes.changed().await.is_ok()
     }
 
     /// Whether this node leads.
@@ -143,7 +167,7 @@ impl LeaderWatch {
                 }
                 logged = Some(leader);
             }
-            if self.metrics.changed().await.is_err() {
+            if !self.changed().await {
                 return;
             }
         }
@@ -151,12 +175,12 @@ impl LeaderWatch {
 
     /// Waits for a leader; `None` if there is none before `deadline`.
     pub(crate) async fn wait(&self, deadline: Instant) -> Option<(NodeId, NodeAddress)> {
-        let mut metrics = self.metrics.clone();
+        let mut changes = self.changes.clone();
         loop {
             if let Some(leader) = self.current() {
                 return Some(leader);
             }
-            let changed = tokio::time::timeout_at(deadline.into(), metrics.changed()).await;
+            let changed = tokio::time::timeout_at(deadline.into(), changes.changed()).await;
             if !matches!(changed, Ok(Ok(()))) {
                 return self.current();
             }

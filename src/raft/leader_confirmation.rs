@@ -18,8 +18,7 @@
 //! answers, so they may still show a vote that was given up, or miss a write that was acknowledged. No clock is involved.
 //!
 //! Each round has its own count. Rounds share questions (`shared_calls`), but only the reply to a question that was sent after
-//! the round began counts in it. openraft's own confirmation, and its times of acknowledgements, prove nothing here: while
-//! appends overlap, it credits the reply to one to later empty ones, which a voter may never see.
+//! the round began counts in it. No reply to an append counts.
 //!
 //! Voters of earlier versions do not know the question. They are asked for a pre-vote in term 0, which changes nothing either,
 //! and whose refusal names their vote. A node that must not take part refuses both as it refuses any message.
@@ -43,7 +42,7 @@ use std::time::{Duration, Instant};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::{RaftState, ReadPolicy, ServerState};
+use openraft::{RaftState, ServerState};
 use parking_lot::Mutex;
 use quorate_core::model::Revision;
 use quorate_runtime::clock::monotonic;
@@ -208,11 +207,10 @@ impl LeaderConfirmation {
             return Ok(Revision::new(applied.map_or(0, |id| id.index)));
         }
         let leadership = self.leadership().await?;
-        if Mutant::ConfirmWaitsForDisk.is_on() || Mutant::LateReplyConfirms.is_on() {
-            let linearizer = Box::pin(self.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await;
-            return linearizer
-                .map(|_| leadership.read_index)
-                .map_err(|error| Rejection::NotConfirmed(error.to_string()));
+        if Mutant::ConfirmWaitsForDisk.is_on() {
+            let end = self.raft.metrics().borrow_watched().last_log_index;
+            let synced = Box::pin(self.raft.wait(Some(self.timeout())).applied_index_at_least(end, "the disks")).await;
+            synced.map_err(|error| Rejection::NotConfirmed(error.to_string()))?;
         }
         let asker = asker.filter(|asker| self.counts(asker, &leadership)).map(|asker| asker.node_id);
         // The leader's own vote was read after the request arrived, too.

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
-use openraft::errors::{ErrorSource as _, Fatal};
+use openraft::errors::{ErrorSource as _, Fatal, RaftError};
 use openraft::storage::RaftLogStorage;
 use quorate_runtime::clock::{SystemClock, WallClock, monotonic};
 use quorate_runtime::log_warn;
@@ -30,6 +30,7 @@ use crate::log_retention::{LogPurger, LogRetention, SnapshotTransfers};
 use crate::members::{Discovery, LocalityTask, MemberChangeError, MemberChanges, StallTask};
 use crate::network::{ActiveDelegations, Network, Peers, Transport};
 use crate::node_clock::{ClockMonitor, NodeClock};
+use crate::openraft_types::TypeConfig;
 use crate::propose::Proposer;
 use crate::read_index::ReadIndex;
 use crate::read_leases::{LeaseDependencies, ReadLeases, StableIndex};
@@ -157,9 +158,7 @@ impl Replica {
         let config = timeouts::raft_config(&options, abroad)?;
         let transfers = Arc::new(SnapshotTransfers::default());
         let network = Network::new(Arc::clone(&peers), Arc::clone(&transfers));
-        let raft = Raft::new(node_id, Arc::new(config), network, log.clone(), machine)
-            .await
-            .map_err(|fatal| ReplicaError::Start(Cause::of(&fatal)))?;
+        let raft = Raft::new(node_id, Arc::new(config), network, log.clone(), machine).await.map_err(start_error)?;
         let leader = LeaderWatch::new(raft.server_metrics());
         tasks::spawn(leader.clone().log_changes(node_id));
         tasks::spawn(leader.clone().publish_addresses(Arc::clone(&peers)));
@@ -273,8 +272,7 @@ impl Replica {
             return Ok(());
         }
         let members = std::collections::BTreeMap::from([(self.peers.node_id(), address)]);
-        let begun = self.raft.initialize(members).await;
-        begun.map_err(|error| ReplicaError::Start(error.fatal().map_or_else(|| Cause::from_string(&error), Cause::of)))
+        self.raft.initialize(members).await.map_err(start_error)
     }
 
     /// Reports to the cluster, from now on, that this node is reached at `address`, if the cluster knows another
@@ -475,6 +473,13 @@ impl Replica {
 /// What a removed node tells its operator.
 const REMOVED: &str = "this node was removed from the cluster; to use its machine again, join it as a new node with an \
                        empty data folder";
+
+fn start_error<E: std::error::Error>(error: RaftError<TypeConfig, E>) -> ReplicaError {
+    ReplicaError::Start(match error {
+        RaftError::Fatal(fatal) => Cause::of(&fatal),
+        RaftError::APIError(refusal) => Cause::from_string(refusal),
+    })
+}
 
 /// Makes a snapshot if the state is ahead of the log. openraft then purges the log up to the state, and a follower that
 /// is further behind needs a snapshot that reaches as far.

@@ -43,7 +43,7 @@ pub async fn lone_member(dir: &Path) -> (PeerServer, Arc<Replica>) {
     Replica::format(dir, membership, &options.store).await.unwrap();
     let replica = Replica::open(options, Arc::new(Connections::default())).await.unwrap();
     replica.bootstrap(NodeAddress::default()).await.unwrap();
-    // openraft lets the only voter stand at its next tick, whatever the timeout.
+    // openraft lets the only voter stand at once, whatever the timeout.
     replica.raft.runtime_config().elect(false);
     let server = PeerServer::default();
     server.serve_for(Arc::clone(&replica));

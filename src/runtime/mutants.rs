@@ -32,10 +32,8 @@ pub enum Mutant {
     OvertakingFences,
     /// The appends of a stream do not wait for their turn to enter Raft.
     AppendsOutOfTurn,
-    /// Heartbeats, and the confirmation of a leader, wait for the fsyncs of the voters.
+    /// The confirmation of a leader waits for the fsyncs of the voters.
     ConfirmWaitsForDisk,
-    /// A leader is confirmed by openraft, for which the reply to an earlier append may count.
-    LateReplyConfirms,
     /// A read is answered by a round that began before it.
     ReadJoinsEarlierRound,
     /// A voter that asks for a read index counts for the leader, whatever vote it holds.
@@ -210,7 +208,6 @@ impl Mutant {
             "overtaking-fences" => Self::OvertakingFences,
             "appends-out-of-turn" => Self::AppendsOutOfTurn,
             "confirm-waits-for-disk" => Self::ConfirmWaitsForDisk,
-            "late-reply-confirms" => Self::LateReplyConfirms,
             "read-joins-earlier-round" => Self::ReadJoinsEarlierRound,
             "any-asker-counts" => Self::AnyAskerCounts,
             "follow-clock-jump" => Self::FollowClockJump,

@@ -27,7 +27,7 @@ fn election_timeout((shortest, longest): (Duration, Duration), abroad: bool) -> 
 /// Returns how long openraft's leader waits for the answer to a heartbeat, in milliseconds, if a heartbeat is sent
 /// every `heartbeat` and the lease lasts for `lease`.
 ///
-/// openraft calls this the heartbeat interval, and cancels a heartbeat's call after it. So a node can lead only if a
+/// openraft calls this the heartbeat interval, and a heartbeat's call is cancelled after it. So a node can lead only if a
 /// majority of the voters answers within this time. That must be possible for distant voters too, so the limit is not
 /// the short time between two heartbeats; `heartbeats::send_heartbeats` sends those. The limit is two fifths of the lease:
 /// if answers take three tenths, a lost heartbeat does not end the lease, since the previous and the next one are

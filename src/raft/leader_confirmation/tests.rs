@@ -30,7 +30,7 @@ fn needs_the_bug<F: Future<Output = bool>>(bug: Mutant, history: impl Fn() -> F)
 }
 
 /// Both followers take an entry, but their replies are late, and they elect another leader. A read begins at the old one. The
-/// first reply commits the entry, so an empty append follows it; the second reply is credited to that append too.
+/// first reply commits the entry, so an empty append follows it; the second reply says nothing about that append.
 async fn late_replies_to_an_append(members: &[Member]) -> bool {
     let cluster = Cluster::start(members).await;
     cluster.net.hold_replies(|message| message.from == 1);
@@ -53,7 +53,7 @@ async fn late_replies_to_an_append(members: &[Member]) -> bool {
 
 #[test]
 fn a_late_reply_to_an_append_confirms_nobody() {
-    needs_the_bug(Mutant::LateReplyConfirms, || late_replies_to_an_append(&THREE));
+    assert!(!run(late_replies_to_an_append(&THREE)));
     let [first, second, third] = THREE;
     assert!(!run(late_replies_to_an_append(&[first, second.earlier(), third.earlier()])));
 }

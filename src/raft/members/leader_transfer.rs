@@ -1,6 +1,6 @@
 //! Handing over leadership, without a failed write.
 //!
-//! openraft's own transfer stops taking proposals for good, whatever its outcome, and an entry that the next leader
+//! openraft's own transfer stops taking proposals until the next election, and an entry that the next leader
 //! lacks is lost to its client: its outcome is unknown. So writes are first held back, the pending ones finish, and the
 //! next leader receives the whole log, before openraft's transfer starts. The held writes are then proposed to the new
 //! leader. If the chosen node fails at that moment, the old leader is already silent and the others elect one: nothing

@@ -1,17 +1,19 @@
 //! Promoting, demoting and removing members; on the leader.
 //!
-//! A vote is given and taken by joint consensus (Raft dissertation, section 4.3), and only if a majority of the voters
-//! answers, both before and after the change: a change that cannot be committed is not begun. A voter is removed in two
-//! steps, each of which leaves a sound cluster: first it becomes a learner, and is notified, so that it calls no
-//! elections; then it stops being a member. The leader hands over before it loses its vote.
+//! A vote is given or taken by one entry (Raft dissertation, section 4.1), and only if a majority of the voters answers, both
+//! before and after the change: a change that cannot be committed is not begun. A voter is removed in two steps, each of which
+//! leaves a sound cluster: first it becomes a learner, and is notified, so that it calls no elections; then it stops being a
+//! member. The leader hands over before it loses its vote.
+//!
+//! Version 1.0 changes voters by joint consensus (section 4.3), in two entries. The next leader finishes such a change.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use openraft::ChangeMembers;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::metrics::RaftMetrics;
+use openraft::{ChangeMembers, ServerState};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
 
@@ -235,6 +237,12 @@ impl MemberChanges {
 
     /// Commits a change to the membership, and waits until this node knows of it. Returns the index of its last entry.
     pub(super) async fn commit(&self, change: Members) -> Result<u64, MemberChangeError> {
+        // A leader may change the members only after it has committed an entry of its own term. If not, the change is refused.
+        let is_established = |metrics: &RaftMetrics<TypeConfig>| {
+            metrics.state != ServerState::Leader
+                || metrics.cluster_committed.is_some_and(|id| id.leader_id.term == metrics.current_term)
+        };
+        let _ = self.raft.wait(Some(APPLY_LIMIT)).metrics(is_established, "the first entry of the term").await;
         // A change that is half made has its author already.
         if !self.membership().joint {
             self.announce_member_change().await;
@@ -268,9 +276,9 @@ fn failed(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> MemberC
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
             MemberChangeError::NotLeader { leader: forward.leader_id.zip(forward.leader_node) }
         }
-        RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_))) => {
-            MemberChangeError::Busy
-        }
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(
+            ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
+        )) => MemberChangeError::Busy,
         other => MemberChangeError::Unknown(other.to_string()),
     }
 }

@@ -1,7 +1,7 @@
 //! Before an empty node with `cluster.peers` joins under a new id, the leader checks that the node means this cluster, and
 //! removes the member that was at its address.
 //!
-//! The removal is that of an operator, by joint consensus, so it loses no acknowledged write even if the old member turns up
+//! The removal is that of an operator, so it loses no acknowledged write even if the old member turns up
 //! again: its id is retired. The rules here only keep the cluster from giving up more than it must.
 
 use std::collections::BTreeMap;

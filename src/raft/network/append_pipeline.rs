@@ -12,9 +12,6 @@
 //! - A request is taken from openraft only when it can be sent, so it holds all that has gathered until then.
 //! - Answers are awaited one after the other. So the time limit of an append begins with the answer before it.
 //! - The session ends with the first append that is not accepted.
-//!
-//! openraft takes an answer also for the answer to later appends without entries, which may never arrive. So where appends
-//! overlap, its times of acknowledgement may be too recent: no promise may rest on them.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -25,7 +22,7 @@ use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{self, BoxStream, Fuse};
 use futures::{FutureExt as _, StreamExt as _};
 use openraft::errors::{NetworkError, RPCError, Unreachable};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use quorate_runtime::clock::monotonic;
 use serde::de::DeserializeOwned;
 
@@ -50,7 +47,7 @@ const _: () = assert!(APPENDS_IN_FLIGHT < REQUESTS_IN_FLIGHT);
 
 type Request = AppendEntriesRequest<TypeConfig>;
 /// What openraft is told about one append.
-pub(super) type AppendOutcome = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+pub(super) type AppendOutcome = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// The node that openraft sends to.
 pub(super) struct Target {
@@ -244,10 +241,10 @@ impl Pipeline<'_> {
                 peers.acknowledgements().note(*node_id, vote, last_log_id);
                 Ok(Ok(last_log_id))
             }
-            (AppendResponse::HigherVote(higher), _) => Ok(Err(StreamAppendError::HigherVote(higher))),
+            (AppendResponse::HigherVote(higher), _) => Ok(Err(AppendError::HigherVote(higher))),
             (AppendResponse::Conflict, Some(missing)) => {
                 match peers.acknowledgements().conflict(*node_id, vote, missing, acknowledged) {
-                    Ok(()) => Ok(Err(StreamAppendError::Conflict(missing))),
+                    Ok(()) => Ok(Err(AppendError::Conflict { log_id: missing, hint: None })),
                     Err(lost @ AcknowledgedConflict::Lost(_)) => Err(RPCError::Unreachable(Unreachable::new(&lost))),
                     Err(early @ AcknowledgedConflict::Overtaking { .. }) => {
                         Err(RPCError::Network(NetworkError::new(&early)))

@@ -33,7 +33,6 @@ use super::peers::PEER_MESSAGE_BYTES;
 use super::snapshot_delegation::Delegation;
 use crate::authors::{self, spawn_for_call, with_author};
 use crate::codec::{CodecError, RECORD_BYTES};
-use crate::election::heartbeats;
 use crate::enforcement::PointRequest;
 use crate::formats::{
     self, AppendResponse, SnapshotRecord, TransferRefusal, TransferRequest, VoteResponse, decode_append,
@@ -323,7 +322,7 @@ async fn append(replica: &Replica, envelope: &Envelope, mut turn: Turn) -> Resul
     let entries: Vec<LogId> = append.prev_log_id.into_iter().chain(entries).collect();
     replica.fencing.check_leader_completeness(append.vote, &entries).await;
     check_fence(replica, MessageKind::Append)?;
-    let response = turn.end_with(pin!(heartbeats::answer_append(&replica.raft, append))).await.map_err(stopped)?;
+    let response = turn.end_with(pin!(replica.raft.append_entries(append))).await.map_err(stopped)?;
     let response = AppendResponse::from(response);
     if !matches!(response, AppendResponse::HigherVote(_)) {
         replica.leader.note_heard();
@@ -333,9 +332,11 @@ async fn append(replica: &Replica, envelope: &Envelope, mut turn: Turn) -> Resul
 
 /// The request for a vote, once this node knows that it may give one.
 async fn vote_request(replica: &Replica, envelope: &Envelope) -> Result<VoteRequest<TypeConfig>, Status> {
-    let mut request = decode::<formats::VoteRequest>(&envelope.payload)?.to_raft();
+    let request: formats::VoteRequest = decode(&envelope.payload)?;
     replica.peers.standing().await_first_comparison().await;
     check_fence(replica, MessageKind::Vote)?;
+    let held = if request.is_transfer { replica.proposer().confirmation().own_vote().await } else { None };
+    let mut request = request.for_voter(held);
     replica.peers.standing().screen_candidate(&mut request);
     Ok(request)
 }

@@ -116,16 +116,21 @@ impl NetBackoff<TypeConfig> for RaftPeerClient {
 }
 
 impl NetStreamAppend<TypeConfig> for RaftPeerClient {
-    /// openraft cancels a heartbeat that takes too long. An append has a time limit that depends on its size.
+    /// An append has a time limit that depends on its size. A heartbeat has openraft's shorter one, which openraft does not
+    /// enforce: it would wait, and send the node no other heartbeat meanwhile.
     fn stream_append<'s, S>(
         &'s mut self,
         requests: S,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<'s, Result<BoxStream<'s, AppendOutcome>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        std::future::ready(Ok(self.target.append_all(requests.boxed()))).boxed()
+        let mut outcomes = self.target.append_all(requests.boxed());
+        if self.target.rpc == Rpc::Heartbeat {
+            outcomes = outcomes.take_until(tokio::time::sleep(option.hard_ttl())).boxed();
+        }
+        std::future::ready(Ok(outcomes)).boxed()
     }
 }
 

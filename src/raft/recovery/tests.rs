@@ -36,13 +36,13 @@ fn address(node_id: u64) -> NodeAddress {
     NodeAddress { client: format!("c{node_id}:1"), peer: format!("p{node_id}:1") }
 }
 
-fn members(voters: &[u64], learners: &[u64]) -> EntryPayload<Command, NodeId, NodeAddress> {
+fn members(voters: &[u64], learners: &[u64]) -> EntryPayload<Command, Members<NodeId, NodeAddress>> {
     let nodes: BTreeMap<NodeId, NodeAddress> =
         voters.iter().chain(learners).map(|id| (NodeId(*id), address(*id))).collect();
     EntryPayload::Membership(Members::new(vec![voters.iter().copied().map(NodeId).collect()], nodes).unwrap())
 }
 
-fn admission(index: u64) -> EntryPayload<Command, NodeId, NodeAddress> {
+fn admission(index: u64) -> EntryPayload<Command, Members<NodeId, NodeAddress>> {
     let body = CommandBody::AdmitNode(NodeAddress::default());
     EntryPayload::Normal(Command::new(u128::from(index), TimestampMs(index), Arc::new(body)))
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use openraft::ChangeMembers;
+use openraft::{ChangeMembers, EntryPayload, Membership};
 use parking_lot::Mutex;
 use quorate_wire::quorate::peer::peer_service_server::PeerService;
 use quorate_wire::quorate::peer::{Envelope, Reply, SnapshotPart};
@@ -113,8 +113,11 @@ async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
-/// Three voters and a learner. The first leads, begins `change` and dies when only the second has heard of it.
-async fn begun_and_left(change: ChangeMembers<NodeId, NodeAddress>, expected: &[u64]) {
+/// Three voters and a learner. The first leads, begins `change` and dies when only the second has heard of it. With `is_joint`,
+/// it begins as version 1.0 does.
+async fn begun_and_left(change: ChangeMembers<NodeId, NodeAddress>, expected: &[u64], is_joint: bool) {
+    let before = BTreeSet::from([1, 2, 3].map(NodeId));
+    let wanted: BTreeSet<NodeId> = expected.iter().copied().map(NodeId).collect();
     let net = Arc::new(Net::default());
     let dir = tempfile::tempdir().unwrap();
     let first = start(&net, &dir, 1).await;
@@ -127,18 +130,26 @@ async fn begun_and_left(change: ChangeMembers<NodeId, NodeAddress>, expected: &[
             JoinRequest { node_id: NodeId(id), address: address(id), voter: id < 4, levels: SupportedLevels::OURS };
         first.members.promote_here(joining).await.unwrap();
     }
-    until("all know of all", || others.iter().all(|r| sets(r) == [BTreeSet::from([1, 2, 3].map(NodeId))])).await;
+    until("all know of all", || others.iter().all(|r| sets(r) == [before.clone()])).await;
 
     *net.muffled.lock() = Some((1, address(2).peer));
     let raft = first.raft.clone();
-    let begun = tokio::spawn(async move { raft.change_membership(change, true).await });
-    until("the second knows of it", || sets(&others[0]).len() == 2).await;
+    let nodes: BTreeMap<_, _> = (1..=4).map(|id| (NodeId(id), address(id))).collect();
+    let joint = Membership::new(vec![before.clone(), wanted.clone()], nodes).unwrap();
+    let begun = tokio::spawn(async move {
+        if is_joint {
+            raft.append_membership(joint, EntryPayload::Blank, []).await
+        } else {
+            raft.change_membership(change, true).await
+        }
+    });
+    until("the second knows of it", || sets(&others[0]).last() == Some(&wanted)).await;
+    assert_eq!(sets(&others[0]).len() == 2, is_joint);
     net.servers.lock().remove(&address(1).peer);
     first.shutdown().await;
     begun.abort();
-    assert!(sets(&others[1]).len() == 1 && sets(&others[2]).len() == 1, "nobody else has heard of it");
+    assert!(others[1..].iter().all(|r| sets(r) == [before.clone()]), "nobody else has heard of it");
 
-    let wanted: BTreeSet<NodeId> = expected.iter().copied().map(NodeId).collect();
     until("the change is finished", || others.iter().all(|r| sets(r).len() == 1 && sets(r)[0] == wanted)).await;
     assert!(others[0].members.membership().leads, "only the second could lead");
     for replica in others {
@@ -148,10 +159,14 @@ async fn begun_and_left(change: ChangeMembers<NodeId, NodeAddress>, expected: &[
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_vote_that_was_half_given_is_given_by_the_next_leader() {
-    begun_and_left(ChangeMembers::AddVoterIds(BTreeSet::from([4].map(NodeId))), &[1, 2, 3, 4]).await;
+    for is_joint in [false, true] {
+        begun_and_left(ChangeMembers::AddVoterIds(BTreeSet::from([4].map(NodeId))), &[1, 2, 3, 4], is_joint).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_vote_that_was_half_taken_is_taken_by_the_next_leader() {
-    begun_and_left(ChangeMembers::RemoveVoters(BTreeSet::from([1].map(NodeId))), &[2, 3]).await;
+    for is_joint in [false, true] {
+        begun_and_left(ChangeMembers::RemoveVoters(BTreeSet::from([1].map(NodeId))), &[2, 3], is_joint).await;
+    }
 }

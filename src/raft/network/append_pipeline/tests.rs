@@ -313,7 +313,7 @@ async fn the_first_append_that_is_not_accepted_ends_the_session() {
             None => drop(first),
         }
         match (session.outcome().await, response) {
-            (Ok(Err(StreamAppendError::HigherVote(_))), Some(AppendResponse::HigherVote(_))) => {}
+            (Ok(Err(AppendError::HigherVote(_))), Some(AppendResponse::HigherVote(_))) => {}
             (Err(RPCError::Network(_)), Some(AppendResponse::PartialSuccess(_)) | None) => {}
             other => panic!("{other:?}"),
         }
@@ -334,7 +334,7 @@ async fn a_conflict_is_a_loss_only_of_what_was_acknowledged() {
     session.write(3..4);
     let [append] = session.arrivals(FAR).await;
     append.answer(&AppendResponse::Conflict);
-    assert_eq!(session.outcome().await.unwrap(), Err(StreamAppendError::Conflict(log_id(2))));
+    assert_eq!(session.outcome().await.unwrap(), Err(AppendError::Conflict { log_id: log_id(2), hint: None }));
     assert!(!session.loss_is_noticed());
 
     let mut session = Session::new(None);
