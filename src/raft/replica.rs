@@ -142,7 +142,7 @@ impl Replica {
         let peers =
             Arc::new(Peers::new(options.membership, options.announcement.clone(), transport).with_standing(standing));
         let machine = StateMachine::open(Arc::clone(&state), Arc::clone(&folder), supported)?;
-        let machine = machine.recording(Arc::clone(&recent_changes));
+        let machine = machine.recording(Arc::clone(&recent_changes)).reading(log.clone());
         let tables = machine.watch();
         let level = tables.settings().level;
         if !supported.include(level) {

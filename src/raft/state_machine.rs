@@ -24,6 +24,7 @@ use crate::apply::{
 };
 use crate::disk_health::DiskTimer;
 use crate::entry::Entry;
+use crate::log::LogStore;
 use crate::openraft_types::{
     LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, log_id_at, meta_of, to_apply,
 };
@@ -114,6 +115,8 @@ pub struct StateMachine {
     levels: SupportedLevels,
     commits: Arc<DiskTimer>,
     recent_changes: Option<Arc<RecentChanges>>,
+    /// Has the commands that were left out of the entries to apply. `None` in tests, which pass whole entries.
+    log: Option<LogStore>,
     /// How long the last batch took to apply. Decides on which thread the next one is applied, never its result.
     took: Duration,
 }
@@ -156,6 +159,7 @@ impl StateMachine {
             levels,
             commits,
             recent_changes: None,
+            log: None,
             took,
         })
     }
@@ -163,6 +167,11 @@ impl StateMachine {
     /// Tells `recent_changes` of the entries that concern every check.
     pub(crate) fn recording(self, recent_changes: Arc<RecentChanges>) -> Self {
         Self { recent_changes: Some(recent_changes), ..self }
+    }
+
+    /// Completes the entries to apply from `log`.
+    pub(crate) fn reading(self, log: LogStore) -> Self {
+        Self { log: Some(log), ..self }
     }
 
     /// Lets apply accept missing entries, as openraft's own tests need. The state must be empty.
@@ -268,7 +277,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + Send,
     {
-        let mut entries = entries.map(|next| next.map(|(entry, responder)| (to_apply(entry), responder)));
+        let log = self.log.clone();
+        let mut entries = entries.map(move |next| {
+            let (entry, responder) = next?;
+            let entry = if let Some(log) = &log { log.complete(entry)? } else { entry };
+            Ok::<_, io::Error>((to_apply(entry), responder))
+        });
         while let Some(first) = entries.next().await {
             let mut chunk = vec![first?];
             let mut tuples = tuples_of(&chunk[0].0);

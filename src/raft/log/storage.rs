@@ -18,9 +18,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::{Stream, TryStreamExt, stream};
-use openraft::RaftLogReader;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
+use openraft::{EntryPayload, RaftLogReader};
 use parking_lot::Mutex;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_warn;
@@ -346,8 +346,20 @@ impl LogStore {
 
 /// The size limit of a limited read, so that one replication message stays small.
 const READ_BYTES: usize = 2 << 20;
+/// How many reads of that size are kept in memory ahead of apply.
+const PREFETCHED_PARTS: usize = 4;
 
 impl LogStore {
+    /// An entry of `entries_stream`, with its command if that was left out.
+    pub(crate) fn complete(&self, entry: Entry) -> io::Result<Entry> {
+        if !matches!(entry.payload, EntryPayload::Blank) {
+            return Ok(entry);
+        }
+        let index = entry.log_id.index;
+        let stored = self.read(index, index + 1, 0)?.pop().filter(|stored| stored.log_id == entry.log_id);
+        stored.ok_or_else(|| damaged(format!("entry {index} is to be applied, but is gone")))
+    }
+
     /// Entries of `from..end`, in order; stops before the first that would exceed `bytes`, but never before the very
     /// first.
     pub(crate) fn read(&self, from: u64, end: u64, bytes: usize) -> io::Result<Vec<Entry>> {
@@ -413,22 +425,29 @@ impl RaftLogReader<TypeConfig> for LogStore {
         if from >= end { Ok(Vec::new()) } else { self.read(from, end, usize::MAX) }
     }
 
-    /// Reads in parts: after a restart, a node may have to apply far more than fits into memory.
+    /// Reads for apply. openraft collects the whole range before it applies any of it, and a node that catches up may have to
+    /// apply far more than fits into memory. So the commands after the first parts are left out: their entries are blank, and
+    /// apply reads them through [`LogStore::complete`].
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + Send
     where
         RB: RangeBounds<u64> + Clone + Debug + Send,
     {
         let (from, end) = bounds(&range);
-        let pieces = stream::try_unfold((self.clone(), from), move |(log, from)| async move {
+        let parts = stream::try_unfold((self.clone(), from, 0), move |(log, from, parts_read)| async move {
             if from >= end {
                 return Ok(None);
             }
-            let piece = log.read(from, end, READ_BYTES)?;
-            let Some(last) = piece.last() else { return Ok(None) };
+            let mut part = log.read(from, end, READ_BYTES)?;
+            let Some(last) = part.last() else { return Ok(None) };
             let next = last.log_id.index + 1;
-            Ok::<_, io::Error>(Some((stream::iter(piece.into_iter().map(Ok)), (log, next))))
+            if parts_read >= PREFETCHED_PARTS {
+                for entry in part.iter_mut().filter(|entry| matches!(entry.payload, EntryPayload::Normal(_))) {
+                    entry.payload = EntryPayload::Blank;
+                }
+            }
+            Ok::<_, io::Error>(Some((stream::iter(part.into_iter().map(Ok)), (log, next, parts_read + 1))))
         });
-        Box::pin(pieces.try_flatten())
+        Box::pin(parts.try_flatten())
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
@@ -445,7 +464,6 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
 #[cfg(test)]
 mod tests {
-    use openraft::EntryPayload;
     use openraft::impls::leader_id_std::LeaderId;
     use openraft::vote::RaftLeaderId as _;
 

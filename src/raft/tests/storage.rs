@@ -8,9 +8,10 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::TryStreamExt as _;
 use openraft::entry::RaftEntry;
 use openraft::impls::leader_id_std::LeaderId;
-use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
+use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftStateMachine as _};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt;
 use openraft::vote::RaftLeaderId;
@@ -139,6 +140,30 @@ async fn entries_that_do_not_follow_the_last_one_are_refused() {
     refused(&mut log, 5).await;
     append(&mut log, 10..=10).await.await.unwrap();
     assert_eq!(indexes(&mut log).await, [10]);
+}
+
+#[tokio::test]
+async fn only_the_first_commands_of_a_large_range_wait_in_memory_and_all_are_applied() {
+    let large = |index| {
+        let body = CommandBody::AdmitNode(NodeAddress { client: "x".repeat(1 << 20), peer: String::new() });
+        let command = Command::new(u128::from(index), TimestampMs(index), Arc::new(body));
+        Entry { log_id: log_id(index), payload: EntryPayload::Normal(command) }
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = open(&dir);
+    let (done, _flushed) = TypeConfig::oneshot();
+    log.append((0..12).map(large), IOFlushed::signal(done)).await.unwrap();
+    let read: Vec<Entry> = log.entries_stream(0..12).await.try_collect().await.unwrap();
+    let with_command = read.iter().filter(|entry| matches!(entry.payload, EntryPayload::Normal(_)));
+    assert_eq!((read.len(), with_command.count()), (12, 4));
+
+    let snapshots = Arc::new(SnapshotFolder::open(&dir.path().join("snapshots")).unwrap());
+    let mut machine = StateMachine::open(state(&dir), snapshots, SupportedLevels::OURS).unwrap().reading(log.clone());
+    let last = read[11].clone();
+    machine.apply(futures::stream::iter(read.into_iter().map(|entry| Ok((entry, None))))).await.unwrap();
+    assert_eq!(machine.watch().applied.borrow().cluster_time, TimestampMs(11), "the time of the last command");
+    log.truncate_after(Some(log_id(10))).await.unwrap();
+    assert!(log.complete(last).is_err(), "a missing command is not taken for a blank entry");
 }
 
 fn state(dir: &TempDir) -> Arc<RocksStore> {
