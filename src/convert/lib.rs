@@ -5,6 +5,7 @@ mod checks;
 mod descriptors;
 mod enforcement_point;
 mod errors;
+mod filters;
 mod freshness;
 mod json;
 mod lookups;
@@ -20,6 +21,7 @@ pub use checks::{from_decision, from_missing, to_check_item, to_check_items, to_
 pub use descriptors::{descriptors, message_json};
 pub use enforcement_point::{RelationshipDigest, from_questions, to_predecessor, to_questions};
 pub use errors::{stated_effect, to_rpc_status, to_status};
+pub use filters::to_column_storage;
 pub use freshness::{Consistency, RequiredFreshness, from_consistency, to_consistency};
 pub use json::{from_context, from_json_text, to_context, to_json_text};
 pub use lookups::{

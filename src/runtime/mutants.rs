@@ -125,6 +125,8 @@ pub enum Mutant {
     FilterNullAsInSql,
     /// A filter forgets the suspensions. The engine looks for it itself.
     FilterIgnoresSuspensions,
+    /// A filter takes the id `007` for the integer 7. The engine looks for it itself.
+    FilterReadsAnyNumber,
     /// Permission tables stay open after a failure, or keep their rows after a schema change. The output looks for it itself.
     PermissionTables,
     /// A move to another cluster leaves the suspensions behind. The command line looks for it itself.
@@ -253,6 +255,7 @@ impl Mutant {
             "undo-ignores-defaults" => Self::UndoIgnoresDefaults,
             "filter-null-as-in-sql" => Self::FilterNullAsInSql,
             "filter-ignores-suspensions" => Self::FilterIgnoresSuspensions,
+            "filter-reads-any-number" => Self::FilterReadsAnyNumber,
             "tables-stay-open" | "tables-ignore-schema-changes" => Self::PermissionTables,
             "move-without-suspensions" => Self::MoveWithoutSuspensions,
             "move-ignores-rollout" => Self::MoveIgnoresRollout,

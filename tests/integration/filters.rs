@@ -57,8 +57,13 @@ async fn the_command_prints_each_form_until_the_subject_is_suspended() {
         "(owner = \"ann\" or parent in (\"f\", \"g\")) and not id = \"b\"\n"
     );
     assert_eq!(
-        filter(0, " --columns parent=d.folder --id-column d.key --format postgresql --native-ids").await,
-        "(\"d\".\"folder\" = ANY($1) AND \"d\".\"key\" <> ALL($2))\n{\"f\",\"g\"}\n{\"b\"}\n"
+        filter(
+            0,
+            " --columns parent=d.folder:text --id-column d.key --format mysql --placeholder :p1 --placeholder-offset 2"
+        )
+        .await,
+        "(`d`.`key` IS NOT NULL AND (`d`.`folder` IN (:p3, :p4) AND CAST(CONVERT(`d`.`folder` USING utf8mb4) AS BINARY) IN \
+         (:p5, :p6)) AND CAST(CONVERT(`d`.`key` USING utf8mb4) AS BINARY) NOT IN (:p7))\nf\ng\nf\ng\nb\n"
     );
     assert_eq!(filter(0, " --format elasticsearch").await, "{\"terms\":{\"_id\":[\"a\"]}}\n");
     assert!(filter(1, " --columns view").await.contains("cannot be a column"));
@@ -168,4 +173,54 @@ async fn a_store_with_a_model_has_filters_too() {
     let command =
         "permission filter document view user:ann@example.com --columns parent --store fga --consistency full";
     assert_eq!(said(&cluster, 0, command).await, "parent = \"a.b\"\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_format_follows_the_description_of_the_columns() {
+    let cluster = cluster(Vec::new()).await;
+    let numbered = ["folder:n1#viewer@user:ann", "folder:n02#viewer@user:ann", "document:7#banned@user:ann"];
+    cluster.client(0).write(numbered.map(touch)).await.expect("valid");
+    let filter = async |code, flags: &str| {
+        said(&cluster, code, &format!("permission filter document view user:ann --consistency full {flags}")).await
+    };
+    let typed = "--columns parent:integer:prefix=n --id-type integer";
+    assert_eq!(filter(0, &format!("{typed}:not-null")).await, "parent = 1 and not id = 7\n");
+    assert_eq!(filter(0, typed).await, "id is not null and parent = 1 and not id = 7\n");
+    let unbanned =
+        "permission filter document view user:bob --columns owner --format elasticsearch --id-column document";
+    assert!(said(&cluster, 0, unbanned).await.contains(r#"{"exists":{"field":"document"}}"#));
+    let named =
+        filter(0, &format!("{typed} --format postgresql --placeholder %(p1)s --placeholder-offset 1 --json")).await;
+    let sql = &serde_json::from_str::<Value>(&named).expect("JSON")["sql"];
+    assert_eq!((&sql["parameter_names"], &sql["parameters"]), (&json!(["p2", "p3"]), &json!(["1", "7"])));
+    for flags in ["--columns owner:lower", "--id-type uuid-bytes --format elasticsearch"] {
+        assert!(filter(1, flags).await.contains("only SQL"));
+    }
+    assert!(filter(2, "--id-type uuid:integer").await.contains("at most one of"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_limited_key_gets_ids_instead_of_the_attributes_of_another_type() {
+    let home = TempDir::new().expect("a directory");
+    let file = home.path().join("keys.toml");
+    let documents = create(&file, "docs --scope read --only-type document").await;
+    let flags = vec!["--key-file".to_owned(), file.display().to_string()];
+    let cluster = Cluster::form_with(1, Settings { gateway: true, flags, ..Settings::default() }).await;
+    let schema = "use attributes
+        caveat same(a string, b string) { a == b }
+        definition user { attribute ward: string }
+        definition document {
+            attribute ward: string
+            attribute public: bool
+            permission treat = same(ward, subject.ward)
+            permission view = treat + public
+        }";
+    cluster.client(0).write_schema(schema).await.expect("valid");
+    said(&cluster, 0, "relationship touch user:ann#ward@string:oncology document:scan#ward@string:oncology").await;
+    let mut body = request(&["ward", "public"]);
+    body["consistency"] = json!({ "fullyConsistent": true });
+    let ask = |key: &str| http(&cluster.nodes[0].gateway_address(), key, PATH, &body).1;
+    assert!(ask(KEY).contains("oncology"));
+    let limited = ask(&documents);
+    assert!(!limited.contains("oncology") && limited.contains("scan") && limited.contains("attr.public"), "{limited}");
 }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use prost_types::value::Kind as ValueKind;
 use prost_types::{ListValue, Value};
-use quorate_convert::{to_permission, to_resource_question};
+use quorate_convert::{to_column_storage, to_permission, to_resource_question};
 use quorate_core::caveat::{CaveatContext, ValueType};
 use quorate_core::engine::{
-    Column, ColumnNames, ColumnTest, Comparison, FilterQuestion, Order, Placeholder, RowCondition, RowFilter, Sql,
-    SqlDialect, SqlOptions, elasticsearch_query,
+    Column, ColumnNames, ColumnStorage, ColumnTest, ColumnType, Comparison, FilterQuestion, Order, Placeholder,
+    RowCondition, RowFilter, Sql, SqlDialect, SqlOptions, TableStorage, elasticsearch_query,
 };
 use quorate_core::model::{Error, ErrorCode, Language};
 use quorate_runtime::request_attributes::note_what;
@@ -54,9 +54,10 @@ impl FilterService for Filters {
         let (question, context) = to_question(call.language, &request).map_err(to_status)?;
         note_what(|| summary::with_contextual(summary::resources(&question.resources), &contextual));
         let format = to_format(&request, &question).map_err(to_status)?;
+        let needs_id = needs_id(&request, &format);
         let consistency = to_consistency(request.consistency).map_err(to_status)?;
         let state = QuestionState { consistency: &consistency, contextual: &contextual };
-        let write = move |filter| from_filter(filter, &format);
+        let write = move |filter| from_filter(filter, &format, needs_id);
         let answer = self.services.lookups.filter(call, state, (question, context), &binding, write).await;
         let answer = answer.map_err(|error| to_status(redact_error(&binding, error)))?;
         let message = FilterResourcesResponse { filtered_at: Some(to_zed_token(answer.zookie)), ..answer.filter };
@@ -66,7 +67,7 @@ impl FilterService for Filters {
 
 /// How the condition is to be written.
 enum Format {
-    Plan,
+    Plan(TableStorage),
     Sql(ColumnNames, SqlOptions),
     Elasticsearch(ColumnNames),
 }
@@ -81,7 +82,15 @@ fn to_question(language: Language, request: &FilterResourcesRequest) -> Result<(
     };
     let (resources, context) = to_resource_question(language, &lookup)?;
     let columns = request.columns.iter().map(|name| to_permission(language, name)).collect::<Result<_, _>>()?;
-    Ok((FilterQuestion { resources, columns, escaped_ids: request.escaped_ids }, context))
+    let mut question = FilterQuestion { escaped_ids: request.escaped_ids, ..FilterQuestion::new(resources, columns) };
+    question.storage.id = request.id_type.as_ref().map(to_column_storage).transpose()?;
+    for (name, column) in &request.column_types {
+        question.storage.columns.insert(to_permission(language, name)?, to_column_storage(column)?);
+    }
+    for (name, value) in &request.fixed_values {
+        question.fixed.insert(to_permission(language, name)?, value.clone());
+    }
+    Ok((question, context))
 }
 
 fn to_format(request: &FilterResourcesRequest, question: &FilterQuestion) -> Result<Format, Error> {
@@ -89,9 +98,18 @@ fn to_format(request: &FilterResourcesRequest, question: &FilterQuestion) -> Res
     let names = |default_id| {
         let id = if request.id_column.is_empty() { default_id } else { request.id_column.as_str() };
         ColumnNames::new(id, &question.columns, &request.column_names.clone().into_iter().collect())
+            .map(|names| names.stored_as(question.storage.clone()))
     };
+    let needs_sql = |it: &ColumnStorage| it.lower || it.trim || it.column_type == Some(ColumnType::UuidBytes);
+    let only_sql = question.storage.id.iter().chain(question.storage.columns.values()).any(needs_sql);
     let dialect = match FilterFormat::try_from(request.format) {
-        Ok(FilterFormat::Unspecified | FilterFormat::Plan) => return Ok(Format::Plan),
+        Ok(FilterFormat::Unspecified | FilterFormat::Plan | FilterFormat::Elasticsearch) if only_sql => {
+            return Err(invalid(
+                "only SQL can apply `lower` and `trim`, or compare UUIDs as bytes; ask for SQL, or use a field that has the \
+                 value as the cluster has it",
+            ));
+        }
+        Ok(FilterFormat::Unspecified | FilterFormat::Plan) => return Ok(Format::Plan(question.storage.clone())),
         Ok(FilterFormat::Elasticsearch) => return Ok(Format::Elasticsearch(names("_id")?)),
         Ok(FilterFormat::Postgresql) => SqlDialect::Postgresql,
         Ok(FilterFormat::Mysql) => SqlDialect::Mysql,
@@ -103,12 +121,33 @@ fn to_format(request: &FilterResourcesRequest, question: &FilterQuestion) -> Res
         "$1" => Some(Placeholder::Numbered),
         "?" => Some(Placeholder::QuestionMark),
         "%s" => Some(Placeholder::PercentS),
-        _ => return Err(invalid("placeholder must be `$1`, `?` or `%s`, or be left out")),
+        ":p1" => Some(Placeholder::Colon),
+        "@p1" => Some(Placeholder::At),
+        "%(p1)s" => Some(Placeholder::PercentName),
+        _ => return Err(invalid("placeholder must be `$1`, `?`, `%s`, `:p1`, `@p1` or `%(p1)s`, or be left out")),
     };
-    Ok(Format::Sql(names("id")?, SqlOptions { dialect, placeholder, native_ids: request.native_ids }))
+    let FilterResourcesRequest { placeholder_offset, native_ids, .. } = *request;
+    Ok(Format::Sql(names("id")?, SqlOptions { dialect, placeholder, placeholder_offset, native_ids }))
 }
 
-fn from_filter(RowFilter { condition, left_out }: RowFilter, format: &Format) -> FilterResourcesResponse {
+/// Whether the request names or describes an id that a row can lack. Without that, the table may not even have the column; a row
+/// without an id then passes only if it would pass with every id.
+fn needs_id(request: &FilterResourcesRequest, format: &Format) -> bool {
+    let (is_named, is_described) = (!request.id_column.is_empty(), request.id_type.is_some());
+    let can_lack = match format {
+        Format::Plan(_) => is_described,
+        Format::Sql(..) => is_named || is_described,
+        Format::Elasticsearch(_) => is_named && request.id_column != "_id",
+    };
+    can_lack && !request.id_type.as_ref().is_some_and(|id| id.not_null)
+}
+
+fn from_filter(
+    RowFilter { condition, left_out }: RowFilter,
+    format: &Format,
+    needs_id: bool,
+) -> FilterResourcesResponse {
+    let condition = if needs_id { condition.with_id() } else { condition };
     let kind = match condition {
         RowCondition::Constant(true) => Kind::AlwaysAllowed,
         RowCondition::Constant(false) => Kind::AlwaysDenied,
@@ -116,15 +155,17 @@ fn from_filter(RowFilter { condition, left_out }: RowFilter, format: &Format) ->
     };
     let mut plan = FilterPlan { kind: kind.into(), condition: None };
     let mut message = FilterResourcesResponse {
+        column_types_applied: true,
         incomplete: left_out.is_some(),
         missing_required_context: left_out.into_iter().flatten().collect(),
         ..FilterResourcesResponse::default()
     };
     match format {
-        Format::Plan => plan.condition = (kind == Kind::Conditional).then(|| from_condition(&condition)),
+        Format::Plan(table) => plan.condition = (kind == Kind::Conditional).then(|| from_condition(&condition, table)),
         Format::Sql(names, options) => {
             let Sql { condition, parameters } = Sql::new(condition, names, *options);
-            message.sql = Some(SqlFilter { condition, parameters });
+            let parameter_names = options.parameter_names(parameters.len());
+            message.sql = Some(SqlFilter { condition, parameters, parameter_names });
         }
         Format::Elasticsearch(names) => {
             message.elasticsearch_query = elasticsearch_query(&condition, names).to_string()
@@ -136,53 +177,57 @@ fn from_filter(RowFilter { condition, left_out }: RowFilter, format: &Format) ->
 // A condition as a plan of Cerbos. Its adapters translate a plan word for word, and engines differ in what `not` makes of
 // NULL, so each test says what it means for NULL.
 
-fn from_condition(condition: &RowCondition) -> FilterOperand {
+fn from_condition(condition: &RowCondition, table: &TableStorage) -> FilterOperand {
     match condition {
         RowCondition::Constant(value) => constant(ValueKind::BoolValue(*value)),
-        RowCondition::All(parts) => expression("and", parts.iter().map(from_condition)),
-        RowCondition::Any(parts) => expression("or", parts.iter().map(from_condition)),
-        RowCondition::Test(test) => from_test(test),
+        RowCondition::All(parts) => expression("and", parts.iter().map(|part| from_condition(part, table))),
+        RowCondition::Any(parts) => expression("or", parts.iter().map(|part| from_condition(part, table))),
+        RowCondition::Test(test) => from_test(test, table.of(&test.column)),
     }
 }
 
-fn from_test(ColumnTest { column, comparison, or_null }: &ColumnTest) -> FilterOperand {
+fn from_test(ColumnTest { column, comparison, or_null }: &ColumnTest, storage: &ColumnStorage) -> FilterOperand {
     let beside_null = |operator| expression(operator, [variable(column), constant(ValueKind::NullValue(0))]);
     let test = match comparison {
         Comparison::In(values) if values.is_empty() => return beside_null("eq"),
         Comparison::NotIn(values) if values.is_empty() => return beside_null("ne"),
-        Comparison::In(values) => among(column, values),
-        Comparison::NotIn(values) if *or_null || *column == Column::Id => expression("not", [among(column, values)]),
-        Comparison::NotIn(values) => expression("and", [beside_null("ne"), expression("not", [among(column, values)])]),
-        Comparison::Order(Order::Less, value) => compare("lt", column, value),
-        Comparison::Order(Order::AtMost, value) => compare("le", column, value),
-        Comparison::Order(Order::Greater, value) => compare("gt", column, value),
-        Comparison::Order(Order::AtLeast, value) => compare("ge", column, value),
+        Comparison::In(values) => among(column, storage, values),
+        Comparison::NotIn(values) if *or_null || *column == Column::Id || storage.not_null => {
+            expression("not", [among(column, storage, values)])
+        }
+        Comparison::NotIn(values) => {
+            expression("and", [beside_null("ne"), expression("not", [among(column, storage, values)])])
+        }
+        Comparison::Order(Order::Less, value) => compare("lt", column, storage, value),
+        Comparison::Order(Order::AtMost, value) => compare("le", column, storage, value),
+        Comparison::Order(Order::Greater, value) => compare("gt", column, storage, value),
+        Comparison::Order(Order::AtLeast, value) => compare("ge", column, storage, value),
     };
     if *or_null { expression("or", [test, beside_null("eq")]) } else { test }
 }
 
-fn among(column: &Column, values: &BTreeSet<String>) -> FilterOperand {
+fn among(column: &Column, storage: &ColumnStorage, values: &BTreeSet<String>) -> FilterOperand {
     match values.first() {
-        Some(only) if values.len() == 1 => compare("eq", column, only),
+        Some(only) if values.len() == 1 => compare("eq", column, storage, only),
         // Adapters take a time only in a comparison.
         Some(_) if column.value_type() == ValueType::Timestamp => {
-            expression("or", values.iter().map(|value| compare("eq", column, value)))
+            expression("or", values.iter().map(|value| compare("eq", column, storage, value)))
         }
         Some(_) | None => {
-            let values = values.iter().map(|value| Value { kind: Some(typed(column, value)) }).collect();
+            let values = values.iter().map(|value| Value { kind: Some(typed(column, storage, value)) }).collect();
             expression("in", [variable(column), constant(ValueKind::ListValue(ListValue { values }))])
         }
     }
 }
 
-fn compare(operator: &str, column: &Column, value: &str) -> FilterOperand {
+fn compare(operator: &str, column: &Column, storage: &ColumnStorage, value: &str) -> FilterOperand {
     let is_time = column.value_type() == ValueType::Timestamp;
-    let sides = [variable(column), constant(typed(column, value))];
+    let sides = [variable(column), constant(typed(column, storage, value))];
     expression(operator, sides.map(|side| if is_time { expression("timestamp", [side]) } else { side }))
 }
 
-fn typed(column: &Column, value: &str) -> ValueKind {
-    let json = column.json(value);
+fn typed(column: &Column, storage: &ColumnStorage, value: &str) -> ValueKind {
+    let json = storage.json(column, value);
     let typed = json.as_bool().map(ValueKind::BoolValue).or_else(|| json.as_f64().map(ValueKind::NumberValue));
     typed.unwrap_or_else(|| ValueKind::StringValue(value.to_owned()))
 }

@@ -31,8 +31,9 @@ pub use explanation::{
     CallProof, CaveatProof, CaveatResult, Condition, Explanation, ExplanationLimits, Proof, Step, TupleProof, Verdict,
 };
 pub use filter::{
-    Column, ColumnNames, ColumnTest, Comparison, FilterError, FilterQuestion, Order, Placeholder, RowCondition,
-    RowFilter, Sql, SqlDialect, SqlOptions, elasticsearch_query, filter, listed_types,
+    Column, ColumnNames, ColumnStorage, ColumnTest, ColumnType, Comparison, FilterError, FilterQuestion, Order,
+    Placeholder, RowCondition, RowFilter, Sql, SqlDialect, SqlOptions, TableStorage, elasticsearch_query, filter,
+    listed_types,
 };
 pub use lookup::{
     BatchContext, ExcludedSubject, FoundResource, FoundSubject, LookupBudget, LookupError, ResourceLookup,

@@ -33,10 +33,11 @@ impl LookupService {
         &'a self,
         call: Call,
         state: QuestionState<'a>,
-        (question, context): (FilterQuestion, CaveatContext),
+        (mut question, context): (FilterQuestion, CaveatContext),
         binding: &'a KeyBinding,
         write: impl FnOnce(RowFilter) -> T + Send + 'static,
     ) -> BoxFuture<'a, Result<FilterAnswer<T>, Error>> {
+        question.hides_subject = !binding.covers(question.resources.subject.object.object_type.as_str());
         Box::pin(async move {
             question.refuse_contextual_columns(state.contextual)?;
             let read_context = self.read_context_of_filter(call, state, &question, binding).await?;

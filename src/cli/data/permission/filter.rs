@@ -13,9 +13,12 @@ use quorate_core::text_encoding::is_unprintable;
 use quorate_validation::text_format::relationship_syntax::{
     parse_relation, parse_subject, parse_type, subject_to_wire,
 };
+use quorate_wire::quorate::v1::filter_column::Type;
 use quorate_wire::quorate::v1::filter_operand::Node;
 use quorate_wire::quorate::v1::filter_plan::Kind;
-use quorate_wire::quorate::v1::{FilterFormat, FilterOperand, FilterResourcesRequest, FilterResourcesResponse};
+use quorate_wire::quorate::v1::{
+    FilterColumn, FilterFormat, FilterOperand, FilterResourcesRequest, FilterResourcesResponse,
+};
 use serde_json::{Value, json};
 
 use crate::permission::ContextArgs;
@@ -25,9 +28,14 @@ Examples:
   quorate permission filter document view user:ann --columns parent,level
   quorate permission filter document view user:ann --columns parent --json
   quorate permission filter document view user:ann --format postgresql
+  quorate permission filter document view user:ann --format mysql --id-type uuid-hex --columns parent=folder_id:integer
 
 Prints a condition over the id and the columns that is true for exactly the objects that a check allows. SQL is followed by \
-its parameters, one on each line. With --json, a plan has the shape of a Cerbos query plan.";
+its parameters, one on each line. With --json, a plan has the shape of a Cerbos query plan.
+
+A column's description is a list of words, separated by colons: one of the types text, integer, uuid, uuid-hex, uuid-bytes and \
+timestamp (without a zone, in UTC); not-null; and, if the cluster spells the value unlike the table, trim, lower and \
+prefix=TEXT.";
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -43,24 +51,34 @@ pub(super) struct FilterArgs {
     /// The subject: type:id or type:id#relation
     #[arg(value_parser = parse_subject)]
     subject: SubjectRef,
-    /// Relations and attributes that the table has as columns; parent=folder_id if a column has a different name
+    /// Relations and attributes that the table has as columns; parent=folder_id if a column has a different name;
+    /// parent=folder_id:integer:not-null to describe the column
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = parse_column)]
-    columns: Vec<(RelationName, Option<String>)>,
+    columns: Vec<ColumnArg>,
+    /// Only the rows in which a column has this value, such as tenant=acme; can be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_fixed)]
+    fixed: Vec<(RelationName, String)>,
     /// Format of the condition
     #[arg(long, value_enum, default_value_t = Format::Plan)]
     format: Format,
     /// The column of the id [default: id, and _id for Elasticsearch]
     #[arg(long, value_name = "NAME")]
     id_column: Option<String>,
+    /// The description of the id's column, such as uuid:not-null
+    #[arg(long, value_name = "DESCRIPTION", value_parser = parse_description)]
+    id_type: Option<FilterColumn>,
     /// Ids of relationships are the escaped forms of those in the table: a=40b for a@b
     #[arg(long)]
     escaped_ids: bool,
-    /// In SQL, compare ids by the type of their columns, such as numbers or UUIDs
+    /// In SQL, use the indexes of ids whose type is not described; prefer --id-type and descriptions in --columns
     #[arg(long)]
     native_ids: bool,
     /// How the driver marks a parameter [default: $1 for PostgreSQL, else ?]
-    #[arg(long, value_name = "MARK", value_parser = ["$1", "?", "%s"])]
+    #[arg(long, value_name = "MARK", value_parser = ["$1", "?", "%s", ":p1", "@p1", "%(p1)s"])]
     placeholder: Option<String>,
+    /// How many numbers the placeholders skip: with 2, the first is $3
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    placeholder_offset: u32,
     #[command(flatten)]
     context: ContextArgs,
     #[command(flatten)]
@@ -77,14 +95,50 @@ enum Format {
     Elasticsearch,
 }
 
-fn parse_column(text: &str) -> Result<(RelationName, Option<String>), String> {
-    let (relation, name) =
-        text.split_once('=').map_or((text, None), |(relation, name)| (relation, Some(name.to_owned())));
-    Ok((parse_relation(relation).map_err(|error| error.to_string())?, name))
+#[derive(Debug, Clone)]
+struct ColumnArg {
+    relation: RelationName,
+    /// The name in the table, if it differs.
+    name: Option<String>,
+    description: Option<FilterColumn>,
 }
 
-pub(super) async fn run(connection: &ConnectionArgs, args: FilterArgs) -> Result<Exit, Failure> {
-    let connection = &args.consistency.ask(connection).await?;
+/// `RELATION[=NAME][:DESCRIPTION]`
+fn parse_column(text: &str) -> Result<ColumnArg, String> {
+    let (text, description) = text.split_once(':').map_or((text, None), |(text, words)| (text, Some(words)));
+    let (relation, name) =
+        text.split_once('=').map_or((text, None), |(relation, name)| (relation, Some(name.to_owned())));
+    let relation = parse_relation(relation).map_err(|error| error.to_string())?;
+    Ok(ColumnArg { relation, name, description: description.map(parse_description).transpose()? })
+}
+
+fn parse_description(text: &str) -> Result<FilterColumn, String> {
+    let mut column = FilterColumn::default();
+    for word in text.split(':') {
+        let column_type = Type::from_str_name(&format!("TYPE_{}", word.to_uppercase().replace('-', "_")));
+        match (word, word.strip_prefix("prefix="), column_type) {
+            ("not-null", ..) => column.not_null = true,
+            ("lower", ..) => column.lower = true,
+            ("trim", ..) => column.trim = true,
+            (_, Some(prefix), _) if column.prefix.is_empty() => column.prefix = prefix.to_owned(),
+            (_, _, Some(column_type)) if column.r#type == 0 => column.r#type = column_type.into(),
+            _ => {
+                return Err(format!(
+                    "unexpected {word:?}; use at most one of text, integer, uuid, uuid-hex, uuid-bytes and timestamp, and \
+                     not-null, trim, lower or prefix=TEXT, separated by colons"
+                ));
+            }
+        }
+    }
+    Ok(column)
+}
+
+fn parse_fixed(text: &str) -> Result<(RelationName, String), String> {
+    let (relation, value) = text.split_once('=').ok_or("write NAME=VALUE, such as tenant=acme")?;
+    Ok((parse_relation(relation).map_err(|error| error.to_string())?, value.to_owned()))
+}
+
+fn to_request(args: &FilterArgs) -> Result<FilterResourcesRequest, Failure> {
     let format = match args.format {
         Format::Plan => FilterFormat::Plan,
         Format::Postgresql => FilterFormat::Postgresql,
@@ -93,33 +147,61 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FilterArgs) -> Result
         Format::Elasticsearch => FilterFormat::Elasticsearch,
     };
     let mut named = BTreeSet::new();
-    if let Some((column, _)) = args.columns.iter().find(|(column, _)| !named.insert(column)) {
-        return Err(Failure::usage(format!("--columns names `{column}` twice")));
+    if let Some(column) = args.columns.iter().find(|column| !named.insert(&column.relation)) {
+        return Err(Failure::usage(format!("--columns names `{}` twice", column.relation)));
     }
-    let renamed = args.columns.iter().filter_map(|(column, name)| Some((column.to_string(), name.clone()?)));
-    let request = FilterResourcesRequest {
+    let mut fixed = BTreeSet::new();
+    if let Some((column, _)) = args.fixed.iter().find(|(column, _)| !fixed.insert(column)) {
+        return Err(Failure::usage(format!("--fixed names `{column}` twice")));
+    }
+    let renamed = args.columns.iter().filter_map(|it| Some((it.relation.to_string(), it.name.clone()?)));
+    let described = args.columns.iter().filter_map(|it| Some((it.relation.to_string(), it.description.clone()?)));
+    Ok(FilterResourcesRequest {
         consistency: Some(args.consistency.to_wire()?),
         resource_object_type: args.resource_type.to_string(),
         permission: args.permission.to_string(),
         subject: Some(subject_to_wire(&args.subject)),
         context: args.context.to_wire(),
-        columns: args.columns.iter().map(|(column, _)| column.to_string()).collect(),
+        columns: named.union(&fixed).map(ToString::to_string).collect(),
         escaped_ids: args.escaped_ids,
         format: format.into(),
-        id_column: args.id_column.unwrap_or_default(),
+        id_column: args.id_column.clone().unwrap_or_default(),
         column_names: renamed.collect(),
-        placeholder: args.placeholder.unwrap_or_default(),
+        placeholder: args.placeholder.clone().unwrap_or_default(),
         native_ids: args.native_ids,
-    };
+        column_types: described.collect(),
+        id_type: args.id_type.clone(),
+        fixed_values: args.fixed.iter().map(|(column, value)| (column.to_string(), value.clone())).collect(),
+        placeholder_offset: args.placeholder_offset,
+    })
+}
+
+/// Refuses the answer of a node that has ignored a part of the request: its bans might match no row.
+fn require_applied(request: &FilterResourcesRequest, answer: &FilterResourcesResponse) -> Result<(), Failure> {
+    let is_described = request.id_type.is_some() || !request.column_types.is_empty();
+    if !answer.column_types_applied
+        && (is_described || !request.fixed_values.is_empty() || request.placeholder_offset > 0)
+    {
+        return Err(Failure::new("the node does not know column types, fixed values or offsets; upgrade it to 1.1"));
+    }
+    Ok(())
+}
+
+pub(super) async fn run(connection: &ConnectionArgs, args: FilterArgs) -> Result<Exit, Failure> {
+    let connection = &args.consistency.ask(connection).await?;
+    let request = to_request(&args)?;
     let cluster = connection.open(TIMEOUT)?;
     let answer = cluster.read(async |node| node.filters().filter_resources(request.clone()).await).await?;
+    require_applied(&request, &answer)?;
     let mut output = Output::new();
     if connection.json {
         output.json(&to_json(&answer))?;
     } else {
         let lines = to_lines(&answer);
-        // A line shows such a character as JSON escapes it, which is another text in an array of PostgreSQL.
-        if format == FilterFormat::Postgresql && lines.iter().any(|line| line.contains(is_unprintable)) {
+        // A line shows such a character as JSON escapes it, which is another string unless the parameter is JSON.
+        if matches!(args.format, Format::Postgresql | Format::Mysql)
+            && lines.iter().any(|line| line.contains(is_unprintable))
+        {
             return Err(Failure::new("a parameter has a character that cannot be printed as it is; use --json"));
         }
         lines.into_iter().try_for_each(|line| output.line(line))?;
@@ -150,6 +232,9 @@ fn to_json(answer: &FilterResourcesResponse) -> Value {
     }
     if let Some(sql) = &answer.sql {
         json["sql"] = json!({ "condition": sql.condition, "parameters": sql.parameters });
+        if !sql.parameter_names.is_empty() {
+            json["sql"]["parameter_names"] = json!(sql.parameter_names);
+        }
     }
     if let Ok(query) = serde_json::from_str::<Value>(&answer.elasticsearch_query) {
         json["elasticsearch_query"] = query;

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::condition::Column;
-use super::{FilterError, FilterQuestion};
+use super::{FilterError, FilterQuestion, TableStorage};
+use crate::caveat::ValueType;
 use crate::engine::check::member;
 use crate::engine::plan::Plan;
 use crate::model::{RelationName, TypeName};
-use crate::schema::{AllowedSubject, Member, Rewrite, TypeRestriction};
+use crate::schema::{AllowedSubject, AttributeHolder, Member, Rewrite, TypeRestriction};
 
 /// The longest name in a query, with its qualifiers.
 const MAX_NAME_BYTES: usize = 256;
@@ -15,7 +16,7 @@ const MAX_NAME_BYTES: usize = 256;
 /// The columns of a question, by their names in the schema.
 pub(super) type Columns = BTreeMap<RelationName, Column>;
 
-/// Checks the columns of a question.
+/// Checks the columns of a question, and returns those that the evaluation may compare.
 pub(super) fn resolve(plan: &Plan, question: &FilterQuestion) -> Result<Columns, FilterError> {
     let definition = &question.resources.resource_type;
     let mut columns = Columns::new();
@@ -23,6 +24,25 @@ pub(super) fn resolve(plan: &Plan, question: &FilterQuestion) -> Result<Columns,
         member(plan, definition, name)?;
         let unfit = |reason| FilterError::UnfitColumn { definition: definition.clone(), name: name.clone(), reason };
         columns.insert(name.clone(), column(plan, definition, name).map_err(unfit)?);
+    }
+    let unfit = |column: String| move |reason| FilterError::UnfitStorage { column, reason };
+    question.storage.of(&Column::Id).check(ValueType::String).map_err(unfit("the id".to_owned()))?;
+    for name in question.storage.columns.keys().chain(question.fixed.keys()) {
+        let checked = match columns.get(name) {
+            Some(column) => question.storage.of(column).check(column.value_type()),
+            None => Err("it is not among the columns of the request"),
+        };
+        checked.map_err(unfit(format!("`{name}`")))?;
+    }
+    // Compared with an attribute of the subject, a column would show that attribute's value. Ids show no more than checks do.
+    for leaf in leaves(plan, question).into_iter().filter(|_| question.hides_subject) {
+        if let Rewrite::Call(call) = leaf
+            && call.attributes().any(|read| read.holder == AttributeHolder::Subject)
+        {
+            for read in call.attributes().filter(|read| read.holder == AttributeHolder::Object) {
+                columns.remove(&read.name);
+            }
+        }
     }
     Ok(columns)
 }
@@ -45,34 +65,44 @@ pub(super) fn column(plan: &Plan, definition: &TypeName, name: &RelationName) ->
 /// column. Any other column is only compared with the subject. Depends on the schema alone.
 pub fn listed_types(plan: &Plan, question: &FilterQuestion) -> BTreeSet<TypeName> {
     let definition = &question.resources.resource_type;
-    let member = |name: &RelationName| plan.schema().member(definition.as_str(), name.as_str());
     let mut types = BTreeSet::from([definition.clone()]);
+    for leaf in leaves(plan, question) {
+        if let Rewrite::Arrow { tupleset, .. } = leaf
+            && question.columns.contains(tupleset)
+        {
+            let relation = plan.schema().member(definition.as_str(), tupleset.as_str()).and_then(Member::written);
+            types.extend(relation.into_iter().flat_map(|it| &it.allowed).map(|it| it.subject.subject_type().clone()));
+        }
+    }
+    types
+}
+
+/// The leaves of the permission, and of the permissions of the same object that it needs.
+fn leaves<'a>(plan: &'a Plan, question: &'a FilterQuestion) -> Vec<&'a Rewrite> {
+    let definition = question.resources.resource_type.as_str();
+    let mut leaves = Vec::new();
     let mut seen = BTreeSet::from([&question.resources.permission]);
     let mut waiting = vec![&question.resources.permission];
     while let Some(name) = waiting.pop() {
-        let Some(Member::Permission(permission)) = member(name) else { continue };
+        let Some(Member::Permission(permission)) = plan.schema().member(definition, name.as_str()) else { continue };
         for leaf in permission.rewrite.leaves() {
             if let Rewrite::Computed(other) = leaf
                 && seen.insert(other)
             {
                 waiting.push(other);
             }
-            if let Rewrite::Arrow { tupleset, .. } = leaf
-                && question.columns.contains(tupleset)
-            {
-                let allowed = member(tupleset).and_then(Member::written).into_iter().flat_map(|it| &it.allowed);
-                types.extend(allowed.map(|it| it.subject.subject_type().clone()));
-            }
+            leaves.push(leaf);
         }
     }
-    types
+    leaves
 }
 
-/// What a table or an index calls the columns. Each name is safe to quote.
+/// What a table or an index calls the columns, and how it stores them. Each name is safe to quote.
 #[derive(Debug, Clone)]
 pub struct ColumnNames {
     id: String,
     others: BTreeMap<RelationName, String>,
+    storage: TableStorage,
 }
 
 impl ColumnNames {
@@ -98,7 +128,17 @@ impl ColumnNames {
             None if column.as_str() == id => Err(unfit(id, "it is also the column of the id; rename one of them")),
             name => Ok((column.clone(), checked(name.map_or(column.as_str(), String::as_str))?)),
         };
-        Ok(Self { id: checked(id)?, others: columns.iter().map(named).collect::<Result<_, _>>()? })
+        let others = columns.iter().map(named).collect::<Result<_, _>>()?;
+        Ok(Self { id: checked(id)?, others, storage: TableStorage::default() })
+    }
+
+    /// With the `storage` of the same question.
+    pub fn stored_as(self, storage: TableStorage) -> Self {
+        Self { storage, ..self }
+    }
+
+    pub(super) fn storage(&self) -> &TableStorage {
+        &self.storage
     }
 
     /// The name of a column of the same question.

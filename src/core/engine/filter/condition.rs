@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use super::storage::exact_number;
 use crate::caveat::ValueType;
 use crate::model::RelationName;
 
@@ -24,7 +25,7 @@ pub enum RowCondition {
 /// A column of the application's table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Column {
-    /// The id of the object. Never NULL.
+    /// The id of the object. A row without one passes no test of this column.
     Id,
     /// The id of the one object that a relation names.
     Relation(RelationName),
@@ -136,20 +137,26 @@ impl RowCondition {
         }
     }
 
-    /// The same condition with other lists of values. `change` is told whether the values are those that pass.
-    pub(super) fn with_lists(self, change: &impl Fn(&Column, BTreeSet<String>, bool) -> BTreeSet<String>) -> Self {
+    /// The same condition with each test replaced.
+    pub(super) fn with_tests(self, change: &impl Fn(ColumnTest) -> Self) -> Self {
         match self {
             Self::Constant(_) => self,
-            Self::All(parts) => Self::join(true, parts.into_iter().map(|part| part.with_lists(change))),
-            Self::Any(parts) => Self::join(false, parts.into_iter().map(|part| part.with_lists(change))),
-            Self::Test(ColumnTest { column, comparison, or_null }) => {
-                let comparison = match comparison {
-                    Comparison::In(values) => Comparison::In(change(&column, values, true)),
-                    Comparison::NotIn(values) => Comparison::NotIn(change(&column, values, false)),
-                    Comparison::Order(..) => comparison,
-                };
-                Self::test(column, comparison, or_null)
-            }
+            Self::All(parts) => Self::join(true, parts.into_iter().map(|part| part.with_tests(change))),
+            Self::Any(parts) => Self::join(false, parts.into_iter().map(|part| part.with_tests(change))),
+            Self::Test(test) => change(test),
+        }
+    }
+
+    /// The same condition for a table in which a row can lack its id. No such row passes.
+    pub fn with_id(self) -> Self {
+        let comparison = Comparison::NotIn(BTreeSet::new());
+        let has_id = Self::Test(ColumnTest { column: Column::Id, comparison, or_null: false });
+        match self {
+            Self::Constant(true) => has_id,
+            Self::Constant(false) => self,
+            _ if self.only_ids().is_some() => self,
+            Self::All(parts) => Self::All([has_id].into_iter().chain(parts).collect()),
+            Self::Any(_) | Self::Test(_) => Self::All(vec![has_id, self]),
         }
     }
 
@@ -249,9 +256,7 @@ impl Column {
     pub fn json(&self, value: &str) -> serde_json::Value {
         let typed = match self.value_type() {
             ValueType::Bool => value.parse::<bool>().ok().map(Into::into),
-            ValueType::Int | ValueType::Uint => {
-                value.parse::<i64>().ok().filter(|number| number.unsigned_abs() <= 1 << 53).map(Into::into)
-            }
+            ValueType::Int | ValueType::Uint => exact_number(value),
             ValueType::Double => value.parse::<f64>().ok().map(Into::into),
             ValueType::String | ValueType::Timestamp | ValueType::Duration | ValueType::IpAddress => None,
         };

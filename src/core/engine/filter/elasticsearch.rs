@@ -38,7 +38,7 @@ fn of_test(ColumnTest { column, comparison, or_null }: &ColumnTest, field: &str)
         }
     };
     match (matches!(comparison, Comparison::NotIn(_)), or_null) {
-        (true, false) if *column == Column::Id => not(test),
+        (true, false) if *column == Column::Id && field == "_id" => not(test),
         (true, true) => not(test),
         (true, false) => json!({ "bool": { "filter": [exists], "must_not": [test] } }),
         (false, true) => any(vec![test, not(exists)]),

@@ -27,6 +27,9 @@ pub enum FilterError {
         /// Why not.
         reason: &'static str,
     },
+    /// What the request says about a column's type cannot be right.
+    #[error("the description of {column} cannot be used: {reason}")]
+    UnfitStorage { column: String, reason: &'static str },
     /// The condition would be too long.
     #[error("the filter would have more than {} values; {}", limits::FILTER_VALUES, advice(.column.as_ref()))]
     TooManyValues {
@@ -58,7 +61,9 @@ impl From<FilterError> for Error {
             FilterError::UnfitColumn { definition, name, .. } => {
                 Self::new(ErrorCode::InvalidArgument, message).with("definition_name", definition).with("column", name)
             }
-            FilterError::UnfitName { .. } => Self::new(ErrorCode::InvalidArgument, message),
+            FilterError::UnfitName { .. } | FilterError::UnfitStorage { .. } => {
+                Self::new(ErrorCode::InvalidArgument, message)
+            }
             FilterError::TooManyValues { column } => {
                 let error =
                     Self::new(ErrorCode::DepthExceeded, message).with("maximum_values_allowed", limits::FILTER_VALUES);

@@ -2,7 +2,8 @@
 //!
 //! Invariant: if the columns say what the relationships say, the condition is true for exactly the objects that a check
 //! allows, including those that no relationship names. [`evaluation`] evaluates the permission with the object left open, and
-//! [`comparisons`] its calls; [`sql`] and [`elasticsearch`] write the [`condition`] down.
+//! [`comparisons`] its calls; [`storage`] spells the values as the table does; [`sql`] and [`elasticsearch`] write the
+//! [`condition`] down.
 
 mod columns;
 mod comparisons;
@@ -11,20 +12,22 @@ mod elasticsearch;
 mod error;
 mod evaluation;
 mod sql;
+mod storage;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub use columns::{ColumnNames, listed_types};
 pub use condition::{Column, ColumnTest, Comparison, Order, RowCondition};
 pub use elasticsearch::elasticsearch_query;
 pub use error::FilterError;
 pub use sql::{Placeholder, Sql, SqlDialect, SqlOptions};
+pub use storage::{ColumnStorage, ColumnType, TableStorage};
 
 use self::evaluation::OpenEvaluation;
 use super::check::{member, refuse_attribute_of};
 use super::lookup::ExceptionSearch;
 use super::{CancelToken, CheckContext, CheckError, LookupError, Plan, ResourceQuestion, suspension};
-use crate::model::{RelationName, Tuple, escape_id, limits, unescape_id};
+use crate::model::{RelationName, Tuple, limits};
 use crate::store::TupleReader;
 
 /// Which rows of a table may a subject see?
@@ -36,9 +39,20 @@ pub struct FilterQuestion {
     pub columns: BTreeSet<RelationName>,
     /// Whether the ids of relationships are the escaped forms of those in the table.
     pub escaped_ids: bool,
+    /// How the table stores the id and the columns.
+    pub storage: TableStorage,
+    /// The columns that have one value in all wanted rows, with the value as the cluster has it.
+    pub fixed: BTreeMap<RelationName, String>,
+    /// Whether the caller must not learn the values of the subject's attributes.
+    pub hides_subject: bool,
 }
 
 impl FilterQuestion {
+    pub fn new(resources: ResourceQuestion, columns: BTreeSet<RelationName>) -> Self {
+        let (storage, fixed) = Default::default();
+        Self { resources, columns, escaped_ids: false, storage, fixed, hides_subject: false }
+    }
+
     /// Refuses contextual relationships of a column. The table does not have them, so a row would escape such a ban.
     pub fn refuse_contextual_columns(&self, contextual: &[Tuple]) -> Result<(), FilterError> {
         let definition = &self.resources.resource_type;
@@ -90,10 +104,7 @@ pub fn filter(
             Err(_) => false,
         };
     let left_out = evaluation.undecided().filter(|_| !is_whole).cloned();
-    Ok(RowFilter {
-        condition: if question.escaped_ids { condition.with_lists(&unescaped) } else { condition },
-        left_out,
-    })
+    Ok(RowFilter { condition: question.storage.convert(condition, question.escaped_ids), left_out })
 }
 
 impl RowFilter {
@@ -109,21 +120,6 @@ impl RowFilter {
         }
         Ok(Self { condition, left_out })
     }
-}
-
-/// The ids of the table for those of relationships. An id that is not the escaped form of any text lets no row pass, and
-/// excludes the row that it most likely means.
-fn unescaped(column: &Column, ids: BTreeSet<String>, pass: bool) -> BTreeSet<String> {
-    if matches!(column, Column::Attribute(..)) {
-        return ids;
-    }
-    let plain = |id: String| {
-        let text = unescape_id(&id).unwrap_or_else(|| id.replace("=3D", "="));
-        let mut escaped = String::new();
-        escape_id(&text, &mut escaped);
-        (escaped == id || !pass).then_some(text)
-    };
-    ids.into_iter().filter_map(plain).collect()
 }
 
 /// Whether this process has the deliberate bug of that name.

@@ -9,8 +9,8 @@ use serde_json::json;
 use super::filter_property::selected;
 use crate::engine::testbed::{context, in_graph, qualified, relation_name, stored, subject, type_name};
 use crate::engine::{
-    CancelToken, CheckContext, ColumnNames, FilterError, FilterQuestion, Plan, ResourceQuestion, RowFilter, Sql,
-    SqlDialect, SqlOptions, elasticsearch_query, filter, listed_types,
+    CancelToken, CheckContext, ColumnNames, ColumnStorage, ColumnType, FilterError, FilterQuestion, Plan,
+    ResourceQuestion, RowFilter, Sql, SqlDialect, SqlOptions, elasticsearch_query, filter, listed_types,
 };
 use crate::model::{TimestampMs, limits};
 use crate::schema::spicedb;
@@ -81,7 +81,7 @@ fn question(text: &str) -> FilterQuestion {
         permission: relation_name(words.next().unwrap()),
         subject: subject(&format!("user:{}", words.next().unwrap())),
     };
-    FilterQuestion { resources, columns: words.map(relation_name).collect(), escaped_ids: false }
+    FilterQuestion::new(resources, words.map(relation_name).collect())
 }
 
 fn ask_in(view: &dyn TupleReader, question: &FilterQuestion, json: &str) -> Result<RowFilter, FilterError> {
@@ -98,7 +98,7 @@ fn names(question: &FilterQuestion) -> ColumnNames {
 }
 
 fn sql(question: &FilterQuestion, json: &str, dialect: SqlDialect) -> Sql {
-    let options = SqlOptions { dialect, placeholder: None, native_ids: false };
+    let options = SqlOptions::new(dialect);
     Sql::new(ask(question, json).unwrap().condition, &names(question), options)
 }
 
@@ -106,9 +106,12 @@ fn sql(question: &FilterQuestion, json: &str, dialect: SqlDialect) -> Sql {
 fn shown(question: &FilterQuestion, json: &str) -> String {
     let Sql { mut condition, parameters } = sql(question, json, SqlDialect::Postgresql);
     for (index, parameter) in parameters.iter().enumerate() {
-        condition = condition.replace(&format!("${}", index + 1), parameter);
+        let text = format!("CAST(${} AS text)", index + 1);
+        let list = format!("CAST(string_to_array({text}, ',') AS text[])");
+        condition = condition.replace(&list, &format!("{{{parameter}}}")).replace(&text, parameter);
     }
-    condition.replace("::text COLLATE \"default\"", "").replace("::text[]", "").replace('"', "")
+    let as_text = regex::Regex::new(r#"CAST\(("\w+") AS text\) COLLATE "default""#).unwrap();
+    as_text.replace_all(&condition, "$1").replace('"', "")
 }
 
 #[test]
@@ -213,7 +216,7 @@ fn sqlite_takes_no_other_spelling_of_a_number_for_an_id() {
     let table = "CREATE TABLE document (id, number INTEGER); INSERT INTO document VALUES ('a', 7), ('b', 8), ('c', 10)";
     database.execute_batch(table).unwrap();
     let names = ColumnNames::new("number", &question("view ann").columns, &BTreeMap::new()).unwrap();
-    let options = SqlOptions { dialect: SqlDialect::Sqlite, placeholder: None, native_ids: false };
+    let options = SqlOptions::new(SqlDialect::Sqlite);
     for ids in [&["8"][..], &["07", "8", "1e1"]] {
         let view = stored(ids.iter().map(|id| qualified(&format!("document:{id}#owner@user:ann"))));
         let sql = Sql::new(ask_in(&*view, &question("view ann"), "{}").unwrap().condition, &names, options);
@@ -231,7 +234,7 @@ fn sqlite_passes_no_banned_number_in_a_column_without_a_type() {
     let names = ColumnNames::new("number", &question.columns, &BTreeMap::new()).unwrap();
     let view = stored([qualified("document:7#banned@user:ann")]);
     for native_ids in [false, true] {
-        let options = SqlOptions { dialect: SqlDialect::Sqlite, placeholder: None, native_ids };
+        let options = SqlOptions { native_ids, ..SqlOptions::new(SqlDialect::Sqlite) };
         let sql = Sql::new(ask_in(&*view, &question, "{}").unwrap().condition, &names, options);
         assert_eq!(Vec::from_iter(selected(&database, "document", &sql)), ["b"], "{sql:?}");
     }
@@ -251,7 +254,7 @@ fn sqlite_passes_no_banned_id_with_a_nul() {
     database.execute_batch(table).unwrap();
     let question = FilterQuestion { escaped_ids: true, ..question("view ann owner") };
     let view = stored([qualified("document:a=00b#banned@user:ann")]);
-    let options = SqlOptions { dialect: SqlDialect::Sqlite, placeholder: None, native_ids: false };
+    let options = SqlOptions::new(SqlDialect::Sqlite);
     let mut sql = Sql::new(ask_in(&*view, &question, "{}").unwrap().condition, &names(&question), options);
     // As SQLite 3.40 reads it.
     sql.parameters.iter_mut().for_each(|list| *list = list.replace("\\u0000b", ""));
@@ -265,7 +268,7 @@ fn a_value_that_could_not_be_read_overrules_its_column() {
     let query = elasticsearch_query(&ask_in(&*view, &question, "{}").unwrap().condition, &names(&question));
     assert_eq!(
         query["bool"]["filter"][2],
-        json!({ "bool": { "must_not": [{ "terms": { "id": ["m"] } }] } }),
+        json!({ "bool": { "filter": [{ "exists": { "field": "id" } }], "must_not": [{ "terms": { "id": ["m"] } }] } }),
         "{query}"
     );
 }
@@ -277,4 +280,66 @@ fn a_search_engine_gets_the_same_condition() {
     let label =
         json!({ "filter": [{ "exists": { "field": "label" } }], "must_not": [{ "terms": { "label": ["x", "y"] } }] });
     assert_eq!(query, json!({ "bool": { "filter": [{ "bool": label }, { "range": { "weight": { "lt": 1.5 } } }] } }));
+}
+
+/// The positions of those `cells` of an id column that pass if Ann has `relation` on the documents `ids`, and owns all rows if
+/// `relation` is `banned`.
+fn passing(storage: &ColumnStorage, cells: &str, relation: &str, ids: &str) -> String {
+    let database = Connection::open_in_memory().unwrap();
+    let rows =
+        format!("SELECT (row_number() OVER () - 1) || '' AS id, column1 AS cell, 'ann' AS owner FROM (VALUES {cells})");
+    database.execute_batch(&format!("CREATE TABLE document AS {rows}")).unwrap();
+    let mut question = question(if relation == "banned" { "view ann owner" } else { "view ann" });
+    (question.escaped_ids, question.storage.id) = (true, Some(storage.clone()));
+    let view = stored(ids.split(' ').map(|id| qualified(&format!("document:{id}#{relation}@user:ann"))));
+    let names =
+        ColumnNames::new("cell", &question.columns, &BTreeMap::new()).unwrap().stored_as(question.storage.clone());
+    let sql = Sql::new(ask_in(&*view, &question, "{}").unwrap().condition, &names, SqlOptions::new(SqlDialect::Sqlite));
+    selected(&database, "document", &sql).into_iter().collect()
+}
+
+#[test]
+fn an_id_matches_the_row_that_has_it_in_the_spelling_of_its_type() {
+    let of = |column_type| ColumnStorage { column_type: Some(column_type), ..ColumnStorage::default() };
+    let prefixed = ColumnStorage { prefix: "n_".to_owned(), ..of(ColumnType::Integer) };
+    let normalised = ColumnStorage { lower: true, trim: true, ..ColumnStorage::default() };
+    let (uuid, capitals) = ("1b4e28ba-2fa1-41d2-883f-0016d3cca427", "1B4E28BA-2FA1-41D2-883F-0016D3CCA427");
+    let digits = uuid.replace('-', "");
+    let (hex, bytes) =
+        (format!("('{digits}'), ('{}'), ('0')", digits.to_uppercase()), format!("(x'{digits}'), (x'00')"));
+    let numbers = "(0), (7), (-7), (9223372036854775807), (NULL)";
+    let names = "(' Ann '), ('ann'), ('Émile'), ('bob')";
+    for (storage, cells, ids, granted, not_banned) in [
+        (of(ColumnType::Integer), numbers, "-7 x", "2", "013"),
+        (prefixed, numbers, "n_7 0 n_-07", "1", "023"),
+        (of(ColumnType::Integer), "(0), (7)", "007 +7 -0 7x", "", "01"),
+        (of(ColumnType::Integer), "(9223372036854775807)", "99999999999999999999", "", "0"),
+        (of(ColumnType::UuidHex), hex.as_str(), uuid, "01", "2"),
+        (of(ColumnType::UuidHex), hex.as_str(), capitals, "", "2"),
+        (of(ColumnType::UuidBytes), bytes.as_str(), uuid, "0", "1"),
+        (ColumnStorage::default(), hex.as_str(), uuid, "", "2"),
+        (ColumnStorage::default(), bytes.as_str(), uuid, "", "1"),
+        (normalised.clone(), names, "ann Bob", "01", "23"),
+        (normalised, names, "=C3=A9mile", "", "013"),
+    ] {
+        assert_eq!(passing(&storage, cells, "viewer", ids), granted, "{storage:?} {ids:?}");
+        assert_eq!(passing(&storage, cells, "banned", ids), not_banned, "{storage:?} {ids:?}");
+    }
+}
+
+#[test]
+fn a_description_must_fit_its_column() {
+    let of = |column_type| ColumnStorage { column_type: Some(column_type), ..ColumnStorage::default() };
+    for (column, storage, reason) in [
+        ("level", of(ColumnType::Uuid), "cannot hold"),
+        ("parent", of(ColumnType::Timestamp), "cannot hold"),
+        ("parent", ColumnStorage { lower: true, ..of(ColumnType::Integer) }, "only for text"),
+        ("level", ColumnStorage { prefix: "n".to_owned(), ..ColumnStorage::default() }, "only for ids"),
+        ("owner", of(ColumnType::Text), "not among the columns"),
+    ] {
+        let mut question = question("read ann parent level");
+        question.storage.columns.insert(relation_name(column), storage);
+        let error = ask(&question, "{}").unwrap_err().to_string();
+        assert!(error.contains(column) && error.contains(reason), "{error}");
+    }
 }

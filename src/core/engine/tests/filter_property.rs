@@ -32,7 +32,7 @@ use crate::store::StoreError;
 type Tuples = BTreeMap<TupleKey, RawQualifiers>;
 type Columns = BTreeMap<TypeName, BTreeSet<RelationName>>;
 
-const SQLITE: SqlOptions = SqlOptions { dialect: SqlDialect::Sqlite, placeholder: None, native_ids: false };
+const SQLITE: SqlOptions = SqlOptions::new(SqlDialect::Sqlite);
 /// Rows that no relationship names. Their ids equal those of others, but for their case.
 const STRANGERS: [&str; 2] = ["folder:ONE", "group:AAA"];
 
@@ -130,7 +130,7 @@ fn compare(
         let spots = rows.map(|row| (row.clone(), permission.clone()));
         let truths: Vec<_> = spots.map(|spot| (reference.truth(&spot, &subject), spot)).collect();
         let resources = ResourceQuestion { resource_type: resource_type.clone(), permission, subject };
-        let question = FilterQuestion { resources, columns: columns[&resource_type].clone(), escaped_ids: false };
+        let question = FilterQuestion::new(resources, columns[&resource_type].clone());
         let ask = |index: usize| filter(&plan, &*views[index].1, &question, &check_context, &CancelToken::default());
         // No graph has all tuples of a relation in one place; a node reads those from its store.
         let answer = match ask(index % 2) {

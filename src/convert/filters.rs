@@ -1,0 +1,24 @@
+//! Filters: how a request describes the columns of a table.
+
+use quorate_core::engine::{ColumnStorage, ColumnType};
+use quorate_core::model::{Error, ErrorCode};
+use quorate_wire::quorate::v1::FilterColumn;
+use quorate_wire::quorate::v1::filter_column::Type;
+
+pub fn to_column_storage(column: &FilterColumn) -> Result<ColumnStorage, Error> {
+    let column_type = match Type::try_from(column.r#type) {
+        Ok(Type::Unspecified) => None,
+        Ok(Type::Text) => Some(ColumnType::Text),
+        Ok(Type::Integer) => Some(ColumnType::Integer),
+        Ok(Type::Uuid) => Some(ColumnType::Uuid),
+        Ok(Type::UuidHex) => Some(ColumnType::UuidHex),
+        Ok(Type::UuidBytes) => Some(ColumnType::UuidBytes),
+        Ok(Type::Timestamp) => Some(ColumnType::Timestamp),
+        Err(_) => {
+            let message = format!("this version does not know the column type {}; upgrade the node", column.r#type);
+            return Err(Error::new(ErrorCode::InvalidArgument, message));
+        }
+    };
+    let FilterColumn { not_null, lower, trim, .. } = *column;
+    Ok(ColumnStorage { column_type, not_null, lower, trim, prefix: column.prefix.clone() })
+}
