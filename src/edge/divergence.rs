@@ -6,12 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use quorate_convert::{RelationshipDigest, from_context, from_decision, from_object, from_questions, from_subject};
+use quorate_convert::{Consistency, RelationshipDigest, from_consistency, from_decision, from_questions};
 use quorate_core::engine::{Budget, CheckItem};
+use quorate_gate::check_request;
 use quorate_wire::authzed::v1::check_permission_response::Permissionship;
-use quorate_wire::authzed::v1::consistency::Requirement;
 use quorate_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
-use quorate_wire::authzed::v1::{CheckPermissionRequest, Consistency, ZedToken};
 use quorate_wire::quorate::v1::DigestScopeRequest;
 use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
 use tokio::sync::mpsc;
@@ -48,16 +47,7 @@ async fn compare(shared: &Arc<Shared>, samples: &mut mpsc::Receiver<SampledAnswe
 }
 
 async fn compare_answer(shared: &Arc<Shared>, SampledAnswer { item, decision, state }: SampledAnswer) {
-    let request = CheckPermissionRequest {
-        consistency: Some(Consistency {
-            requirement: Some(Requirement::AtExactSnapshot(ZedToken { token: state.zookie.encode() })),
-        }),
-        resource: Some(from_object(&item.resource)),
-        permission: item.permission.to_string(),
-        subject: Some(from_subject(&item.subject)),
-        context: (!item.context.is_empty()).then(|| from_context(&item.context)),
-        with_tracing: false,
-    };
+    let request = check_request(&item, Some(from_consistency(Consistency::AtExactSnapshot(state.zookie.encode()))));
     let ask = shared.cluster.read(request, CHECK_TIMEOUT, |channel, request| {
         async move { PermissionsServiceClient::new(channel).check_permission(request).await }.boxed()
     });

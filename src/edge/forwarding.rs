@@ -3,17 +3,15 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use quorate_convert::{RequiredFreshness, to_status};
+use quorate_convert::{Consistency, RequiredFreshness, from_consistency, to_status};
 use quorate_core::enforcement::SafetyRule;
 use quorate_core::model::{Error, ErrorCode};
-use quorate_wire::authzed::v1::Consistency;
-use quorate_wire::authzed::v1::consistency::Requirement;
+use quorate_wire::authzed::v1 as wire;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use crate::answer::NoAnswer;
 use crate::call_record::note_forwarding;
-use crate::freshness::Freshness;
 use crate::shared::Shared;
 
 /// The time limit for the nodes. An awaited write may wait for an answer that is on its way, and must not wait longer
@@ -29,6 +27,12 @@ pub(crate) enum ForwardError {
     There(Status),
 }
 
+impl From<Error> for ForwardError {
+    fn from(error: Error) -> Self {
+        Self::Here(error)
+    }
+}
+
 impl From<ForwardError> for Status {
     fn from(refused: ForwardError) -> Self {
         match refused {
@@ -41,13 +45,9 @@ impl From<ForwardError> for Status {
 /// The consistency required of a node that answers in place of this edge. Writes do not wait for an edge if they change
 /// only what it does not hold, so the node must use the latest state. Requests for one exact state keep that.
 /// [`Shared::forward`] sends the zookies that this replaces as a header.
-pub(crate) fn forwarded_consistency(asked: Option<Consistency>) -> Option<Consistency> {
-    match Freshness::from_consistency(asked.as_ref()) {
-        Freshness::Fast | Freshness::AtLeast(_) if SafetyRule::AskAfresh.holds() => {
-            Some(Consistency { requirement: Some(Requirement::FullyConsistent(true)) })
-        }
-        Freshness::Fast | Freshness::AtLeast(_) | Freshness::NodeOnly => asked,
-    }
+pub(crate) fn forwarded_consistency(asked: Consistency) -> Option<wire::Consistency> {
+    let is_raised = !matches!(asked, Consistency::AtExactSnapshot(_)) && SafetyRule::AskAfresh.holds();
+    Some(from_consistency(if is_raised { Consistency::FullyConsistent } else { asked }))
 }
 
 impl Shared {

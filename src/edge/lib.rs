@@ -19,7 +19,6 @@ mod disk_copy;
 mod divergence;
 mod downstream;
 mod edge;
-mod error_info;
 mod forwarding;
 mod freshness;
 mod keyring;

@@ -7,8 +7,7 @@
 use quorate_core::model::RelationName;
 use quorate_core::schema::Question;
 use tonic::Status;
-
-use crate::error_info::ErrorInfo;
+use tonic_types::StatusExt as _;
 
 /// What the next stream asks for.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -78,7 +77,7 @@ struct MissingDefinition {
 impl MissingDefinition {
     /// Reads it from the details of a refusal.
     fn from_status(refusal: &Status) -> Option<Self> {
-        let mut names = ErrorInfo::from_status(refusal).metadata;
+        let mut names = refusal.get_details_error_info()?.metadata;
         let definition = names.remove("definition_name")?;
         Some(Self { definition, member: names.remove("relation_or_permission_name") })
     }

@@ -101,12 +101,11 @@ impl Shared {
     /// Answers many questions from one state. An invalid question does not affect the others.
     pub(crate) async fn ask_all(
         self: &Arc<Self>,
-        items: Vec<CheckItem>,
+        items: Arc<Vec<CheckItem>>,
         freshness: &Freshness,
     ) -> Result<(Vec<Result<Decision, Error>>, Zookie), NoAnswer> {
         self.note_checks(&items, true, freshness);
         self.await_state(freshness).await?;
-        let items = Arc::new(items);
         let (Answers { decisions, explanations }, zookie) = self.decide_all(Arc::clone(&items)).await?;
         note_decisions(items.iter().zip(decisions.iter().map(|decision| decision.as_ref().ok())), &explanations);
         note_index(zookie);

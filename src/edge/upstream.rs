@@ -23,10 +23,10 @@ use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status, Streaming};
+use tonic_types::StatusExt as _;
 
 use crate::clock;
 use crate::downstream::BacklogMessage;
-use crate::error_info::ErrorInfo;
 use crate::lease_session::LeaseSession;
 use crate::missing_definitions::RequestedScope;
 use crate::not_ready::{NotReady, NotReadyReason};
@@ -101,9 +101,9 @@ impl StreamEnd {
     fn is_rejection(&self) -> bool {
         const REASONS: [&str; 4] = ["PERMISSION_DENIED", "SCOPE_MISSING", "UNAUTHENTICATED", "UNKNOWN_STORE"];
         let Self::ByNode(status) = self else { return false };
-        let ErrorInfo { reason, metadata } = ErrorInfo::from_status(status);
         // A code alone may be a proxy's. A stream that ends with its key has no reason either, but the next attempt gets one.
-        REASONS.contains(&reason.as_str()) || metadata.contains_key("definition_name")
+        let Some(info) = status.get_details_error_info() else { return false };
+        REASONS.contains(&info.reason.as_str()) || info.metadata.contains_key("definition_name")
     }
 
     /// The obstacle that this failure means for answers, if any.

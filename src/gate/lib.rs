@@ -3,6 +3,7 @@
 //! serve this, each by its own [`Decide`].
 
 pub mod authzen;
+mod check_messages;
 mod claims;
 mod decide;
 mod envoy;
@@ -19,6 +20,7 @@ mod testing;
 mod tests;
 mod verdict;
 
+pub use check_messages::{bulk_check_request, bulk_decision, check_request, limit_context};
 pub use claims::{Tokens, Trust};
 pub use decide::{Answer, Answers, Cause, Decide, DecisionError, FoundObjects, Freshness, Page, QuestionContext};
 pub use envoy::ExtAuthz;

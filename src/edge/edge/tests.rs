@@ -1,9 +1,8 @@
 //! Tests an edge with a simulated node.
 
 use futures::FutureExt as _;
+use quorate_convert::{Consistency, from_consistency};
 use quorate_core::model::Decision;
-use quorate_wire::authzed::v1::consistency::Requirement;
-use quorate_wire::authzed::v1::{Consistency, ZedToken};
 use quorate_wire::quorate::v1::floor::Least;
 use quorate_wire::quorate::v1::follow_request::Message as Asked;
 use quorate_wire::quorate::v1::follow_response::Message;
@@ -53,17 +52,12 @@ async fn an_edge_answers_with_a_whole_scope_and_a_lease_and_confirms_what_it_has
 
     // Writes do not wait for an edge if they change only what it does not hold, so a node must answer from the latest
     // state.
-    let token = || ZedToken { token: edge.zookie().expect("it has a state").encode() };
-    let asked = |requirement| forwarded_consistency(Some(Consistency { requirement: Some(requirement) }));
-    let full = Some(Consistency { requirement: Some(Requirement::FullyConsistent(true)) });
-    for less in [Requirement::MinimizeLatency(true), Requirement::AtLeastAsFresh(token())] {
-        assert_eq!(asked(less), full);
+    let token = || edge.zookie().expect("it has a state").encode();
+    for less in [Consistency::MinimizeLatency, Consistency::AtLeastAsFresh(token())] {
+        assert_eq!(forwarded_consistency(less), Some(from_consistency(Consistency::FullyConsistent)));
     }
-    let exact = Requirement::AtExactSnapshot(token());
-    assert_eq!(
-        (forwarded_consistency(None), asked(exact.clone())),
-        (full, Some(Consistency { requirement: Some(exact) }))
-    );
+    let exact = Consistency::AtExactSnapshot(token());
+    assert_eq!(forwarded_consistency(exact.clone()), Some(from_consistency(exact)));
 
     stream.say([Message::Fenced(Fenced { reason: "a test".to_owned(), discard: false })]).await;
     let register = stream.register(9).await;

@@ -1,31 +1,50 @@
-//! Searches of AuthZEN that a node answers in place of this edge. A search stays where its first page came from, since a
-//! node may find the same results in another order.
+//! Searches of AuthZEN that a node answers for this edge, and how their page tokens differ from the edge's own.
 
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
-use quorate_convert::RequiredFreshness;
+use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{ResourceQuestion, SubjectQuestion};
 use quorate_core::model::TypeName;
-use quorate_gate::{FoundObjects, Page, PagedLookup};
+use quorate_gate::{FoundObjects, Freshness, Page, PagedLookup};
 use quorate_wire::authzed::v1::{LookupResourcesRequest, LookupSubjectsRequest};
 use tonic::transport::Channel;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
-use super::permissions::node;
+use super::handlers::{Front, Lookup, NodeResponse, Paging, node};
 use crate::answer::NoAnswer;
 use crate::call_record::note_forwarded;
-use crate::forwarding::ForwardError;
+use crate::forwarding::forwarded_consistency;
 use crate::queries::ListResult;
 use crate::shared::Shared;
 
 /// Precedes the token of a node. Those of an edge begin with a digit.
 const NODE_TOKEN_PREFIX: &str = "n.";
 
-type NodePage = BoxFuture<'static, Result<Response<FoundObjects>, Status>>;
+type NodePage = NodeResponse<FoundObjects>;
 
 /// Whether the page continues a search that a node began.
 pub(super) fn is_of_node(page: &Page) -> bool {
     page.token.as_ref().is_some_and(|token| token.starts_with(NODE_TOKEN_PREFIX))
+}
+
+/// The lookup for one page of a search. `send` is [`resource_page`] or [`subject_page`].
+pub(super) fn search<'a, Q>(
+    question: Q,
+    context: CaveatContext,
+    page: &'a Page,
+    freshness: &'a Freshness,
+    send: fn(Channel, Request<PagedLookup<Q>>) -> NodePage,
+) -> Lookup<'a, PagedLookup<Q>, FoundObjects> {
+    let token = page.token.as_deref().and_then(|token| token.strip_prefix(NODE_TOKEN_PREFIX)).map(str::to_owned);
+    let consistency = forwarded_consistency(freshness.consistency());
+    let message = PagedLookup { question, context, page: Page { limit: page.limit, token }, consistency };
+    Lookup { front: Front::Gateway(freshness), paging: Paging::Search(page), message, send }
+}
+
+/// A node's page as the client gets it.
+pub(super) fn relay_page(mut found: FoundObjects) -> FoundObjects {
+    note_forwarded(std::iter::empty(), &found.zookie);
+    found.next = found.next.map(|token| format!("{NODE_TOKEN_PREFIX}{token}"));
+    found
 }
 
 /// Asks a node for a page of resources.
@@ -67,25 +86,5 @@ impl Shared {
             Some((_, by)) => Err(NoAnswer::BelowFloor(by)),
             None => Ok(found),
         }
-    }
-
-    /// Asks a node for the page, if the reason `why` allows it and the search has not begun at this edge.
-    pub(super) async fn forward_search<Q: Clone>(
-        &self,
-        why: NoAnswer,
-        required: RequiredFreshness,
-        mut lookup: PagedLookup<Q>,
-        call: fn(Channel, Request<PagedLookup<Q>>) -> NodePage,
-    ) -> Result<FoundObjects, ForwardError> {
-        if let Some(token) = lookup.page.token.take() {
-            let Some(token) = token.strip_prefix(NODE_TOKEN_PREFIX) else {
-                return Err(ForwardError::Here(self.refuse(why)));
-            };
-            lookup.page.token = Some(token.to_owned());
-        }
-        let mut found = self.forward(why, required, lookup, call).await?;
-        note_forwarded(std::iter::empty(), &found.zookie);
-        found.next = found.next.map(|token| format!("{NODE_TOKEN_PREFIX}{token}"));
-        Ok(found)
     }
 }

@@ -4,6 +4,7 @@
 mod fast_path;
 mod forwarded_search;
 mod gateway_decider;
+mod handlers;
 mod health;
 mod key_use;
 mod keys;

@@ -1,5 +1,5 @@
-//! The read-only part of `authzed.api.v1.PermissionsService`: answers from memory if the edge can, and otherwise
-//! forwards to a node.
+//! The gRPC front: the read-only part of `authzed.api.v1.PermissionsService`. Converts requests for `handlers`, and the results
+//! back.
 
 use std::sync::Arc;
 
@@ -7,32 +7,27 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt as _, StreamExt as _};
 use http::{HeaderMap, HeaderName};
 use quorate_convert::{
-    ProofForm, ProofRecipient, RequiredFreshness, Zookie, from_decision, from_found_resource, from_found_subject,
-    from_missing, from_object, from_subject, is_of_known_objects, to_check_item, to_check_items, to_decision,
-    to_resource_question, to_rpc_status, to_status, to_subject_question, with_known_objects,
+    ProofForm, RequiredFreshness, from_found_resource, from_found_subject, is_of_known_objects, to_check_item,
+    to_check_items, to_resource_question, to_status, to_subject_question, with_known_objects,
 };
 use quorate_core::engine::FoundResource;
-use quorate_core::model::{Decision, Error, ErrorCode, limits};
+use quorate_core::model::{Error, ErrorCode, limits};
 use quorate_gate::authzen::{CONSISTENCY, ZOOKIE};
-use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response as PairResponse;
-use quorate_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
 use quorate_wire::authzed::v1::permissions_service_server::PermissionsService;
 use quorate_wire::authzed::v1::{
-    CheckBulkPermissionsPair, CheckBulkPermissionsRequest, CheckBulkPermissionsRequestItem,
-    CheckBulkPermissionsResponse, CheckBulkPermissionsResponseItem, CheckPermissionRequest, CheckPermissionResponse,
+    CheckBulkPermissionsRequest, CheckBulkPermissionsResponse, CheckPermissionRequest, CheckPermissionResponse,
     Consistency, DeleteRelationshipsRequest, DeleteRelationshipsResponse, ExpandPermissionTreeRequest,
     ExpandPermissionTreeResponse, ExportBulkRelationshipsRequest, ExportBulkRelationshipsResponse,
     ImportBulkRelationshipsRequest, ImportBulkRelationshipsResponse, LookupResourcesRequest, LookupResourcesResponse,
     LookupSubjectsRequest, LookupSubjectsResponse, ReadRelationshipsRequest, ReadRelationshipsResponse,
-    WriteRelationshipsRequest, WriteRelationshipsResponse, ZedToken,
+    WriteRelationshipsRequest, WriteRelationshipsResponse,
 };
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::{keys, metadata};
-use crate::call_record::note_forwarded;
+use super::handlers::{self, Front, Lookup, LookupResult, NodeResponse, Paging, node};
+use super::metadata;
 use crate::forwarding::forwarded_consistency;
-use crate::freshness::Freshness;
 use crate::queries::ListResult;
 use crate::shared::Shared;
 
@@ -46,27 +41,6 @@ pub(crate) struct Permissions {
     pub(crate) shared: Arc<Shared>,
 }
 
-/// A client for a node, which takes answers of any size that a node sends.
-pub(super) fn node(channel: Channel) -> PermissionsServiceClient<Channel> {
-    PermissionsServiceClient::new(channel).max_decoding_message_size(limits::MESSAGE_BYTES)
-}
-
-fn token(zookie: Zookie) -> ZedToken {
-    ZedToken { token: zookie.encode() }
-}
-
-fn token_text(token: Option<&ZedToken>) -> &str {
-    token.map_or("", |token| &token.token)
-}
-
-/// The decision of a node about one of many questions; `None` if it has none.
-fn decision_of(pair: &CheckBulkPermissionsPair) -> Option<Decision> {
-    match pair.response.as_ref()? {
-        PairResponse::Item(item) => to_decision(item.permissionship(), item.partial_caveat_info.as_ref()),
-        PairResponse::Error(_) => None,
-    }
-}
-
 fn refuse_unsupported<T>() -> Result<T, Status> {
     const MESSAGE: &str = "an edge only answers questions; send this call to a node of the cluster";
     Err(to_status(Error::new(ErrorCode::Unsupported, MESSAGE)))
@@ -76,10 +50,6 @@ fn listed<T: Send + 'static>(all: Vec<T>) -> Response<Answers<T>> {
     Response::new(stream::iter(all.into_iter().map(Ok)).boxed())
 }
 
-fn relay_stream<T: Send + 'static>(answers: Streaming<T>) -> Response<Answers<T>> {
-    Response::new(answers.boxed())
-}
-
 /// The request for a list without its time limit: [`Shared::forward`] limits the time until the list begins, but a node
 /// would end the whole list then.
 fn unlimited<T>(mut request: Request<T>) -> Request<T> {
@@ -87,51 +57,68 @@ fn unlimited<T>(mut request: Request<T>) -> Request<T> {
     request
 }
 
-/// Asks a node for resources. A cursor belongs to the consistency of its first page, which an edge has raised, unless the
+/// A lookup as a node gets it. A cursor belongs to the consistency of its first page, which an edge has raised, unless the
 /// client got that page from a node.
-async fn forward_resources(
-    channel: Channel,
-    request: Request<LookupResourcesRequest>,
-) -> Result<Response<Streaming<LookupResourcesResponse>>, Status> {
-    let (metadata, extensions, asked) = request.into_parts();
-    let consistency = forwarded_consistency(asked.consistency.clone());
-    let may_be_of_node = asked.optional_cursor.is_some() && consistency != asked.consistency;
-    let raised = LookupResourcesRequest { consistency, ..asked.clone() };
-    let mut client = node(channel);
-    match client.lookup_resources(Request::from_parts(metadata.clone(), extensions.clone(), raised)).await {
-        Err(status) if may_be_of_node && status.code() == Code::InvalidArgument => {}
-        answer => return answer,
-    }
-    client.lookup_resources(Request::from_parts(metadata, extensions, asked)).await
+#[derive(Clone)]
+struct NodeLookup<M> {
+    raised: M,
+    /// Sent if the node refuses the cursor with the raised consistency.
+    original: Option<M>,
 }
 
-/// Asks a node for subjects, as [`forward_resources`] does for resources.
-async fn forward_subjects(
-    channel: Channel,
-    request: Request<LookupSubjectsRequest>,
-) -> Result<Response<Streaming<LookupSubjectsResponse>>, Status> {
-    let (metadata, extensions, asked) = request.into_parts();
-    let consistency = forwarded_consistency(asked.consistency.clone());
-    let may_be_of_node = asked.optional_cursor.is_some() && consistency != asked.consistency;
-    let raised = LookupSubjectsRequest { consistency, ..asked.clone() };
-    let mut client = node(channel);
-    match client.lookup_subjects(Request::from_parts(metadata.clone(), extensions.clone(), raised)).await {
-        Err(status) if may_be_of_node && status.code() == Code::InvalidArgument => {}
-        answer => return answer,
+/// A node's stream of results, with the metadata of its response.
+type NodeStream<T> = Response<Streaming<T>>;
+
+impl<M: Clone> NodeLookup<M> {
+    fn new(
+        mut message: M,
+        field: fn(&mut M) -> &mut Option<Consistency>,
+        has_cursor: bool,
+        required: &RequiredFreshness,
+    ) -> Self {
+        let raised = forwarded_consistency(required.consistency.clone());
+        let original = (has_cursor && raised != *field(&mut message)).then(|| message.clone());
+        *field(&mut message) = raised;
+        Self { raised: message, original }
     }
-    client.lookup_subjects(Request::from_parts(metadata, extensions, asked)).await
 }
 
-fn pair(item: CheckBulkPermissionsRequestItem, answer: Result<Decision, Error>) -> CheckBulkPermissionsPair {
-    let response = match answer {
-        Ok(decision) => PairResponse::Item(CheckBulkPermissionsResponseItem {
-            permissionship: from_decision(&decision).into(),
-            partial_caveat_info: from_missing(&decision),
-            debug_trace: None,
-        }),
-        Err(error) => PairResponse::Error(to_rpc_status(error)),
+async fn send_lookup<M, T, F>(
+    request: Request<NodeLookup<M>>,
+    send: impl Fn(Request<M>) -> F,
+) -> Result<Response<NodeStream<T>>, Status>
+where
+    F: Future<Output = Result<NodeStream<T>, Status>>,
+{
+    let (metadata, extensions, NodeLookup { raised, original }) = unlimited(request).into_parts();
+    let response = send(Request::from_parts(metadata.clone(), extensions.clone(), raised)).await;
+    let is_invalid = response.as_ref().is_err_and(|status| status.code() == Code::InvalidArgument);
+    match original.filter(|_| is_invalid) {
+        Some(original) => send(Request::from_parts(metadata, extensions, original)).await.map(Response::new),
+        None => response.map(Response::new),
+    }
+}
+
+fn send_resources(
+    channel: Channel,
+    request: Request<NodeLookup<LookupResourcesRequest>>,
+) -> NodeResponse<NodeStream<LookupResourcesResponse>> {
+    let send = move |request: Request<LookupResourcesRequest>| {
+        let mut client = node(channel.clone());
+        async move { client.lookup_resources(request).await }
     };
-    CheckBulkPermissionsPair { request: Some(item), response: Some(response) }
+    send_lookup(request, send).boxed()
+}
+
+fn send_subjects(
+    channel: Channel,
+    request: Request<NodeLookup<LookupSubjectsRequest>>,
+) -> NodeResponse<NodeStream<LookupSubjectsResponse>> {
+    let send = move |request: Request<LookupSubjectsRequest>| {
+        let mut client = node(channel.clone());
+        async move { client.lookup_subjects(request).await }
+    };
+    send_lookup(request, send).boxed()
 }
 
 impl Permissions {
@@ -162,48 +149,12 @@ impl PermissionsService for Permissions {
         let headers: &HeaderMap = request.metadata().as_ref();
         let is_traced = headers.contains_key(&TRACE_HEADER);
         let form = ProofForm::from_metadata(request.metadata());
-        let (mut request, required) = self.message(request, |message| &mut message.consistency)?;
-        request.with_tracing |= is_traced;
-        let resource = request.resource.take();
-        let subject = request.subject.take();
-        let language = self.shared.language();
-        let context = request.context.as_ref();
-        let item = to_check_item(language, resource, &request.permission, subject, context).map_err(to_status)?;
-        let binding = keys::require(keys::CHECK, [&item.resource.object_type]).map_err(to_status)?;
-        // Only a node can trace an answer.
-        let freshness = if request.with_tracing {
-            Freshness::NodeOnly
-        } else {
-            Freshness::from_consistency(request.consistency.as_ref())
-        };
-        let why = match self.shared.ask(&item, &freshness).await {
-            Ok(answer) => {
-                self.shared.metrics.answered.inc();
-                return Ok(Response::new(CheckPermissionResponse {
-                    checked_at: Some(token(answer.zookie)),
-                    permissionship: from_decision(&answer.decision).into(),
-                    partial_caveat_info: from_missing(&answer.decision),
-                    debug_trace: None,
-                    optional_expires_at: None,
-                }));
-            }
-            Err(why) => why,
-        };
-        request.resource = Some(from_object(&item.resource));
-        request.subject = Some(from_subject(&item.subject));
-        request.consistency = forwarded_consistency(request.consistency);
-        let recipient = ProofRecipient { binding: &binding, form };
-        let upstream_form = recipient.upstream_form();
-        let ask = self.shared.forward(why, required, request, move |channel, request| {
-            let request = upstream_form.request::<CheckPermissionRequest>(request);
-            async move { node(channel).check_permission(request).await }.boxed()
-        });
-        // Boxed, so that the future of each check is small: few are forwarded.
-        let mut answer = Box::pin(ask).await?;
-        let decision = to_decision(answer.permissionship(), answer.partial_caveat_info.as_ref());
-        note_forwarded([(&item, decision.as_ref())], token_text(answer.checked_at.as_ref()));
-        answer.debug_trace = answer.debug_trace.map(|debug| recipient.relay(debug));
-        Ok(Response::new(answer))
+        let (request, required) = self.message(request, |message| &mut message.consistency)?;
+        let CheckPermissionRequest { resource, permission, subject, context, with_tracing, .. } = request;
+        let item = to_check_item(self.shared.language(), resource, &permission, subject, context.as_ref());
+        let item = item.map_err(to_status)?;
+        let front = Front::Grpc { required: &required, trace: (with_tracing || is_traced).then_some(form) };
+        Ok(Response::new(handlers::check(&self.shared, &item, front).await?))
     }
 
     async fn check_bulk_permissions(
@@ -211,48 +162,18 @@ impl PermissionsService for Permissions {
         request: Request<CheckBulkPermissionsRequest>,
     ) -> Result<Response<CheckBulkPermissionsResponse>, Status> {
         let form = ProofForm::from_metadata(request.metadata());
-        let (mut request, required) = self.message(request, |message| &mut message.consistency)?;
+        let (request, required) = self.message(request, |message| &mut message.consistency)?;
         if request.items.len() > limits::CHECKS_PER_BULK {
             let message = format!("{} checks at once; the limit is {}", request.items.len(), limits::CHECKS_PER_BULK);
             return Err(to_status(Error::new(ErrorCode::TooManyChecks, message)));
         }
         let items = to_check_items(self.shared.language(), &request.items).map_err(to_status)?;
-        let types = items.iter().map(|item| &item.resource.object_type);
-        let binding = keys::require(keys::CHECKS, types).map_err(to_status)?;
-        let freshness = if request.with_tracing {
-            Freshness::NodeOnly
-        } else {
-            Freshness::from_consistency(request.consistency.as_ref())
-        };
-        let why = match self.shared.ask_all(items, &freshness).await {
-            Ok((answers, zookie)) => {
-                self.shared.metrics.answered.inc_by(answers.len() as u64);
-                let pairs = request.items.into_iter().zip(answers).map(|(item, answer)| pair(item, answer)).collect();
-                return Ok(Response::new(CheckBulkPermissionsResponse { checked_at: Some(token(zookie)), pairs }));
-            }
-            Err(why) => why,
-        };
-        request.consistency = forwarded_consistency(request.consistency);
-        let recorded = self.shared.audit_log().map(|_| to_check_items(self.shared.language(), &request.items));
-        let recorded = recorded.transpose().map_err(to_status)?;
-        let recipient = ProofRecipient { binding: &binding, form };
-        let upstream_form = recipient.upstream_form();
-        let ask = self.shared.forward(why, required, request, move |channel, request| {
-            let request = upstream_form.request::<CheckBulkPermissionsRequest>(request);
-            async move { node(channel).check_bulk_permissions(request).await }.boxed()
-        });
-        let mut answer = ask.await?;
-        if let Some(items) = recorded {
-            let decisions: Vec<Option<Decision>> = answer.pairs.iter().map(decision_of).collect();
-            let decided = items.iter().zip(decisions.iter().map(Option::as_ref));
-            note_forwarded(decided, token_text(answer.checked_at.as_ref()));
+        let front = Front::Grpc { required: &required, trace: request.with_tracing.then_some(form) };
+        let mut response = handlers::check_bulk(&self.shared, items, front).await?;
+        for (pair, item) in response.pairs.iter_mut().zip(request.items) {
+            pair.request = Some(item);
         }
-        for pair in &mut answer.pairs {
-            if let Some(PairResponse::Item(item)) = &mut pair.response {
-                item.debug_trace = item.debug_trace.take().map(|debug| recipient.relay(debug));
-            }
-        }
-        Ok(Response::new(answer))
+        Ok(Response::new(response))
     }
 
     async fn lookup_resources(
@@ -261,26 +182,24 @@ impl PermissionsService for Permissions {
     ) -> Result<Response<Self::LookupResourcesStream>, Status> {
         let (request, required) = self.message(request, |message| &mut message.consistency)?;
         let (question, context) = to_resource_question(self.shared.language(), &request).map_err(to_status)?;
-        keys::require(keys::RESOURCES, [&question.resource_type]).map_err(to_status)?;
-        // All pages must come from one state, which an edge does not keep.
-        let is_paged = request.optional_limit != 0 || request.optional_cursor.is_some();
-        let freshness =
-            if is_paged { Freshness::NodeOnly } else { Freshness::from_consistency(request.consistency.as_ref()) };
-        let why = match self.shared.resources(question, context, &freshness).await {
-            Ok(ListResult { all, zookie, .. }) => {
-                self.shared.metrics.answered.inc();
+        let has_cursor = request.optional_cursor.is_some();
+        let lookup = Lookup {
+            front: Front::Grpc { required: &required, trace: None },
+            paging: if has_cursor || request.optional_limit != 0 { Paging::Cursor } else { Paging::All },
+            message: NodeLookup::new(request, |message| &mut message.consistency, has_cursor, &required),
+            send: send_resources,
+        };
+        match handlers::lookup_resources(&self.shared, question, context, lookup).await? {
+            LookupResult::Local(ListResult { all, zookie, .. }) => {
                 let zookie = zookie.encode();
                 let to_message = |found: FoundResource| from_found_resource(&zookie, &found.id, &found.decision, None);
-                return Ok(listed(all.into_iter().map(to_message).collect()));
+                Ok(listed(all.into_iter().map(to_message).collect()))
             }
-            Err(why) => why,
-        };
-        let ask = self.shared.forward(why, required, request, |channel, request| {
-            forward_resources(channel, unlimited(request)).map(|answer| answer.map(Response::new)).boxed()
-        });
-        let answer = ask.await?;
-        let is_of_known_objects = is_of_known_objects(answer.metadata());
-        Ok(with_known_objects(relay_stream(answer.into_inner()), is_of_known_objects))
+            LookupResult::Forwarded(response) => {
+                let is_of_known_objects = is_of_known_objects(response.metadata());
+                Ok(with_known_objects(Response::new(response.into_inner().boxed()), is_of_known_objects))
+            }
+        }
     }
 
     async fn lookup_subjects(
@@ -290,23 +209,21 @@ impl PermissionsService for Permissions {
         let (request, required) = self.message(request, |message| &mut message.consistency)?;
         let (question, context, wildcards) =
             to_subject_question(self.shared.language(), &request).map_err(to_status)?;
-        keys::require(keys::SUBJECTS, [&question.resource.object_type]).map_err(to_status)?;
-        let is_paged = request.optional_concrete_limit != 0 || request.optional_cursor.is_some();
-        let freshness =
-            if is_paged { Freshness::NodeOnly } else { Freshness::from_consistency(request.consistency.as_ref()) };
-        let why = match self.shared.subjects(question, context, &freshness).await {
-            Ok(ListResult { all, zookie, .. }) => {
-                self.shared.metrics.answered.inc();
+        let has_cursor = request.optional_cursor.is_some();
+        let lookup = Lookup {
+            front: Front::Grpc { required: &required, trace: None },
+            paging: if has_cursor || request.optional_concrete_limit != 0 { Paging::Cursor } else { Paging::All },
+            message: NodeLookup::new(request, |message| &mut message.consistency, has_cursor, &required),
+            send: send_subjects,
+        };
+        match handlers::lookup_subjects(&self.shared, question, context, lookup).await? {
+            LookupResult::Local(ListResult { all, zookie, .. }) => {
                 let zookie = zookie.encode();
                 let wanted = all.into_iter().filter(|found| wildcards || !found.id.is_wildcard());
-                return Ok(listed(wanted.map(|found| from_found_subject(&zookie, found, None)).collect()));
+                Ok(listed(wanted.map(|found| from_found_subject(&zookie, found, None)).collect()))
             }
-            Err(why) => why,
-        };
-        let ask = self
-            .shared
-            .forward(why, required, request, |channel, request| forward_subjects(channel, unlimited(request)).boxed());
-        Ok(relay_stream(ask.await?))
+            LookupResult::Forwarded(response) => Ok(Response::new(response.into_inner().boxed())),
+        }
     }
 
     async fn read_relationships(
@@ -361,6 +278,7 @@ mod tests {
 
     use super::*;
     use crate::edge::Edge;
+    use crate::server::keys;
     use crate::settings::Settings;
     use crate::testing::Node;
 

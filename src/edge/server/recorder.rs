@@ -20,13 +20,13 @@ use quorate_gate::authzen::REQUEST_ID;
 use quorate_gate::forward_auth;
 use tonic::body::Body;
 use tonic::{Code, Status};
+use tonic_types::StatusExt as _;
 use tower::Service;
 
 use super::fast_path::FastPath;
 use super::keys::{CHECK, CHECKS, FOLLOW, Keys, RESOURCES, SUBJECTS, is_grpc, presented_key};
 use crate::answer::NoAnswer;
 use crate::call_record::CallRecord;
-use crate::error_info::ErrorInfo;
 use crate::shared::Shared;
 
 /// The call of Envoy.
@@ -204,7 +204,7 @@ impl Audit {
             forwarded: record.is_forwarded,
             outcome: if code == Code::Ok { Outcome::Done } else { Outcome::Refused },
             code: code_name(code),
-            reason: status.map(|status| ErrorInfo::from_status(&status).reason).filter(|reason| !reason.is_empty()),
+            reason: status.and_then(|status| status.get_details_error_info()).map(|info| info.reason),
             index: record.index,
             ..Line::new(if record.is_refused { Kind::Refused } else { Kind::Read }, caller)
         }

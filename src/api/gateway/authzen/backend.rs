@@ -2,26 +2,20 @@
 
 use http::{Extensions, HeaderMap};
 use parking_lot::Mutex;
-use prost_types::Struct;
-use quorate_convert::{
-    RequiredFreshness, from_consistency, from_context, from_object, from_subject, to_decision, to_request_context,
-};
+use quorate_convert::{RequiredFreshness, from_consistency};
 use quorate_core::caveat::CaveatContext;
-use quorate_core::model::{Decision, Language, RelationName, TypeName};
+use quorate_core::model::{Language, RelationName, TypeName};
 use quorate_gate::authzen::CONSISTENCY;
 use quorate_gate::{
     Answer, Answers, Cause, Decide, DecisionError, FoundObjects, Freshness, Page, PagedLookup, QuestionContext,
+    bulk_check_request, check_request, limit_context,
 };
 use quorate_service::{CheckItem, ResourceQuestion, SubjectQuestion};
 use quorate_wire::authzed::v1 as wire;
-use quorate_wire::authzed::v1::PartialCaveatInfo;
-use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response as PairResponse;
-use quorate_wire::authzed::v1::check_permission_response::Permissionship;
 use quorate_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
 use quorate_wire::authzed::v1::schema_service_client::SchemaServiceClient;
 use quorate_wire::openfga::v1::open_fga_service_client::OpenFgaServiceClient;
-use tonic::{Code, Request, Status};
-use tonic_types::StatusExt as _;
+use tonic::{Request, Status};
 
 use super::model::NamedModel;
 use crate::audit::PeerAddress;
@@ -109,7 +103,7 @@ impl GrpcBackend {
 
     /// Makes the request for the call at `path` with this message.
     pub(super) fn request<T>(&self, path: &str, message: T) -> Result<Request<T>, DecisionError> {
-        self.admit(path, message).map_err(|status| to_decision_error(&status))
+        self.admit(path, message).map_err(|status| DecisionError::from_status(&status))
     }
 
     /// The same, with a refusal as the services would state it.
@@ -142,7 +136,7 @@ impl Decide for GrpcBackend {
     }
 
     fn fits(&self, given: &CaveatContext) -> Result<(), DecisionError> {
-        to_request_context(context(given).as_ref()).map(drop).map_err(DecisionError::from)
+        Ok(limit_context(given)?)
     }
 
     async fn check(&self, question: CheckItem, asking: &QuestionContext<'_>) -> Result<Answer, DecisionError> {
@@ -153,19 +147,10 @@ impl Decide for GrpcBackend {
                 decision.unwrap_or_else(|| Err(DecisionError::unavailable("the question was not answered")))?;
             return Ok(Answer { decision, zookie });
         }
-        let message = wire::CheckPermissionRequest {
-            consistency: Some(self.consistency(&asking.freshness)),
-            resource: Some(from_object(&question.resource)),
-            permission: question.permission.to_string(),
-            subject: Some(from_subject(&question.subject)),
-            context: context(&question.context),
-            with_tracing: false,
-        };
-        let request = self.request(CHECK, message)?;
-        let answer = self.permissions().check_permission(request).await.map_err(|status| to_decision_error(&status))?;
-        let answer = answer.into_inner();
-        let decision = decision(answer.permissionship(), answer.partial_caveat_info)?;
-        Ok(Answer { decision, zookie: zookie(answer.checked_at) })
+        let request = self.request(CHECK, check_request(&question, Some(self.consistency(&asking.freshness))))?;
+        let answer =
+            self.permissions().check_permission(request).await.map_err(|status| DecisionError::from_status(&status))?;
+        Answer::try_from(answer.into_inner())
     }
 
     async fn check_all(
@@ -176,30 +161,14 @@ impl Decide for GrpcBackend {
         if let Some(model) = &self.model {
             return model.check_all(self, questions, asking).await;
         }
-        let item = |question: CheckItem| wire::CheckBulkPermissionsRequestItem {
-            resource: Some(from_object(&question.resource)),
-            permission: question.permission.to_string(),
-            subject: Some(from_subject(&question.subject)),
-            context: context(&question.context),
-        };
-        let message = wire::CheckBulkPermissionsRequest {
-            consistency: Some(self.consistency(&asking.freshness)),
-            items: questions.into_iter().map(item).collect(),
-            with_tracing: false,
-        };
+        let message = bulk_check_request(&questions, Some(self.consistency(&asking.freshness)));
         let request = self.request(CHECKS, message)?;
-        let answer =
-            self.permissions().check_bulk_permissions(request).await.map_err(|status| to_decision_error(&status))?;
-        let answer = answer.into_inner();
-        let to_result = |pair: wire::CheckBulkPermissionsPair| match pair.response {
-            Some(PairResponse::Item(item)) => decision(item.permissionship(), item.partial_caveat_info),
-            Some(PairResponse::Error(error)) => {
-                let details = prost::Message::encode_to_vec(&error);
-                Err(to_decision_error(&Status::with_details(Code::from(error.code), error.message, details.into())))
-            }
-            None => Err(DecisionError::unavailable("a question was not answered")),
-        };
-        Ok(Answers { decisions: answer.pairs.into_iter().map(to_result).collect(), zookie: zookie(answer.checked_at) })
+        let answer = self
+            .permissions()
+            .check_bulk_permissions(request)
+            .await
+            .map_err(|status| DecisionError::from_status(&status))?;
+        Ok(Answers::from(answer.into_inner()))
     }
 
     async fn resources(
@@ -217,7 +186,7 @@ impl Decide for GrpcBackend {
             async move { client.lookup_resources(request?).await }
         };
         let lookup = PagedLookup { question, context: given, page, consistency };
-        lookup.resources(call).await.map_err(|status| to_decision_error(&status))
+        lookup.resources(call).await.map_err(|status| DecisionError::from_status(&status))
     }
 
     async fn subjects(
@@ -235,7 +204,7 @@ impl Decide for GrpcBackend {
             async move { client.lookup_subjects(request?).await }
         };
         let lookup = PagedLookup { question, context: given, page, consistency };
-        lookup.subjects(call).await.map_err(|status| to_decision_error(&status))
+        lookup.subjects(call).await.map_err(|status| DecisionError::from_status(&status))
     }
 
     async fn permissions(
@@ -256,7 +225,7 @@ impl Decide for GrpcBackend {
         };
         let request = self.request(SCHEMA, message)?;
         let mut schemas = SchemaServiceClient::new(self.services.clone()).max_decoding_message_size(usize::MAX);
-        let answer = schemas.reflect_schema(request).await.map_err(|status| to_decision_error(&status))?;
+        let answer = schemas.reflect_schema(request).await.map_err(|status| DecisionError::from_status(&status))?;
         let definition = answer.into_inner().definitions.into_iter().find(|definition| definition.name == of.as_str());
         let Some(definition) = definition else { return Ok(Vec::new()) };
         let mut names: Vec<String> = definition.permissions.into_iter().map(|permission| permission.name).collect();
@@ -267,30 +236,6 @@ impl Decide for GrpcBackend {
             |name: &String| RelationName::kept(name).map_err(|error| DecisionError::unavailable(error.to_string()));
         names.iter().map(name).collect()
     }
-}
-
-pub(super) fn context(context: &CaveatContext) -> Option<Struct> {
-    (!context.is_empty()).then(|| from_context(context))
-}
-
-fn zookie(token: Option<wire::ZedToken>) -> String {
-    token.map(|token| token.token).unwrap_or_default()
-}
-
-/// Converts a result to a decision. Only a full permission becomes an allow.
-fn decision(found: Permissionship, partial: Option<PartialCaveatInfo>) -> Result<Decision, DecisionError> {
-    let unknown = || DecisionError::unavailable("a question was answered without a decision");
-    to_decision(found, partial.as_ref()).ok_or_else(unknown)
-}
-
-// The meaning of a failed call for clients of another protocol.
-
-/// The reason why a question has no answer, from the status of the call.
-pub(super) fn to_decision_error(status: &Status) -> DecisionError {
-    let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
-    let retry_after = status.get_details_retry_info().and_then(|info| info.retry_delay);
-    let cause = Cause::from_status(status.code(), &reason);
-    DecisionError { cause, message: status.message().to_owned(), retry_after }
 }
 
 #[cfg(test)]
@@ -337,7 +282,7 @@ mod tests {
             E::Internal,
         ] {
             assert_eq!(
-                to_decision_error(&to_status(Error::new(code, "why"))).cause,
+                DecisionError::from_status(&to_status(Error::new(code, "why"))).cause,
                 Cause::from_code(code),
                 "{code:?}"
             );

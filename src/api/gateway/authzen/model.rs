@@ -2,6 +2,7 @@
 //! OpenFGA's protocol can be asked for a model.
 
 use http::HeaderMap;
+use quorate_convert::from_context;
 use quorate_core::model::{Decision, RelationName, StoreUlid, TypeName};
 use quorate_gate::{Answers, Cause, DecisionError, QuestionContext};
 use quorate_service::CheckItem;
@@ -13,7 +14,7 @@ use quorate_wire::openfga::v1::{
     ReadAuthorizationModelRequest,
 };
 
-use super::backend::{GrpcBackend, context, to_decision_error};
+use super::backend::GrpcBackend;
 use crate::openfga::MODEL;
 
 /// The calls that answer such questions.
@@ -63,7 +64,7 @@ impl NamedModel {
                 object: question.resource.to_string(),
             }),
             contextual_tuples: None,
-            context: context(&question.context),
+            context: (!question.context.is_empty()).then(|| from_context(&question.context)),
             correlation_id: at.to_string(),
         };
         // A zookie is passed on as a header.
@@ -81,7 +82,8 @@ impl NamedModel {
             consistency: consistency.into(),
         };
         let request = backend.request(CHECKS, message)?;
-        let answer = backend.openfga().batch_check(request).await.map_err(|status| to_decision_error(&status))?;
+        let answer =
+            backend.openfga().batch_check(request).await.map_err(|status| DecisionError::from_status(&status))?;
         let zookie =
             answer.metadata().get(ZOOKIE).and_then(|zookie| zookie.to_str().ok()).unwrap_or_default().to_owned();
         let mut results = answer.into_inner().result;
@@ -97,8 +99,11 @@ impl NamedModel {
     ) -> Result<Vec<RelationName>, DecisionError> {
         let message = ReadAuthorizationModelRequest { store_id: self.store.to_string(), id: self.id.clone() };
         let request = backend.request(MODELS, message)?;
-        let answer =
-            backend.openfga().read_authorization_model(request).await.map_err(|status| to_decision_error(&status))?;
+        let answer = backend
+            .openfga()
+            .read_authorization_model(request)
+            .await
+            .map_err(|status| DecisionError::from_status(&status))?;
         let model = answer.into_inner().authorization_model.unwrap_or_default();
         let definition = model.type_definitions.into_iter().find(|definition| definition.r#type == of.as_str());
         let names = definition.into_iter().flat_map(|definition| definition.relations.into_keys());

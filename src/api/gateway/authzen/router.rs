@@ -9,11 +9,12 @@ use http::header::CONNECTION;
 use http::request::Parts;
 use http::{HeaderValue, Request, Response};
 use quorate_convert::STORE_METADATA;
+use quorate_gate::DecisionError;
 use quorate_gate::authzen::{Actions, Endpoint, answer, refuse};
 use quorate_runtime::security::ConnectionHandle;
 use tonic::Status;
 
-use super::backend::{CHECK, CHECKS, GrpcBackend, RESOURCES, SCHEMA, SUBJECTS, to_decision_error};
+use super::backend::{CHECK, CHECKS, GrpcBackend, RESOURCES, SCHEMA, SUBJECTS};
 use super::model;
 use crate::audit::PeerAddress;
 use crate::auth::RequireKey;
@@ -113,7 +114,7 @@ impl AuthZen {
 /// The answer to a refused or incomplete request. The rest of the request may still arrive, so this is the last answer
 /// on its connection.
 fn refusal(status: &Status) -> Response<Body> {
-    let mut response = refuse(to_decision_error(status)).map(Body::from);
+    let mut response = refuse(DecisionError::from_status(status)).map(Body::from);
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     response
 }
