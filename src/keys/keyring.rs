@@ -133,38 +133,38 @@ impl Keyring {
         if keys.iter().any(|key| key.as_ref().is_empty()) {
             return Err(KeyringError::EmptyKey);
         }
-        let fixed: Vec<HashedKey> = keys
-            .iter()
-            .enumerate()
-            .map(|(at, key)| {
-                let hash = blake3::hash(key.as_ref().as_bytes());
-                HashedKey::fixed(&format!("client.keys[{at}]"), hash, rate_limits)
-            })
-            .collect();
-        let ring = Self {
-            fixed,
-            file,
-            rate_limits,
-            current: RwLock::new(Arc::new([])),
-            tokens: RwLock::default(),
-            anybody: None,
-            record: UseRecord::begin(),
-        };
+        let ring = Self { file, ..Self::of_setting("client.keys", keys, rate_limits) };
         ring.read()?;
         Ok(ring)
     }
 
-    /// Creates a keyring that accepts every key. For a server where a key gives access only to what its client sent.
-    pub fn accepting_any_key() -> Self {
+    /// Creates a keyring without a file. Its keys have all rights, and are named by their position in `setting`:
+    /// `client.keys[0]`.
+    pub fn of_setting<K: AsRef<str>>(setting: &str, keys: &[K], rate_limits: RateLimits) -> Self {
+        let hashed = |(at, key): (usize, &K)| {
+            HashedKey::fixed(&format!("{setting}[{at}]"), blake3::hash(key.as_ref().as_bytes()), rate_limits)
+        };
+        let fixed: Vec<HashedKey> = keys.iter().enumerate().map(hashed).collect();
         Self {
-            fixed: Vec::new(),
+            current: RwLock::new(fixed.clone().into()),
+            fixed,
             file: None,
-            rate_limits: RateLimits::default(),
-            current: RwLock::new(Arc::new([])),
+            rate_limits,
             tokens: RwLock::default(),
-            anybody: Some(KeyHolder::unbound("any key", RateLimits::default())),
+            anybody: None,
             record: UseRecord::begin(),
         }
+    }
+
+    /// Creates a keyring that accepts every key. For a server where a key gives access only to what its client sent.
+    pub fn accepting_any_key() -> Self {
+        let anybody = Some(KeyHolder::unbound("any key", RateLimits::default()));
+        Self { anybody, ..Self::of_setting::<&str>("", &[], RateLimits::default()) }
+    }
+
+    /// The name of `key`, if it is one of the setting's keys. Takes no lock, and records no use.
+    pub fn fixed_name(&self, key: &[u8]) -> Option<&str> {
+        find(&self.fixed, blake3::hash(key)).map(|found| &*found.name)
     }
 
     /// Takes the keys and issuers of the file into use, and returns whether they changed.
@@ -250,9 +250,7 @@ impl Keyring {
         }
         let presented = blake3::hash(key.as_bytes());
         let current = Arc::clone(&self.current.read());
-        // Every hash is compared, and each comparison is in constant time.
-        let found = current.iter().fold(None, |found, known| if known.hash == presented { Some(known) } else { found });
-        let Some(found) = found else { return self.tokens().admit(key, presented, needs, now_s()) };
+        let Some(found) = find(&current, presented) else { return self.tokens().admit(key, presented, needs, now_s()) };
         found.last_use.note(now_s());
         let holder = found.holders.iter().find(|(scope, _)| *scope == needs).map(|(_, holder)| holder.clone());
         holder.ok_or_else(|| Denied::Scope { name: Arc::clone(&found.name), needs })
@@ -301,6 +299,11 @@ impl Keyring {
             }
         }
     }
+}
+
+/// Every hash is compared, and each comparison is in constant time.
+fn find(keys: &[HashedKey], hash: blake3::Hash) -> Option<&HashedKey> {
+    keys.iter().fold(None, |found, known| if known.hash == hash { Some(known) } else { found })
 }
 
 impl std::fmt::Debug for Keyring {

@@ -1,5 +1,5 @@
-//! The keys and tokens that clients present to nodes and edges: the key file, scopes, rate limits, and when each key was last
-//! used.
+//! The keys and tokens that clients present to nodes and edges: the key file, scopes, rate limits, when each key was last used,
+//! and when the files are reloaded.
 //!
 //! Must not know which calls exist.
 
@@ -9,6 +9,7 @@ mod key_holder;
 mod key_use;
 mod keyring;
 mod rate_limit;
+mod reload_timer;
 mod scope;
 mod scope_limits;
 mod tokens;
@@ -19,6 +20,7 @@ pub use key_holder::{Denied, KeyHolder, PointQuota, TokenIdentity};
 pub use key_use::{KEY_USE_FILE, KeyUses};
 pub use keyring::{Keyring, KeyringError};
 pub use rate_limit::{LimitExceeded, RateLimits, Usage};
+pub use reload_timer::ReloadTimer;
 pub use scope::Scope;
 pub use scope_limits::ScopeLimits;
 pub use tokens::{Grant, IssuerEntry};

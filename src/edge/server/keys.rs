@@ -15,6 +15,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use quorate_audit::TokenHolder;
 use quorate_convert::to_status;
 use quorate_core::model::{Error, ErrorCode, KeyBinding, TypeName};
+use quorate_keys::RateLimits;
 use quorate_tokens::{AdmissionCheck, ExpiringBody};
 
 use crate::call_record::note_refusal;
@@ -57,8 +58,8 @@ pub(super) fn require<'t>(call: &str, types: impl IntoIterator<Item = &'t TypeNa
 /// The keys that may ask questions.
 #[derive(Debug, Clone)]
 pub(super) struct Keys {
-    /// The hashes of fixed keys: comparing hashes reveals nothing about a key by its timing.
-    fixed: Arc<[blake3::Hash]>,
+    /// The keys of `--client-key`; `None` if there are none.
+    fixed: Option<Arc<quorate_keys::Keyring>>,
     /// Further keys, which may change.
     ring: Option<Arc<dyn Keyring>>,
 }
@@ -76,17 +77,18 @@ fn bearer(value: &[u8]) -> Option<&[u8]> {
 
 impl Keys {
     pub(super) fn new(fixed: &[String], ring: Option<Arc<dyn Keyring>>) -> Self {
-        Self { fixed: fixed.iter().map(|key| blake3::hash(key.as_bytes())).collect(), ring }
+        let keyring = || Arc::new(quorate_keys::Keyring::of_setting("client_key", fixed, RateLimits::default()));
+        Self { fixed: (!fixed.is_empty()).then(keyring), ring }
     }
 
     /// The binding of the key in a request, if the key is valid now.
     pub(super) fn admit(&self, headers: &HeaderMap) -> Option<KeyBinding> {
-        if self.fixed.is_empty() && self.ring.is_none() {
+        if self.fixed.is_none() && self.ring.is_none() {
             return Some(KeyBinding::unlimited());
         }
         // Nobody has an empty key, even if a list of keys does.
         let key = presented_key(headers).filter(|key| !key.is_empty())?;
-        if self.is_fixed(key) {
+        if self.fixed_name(key).is_some() {
             return Some(KeyBinding::unlimited());
         }
         self.ring.as_ref()?.may_ask(std::str::from_utf8(key).ok()?).ok()
@@ -94,8 +96,7 @@ impl Keys {
 
     /// The name of a key in the audit log. Fixed keys are named by their position.
     pub(super) fn name(&self, key: &[u8]) -> Option<String> {
-        let hash = blake3::hash(key);
-        let fixed = self.fixed.iter().position(|known| *known == hash).map(|at| format!("client_key[{at}]"));
+        let fixed = self.fixed_name(key).map(str::to_owned);
         fixed.or_else(|| self.ring.as_ref()?.name(std::str::from_utf8(key).ok()?))
     }
 
@@ -115,7 +116,7 @@ impl Keys {
         let ring = self.ring.as_ref().filter(|_| [RESOURCES, SUBJECTS, FOLLOW].contains(&call))?;
         let key = std::str::from_utf8(presented_key(request.headers())?).ok()?;
         // A fixed key is not one for following.
-        (call == FOLLOW || !self.is_fixed(key.as_bytes())).then_some((ring, key))
+        (call == FOLLOW || self.fixed_name(key.as_bytes()).is_none()).then_some((ring, key))
     }
 
     /// When the answer to a request must end: if it is a stream, and the key is a token.
@@ -131,12 +132,8 @@ impl Keys {
         refused.filter(is_of_token).unwrap_or_else(|| Error::new(ErrorCode::Unauthenticated, MESSAGE))
     }
 
-    fn is_fixed(&self, key: &[u8]) -> bool {
-        if self.fixed.is_empty() {
-            return false;
-        }
-        let hash = blake3::hash(key);
-        self.fixed.iter().fold(false, |found, known| found | (*known == hash))
+    fn fixed_name(&self, key: &[u8]) -> Option<&str> {
+        self.fixed.as_ref()?.fixed_name(key)
     }
 }
 
@@ -250,6 +247,7 @@ mod tests {
         };
         let fixed = ["first".to_owned(), "second key".to_owned(), String::new()];
         let keys = Keys::new(&fixed, None);
+        assert_eq!(keys.name(b"second key").as_deref(), Some("client_key[1]"));
         for good in [
             with("authorization", "Bearer first"),
             with("authorization", "bearer second key"),

@@ -4,43 +4,12 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_audit::{AuditLog, Credential};
+use quorate_keys::ReloadTimer;
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::security::{CertificateProblem, Keyring, KeyringError, Protocol, Tls, TlsError};
 use quorate_runtime::telemetry::{CertificateLabels, IssuerLabels, METRICS};
-use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::MissedTickBehavior;
-
-/// Interval of the checks for changed files. SIGHUP triggers one at once.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(30);
-
-/// The receiver of SIGHUP. Before it exists, the signal ends the process, as is the system's default.
-pub(super) struct ReloadSignal(Option<Signal>);
-
-impl ReloadSignal {
-    /// Receives SIGHUP from now on, for [`Secrets::keep_current`].
-    pub(super) fn watch() -> Self {
-        Self(
-            signal(SignalKind::hangup())
-                .inspect_err(|error| {
-                    tracing::warn!(
-                        %error,
-                        "cannot listen for SIGHUP; keys and certificates are only reloaded every {RELOAD_INTERVAL:?}"
-                    );
-                })
-                .ok(),
-        )
-    }
-
-    async fn next(&mut self) {
-        match &mut self.0 {
-            Some(signal) => drop(signal.recv().await),
-            None => std::future::pending().await,
-        }
-    }
-}
 
 /// The last problem logged for the certificate of each listener.
 type CertificateWarnings = BTreeMap<&'static str, CertificateProblem>;
@@ -80,19 +49,10 @@ impl Secrets {
     }
 
     /// Reloads the files whenever they change, tells `audit` of that, and reopens it on SIGHUP. Never ends.
-    pub(super) async fn keep_current(&self, mut hangup: ReloadSignal, audit: Option<&AuditLog>) -> Infallible {
+    pub(super) async fn keep_current(&self, mut timer: ReloadTimer, audit: Option<&AuditLog>) -> Infallible {
         let mut warnings = CertificateWarnings::default();
-        let mut ticks = tokio::time::interval(RELOAD_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            tokio::select! {
-                _ = ticks.tick() => {}
-                () = hangup.next() => {
-                    if let Some(audit) = audit {
-                        audit.reopen();
-                    }
-                }
-            }
+            timer.due(audit).await;
             self.reload();
             if let Some(audit) = audit {
                 audit.write_credentials(self.credentials());
@@ -164,19 +124,5 @@ impl Secrets {
                 Err(error) => tracing::warn!(listener, %error, "the current certificate stays in use"),
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use nix::sys::signal::{Signal as Number, raise};
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_hangup_before_anybody_waits_for_it_is_kept() {
-        let mut hangup = ReloadSignal::watch();
-        raise(Number::SIGHUP).expect("it is ours");
-        tokio::time::timeout(RELOAD_INTERVAL, hangup.next()).await.expect("it was kept");
     }
 }

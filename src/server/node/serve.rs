@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use prost::Message as _;
 use quorate_api::{ApiServices, RequestLimits};
 use quorate_audit::{AuditLog, AuditOptions};
+use quorate_keys::ReloadTimer;
 use quorate_raft::{Connections, PeerServer, ReplicaError};
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::telemetry::METRICS;
@@ -19,7 +20,7 @@ use super::identity::DataDir;
 use super::lifecycle::{LifecycleError, MembershipState, Node};
 use super::listeners::BoundListeners;
 use super::raft_runtime::RaftRuntime;
-use super::secrets::{ReloadSignal, Secrets};
+use super::secrets::Secrets;
 use super::trail::TrailFolder;
 use super::{ServeError, formation, peer_listener, suspension_ends};
 
@@ -63,7 +64,7 @@ fn open_audit_log(config: &NodeConfig) -> std::io::Result<Option<AuditLog>> {
 
 async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Result<(), ServeError> {
     // Before anything that takes time: a signal must not end a node that is about to start.
-    let hangup = ReloadSignal::watch();
+    let reload_timer = ReloadTimer::start();
     let data = DataDir::open(&config.data_dir)?;
     let bound = BoundListeners::bind(&config, raft).await?;
     let address = bound.address().clone();
@@ -117,7 +118,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
         error = formation::enroll(&node) => Some(not_a_member(error)),
         never = node.last_hour().record() => match never {},
         never = suspension_ends::record(&node, audit.as_deref()) => match never {},
-        never = secrets.keep_current(hangup, audit.as_deref()) => match never {},
+        never = secrets.keep_current(reload_timer, audit.as_deref()) => match never {},
     };
     if fault.is_none() {
         tokio::select! {

@@ -5,23 +5,18 @@ use std::convert::Infallible;
 use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
-use quorate::security::{Denied, KeyHolder, Keyring, Scope, certificate_credential};
 use quorate_audit::{AuditLog, Credential, TokenHolder};
 use quorate_cli_common::failure::Failure;
 use quorate_core::model::{Error, ErrorCode, KeyBinding, RelationName, StoreRef, TypeName};
 use quorate_edge::{Certificate, PointLimits, Question};
 use quorate_gate::ReloadableRules;
+use quorate_keys::{Denied, KeyHolder, Keyring, ReloadTimer, Scope, certificate_credential};
 use quorate_wire::quorate::v1::ListKeyUseResponse;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::MissedTickBehavior;
 
 /// The target by which filters of the log know these lines.
 const LOG_TARGET: &str = "quorate_cli::cli::edge::file_reload";
-/// The time between two reloads. SIGHUP reloads at once.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The keys in a file: those of clients, and those of edges that follow this one.
 #[derive(Debug)]
@@ -121,22 +116,9 @@ pub(super) struct ReloadedFiles {
 impl ReloadedFiles {
     /// Applies changes in the files. Tells `audit` of them, and reopens it on SIGHUP. Never returns.
     pub(super) async fn keep_current(&self, audit: Option<&AuditLog>) -> Infallible {
-        let mut hangup = signal(SignalKind::hangup())
-            .inspect_err(|error| tracing::warn!(target: LOG_TARGET, %error, "cannot listen for SIGHUP; files are only read every {RELOAD_INTERVAL:?}"))
-            .ok();
-        let mut ticks = tokio::time::interval(RELOAD_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut timer = ReloadTimer::start();
         loop {
-            let hung_up = async {
-                match &mut hangup {
-                    Some(signal) => drop(signal.recv().await),
-                    None => std::future::pending().await,
-                }
-            };
-            tokio::select! {
-                _ = ticks.tick() => {}
-                () = hung_up => audit.into_iter().for_each(AuditLog::reopen),
-            }
+            timer.due(audit).await;
             self.reload();
             if let Some(audit) = audit {
                 audit.write_credentials(self.credentials());
@@ -209,8 +191,8 @@ impl ReloadedFiles {
 
 #[cfg(test)]
 mod tests {
-    use quorate::security::KeyEntry;
     use quorate_edge::Keyring as _;
+    use quorate_keys::KeyEntry;
 
     use super::*;
 
