@@ -1,23 +1,17 @@
 //! The connection to the nodes that an edge follows, and single calls to any node that responds.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use quorate_client::internal::{Attempt, CallError, CallKind, Failover, Health, Probing, Timeout};
+use quorate_convert::STORE_METADATA;
+use tokio::time::{sleep, timeout};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Request, Response, Status};
-use tonic_health::pb::HealthCheckRequest;
-use tonic_health::pb::health_check_response::ServingStatus;
-use tonic_health::pb::health_client::HealthClient;
+use tonic::{Request, Response, Status};
 
-/// How long an answer may take before the node is asked for its health, and how long that answer may take. A gateway
-/// waits for 1.5 seconds: until then, another node must have answered.
-const HEALTH_AFTER: Duration = Duration::from_millis(500);
-const HEALTH_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long one node may take to answer for its health before the next one is asked, too.
 const NEXT_NODE_AFTER: Duration = Duration::from_millis(200);
 /// How long all nodes together may take.
@@ -53,7 +47,7 @@ impl ClusterEndpoints {
             metadata.insert("authorization", authorization.clone());
         }
         if let Some(store) = &self.store {
-            metadata.insert("quorate-store", store.clone());
+            metadata.insert(STORE_METADATA, store.clone());
         }
         request
     }
@@ -62,75 +56,38 @@ impl ClusterEndpoints {
 /// Makes single calls. Connections are opened when they are needed, and kept.
 pub(crate) struct ClusterClient {
     pub(crate) endpoints: ClusterEndpoints,
-    channels: Vec<Channel>,
-    /// The last node that responded.
-    preferred: AtomicUsize,
+    failover: Failover,
 }
 
 impl ClusterClient {
+    /// `endpoints` must have a node.
     pub(crate) fn new(endpoints: ClusterEndpoints) -> Self {
-        let channels = endpoints.nodes.iter().map(Endpoint::connect_lazy).collect();
-        Self { endpoints, channels, preferred: AtomicUsize::new(0) }
+        let nodes = endpoints.nodes.iter().map(|node| (node.uri().to_string(), node.clone())).collect();
+        // Each call brings its own time limit.
+        let failover = Failover::with_probing(nodes, Timeout::Streams, Probing::Eager);
+        Self { endpoints, failover: failover.expect("an edge without nodes does not start") }
     }
 
-    /// Calls the nodes in turn until one responds, all within `time_limit`. Only for calls that change nothing: a node that
-    /// is silent altogether is left for the next one.
+    /// Calls the nodes in turn until one responds, all within `time_limit`. Only for calls that change nothing.
     pub(crate) async fn read<T: Clone, A>(
         &self,
         message: T,
         time_limit: Duration,
         call: impl Fn(Channel, Request<T>) -> BoxFuture<'static, Result<Response<A>, Status>>,
     ) -> Result<A, Status> {
-        let until = Instant::now() + time_limit;
-        let first = self.preferred.load(Ordering::Relaxed);
-        let mut last = Status::unavailable("no node is named");
-        for offset in 0..self.channels.len() {
-            let at = (first + offset) % self.channels.len();
+        let send = |attempt: Attempt| {
             let mut request = self.endpoints.request(message.clone());
-            request.set_timeout(until.saturating_duration_since(Instant::now()));
-            let answer = async {
-                tokio::select! {
-                    answer = call(self.channels[at].clone(), request) => answer,
-                    () = self.silence(at), if self.channels.len() > 1 => Err(Status::unavailable("the node is not well")),
-                }
-            };
-            match timeout_at(until, answer).await {
-                Ok(Ok(answer)) => {
-                    self.preferred.store(at, Ordering::Relaxed);
-                    return Ok(answer.into_inner());
-                }
-                Ok(Err(status)) if status.code() == Code::Unavailable => last = status,
-                Ok(Err(status)) => return Err(status),
-                Err(_) => return Err(Status::unavailable("the cluster did not answer in time")),
-            }
-        }
-        Err(last)
-    }
-
-    /// Returns once the node says that it is not well, or does not even answer for its health any more.
-    async fn silence(&self, at: usize) {
-        loop {
-            sleep(HEALTH_AFTER).await;
-            if matches!(timeout(HEALTH_TIMEOUT, self.health(at)).await, Err(_) | Ok(Some(false))) {
-                return;
-            }
-        }
-    }
-
-    /// What the node says about its health: whether it is well, or `None` if there is no connection.
-    async fn health(&self, at: usize) -> Option<bool> {
-        let answer = HealthClient::new(self.channels[at].clone()).check(HealthCheckRequest::default()).await;
-        match answer {
-            Ok(health) => Some(health.into_inner().status() == ServingStatus::Serving),
-            // A server that does not know the question is there. An error of this side has a source.
-            Err(status) => std::error::Error::source(&status).is_none().then_some(true),
-        }
+            request.set_timeout(attempt.timeout);
+            call(attempt.channel, request)
+        };
+        let response = self.failover.call_within(Timeout::Total(time_limit), CallKind::Read, send).await;
+        response.map(Response::into_inner).map_err(CallError::into_status)
     }
 
     /// The node to follow: the first that is well, beginning with `first`; else one that answers; else `first`. A frozen
     /// node still accepts connections, and an edge has no time to wait for it while its lease runs out.
     pub(crate) async fn healthy(&self, first: usize) -> usize {
-        let count = self.channels.len();
+        let count = self.endpoints.nodes.len();
         if count == 1 {
             return first;
         }
@@ -143,13 +100,13 @@ impl ClusterClient {
                 tokio::select! {
                     biased;
                     Some((at, health)) = asked.next() => match health {
-                        Some(true) => return Some(at),
-                        Some(false) => fallback = fallback.or(Some(at)),
-                        None => {}
+                        Health::Serving => return Some(at),
+                        Health::NotServing => fallback = fallback.or(Some(at)),
+                        Health::Unreachable => {}
                     },
                     () = sleep(if is_asking { NEXT_NODE_AFTER } else { Duration::ZERO }), if next < count => {
                         let at = (first + next) % count;
-                        asked.push(async move { (at, self.health(at).await) });
+                        asked.push(async move { (at, self.failover.health(at).await) });
                         next += 1;
                     }
                 }
@@ -166,6 +123,8 @@ mod tests {
     use futures::FutureExt as _;
     use quorate_wire::quorate::v1::ListPointsRequest;
     use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
+    use tokio::time::Instant;
+    use tonic::Code;
 
     use super::*;
     use crate::testing::{Node, frozen};

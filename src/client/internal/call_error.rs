@@ -193,6 +193,14 @@ impl CallError {
         self.status.message()
     }
 
+    /// The status for a server that passes the failure on to its own client.
+    pub fn into_status(self) -> Status {
+        if self.timed_out() && !self.is_answer() {
+            return Status::unavailable("the cluster did not answer in time");
+        }
+        self.status
+    }
+
     /// The endpoint that was called; `None` for an error in a stream.
     pub fn endpoint(&self) -> Option<&str> {
         Some(&*self.endpoint).filter(|endpoint| *endpoint != UNKNOWN_ENDPOINT)

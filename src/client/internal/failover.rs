@@ -2,7 +2,7 @@
 //! cannot take effect twice.
 //!
 //! A frozen machine still accepts connections, and a request that is sent there stays without an answer. So nothing is
-//! sent to a node that has not answered a probe of its health.
+//! sent to a node that has not answered a probe of its health, and a node is probed while a call waits for it.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
 use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 use super::call_error::{CallError, CallKind, came_too_late};
@@ -28,6 +29,8 @@ pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 pub const MAX_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
 /// How long a node may take to answer a probe before the next endpoint is tried.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// With [`Probing::Eager`]: how long a call waits before each probe, and how long the probe may take.
+const EAGER_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The pause before the nodes are asked again about a write with an idempotency key whose outcome is unknown.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -63,6 +66,27 @@ impl Timeout {
     }
 }
 
+/// How calls find out that a node is frozen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Probing {
+    /// A node is probed before the first call. A call leaves a node that has been silent for three seconds.
+    Patient,
+    /// For the reads of an edge, which a gateway awaits for only 1.5 seconds. A call is sent at once. Within a second, it leaves a
+    /// node that is silent or not serving. Probes use the connection of the call, since a new one takes too long.
+    Eager,
+}
+
+/// The result of a probe.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Health {
+    /// The server is serving, or at least answers, if it has no health service.
+    Serving,
+    /// The server says that it is not serving.
+    NotServing,
+    /// There is no connection.
+    Unreachable,
+}
+
 /// The nodes of one cluster. Connections are made once and kept.
 #[derive(Debug)]
 pub struct Failover {
@@ -76,7 +100,8 @@ pub struct Failover {
 struct Node {
     endpoint: String,
     channel: Channel,
-    /// A connection of its own for probes during a call: on the other one, they would wait behind the call's data.
+    probing: Probing,
+    /// For probes during a call. On the connection of the call, they would wait behind its data.
     probe_channel: Channel,
     /// Whether the node has answered, and no request since stayed without an answer.
     is_responsive: AtomicBool,
@@ -96,6 +121,9 @@ impl Node {
     /// health.
     fn probe(&self, kind: CallKind, timeout: Duration) -> BoxFuture<'_, Result<(), ProbeError>> {
         Box::pin(async move {
+            if self.probing == Probing::Eager {
+                return Ok(());
+            }
             if timeout.is_zero() {
                 return Err(ProbeError::Silent);
             }
@@ -117,14 +145,30 @@ impl Node {
         })
     }
 
-    /// Returns once the node does not even answer probes any more.
-    fn wait_for_silence(&self) -> BoxFuture<'_, ()> {
+    fn health(&self) -> BoxFuture<'_, Health> {
         Box::pin(async move {
+            match HealthClient::new(self.probe_channel.clone()).check(HealthCheckRequest::default()).await {
+                Ok(health) if health.get_ref().status() == ServingStatus::Serving => Health::Serving,
+                Ok(_) => Health::NotServing,
+                // Only an error of this side has a source.
+                Err(status) if std::error::Error::source(&status).is_some() => Health::Unreachable,
+                Err(_) => Health::Serving,
+            }
+        })
+    }
+
+    /// Returns the error of a call once it should leave the node.
+    fn wait_for_silence(&self) -> BoxFuture<'_, Status> {
+        Box::pin(async move {
+            let (pause, timeout, message) = match self.probing {
+                Probing::Patient => (PROBE_TIMEOUT, 2 * PROBE_TIMEOUT, "it has fallen silent"),
+                Probing::Eager => (EAGER_PROBE_TIMEOUT, EAGER_PROBE_TIMEOUT, "the node is not well"),
+            };
             loop {
-                tokio::time::sleep(PROBE_TIMEOUT).await;
-                let mut health = HealthClient::new(self.probe_channel.clone());
-                if tokio::time::timeout(2 * PROBE_TIMEOUT, health.check(HealthCheckRequest::default())).await.is_err() {
-                    return;
+                tokio::time::sleep(pause).await;
+                let health = tokio::time::timeout(timeout, self.health()).await;
+                if matches!((health, self.probing), (Err(_), _) | (Ok(Health::NotServing), Probing::Eager)) {
+                    return Status::unavailable(message);
                 }
             }
         })
@@ -134,6 +178,7 @@ impl Node {
 /// A call in progress, with the errors of the nodes that have not served it.
 struct CallState {
     kind: CallKind,
+    timeout: Timeout,
     /// The end of the retry window.
     deadline: Instant,
     /// The endpoints that certainly received nothing.
@@ -147,13 +192,13 @@ struct CallState {
 }
 
 impl CallState {
-    /// The error that says the most. `silent` are endpoints that accept connections and answered nothing within `timeout`.
-    fn summary(mut self, silent: impl Iterator<Item = String>, timeout: Duration) -> CallError {
+    /// The error that says the most. `silent` are endpoints that accept connections and answered nothing.
+    fn summary(mut self, silent: impl Iterator<Item = String>) -> CallError {
         // A node that answered knows more than one that could not be reached.
         if let Some(error) = self.unknown.or(self.answered) {
             return error.after_attempts(self.may_have_effect);
         }
-        let kind = self.kind;
+        let (kind, timeout) = (self.kind, self.timeout.retry_window());
         self.unsent.extend(silent.map(|endpoint| {
             let error = CallError::silent(kind, &endpoint, timeout);
             (endpoint, error)
@@ -167,16 +212,29 @@ impl CallState {
 impl Failover {
     /// Takes the endpoints, each with its name for messages, without connecting yet.
     pub fn new(endpoints: Vec<(String, Endpoint)>, timeout: Timeout) -> Result<Self, SetupError> {
+        Self::with_probing(endpoints, timeout, Probing::Patient)
+    }
+
+    /// Like [`Self::new`], which is [`Probing::Patient`].
+    pub fn with_probing(
+        endpoints: Vec<(String, Endpoint)>,
+        timeout: Timeout,
+        probing: Probing,
+    ) -> Result<Self, SetupError> {
         if endpoints.is_empty() {
             return Err(SetupError::NoEndpoint);
         }
-        let nodes = endpoints.into_iter().map(|(name, endpoint)| Node {
-            endpoint: name,
-            channel: endpoint.connect_lazy(),
-            probe_channel: endpoint.connect_lazy(),
-            is_responsive: AtomicBool::new(false),
+        let nodes = endpoints.into_iter().map(|(name, endpoint)| {
+            let channel = endpoint.connect_lazy();
+            let probe_channel = if probing == Probing::Eager { channel.clone() } else { endpoint.connect_lazy() };
+            Node { endpoint: name, channel, probing, probe_channel, is_responsive: AtomicBool::new(false) }
         });
         Ok(Self { nodes: nodes.collect(), preferred: AtomicUsize::new(0), timeout })
+    }
+
+    /// Probes the node at this position among the endpoints, without a time limit.
+    pub fn health(&self, at: usize) -> BoxFuture<'_, Health> {
+        self.nodes[at].health()
     }
 
     /// Makes a call on the preferred node, then on the others in order, for as long as the call certainly had no effect
@@ -186,15 +244,36 @@ impl Failover {
         F: Fn(Attempt) -> Answer,
         Answer: Future<Output = Result<Response<T>, Status>>,
     {
-        let deadline = Instant::now() + self.timeout.retry_window();
-        let mut call =
-            CallState { kind, deadline, unsent: Vec::new(), answered: None, unknown: None, may_have_effect: false };
+        self.call_within(self.timeout, kind, send).await
+    }
+
+    /// Like [`Self::call`], with a time limit of its own.
+    pub async fn call_within<T, F, Answer>(
+        &self,
+        timeout: Timeout,
+        kind: CallKind,
+        send: F,
+    ) -> Result<Response<T>, CallError>
+    where
+        F: Fn(Attempt) -> Answer,
+        Answer: Future<Output = Result<Response<T>, Status>>,
+    {
+        let deadline = Instant::now() + timeout.retry_window();
+        let mut call = CallState {
+            kind,
+            timeout,
+            deadline,
+            unsent: Vec::new(),
+            answered: None,
+            unknown: None,
+            may_have_effect: false,
+        };
         loop {
             let first = self.preferred.load(Ordering::Relaxed);
             let mut silent = Vec::new();
             for offset in 0..self.nodes.len() {
                 let at = (first + offset) % self.nodes.len();
-                match self.nodes[at].probe(kind, self.probe_timeout(deadline)).await {
+                match self.nodes[at].probe(kind, self.probe_timeout(timeout, deadline)).await {
                     Ok(()) => {
                         if let ControlFlow::Break(result) = self.attempt(at, &send, &mut call).await {
                             return result;
@@ -222,17 +301,17 @@ impl Failover {
             let is_repeated = kind == CallKind::KeyedWrite && call.unknown.is_some();
             if !is_repeated || Instant::now() + RETRY_PAUSE >= deadline {
                 let silent = silent.into_iter().map(|at| self.nodes[at].endpoint.clone());
-                return Err(call.summary(silent, self.timeout.retry_window()));
+                return Err(call.summary(silent));
             }
             call.unsent.clear();
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 
-    fn probe_timeout(&self, deadline: Instant) -> Duration {
+    fn probe_timeout(&self, timeout: Timeout, deadline: Instant) -> Duration {
         // A frozen node must not use up the whole time of a short call: the next call would begin there again.
-        let shares = if matches!(self.timeout, Timeout::Total(_)) { self.nodes.len() } else { 1 };
-        PROBE_TIMEOUT.min(self.timeout.for_attempt(deadline) / u32::try_from(shares).unwrap_or(u32::MAX))
+        let shares = if matches!(timeout, Timeout::Total(_)) { self.nodes.len() } else { 1 };
+        PROBE_TIMEOUT.min(timeout.for_attempt(deadline) / u32::try_from(shares).unwrap_or(u32::MAX))
     }
 
     /// Makes a call on one node. Continues if another node may serve it.
@@ -246,9 +325,9 @@ impl Failover {
         F: Fn(Attempt) -> Answer,
         Answer: Future<Output = Result<Response<T>, Status>>,
     {
-        let CallState { kind, deadline, .. } = *call;
+        let CallState { kind, timeout, deadline, .. } = *call;
         let node = &self.nodes[at];
-        let attempt = Attempt { channel: node.channel.clone(), timeout: self.timeout.for_attempt(deadline) };
+        let attempt = Attempt { channel: node.channel.clone(), timeout: timeout.for_attempt(deadline) };
         let answer = async {
             let answer = send(attempt.clone()).await;
             // Servers close old connections: SpiceDB after half a minute.
@@ -257,12 +336,10 @@ impl Failover {
         // A call that may be sent twice does not wait for a node that fell silent meanwhile.
         let may_move = self.nodes.len() > 1 && kind != CallKind::Write;
         // The timeout of an attempt does not include connecting.
-        let has_deadline = matches!(self.timeout, Timeout::Total(_));
+        let has_deadline = matches!(timeout, Timeout::Total(_));
         let answer = tokio::select! {
             answer = answer => answer.map_err(|status| CallError::new(kind, &node.endpoint, status)),
-            () = node.wait_for_silence(), if may_move => {
-                Err(CallError::lost(kind, &node.endpoint, Status::unavailable("it has fallen silent")))
-            }
+            status = node.wait_for_silence(), if may_move => Err(CallError::lost(kind, &node.endpoint, status)),
             () = tokio::time::sleep_until(deadline), if has_deadline => {
                 Err(CallError::lost(kind, &node.endpoint, Status::deadline_exceeded("the deadline has passed")))
             }
@@ -270,7 +347,7 @@ impl Failover {
         let error = match answer {
             Ok(response) => {
                 self.preferred.store(at, Ordering::Relaxed);
-                node.is_responsive.store(self.timeout != Timeout::Streams, Ordering::Relaxed);
+                node.is_responsive.store(timeout != Timeout::Streams, Ordering::Relaxed);
                 return ControlFlow::Break(Ok(response));
             }
             Err(error) => error,

@@ -1,5 +1,5 @@
-//! The failover under [`Client`](crate::Client), for calls of any service. It is exported for the `quorate` command only:
-//! nothing here is a part of the crate's interface, and any version may change it.
+//! The failover under [`Client`](crate::Client), for calls of any service. It is exported for the `quorate` command and
+//! `quorate-edge` only: nothing here is a part of the crate's interface, and any version may change it.
 
 mod call_error;
 mod endpoint;
@@ -9,7 +9,7 @@ mod request_headers;
 
 pub use call_error::{CallError, CallKind, Fault};
 pub use endpoint::{HTTP, HTTPS, SetupError, authorization, endpoint};
-pub use failover::{DEFAULT_TIMEOUT, Failover, MAX_TIMEOUT, Timeout};
+pub use failover::{DEFAULT_TIMEOUT, Failover, Health, MAX_TIMEOUT, Probing, Timeout};
 pub use request_headers::{
     Attempt, IDEMPOTENCY_KEY_HEADER, NodeChannel, RequestHeaders, STORE_HEADER, random_idempotency_key, to_metadata,
 };

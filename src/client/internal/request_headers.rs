@@ -22,8 +22,10 @@ pub type NodeChannel = InterceptedService<Channel, RequestHeaders>;
 /// One attempt of a call: the node that is asked, and the time that it has.
 #[derive(Debug, Clone)]
 pub struct Attempt {
-    pub(super) channel: Channel,
-    pub(super) timeout: Duration,
+    /// The channel to the node, which adds nothing to requests.
+    pub channel: Channel,
+    /// The time that the attempt has.
+    pub timeout: Duration,
 }
 
 impl Attempt {
