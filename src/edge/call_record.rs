@@ -15,7 +15,7 @@ use quorate_core::enforcement::{CheckGuard, EnforcementPoint};
 use quorate_core::engine::{CheckItem, Explanation};
 use quorate_core::model::Decision;
 use quorate_gate::authzen::REQUEST_ID;
-use quorate_gate::{Grant, OriginalRequest, Verdict};
+use quorate_gate::{GateDecision, Grant, OriginalRequest};
 
 use crate::freshness::Freshness;
 use crate::shared::Shared;
@@ -23,7 +23,6 @@ use crate::shared::Shared;
 /// The maximum length of a text that a gateway's client chose.
 const TEXT_BYTES: usize = 1024;
 
-/// The notes about one call.
 #[derive(Debug, Default)]
 pub(crate) struct CallRecord {
     /// Whether a gateway asks. The headers are then those of its client, who must not name an actor.
@@ -112,8 +111,8 @@ pub(crate) fn note_decisions<'a>(
     note(|record| {
         let Some(decisions) = &mut record.decisions else { return };
         for (at, (item, decision)) in decided.into_iter().enumerate() {
-            if let (Some(place), Some(Some(explanation))) = (decisions.add(item, decision), explanations.get(at)) {
-                decisions.explain(place, explanation);
+            if let (Some(position), Some(Some(explanation))) = (decisions.add(item, decision), explanations.get(at)) {
+                decisions.explain(position, explanation);
             }
         }
     });
@@ -191,20 +190,20 @@ impl Shared {
         }
     }
 
-    /// Notes the verdict about a gateway's request.
-    pub(crate) fn note_verdict(&self, original: &OriginalRequest<'_>, verdict: &Verdict) {
+    /// Notes the decision about a gateway's request.
+    pub(crate) fn note_gate_decision(&self, original: &OriginalRequest<'_>, decision: &GateDecision) {
         let Some(log) = self.audit_log() else { return };
-        let (own, is_shadow) = match verdict {
-            Verdict::Allowed(Grant::Elsewhere(Some(own))) => (&**own, true),
+        let (own, is_shadow) = match decision {
+            GateDecision::Allowed(Grant::Elsewhere(Some(own))) => (&**own, true),
             own => (own, false),
         };
         let (answer, why) = match own {
-            Verdict::Allowed(Grant::Answered { .. }) => (CheckAnswer::ALLOWED, None),
-            Verdict::Allowed(Grant::Open) => (CheckAnswer::OPEN, None),
-            Verdict::Allowed(Grant::Elsewhere(_)) => (CheckAnswer::OFF, None),
-            Verdict::Denied(why) => (CheckAnswer::DENIED, Some(why)),
-            Verdict::Anonymous(why) => (CheckAnswer::ANONYMOUS, Some(why)),
-            Verdict::Unavailable(why) => (CheckAnswer::UNAVAILABLE, Some(why)),
+            GateDecision::Allowed(Grant::Answered { .. }) => (CheckAnswer::ALLOWED, None),
+            GateDecision::Allowed(Grant::Open) => (CheckAnswer::OPEN, None),
+            GateDecision::Allowed(Grant::Elsewhere(_)) => (CheckAnswer::OFF, None),
+            GateDecision::Denied(why) => (CheckAnswer::DENIED, Some(why)),
+            GateDecision::Anonymous(why) => (CheckAnswer::ANONYMOUS, Some(why)),
+            GateDecision::Unavailable(why) => (CheckAnswer::UNAVAILABLE, Some(why)),
         };
         note(|record| {
             let is_wanted = match (&mut record.decisions, &record.question) {
@@ -226,7 +225,7 @@ impl Shared {
             // A query may have secrets, and the error of a caveat its values.
             let path = original.target.split('?').next().unwrap_or_default();
             let request = HttpRequest { method: cut(original.method), host: original.host.map(cut), path: cut(path) };
-            let why = why.filter(|_| record.question.is_none() || matches!(own, Verdict::Unavailable(_)));
+            let why = why.filter(|_| record.question.is_none() || matches!(own, GateDecision::Unavailable(_)));
             let mode = is_shadow.then(|| GatewayRequest::SHADOW.to_owned());
             let gateway = GatewayRequest { request, why: why.map(|why| cut(why)), mode };
             let what = match &record.question {

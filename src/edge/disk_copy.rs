@@ -55,9 +55,7 @@ pub(crate) struct DiskCopy {
 /// The age of a copy, and the condition for answering from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CopyAge {
-    /// The lineage of its cluster.
     pub(crate) lineage: u64,
-    /// The index of its state.
     pub(crate) index: u64,
     /// The copy has everything that was acknowledged before this time.
     pub(crate) as_of: SystemTime,
@@ -153,17 +151,17 @@ impl DiskCopy {
 
     /// Stores the age of the copy; `None` if the copy must not answer.
     pub(crate) fn write_age(&self, copy_age: Option<CopyAge>) -> io::Result<()> {
-        let place = self.path.join(AGE);
+        let age_file = self.path.join(AGE);
         let unfinished = self.path.join(UNFINISHED);
         let Some(CopyAge { lineage, index, as_of, max_staleness }) = copy_age else {
-            return match fs::remove_file(place) {
+            return match fs::remove_file(age_file) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
                 _ => Ok(()),
             };
         };
         let as_of = as_of.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         let line = format!("{lineage} {index} {as_of} {}\n", max_staleness.as_millis());
-        atomic_file::replace(&place, &unfinished, line.as_bytes(), Access::OwnerOnly, Durability::Content)
+        atomic_file::replace(&age_file, &unfinished, line.as_bytes(), Access::OwnerOnly, Durability::Content)
     }
 
     /// Replaces the copy by one of `state`.

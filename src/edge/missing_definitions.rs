@@ -12,7 +12,6 @@ use tonic_types::StatusExt as _;
 /// What the next stream asks for.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) enum RequestedScope {
-    /// All questions.
     #[default]
     All,
     /// Only these, to load what they need.

@@ -26,7 +26,6 @@ const EVALUATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most questions answered together on the calling thread; more take a separate thread.
 const MAX_INLINE_CHECKS: usize = 16;
 
-/// A whole list.
 #[derive(Debug)]
 pub(crate) struct ListResult<T> {
     pub(crate) all: Vec<T>,

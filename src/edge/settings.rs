@@ -16,7 +16,7 @@ pub struct Settings {
     pub name: String,
     /// The questions that it answers by itself.
     pub questions: Vec<Question>,
-    /// The cluster, or edges that serve others.
+    /// The endpoints that the edge follows: nodes of the cluster, or edges that serve others.
     pub ways: ClusterEndpoints,
     /// The folder for a copy of its state; `None` for no copy. Each edge needs its own folder.
     pub folder: Option<PathBuf>,

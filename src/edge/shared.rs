@@ -165,7 +165,7 @@ impl Shared {
             let store = std::str::from_utf8(store).ok().and_then(|text| text.parse::<StoreRef>().ok());
             store.is_some_and(|store| store.is_default())
         };
-        match &self.settings.ways.store {
+        match &self.cluster.endpoints.store {
             Some(own) => own.as_bytes() == store || (is_default(own.as_bytes()) && is_default(store)),
             None => {
                 let state = self.state.load();

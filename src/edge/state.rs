@@ -94,7 +94,6 @@ impl State {
         [self.schema()].into_iter().chain(rolled_out).collect()
     }
 
-    /// The language of the schema.
     pub(crate) fn language(&self) -> Language {
         let sent = &self.schemas.sent.language;
         Language::ALL.into_iter().find(|language| language.name() == sent).unwrap_or(Language::Spicedb)

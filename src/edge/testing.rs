@@ -169,7 +169,7 @@ impl Stream {
                 }
             }
         };
-        tokio::time::timeout(Duration::from_secs(20), heard).await.expect("it is said")
+        tokio::time::timeout(Duration::from_secs(20), heard).await.expect("a message arrives")
     }
 
     /// Refuses the edge.

@@ -161,7 +161,7 @@ pub(crate) struct Upstream {
 
 impl Upstream {
     pub(crate) fn new(shared: Arc<Shared>, builder: StateBuilder, predecessor: Option<Predecessor>) -> Self {
-        let at = rand::random_range(0..shared.settings.ways.nodes.len());
+        let at = rand::random_range(0..shared.cluster.endpoints.nodes.len());
         let renewal_interval = Duration::from_secs(1);
         Self {
             shared,
@@ -250,7 +250,7 @@ impl Upstream {
             | StreamEnd::Stopped => {}
         }
         self.shared.metrics.streams_ended.inc();
-        self.at = (self.at + 1) % self.shared.settings.ways.nodes.len();
+        self.at = (self.at + 1) % self.shared.cluster.endpoints.nodes.len();
         let reason = ended.to_string();
         if self.reason.as_ref() == Some(&reason) {
             tracing::debug!(reason, "the stream from the cluster ended again");
@@ -263,7 +263,7 @@ impl Upstream {
     /// Runs one stream until it ends.
     async fn follow(&mut self) -> Result<std::convert::Infallible, StreamEnd> {
         let shared = Arc::clone(&self.shared);
-        let endpoints = &shared.settings.ways;
+        let endpoints = &shared.cluster.endpoints;
         let (to_node, outgoing) = mpsc::channel(MAX_OUTGOING_MESSAGES);
         let held = self.builder.held_state();
         let (questions, held) = match &self.scope_request {
@@ -346,7 +346,7 @@ impl Upstream {
     /// When the node is left because it does not renew the lease; `None` if that is no reason. While it sends the scope,
     /// its answer may be behind much data, and with another node all of that would begin anew.
     fn renewal_deadline(&self, session: &LeaseSession) -> Option<Instant> {
-        let is_only_node = self.shared.settings.ways.nodes.len() == 1;
+        let is_only_node = self.shared.cluster.endpoints.nodes.len() == 1;
         let since =
             session.unrenewed_since.filter(|_| session.is_loaded && !self.builder.is_loading() && !is_only_node)?;
         let has_lease = !self.shared.point.load().lease_left(clock::now()).is_zero();

@@ -8,8 +8,8 @@ use http::{HeaderMap, HeaderName};
 use quorate_tokens::{IssuerAddress, IssuerKeys, JwtSettings, Keys, TokenFault, UnverifiedToken, now_s};
 use serde_json::{Map, Value};
 
+use crate::gate_decision::OriginalRequest;
 use crate::rules::{MappingError, Rules, single};
-use crate::verdict::OriginalRequest;
 
 /// Who verifies the signatures of tokens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

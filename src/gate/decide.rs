@@ -19,7 +19,7 @@ use quorate_core::model::{
 };
 use tonic::Code;
 
-use crate::verdict::{OriginalRequest, Verdict};
+use crate::gate_decision::{GateDecision, OriginalRequest};
 
 /// Answers questions about access.
 pub trait Decide: Send + Sync {
@@ -43,13 +43,12 @@ pub trait Decide: Send + Sync {
         Ok(())
     }
 
-    /// Learns the verdict about a gateway's request, for the audit log.
-    fn record_verdict(&self, original: &OriginalRequest<'_>, verdict: &Verdict) {
+    /// Learns the decision about a gateway's request, for the audit log.
+    fn record_decision(&self, original: &OriginalRequest<'_>, decision: &GateDecision) {
         let _ = original;
-        let _ = verdict;
+        let _ = decision;
     }
 
-    /// Answers one question.
     fn check(
         &self,
         question: CheckItem,
@@ -103,8 +102,8 @@ impl<D: Decide> Decide for Arc<D> {
         D::fits(self, context)
     }
 
-    fn record_verdict(&self, original: &OriginalRequest<'_>, verdict: &Verdict) {
-        D::record_verdict(self, original, verdict);
+    fn record_decision(&self, original: &OriginalRequest<'_>, decision: &GateDecision) {
+        D::record_decision(self, original, decision);
     }
 
     async fn check(&self, question: CheckItem, asking: &QuestionContext<'_>) -> Result<Answer, DecisionError> {
@@ -170,7 +169,6 @@ pub enum Freshness {
 }
 
 impl Freshness {
-    /// The consistency mode.
     pub fn consistency(&self) -> Consistency {
         match self {
             Self::Fast => Consistency::MinimizeLatency,
@@ -190,16 +188,13 @@ impl Freshness {
     }
 }
 
-/// The answer to a question.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
-    /// The decision.
     pub decision: Decision,
     /// The state that the answer comes from.
     pub zookie: String,
 }
 
-/// The answers to several questions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answers {
     /// One decision for each question, in order.
@@ -250,7 +245,6 @@ pub enum Cause {
     Unfit,
     /// The question is invalid: for example, a value is too long, or a page does not exist.
     Malformed,
-    /// The store does not exist.
     NoStore,
     /// The client sent no credentials.
     Unauthenticated,

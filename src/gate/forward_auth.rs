@@ -15,9 +15,9 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
 
 use crate::decide::Decide;
 use crate::gate::Gate;
+use crate::gate_decision::{GateDecision, OriginalRequest};
 use crate::response::{DeniedResponse, grant, granted};
 use crate::rules::single;
-use crate::verdict::{OriginalRequest, Verdict};
 
 /// The path for gateways' questions, if headers describe the original request.
 pub const PATH: &str = "/auth";
@@ -121,18 +121,18 @@ pub fn router<D: Decide + 'static>(gate: Arc<Gate<D>>, origin: Origin) -> Router
 
 async fn answer<D: Decide>(gate: &Gate<D>, origin: Origin, request: &Parts) -> Response<Body> {
     let headers = &request.headers;
-    let (original, verdict) = match origin.find(request) {
+    let (original, decision) = match origin.find(request) {
         Ok(original) => (original, gate.decide(&original).await),
         // The gateway's configuration does not match this listener's.
         Err(why) => {
             gate.warn_of_unclear_request(&why);
             let original = OriginalRequest { method: "", target: "", host: None, headers };
-            let verdict = Verdict::Unavailable(why);
-            gate.decider().record_verdict(&original, &verdict);
-            (original, verdict)
+            let decision = GateDecision::Unavailable(why);
+            gate.decider().record_decision(&original, &decision);
+            (original, decision)
         }
     };
-    respond(grant(verdict, &original).map(|grant| granted(&grant).collect()))
+    respond(grant(decision, &original).map(|grant| granted(&grant).collect()))
 }
 
 fn respond(granted: Result<HeaderMap, DeniedResponse>) -> Response<Body> {

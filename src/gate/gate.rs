@@ -10,10 +10,10 @@ use quorate_core::model::{Decision, EnforcementMode, TypeName};
 
 use crate::claims::{Tokens, Trust};
 use crate::decide::{Answer, Cause, Decide, QuestionContext};
+use crate::gate_decision::{GateDecision, Grant, OriginalRequest};
 use crate::id_encoding::encode_question;
 use crate::reloadable_rules::ReloadableRules;
 use crate::rules::{Claims, MappingError, RuleResult, Rules};
-use crate::verdict::{Grant, OriginalRequest, Verdict};
 
 /// The default time limit for an answer. Some gateways have no limit of their own.
 pub const DECISION_TIMEOUT: Duration = Duration::from_millis(100);
@@ -42,20 +42,19 @@ impl<D: Decide> Gate<D> {
         Self { decider, rules, timeout, last_warning: Mutex::new(None) }
     }
 
-    /// The decider.
     pub fn decider(&self) -> &D {
         &self.decider
     }
 
     /// Decides about a request.
-    pub async fn decide(&self, original: &OriginalRequest<'_>) -> Verdict {
+    pub async fn decide(&self, original: &OriginalRequest<'_>) -> GateDecision {
         let original = &OriginalRequest { host: original.host.filter(|host| !host.is_empty()), ..*original };
-        let verdict = self.verdict(original).await;
-        self.decider.record_verdict(original, &verdict);
-        verdict
+        let decision = self.apply_rules(original).await;
+        self.decider.record_decision(original, &decision);
+        decision
     }
 
-    async fn verdict(&self, original: &OriginalRequest<'_>) -> Verdict {
+    async fn apply_rules(&self, original: &OriginalRequest<'_>) -> GateDecision {
         let fetch = self.rules.current().tokens.pending(original);
         if let Some(fetch) = fetch {
             // After the timeout, the token is verified with the keys from before.
@@ -64,17 +63,17 @@ impl<D: Decide> Gate<D> {
         let explained = {
             let current = self.rules.current();
             if let Some(alias) = alias(original.headers, current.rules.trusted_headers()) {
-                return Verdict::Denied(format!("the application could take the header {alias} for another one"));
+                return GateDecision::Denied(format!("the application could take the header {alias} for another one"));
             }
             explain(&current.rules, &current.tokens, original)
         };
         match self.mode(&explained) {
-            EnforcementMode::Off => Verdict::Allowed(Grant::Elsewhere(None)),
+            EnforcementMode::Off => GateDecision::Allowed(Grant::Elsewhere(None)),
             EnforcementMode::Shadow => {
-                let verdict = self.own_verdict(explained.mapped, original).await;
-                Verdict::Allowed(Grant::Elsewhere(Some(Box::new(verdict))))
+                let decision = self.own_decision(explained.mapped, original).await;
+                GateDecision::Allowed(Grant::Elsewhere(Some(Box::new(decision))))
             }
-            EnforcementMode::Enforce => self.own_verdict(explained.mapped, original).await,
+            EnforcementMode::Enforce => self.own_decision(explained.mapped, original).await,
         }
     }
 
@@ -96,50 +95,49 @@ impl<D: Decide> Gate<D> {
         }
     }
 
-    /// This system's own verdict.
-    async fn own_verdict(&self, mapped: RuleResult, original: &OriginalRequest<'_>) -> Verdict {
+    /// This system's own decision.
+    async fn own_decision(&self, mapped: RuleResult, original: &OriginalRequest<'_>) -> GateDecision {
         let (item, freshness) = match mapped {
-            RuleResult::Open => return Verdict::Allowed(Grant::Open),
-            RuleResult::Refused(why) => return Verdict::Denied(why),
+            RuleResult::Open => return GateDecision::Allowed(Grant::Open),
+            RuleResult::Refused(why) => return GateDecision::Denied(why),
             RuleResult::Anonymous(why) if self.rules.current().tokens.lacks_keys() => {
-                return Verdict::Unavailable(why);
+                return GateDecision::Unavailable(why);
             }
-            RuleResult::Anonymous(why) => return Verdict::Anonymous(why),
+            RuleResult::Anonymous(why) => return GateDecision::Anonymous(why),
             RuleResult::Unclear(why) => {
                 self.warn_of_unclear_request(&why);
-                return Verdict::Unavailable(why);
+                return GateDecision::Unavailable(why);
             }
             RuleResult::Question { item, freshness } => (item, freshness),
         };
         let item = match encode_question(self.decider.language(), *item) {
             Ok(item) => Box::new(item),
-            Err(error) => return Verdict::Denied(error.to_string()),
+            Err(error) => return GateDecision::Denied(error.to_string()),
         };
         let asking = QuestionContext { freshness, headers: original.headers };
         let answer = self.decider.check(CheckItem::clone(&item), &asking);
         match tokio::time::timeout(self.timeout, answer).await {
-            Err(_) => Verdict::Unavailable(format!("no answer within {:?}", self.timeout)),
+            Err(_) => GateDecision::Unavailable(format!("no answer within {:?}", self.timeout)),
             Ok(Ok(Answer { decision, zookie })) => match decision {
-                Decision::Allowed => Verdict::Allowed(Grant::Answered { item, zookie }),
-                Decision::Denied => Verdict::Denied(format!("{} is denied", question_text(&item))),
-                Decision::Conditional { missing } => Verdict::Denied(format!(
+                Decision::Allowed => GateDecision::Allowed(Grant::Answered { item, zookie }),
+                Decision::Denied => GateDecision::Denied(format!("{} is denied", question_text(&item))),
+                Decision::Conditional { missing } => GateDecision::Denied(format!(
                     "{}: a condition needs more values: {}",
                     question_text(&item),
                     missing.join(", ")
                 )),
             },
             Ok(Err(unanswered)) => match unanswered.cause {
-                Cause::Unknown | Cause::Unfit | Cause::Malformed => Verdict::Denied(unanswered.message),
+                Cause::Unknown | Cause::Unfit | Cause::Malformed => GateDecision::Denied(unanswered.message),
                 // If this gate itself may not ask, the client is not to blame.
                 Cause::NoStore | Cause::Unauthenticated | Cause::Forbidden | Cause::Busy | Cause::Unavailable => {
-                    Verdict::Unavailable(unanswered.message)
+                    GateDecision::Unavailable(unanswered.message)
                 }
             },
         }
     }
 }
 
-/// A question as text.
 fn question_text(CheckItem { resource, permission, subject, .. }: &CheckItem) -> String {
     format!("{resource}#{permission}@{subject}")
 }

@@ -9,6 +9,7 @@ mod decide;
 mod envoy;
 pub mod forward_auth;
 mod gate;
+mod gate_decision;
 mod id_encoding;
 mod paged_lookup;
 mod reloadable_rules;
@@ -18,17 +19,16 @@ mod rules;
 mod testing;
 #[cfg(test)]
 mod tests;
-mod verdict;
 
 pub use check_messages::{bulk_check_request, bulk_decision, check_request, limit_context};
 pub use claims::{Tokens, Trust};
 pub use decide::{Answer, Answers, Cause, Decide, DecisionError, FoundObjects, Freshness, Page, QuestionContext};
 pub use envoy::ExtAuthz;
 pub use gate::{DECISION_TIMEOUT, Explained, Gate, explain};
+pub use gate_decision::{GateDecision, Grant, OriginalRequest};
 pub use id_encoding::{from_id, to_id};
 pub use paged_lookup::PagedLookup;
 pub use response::GRANTED;
-pub use verdict::{Grant, OriginalRequest, Verdict};
 // The public items of `quorate-edge` name these, so its users reach them here.
 pub use quorate_audit as audit;
 pub use quorate_tokens::{

@@ -22,11 +22,9 @@ const MAX_PAGE_RESULTS: usize = 1000;
 /// The request for one page.
 #[derive(Debug, Clone)]
 pub struct PagedLookup<Q> {
-    /// What is searched for.
     pub question: Q,
     /// Parameters of caveats.
     pub context: CaveatContext,
-    /// Which page.
     pub page: Page,
     /// The consistency of the first page.
     pub consistency: Option<Consistency>,

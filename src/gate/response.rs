@@ -1,4 +1,4 @@
-//! What a verdict becomes: the headers that a gateway adds to a request that passes, or the response to a client whose
+//! What a decision becomes: the headers that a gateway adds to a request that passes, or the response to a client whose
 //! request does not. The detailed reasons are only for operators: they name headers, claims and rules.
 //!
 //! Invariant: all of these headers are always set, and never empty. If one were missing, a gateway would let the
@@ -6,7 +6,7 @@
 
 use http::{HeaderName, HeaderValue, StatusCode};
 
-use crate::verdict::{Grant, OriginalRequest, Verdict};
+use crate::gate_decision::{GateDecision, Grant, OriginalRequest};
 
 /// Filters of the log know this code by this name.
 const LOG_TARGET: &str = "quorate_gate::gate";
@@ -30,11 +30,11 @@ pub(crate) fn granted(grant: &Grant) -> impl Iterator<Item = (HeaderName, Header
         Grant::Open => ("open", None),
         Grant::Answered { item, zookie } => ("allowed", Some((item, zookie))),
         Grant::Elsewhere(None) => ("off", None),
-        Grant::Elsewhere(Some(verdict)) => match verdict.as_ref() {
-            Verdict::Allowed(Grant::Answered { item, zookie }) => ("shadow-allowed", Some((item, zookie))),
-            Verdict::Allowed(Grant::Open | Grant::Elsewhere(_)) => ("shadow-allowed", None),
-            Verdict::Denied(_) | Verdict::Anonymous(_) => ("shadow-denied", None),
-            Verdict::Unavailable(_) => ("shadow-undecided", None),
+        Grant::Elsewhere(Some(own)) => match own.as_ref() {
+            GateDecision::Allowed(Grant::Answered { item, zookie }) => ("shadow-allowed", Some((item, zookie))),
+            GateDecision::Allowed(Grant::Open | Grant::Elsewhere(_)) => ("shadow-allowed", None),
+            GateDecision::Denied(_) | GateDecision::Anonymous(_) => ("shadow-denied", None),
+            GateDecision::Unavailable(_) => ("shadow-undecided", None),
         },
     };
     let decision = HeaderValue::from_static(decision);
@@ -59,14 +59,14 @@ pub(crate) struct DeniedResponse {
 }
 
 /// Returns the grant of an allowed request, and a refusal for everything else.
-pub(crate) fn grant(verdict: Verdict, original: &OriginalRequest<'_>) -> Result<Grant, DeniedResponse> {
-    let (refused, why) = match verdict {
-        Verdict::Allowed(grant) => return Ok(grant),
-        Verdict::Denied(why) => (DeniedResponse { code: StatusCode::FORBIDDEN, text: "access denied\n" }, why),
-        Verdict::Anonymous(why) => {
+pub(crate) fn grant(decision: GateDecision, original: &OriginalRequest<'_>) -> Result<Grant, DeniedResponse> {
+    let (refused, why) = match decision {
+        GateDecision::Allowed(grant) => return Ok(grant),
+        GateDecision::Denied(why) => (DeniedResponse { code: StatusCode::FORBIDDEN, text: "access denied\n" }, why),
+        GateDecision::Anonymous(why) => {
             (DeniedResponse { code: StatusCode::UNAUTHORIZED, text: "credentials needed\n" }, why)
         }
-        Verdict::Unavailable(why) => {
+        GateDecision::Unavailable(why) => {
             let text = "access cannot be decided now; try again later\n";
             (DeniedResponse { code: StatusCode::SERVICE_UNAVAILABLE, text }, why)
         }

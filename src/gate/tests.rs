@@ -15,10 +15,10 @@ use crate::claims::Trust;
 use crate::decide::{Cause, Freshness};
 use crate::forward_auth::{Origin, router};
 use crate::gate::{DECISION_TIMEOUT, Gate};
+use crate::gate_decision::{GateDecision, Grant, OriginalRequest};
 use crate::response::granted;
 use crate::rules::{MappingError, RuleWarningKind, Rules};
 use crate::testing::{FixedDecider, ZOOKIE, headers, text};
-use crate::verdict::{Grant, OriginalRequest, Verdict};
 
 const RULES: &str = r#"
 subject = "user:{header:x-user}"
@@ -45,7 +45,7 @@ fn gate(decide: FixedDecider) -> Gate<FixedDecider> {
     Gate::new(decide, rules, Trust::Verify, Duration::from_millis(20)).expect("no token is needed")
 }
 
-async fn decide(gate: &Gate<FixedDecider>, request: &str, given: &[(&str, &str)]) -> Verdict {
+async fn decide(gate: &Gate<FixedDecider>, request: &str, given: &[(&str, &str)]) -> GateDecision {
     let (method, target) = request.split_once(' ').expect("a method and a target");
     let headers = headers(given);
     let host = headers.get(http::header::HOST).and_then(|host| host.to_str().ok());
@@ -56,11 +56,12 @@ async fn decide(gate: &Gate<FixedDecider>, request: &str, given: &[(&str, &str)]
 async fn only_an_allow_lets_a_request_pass() {
     let ann = [("x-user", "ann")];
     let fixed = gate(FixedDecider::allowing(&["order:7#view@user:ann"]));
-    let Verdict::Allowed(Grant::Answered { item, zookie }) = decide(&fixed, "GET /orders/7?x=1", &ann).await else {
+    let GateDecision::Allowed(Grant::Answered { item, zookie }) = decide(&fixed, "GET /orders/7?x=1", &ann).await
+    else {
         panic!("it is allowed")
     };
     assert_eq!((text(&item).as_str(), zookie.as_str()), ("order:7#view@user:ann", ZOOKIE));
-    assert_eq!(decide(&fixed, "GET /health", &[]).await, Verdict::Allowed(Grant::Open));
+    assert_eq!(decide(&fixed, "GET /health", &[]).await, GateDecision::Allowed(Grant::Open));
     for (request, why) in [
         ("PUT /orders/7", "order:7#edit@user:ann"),
         ("DELETE /orders/7", "GET, PUT"),
@@ -69,23 +70,26 @@ async fn only_an_allow_lets_a_request_pass() {
         ("GET /orders/7/", "this path"),
         ("get /orders/7", "GET, PUT"),
     ] {
-        let verdict = decide(&fixed, request, &ann).await;
-        assert!(matches!(&verdict, Verdict::Denied(said) if said.contains(why)), "{request}: {verdict:?}");
+        let decision = decide(&fixed, request, &ann).await;
+        assert!(matches!(&decision, GateDecision::Denied(reason) if reason.contains(why)), "{request}: {decision:?}");
     }
     for given in [&[][..], &[("x-user", "")], &[("x-user", "ann"), ("x-user", "bob")]] {
-        assert!(matches!(decide(&fixed, "GET /orders/7", given).await, Verdict::Anonymous(_)), "{given:?}");
+        assert!(matches!(decide(&fixed, "GET /orders/7", given).await, GateDecision::Anonymous(_)), "{given:?}");
     }
     assert_eq!(*told_asked(&fixed), ["order:7#view@user:ann", "order:7#edit@user:ann", "order:8#view@user:ann"]);
     for cause in [Cause::Unavailable, Cause::Busy, Cause::Forbidden, Cause::Unauthenticated, Cause::NoStore] {
         let silent = gate(FixedDecider::silent(cause));
-        assert!(matches!(decide(&silent, "GET /orders/7", &ann).await, Verdict::Unavailable(_)), "{cause:?}");
+        assert!(matches!(decide(&silent, "GET /orders/7", &ann).await, GateDecision::Unavailable(_)), "{cause:?}");
     }
     assert!(matches!(
         decide(&gate(FixedDecider::silent(Cause::Unknown)), "GET /orders/7", &ann).await,
-        Verdict::Denied(_)
+        GateDecision::Denied(_)
     ));
     let late = gate(FixedDecider { hangs: true, ..FixedDecider::default() });
-    assert!(matches!(decide(&late, "GET /orders/7", &ann).await, Verdict::Unavailable(_)), "nobody waits for ever");
+    assert!(
+        matches!(decide(&late, "GET /orders/7", &ann).await, GateDecision::Unavailable(_)),
+        "nobody waits for ever"
+    );
     assert!(DECISION_TIMEOUT <= Duration::from_secs(1));
 }
 
@@ -96,10 +100,10 @@ async fn while_another_system_decides_nothing_is_held_back_that_it_may_allow() {
         async |fixed: FixedDecider, request: &str, given: &[(&str, &str)]| match decide(&gate(fixed), request, given)
             .await
         {
-            Verdict::Allowed(grant) => {
+            GateDecision::Allowed(grant) => {
                 granted(&grant).next().expect("the decision").1.to_str().expect("text").to_owned()
             }
-            Verdict::Denied(_) | Verdict::Anonymous(_) | Verdict::Unavailable(_) => "refused".to_owned(),
+            GateDecision::Denied(_) | GateDecision::Anonymous(_) | GateDecision::Unavailable(_) => "refused".to_owned(),
         };
     let shadow = |fixed: FixedDecider| FixedDecider { mode: Some(EnforcementMode::Shadow), ..fixed };
     let allowing = || FixedDecider::allowing(&["order:7#view@user:ann"]);
@@ -215,12 +219,12 @@ async fn a_token_says_who_asks() {
     let keys = rules("[jwt]\nkeys = \"keys.pem\"\naudience = \"site\"");
     let forged = token.replace("eyJzdWIiOiJhbm4i", "eyJzdWIiOiJib2Ii");
     assert_ne!(forged, token);
-    assert!(matches!(decide(Arc::clone(&keys), Trust::Verify, &token).await, Verdict::Allowed(_)));
+    assert!(matches!(decide(Arc::clone(&keys), Trust::Verify, &token).await, GateDecision::Allowed(_)));
     for bad in [forged.as_str(), "Bearer x", "Basic YTpi", ""] {
-        assert!(matches!(decide(Arc::clone(&keys), Trust::Verify, bad).await, Verdict::Anonymous(_)), "{bad}");
+        assert!(matches!(decide(Arc::clone(&keys), Trust::Verify, bad).await, GateDecision::Anonymous(_)), "{bad}");
     }
     // A token that the gateway verified is trusted; without keys, no other token is.
-    assert!(matches!(decide(rules(""), Trust::Gateway, &token).await, Verdict::Allowed(_)));
+    assert!(matches!(decide(rules(""), Trust::Gateway, &token).await, GateDecision::Allowed(_)));
     let refused = Gate::new(FixedDecider::default(), rules(""), Trust::Verify, DECISION_TIMEOUT).expect_err("no keys");
     assert_eq!(refused.place, Some((2, 1)), "{refused}");
     let address = rules("[jwt]\nkeys = \"https://id.example/jwks\"");
@@ -295,8 +299,8 @@ expect = "Document:7#can-view@Team:eng#Member"
         ..FixedDecider::allowing(&["Document:7#can-view@Team:eng@example.org#Member"])
     };
     let gate = Gate::new(fixed, rules, Trust::Verify, DECISION_TIMEOUT).expect("no token is needed");
-    let verdict = decide(&gate, "GET /documents/7", &[("x-team", "eng@example.org")]).await;
-    assert!(matches!(verdict, Verdict::Allowed(Grant::Answered { .. })), "{verdict:?}");
+    let decision = decide(&gate, "GET /documents/7", &[("x-team", "eng@example.org")]).await;
+    assert!(matches!(decision, GateDecision::Allowed(Grant::Answered { .. })), "{decision:?}");
 }
 
 #[test]
@@ -405,14 +409,14 @@ async fn a_header_that_applications_read_as_another_one_is_refused() {
         ("x_request_id", true),
         ("x-quorate-subject", true),
     ] {
-        let verdict = decide(&fixed, "GET /orders/7", &[("x-user", "ann"), (name, "bob")]).await;
-        assert_eq!(matches!(verdict, Verdict::Allowed(_)), passes, "{name}: {verdict:?}");
+        let decision = decide(&fixed, "GET /orders/7", &[("x-user", "ann"), (name, "bob")]).await;
+        assert_eq!(matches!(decision, GateDecision::Allowed(_)), passes, "{name}: {decision:?}");
     }
     let rules = RULES.replace("subject =", "trusted_headers = [\"x-user\"]\nsubject =");
     let rules = Arc::new(Rules::read("rules.toml", &rules).expect("valid"));
     let strict = Gate::new(FixedDecider::allowing(&["order:7#view@user:ann"]), rules, Trust::Verify, DECISION_TIMEOUT);
-    let verdict = decide(&strict.expect("valid"), "GET /orders/7", &[("x-user", "ann"), ("x_user", "bob")]).await;
-    assert!(matches!(verdict, Verdict::Denied(_)), "{verdict:?}");
+    let decision = decide(&strict.expect("valid"), "GET /orders/7", &[("x-user", "ann"), ("x_user", "bob")]).await;
+    assert!(matches!(decision, GateDecision::Denied(_)), "{decision:?}");
 }
 
 #[tokio::test]
@@ -444,10 +448,10 @@ expect = "open"
     let gate = Gate::new(FixedDecider::default(), rules, Trust::Verify, DECISION_TIMEOUT).expect("no token is needed");
     // If nobody says which host it is, the next rule must not decide.
     for host in [&[][..], &[("host", "")]] {
-        let verdict = decide(&gate, "GET /orders/7", host).await;
-        assert!(matches!(verdict, Verdict::Unavailable(_)), "{verdict:?}");
+        let decision = decide(&gate, "GET /orders/7", host).await;
+        assert!(matches!(decision, GateDecision::Unavailable(_)), "{decision:?}");
     }
-    assert_eq!(decide(&gate, "GET /other", &[]).await, Verdict::Allowed(Grant::Open));
+    assert_eq!(decide(&gate, "GET /other", &[]).await, GateDecision::Allowed(Grant::Open));
     let twice = TEXT.replace("/orders/{id}\"\nresource", "/orders/{tenant}\"\nresource");
     assert!(Rules::read("map.toml", &twice).expect_err("two of one name").message.contains("{tenant}"));
 }
@@ -489,7 +493,7 @@ async fn a_token_in_a_cookie_counts_only_for_the_sites_own_pages() {
         ("POST /", &[("cookie", &cookie), ("origin", "https://shop.example.com")], false),
         ("OPTIONS /", &[("cookie", &cookie), host], false),
     ] {
-        let verdict = decide(&gate, request, given).await;
-        assert_eq!(matches!(verdict, Verdict::Allowed(_)), passes, "{request} {given:?}: {verdict:?}");
+        let decision = decide(&gate, request, given).await;
+        assert_eq!(matches!(decision, GateDecision::Allowed(_)), passes, "{request} {given:?}: {decision:?}");
     }
 }

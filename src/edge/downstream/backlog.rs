@@ -180,7 +180,7 @@ mod tests {
         Arc::new(builder.state().expect("whole"))
     }
 
-    fn said(index: u64) -> (u64, BacklogMessage) {
+    fn message_at(index: u64) -> (u64, BacklogMessage) {
         (index, BacklogMessage::Progress(Progress { index, ..Progress::default() }))
     }
 
@@ -188,9 +188,9 @@ mod tests {
     fn a_reader_goes_on_from_where_it_is_or_from_what_it_has() {
         let mut backlog = Backlog::default();
         assert!(backlog.newest().is_none() && backlog.since(0).is_none());
-        backlog.add(vec![said(4)], state(5));
+        backlog.add(vec![message_at(4)], state(5));
         let (_, position) = backlog.newest().expect("there is one");
-        backlog.add(vec![said(6), said(7), said(7)], state(7));
+        backlog.add(vec![message_at(6), message_at(7), message_at(7)], state(7));
         let count = |position, max_messages| backlog.after(position, max_messages).map(|(messages, _)| messages.len());
         assert_eq!((count(position, 9), count(position, 2)), (Some(3), Some(2)));
         let (_, next) = backlog.after(position, 2).expect("kept");
@@ -214,7 +214,7 @@ mod tests {
         let other = Arc::clone(&state(2).schemas);
         backlog.add(vec![(2, BacklogMessage::Schema(Arc::clone(&other)))], state(2));
         assert!(backlog.after(position, 1).is_some());
-        backlog.add((3..MAX_WEIGHT as u64 + 3).map(said).collect(), state(MAX_WEIGHT as u64 + 3));
+        backlog.add((3..MAX_WEIGHT as u64 + 3).map(message_at).collect(), state(MAX_WEIGHT as u64 + 3));
         assert!(backlog.after(position, 1).is_none());
         assert!(backlog.since(1).is_none());
         let (schemas, _) = backlog.since(2).expect("all later ones are there");

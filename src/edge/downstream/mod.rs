@@ -55,7 +55,6 @@ impl Downstream {
         self.registry().confirmed(point, clock::now())
     }
 
-    /// The number of followers.
     pub(crate) fn count(&self) -> usize {
         self.registry().count()
     }

@@ -14,7 +14,6 @@ use quorate_wire::quorate::v1::{LeaseGranted, PointStatus};
 use crate::clock;
 use crate::shared::Shared;
 
-/// A registered follower.
 #[derive(Debug, Clone)]
 pub(super) struct DownstreamEdge {
     pub(super) name: PointName,

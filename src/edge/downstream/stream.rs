@@ -46,7 +46,6 @@ pub(super) struct FollowedScope {
     pub(super) knows_suspensions: bool,
 }
 
-/// The start of a stream.
 pub(super) struct StreamStart {
     lineage: u64,
     /// The state that the follower has, if it continues from there.

@@ -136,11 +136,12 @@ struct Lower {
 impl Lower {
     async fn begin(endpoints: &ClusterEndpoints) -> Self {
         let mut client = EdgeServiceClient::new(endpoints.nodes[0].connect().await.expect("it listens"));
-        let (words, said) = mpsc::channel(8);
+        let (words, requests) = mpsc::channel(8);
         let questions = from_questions(&["document#view".parse().expect("valid")]);
         let scope = FollowRequest { message: Some(Word::Scope(FollowScope { questions, ..FollowScope::default() })) };
         words.send(scope).await.expect("there is room");
-        let answers = client.follow(endpoints.request(ReceiverStream::new(said))).await.expect("it may").into_inner();
+        let answers =
+            client.follow(endpoints.request(ReceiverStream::new(requests))).await.expect("it may").into_inner();
         Self { words, answers }
     }
 
@@ -157,7 +158,7 @@ impl Lower {
                 }
             }
         };
-        tokio::time::timeout(Duration::from_secs(20), heard).await.expect("it is said")
+        tokio::time::timeout(Duration::from_secs(20), heard).await.expect("a message arrives")
     }
 }
 

@@ -8,7 +8,7 @@ use quorate_core::engine::{CheckItem, ResourceQuestion, SubjectQuestion};
 use quorate_core::model::{Decision, EnforcementMode, Language, ObjectRef, RelationName, TypeName};
 use quorate_core::schema::Member;
 use quorate_gate::{
-    Answer, Answers, Cause, Decide, DecisionError, FoundObjects, OriginalRequest, Page, QuestionContext, Verdict,
+    Answer, Answers, Cause, Decide, DecisionError, FoundObjects, GateDecision, OriginalRequest, Page, QuestionContext,
     limit_context,
 };
 
@@ -76,8 +76,8 @@ impl Decide for GatewayDecider {
         Ok(limit_context(context)?)
     }
 
-    fn record_verdict(&self, original: &OriginalRequest<'_>, verdict: &Verdict) {
-        self.0.note_verdict(original, verdict);
+    fn record_decision(&self, original: &OriginalRequest<'_>, decision: &GateDecision) {
+        self.0.note_gate_decision(original, decision);
     }
 
     async fn check(&self, question: CheckItem, asking: &QuestionContext<'_>) -> Result<Answer, DecisionError> {

@@ -15,7 +15,6 @@ use crate::shared::Shared;
 /// How often watchers receive the status, whether it changed or not.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The standard health service.
 pub(super) struct HealthService(pub(super) Arc<Shared>);
 
 fn answer(shared: &Shared) -> HealthCheckResponse {

@@ -64,7 +64,6 @@ pub(super) struct Keys {
     ring: Option<Arc<dyn Keyring>>,
 }
 
-/// The key in a request.
 pub(super) fn presented_key(headers: &HeaderMap) -> Option<&[u8]> {
     let own = headers.get(&KEY).map(HeaderValue::as_bytes);
     own.or_else(|| bearer(headers.get(header::AUTHORIZATION)?.as_bytes()))

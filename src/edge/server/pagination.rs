@@ -52,14 +52,14 @@ pub(super) fn part<T>(
             const MESSAGE: &str = "this is not a page token; repeat the request without it";
             return Err(DecisionError::new(Cause::Malformed, MESSAGE));
         }
-        Some(Some(place)) => {
-            let before = all.get(..place.skipped);
-            if place.since != since || before.is_none_or(|before| digest(before) != place.digest) {
+        Some(Some(start)) => {
+            let before = all.get(..start.skipped);
+            if start.since != since || before.is_none_or(|before| digest(before) != start.digest) {
                 const MESSAGE: &str =
                     "the relationships changed since the first page; repeat the request without a token";
                 return Err(DecisionError::unavailable(MESSAGE));
             }
-            place.skipped
+            start.skipped
         }
     };
     let page_items = page.max_results();

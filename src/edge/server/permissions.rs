@@ -36,7 +36,6 @@ static TRACE_HEADER: HeaderName = HeaderName::from_static("io.spicedb.requestdeb
 
 type Answers<T> = BoxStream<'static, Result<T, Status>>;
 
-/// Answers questions about permissions.
 pub(crate) struct Permissions {
     pub(crate) shared: Arc<Shared>,
 }

@@ -196,7 +196,14 @@ impl Audit {
         };
         Line {
             edge: Some(settings.name.clone()),
-            store: settings.ways.store.as_ref().and_then(|store| store.to_str().ok()).map(str::to_owned),
+            store: self
+                .shared
+                .cluster
+                .endpoints
+                .store
+                .as_ref()
+                .and_then(|store| store.to_str().ok())
+                .map(str::to_owned),
             what: record.what.as_deref().cloned(),
             consistency: record.consistency.filter(|_| !record.is_forwarded),
             answer: record.answer.clone().map(AnswerSummary::Check),

@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::reply::{Refusal, Reply, code};
-use super::request::{Actions, Fields, question};
+use super::request::{Actions, EvaluationError, Fields, question};
 use crate::decide::{Answer, Answers, Cause, Decide, DecisionError, QuestionContext};
 
 /// A decision in the format of the protocol. The context is for people; a client may reject an allow whose context it
@@ -38,9 +38,10 @@ pub(super) async fn one<D: Decide>(
     fields: &Fields,
     asking: &QuestionContext<'_>,
 ) -> Result<Reply, Refusal> {
-    let answer = match question(decide.language(), actions, fields)? {
+    let answer = match question(decide.language(), actions, fields) {
         Ok(question) => decide.check(question, asking).await,
-        Err(unanswered) => Err(unanswered),
+        Err(EvaluationError::Unanswerable(unanswered)) => Err(unanswered),
+        Err(EvaluationError::Invalid(refusal)) => return Err(refusal),
     };
     match answer {
         Ok(Answer { decision, zookie }) => Ok(Reply::new(&evaluated(Ok(decision)), zookie)),
@@ -79,12 +80,12 @@ pub(super) async fn several<D: Decide>(
     let mut questions = Vec::with_capacity(items.len());
     let language = decide.language();
     let ask = |item: Fields| question(language, actions, &item.or(fields));
-    let read = |item: Result<Fields, Refusal>| match item.and_then(ask) {
-        Ok(Ok(question)) => decide.fits(&question.context).map(|()| questions.push(question)),
-        Ok(Err(unanswered)) => Err(unanswered),
-        Err(refusal) => Err(DecisionError::new(Cause::Malformed, refusal.message)),
+    let read = |item: Result<Fields, Refusal>| match item.map_err(EvaluationError::Invalid).and_then(ask) {
+        Ok(question) => decide.fits(&question.context).map(|()| questions.push(question)),
+        Err(EvaluationError::Unanswerable(unanswered)) => Err(unanswered),
+        Err(EvaluationError::Invalid(refusal)) => Err(DecisionError::new(Cause::Malformed, refusal.message)),
     };
-    let places: Vec<Result<(), DecisionError>> = items.into_iter().map(read).collect();
+    let slots: Vec<Result<(), DecisionError>> = items.into_iter().map(read).collect();
     let Answers { decisions, zookie } = if questions.is_empty() {
         Answers { decisions: Vec::new(), zookie: String::new() }
     } else {
@@ -93,9 +94,9 @@ pub(super) async fn several<D: Decide>(
     let mut decisions = decisions.into_iter();
     let mut next =
         || decisions.next().unwrap_or_else(|| Err(DecisionError::unavailable("this question was not answered")));
-    let mut evaluations = Vec::with_capacity(places.len());
-    for place in places {
-        let evaluated = evaluated(place.and_then(|()| next()));
+    let mut evaluations = Vec::with_capacity(slots.len());
+    for slot in slots {
+        let evaluated = evaluated(slot.and_then(|()| next()));
         let is_over = match until {
             Until::TheEnd => false,
             Until::FirstDeny => !evaluated.decision,

@@ -43,7 +43,6 @@ pub enum Endpoint {
 }
 
 impl Endpoint {
-    /// All endpoints.
     pub const ALL: [Self; 5] =
         [Self::Evaluation, Self::Evaluations, Self::SearchSubject, Self::SearchResource, Self::SearchAction];
 

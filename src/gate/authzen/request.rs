@@ -12,7 +12,6 @@ use super::reply::Refusal;
 use crate::decide::{Cause, DecisionError};
 use crate::id_encoding::to_id_in;
 
-/// The fields of an object.
 #[derive(Debug, Clone)]
 pub(super) struct Fields {
     fields: Map<String, Value>,
@@ -27,7 +26,6 @@ pub(super) struct Entity {
     pub(super) properties: Map<String, Value>,
 }
 
-/// The action in a request.
 #[derive(Debug, Clone)]
 pub(super) struct Action {
     pub(super) name: String,
@@ -91,18 +89,18 @@ impl Fields {
         }
     }
 
-    /// The properties of a subject, a resource or an action, which is at `place`.
-    fn properties(&self, place: &str) -> Result<Map<String, Value>, Refusal> {
-        let wrong = |_| Refusal::malformed(format!("{place}.properties must be an object"));
+    /// The properties of a subject, a resource or an action, which is at `path`.
+    fn properties(&self, path: &str) -> Result<Map<String, Value>, Refusal> {
+        let wrong = |_| Refusal::malformed(format!("{path}.properties must be an object"));
         self.object("properties").map(|properties| properties.fields).map_err(wrong)
     }
 
     /// An optional text.
-    pub(super) fn text(&self, place: &str, name: &str) -> Result<Option<String>, Refusal> {
+    pub(super) fn text(&self, path: &str, name: &str) -> Result<Option<String>, Refusal> {
         match self.get(name) {
             None => Ok(None),
             Some(Value::String(text)) => Ok(Some(text.clone())),
-            Some(_) => Err(Refusal::malformed(format!("{place}.{name} must be a string"))),
+            Some(_) => Err(Refusal::malformed(format!("{path}.{name} must be a string"))),
         }
     }
 
@@ -188,17 +186,21 @@ impl Actions {
 
 // Converts the terms of the protocol to a question, and to the values for conditions.
 
-/// The question in `fields`, for a store of this language. Returns a refusal if it is invalid, and a [`DecisionError`] if
-/// it has no answer.
-pub(super) fn question(
-    language: Language,
-    actions: &Actions,
-    fields: &Fields,
-) -> Result<Result<CheckItem, DecisionError>, Refusal> {
-    let subject = fields.entity("subject")?;
-    let action = fields.action()?;
-    let resource = fields.entity("resource")?;
-    let context = fields.context()?;
+/// Why the fields of an evaluation do not make a check.
+#[derive(Debug)]
+pub(super) enum EvaluationError {
+    /// A field is missing or has the wrong form.
+    Invalid(Refusal),
+    /// The fields are valid, but name something that the store cannot have.
+    Unanswerable(DecisionError),
+}
+
+/// The check in `fields`, for a store of this language.
+pub(super) fn question(language: Language, actions: &Actions, fields: &Fields) -> Result<CheckItem, EvaluationError> {
+    let subject = fields.entity("subject").map_err(EvaluationError::Invalid)?;
+    let action = fields.action().map_err(EvaluationError::Invalid)?;
+    let resource = fields.entity("resource").map_err(EvaluationError::Invalid)?;
+    let context = fields.context().map_err(EvaluationError::Invalid)?;
     let item = || {
         Ok::<_, DecisionError>(CheckItem {
             resource: object(language, &resource)?,
@@ -207,10 +209,9 @@ pub(super) fn question(
             context: check_context(language, [&subject.properties, &resource.properties, &action.properties], context)?,
         })
     };
-    Ok(item())
+    item().map_err(EvaluationError::Unanswerable)
 }
 
-/// The object of an entity.
 pub(super) fn object(language: Language, entity: &Entity) -> Result<ObjectRef, DecisionError> {
     let malformed = |error: NameError| DecisionError::new(Cause::Malformed, error.to_string());
     let object_id = to_id_in(language, &entity.id).map_err(malformed)?;

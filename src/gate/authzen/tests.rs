@@ -79,7 +79,7 @@ async fn names_are_as_they_are_where_the_store_has_openfgas_models() {
     body["context"] = json!({ "subject_floor": 3 });
     let fields = Fields::read(body.to_string().as_bytes()).expect("an object");
     let language = quorate_core::model::Language::Openfga;
-    let item = request::question(language, &Actions::default(), &fields).expect("complete").expect("it can be");
+    let item = request::question(language, &Actions::default(), &fields).expect("valid");
     let context: Value = serde_json::from_str(&item.context.to_json_text()).expect("JSON");
     assert_eq!((&context["subject_team"], &context["subject_floor"]), (&json!("red"), &json!(3)));
 }
@@ -264,7 +264,6 @@ async fn conditions_find_the_properties_and_the_context_by_its_own_names_too() {
     body["context"] = json!({ "hour": 7, "subject": "not this" });
     let fields = Fields::read(body.to_string().as_bytes()).expect("an object");
     let item = request::question(quorate_core::model::Language::Spicedb, &Actions::default(), &fields)
-        .expect("complete")
         .expect("it names what may exist");
     let expected = json!({
         "subject": {}, "action": {}, "resource": { "status": "open" },

@@ -16,8 +16,8 @@ use super::messages as wire;
 use super::messages::{CheckRequest, CheckResponse, HttpRequest};
 use crate::decide::Decide;
 use crate::gate::Gate;
+use crate::gate_decision::{Grant, OriginalRequest};
 use crate::response::{DeniedResponse, grant, granted};
-use crate::verdict::{Grant, OriginalRequest};
 
 /// The most bytes of a request with its headers. With `with_request_body`, Envoy would send the body too.
 const REQUEST_BYTES: usize = 1 << 20;
@@ -89,8 +89,8 @@ impl<D: Decide + 'static> UnaryService<CheckRequest> for ExtAuthz<D> {
             let headers = headers(&http);
             let host = Some(http.host.as_str()).filter(|host| !host.is_empty());
             let original = OriginalRequest { method: &http.method, target: &http.path, host, headers: &headers };
-            let verdict = gate.decide(&original).await;
-            Ok(Response::new(answer(grant(verdict, &original))))
+            let decision = gate.decide(&original).await;
+            Ok(Response::new(answer(grant(decision, &original))))
         })
     }
 }

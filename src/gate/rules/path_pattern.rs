@@ -12,7 +12,6 @@ pub(super) struct Pattern {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Part {
-    /// A fixed text.
     Literal(String),
     /// Any text that is not empty, with an optional name.
     Any(Option<String>),
@@ -69,7 +68,6 @@ impl Pattern {
         Ok(pattern)
     }
 
-    /// The names in the pattern.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         let parts = self.parts.iter().filter_map(|part| match part {
             Part::Any(name) => name.as_deref(),
@@ -139,7 +137,6 @@ impl HostPattern {
         Ok(pattern)
     }
 
-    /// The names in the pattern.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.labels.iter().filter_map(|label| match label {
             Part::Any(name) => name.as_deref(),

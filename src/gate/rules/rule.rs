@@ -14,7 +14,6 @@ use super::template::{Reference, RequestValues, Template, fixed_name};
 use super::toml_table::{Placed, SpannedError, Table, TextOrNamed};
 use crate::decide::Freshness;
 
-/// The defaults for rules.
 #[derive(Debug, Clone)]
 pub(super) struct Defaults {
     pub(super) subject: Option<Placed<String>>,
@@ -42,7 +41,6 @@ pub(super) enum RuleMatch {
     HostUnknown,
 }
 
-/// A rule.
 #[derive(Debug, Clone)]
 pub(crate) struct Rule {
     /// The offset of its beginning.
@@ -185,7 +183,6 @@ impl Rule {
         }
     }
 
-    /// The type of its resources.
     pub(crate) fn resource_type(&self) -> Option<&TypeName> {
         match &self.access {
             Access::Open(_) => None,
@@ -351,7 +348,6 @@ pub enum RuleResult {
     Open,
     /// The request is allowed if this question is.
     Question {
-        /// The question.
         item: Box<CheckItem>,
         /// The required freshness of the answer.
         freshness: Freshness,

@@ -70,7 +70,6 @@ pub enum RuleWarningKind {
 }
 
 impl RuleWarningKind {
-    /// All kinds.
     pub const ALL: [Self; 3] = [Self::UntrustedHeader, Self::NoAudience, Self::MissingInSchema];
 
     /// The name in metrics.

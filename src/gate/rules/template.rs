@@ -36,7 +36,6 @@ impl<'a> Claims<'a> {
     }
 }
 
-/// The values from a request.
 pub(super) struct RequestValues<'a> {
     pub(super) path: &'a PathValues,
     pub(super) headers: &'a HeaderMap,

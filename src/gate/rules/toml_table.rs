@@ -45,12 +45,10 @@ impl<'i> Table<'i> {
         }
     }
 
-    /// A text.
     pub(super) fn text(&mut self, name: &str) -> Result<Option<Placed<String>>, SpannedError> {
         self.entries.remove(name).map(|value| as_text(value, name)).transpose()
     }
 
-    /// A required text.
     pub(super) fn needed(&mut self, name: &str) -> Result<Placed<String>, SpannedError> {
         let at = self.at;
         self.text(name)?.ok_or_else(|| SpannedError::new(at, format!("`{name}` is missing")))
@@ -65,7 +63,6 @@ impl<'i> Table<'i> {
         }
     }
 
-    /// A list of texts.
     pub(super) fn texts(&mut self, name: &str) -> Result<Option<Vec<Placed<String>>>, SpannedError> {
         let Some(value) = self.entries.remove(name) else { return Ok(None) };
         let at = value.span().start;
@@ -231,7 +228,6 @@ fn cookie_name(text: &Placed<String>) -> Result<String, SpannedError> {
         .map_err(|_| SpannedError::new(text.at, format!("{:?} is no name of a cookie", text.value)))
 }
 
-/// The name of a header.
 pub(super) fn header_name(text: &Placed<String>) -> Result<HeaderName, SpannedError> {
     HeaderName::try_from(&text.value)
         .map_err(|_| SpannedError::new(text.at, format!("{:?} is not the name of a header", text.value)))

@@ -181,16 +181,16 @@ fn parse_listen(text: &str) -> Result<SocketAddr, String> {
 
 /// What is wrong with the text of a file, and in which line. Shows no values: some of them are keys.
 fn problem(error: &toml::de::Error, text: &str) -> String {
-    let said = error.message().replace('\n', " ");
-    let is_unknown = |name: &&str| said.starts_with(&format!("unknown field `{name}`"));
+    let message = error.message().replace('\n', " ");
+    let is_unknown = |name: &&str| message.starts_with(&format!("unknown field `{name}`"));
     let problem = if let Some(name) = CONNECTION_FLAGS.into_iter().find(is_unknown) {
         format!("{name} cannot be set in the file; use the flag --{}", name.replace('_', "-"))
-    } else if said.contains("socket address") {
+    } else if message.contains("socket address") {
         format!("the value of listen is invalid; {LISTEN_FORM}")
     } else {
         // Messages about a value begin with it, and end with what was expected.
-        let about_value = said.rsplit_once(", expected ").filter(|(found, _)| found.starts_with("invalid "));
-        about_value.map_or_else(|| said.clone(), |(_, expected)| format!("this value must be {expected}"))
+        let about_value = message.rsplit_once(", expected ").filter(|(found, _)| found.starts_with("invalid "));
+        about_value.map_or_else(|| message.clone(), |(_, expected)| format!("this value must be {expected}"))
     };
     let Some(span) = error.span() else { return problem };
     format!("line {}: {problem}", text_encoding::line_and_column(text, span.start).0)
@@ -493,8 +493,8 @@ mod tests {
         ] {
             fs::write(&file, format!("name = \"a\"\n{text}\n")).expect("writable");
             let failure = EdgeSettings::read(&file).err().expect(text);
-            let said = failure.message();
-            assert!(said.contains(expected) && !said.contains("s3cret"), "{text}: {said}");
+            let message = failure.message();
+            assert!(message.contains(expected) && !message.contains("s3cret"), "{text}: {message}");
         }
         let wide = "\u{feff}name = \"wide\"\n".encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
         fs::write(&file, wide).expect("writable");

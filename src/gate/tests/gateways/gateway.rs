@@ -87,7 +87,6 @@ impl Kind {
     }
 }
 
-/// A running gateway.
 pub(super) struct Gateway {
     process: Child,
     address: SocketAddr,

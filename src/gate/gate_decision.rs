@@ -12,13 +12,12 @@ pub struct OriginalRequest<'a> {
     pub target: &'a str,
     /// The value of `Host`; `None` if the gateway does not say it.
     pub host: Option<&'a str>,
-    /// The headers.
     pub headers: &'a HeaderMap,
 }
 
 /// The decision about a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub enum GateDecision {
     /// The request may pass.
     Allowed(Grant),
     /// The request is denied, for everybody or for this subject, for this reason.
@@ -36,11 +35,10 @@ pub enum Grant {
     Open,
     /// The decider allowed the question.
     Answered {
-        /// The question.
         item: Box<CheckItem>,
         /// The state that the answer comes from.
         zookie: String,
     },
-    /// Another system decides about such resources. Includes this system's own verdict if the two are compared.
-    Elsewhere(Option<Box<Verdict>>),
+    /// Another system decides about such resources. Includes this system's own decision if the two are compared.
+    Elsewhere(Option<Box<GateDecision>>),
 }
