@@ -51,7 +51,7 @@ impl Shared {
             Freshness::NodeOnly => return Err(NoAnswer::NotFresh),
             Freshness::AtLeast(token) => token,
         };
-        // Tokens of SpiceDB or of another cluster mean full consistency, as on a node.
+        // A node decides about tokens of SpiceDB or of another cluster: it may be set to refuse them.
         let wanted = ZookieList::decode(token).map_err(NoAnswer::Wrong)?.sole().ok_or(NoAnswer::NotFresh)?;
         let lineage = self.state.load().as_ref().ok_or(NoAnswer::Unavailable)?.zookie.lineage;
         if wanted.lineage != lineage {

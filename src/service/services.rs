@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_consistency::{ChangeSource, ViewSource};
 use quorate_raft::{EnforcementPoints, Propose};
-use quorate_runtime::config::OpenfgaSection;
+use quorate_runtime::config::{ForeignZookies, OpenfgaSection};
 use tokio::sync::watch;
 
 use crate::backend::Backend;
@@ -55,6 +55,7 @@ pub struct Services {
     /// The use cases of OpenFGA's clients.
     pub openfga: OpenfgaService,
     pub(crate) backend: Arc<Backend>,
+    pub(crate) foreign_zookies: ForeignZookies,
     ready: watch::Sender<bool>,
 }
 
@@ -92,6 +93,7 @@ impl Services {
             stores,
             openfga,
             backend,
+            foreign_zookies: ForeignZookies::Full,
             ready: watch::Sender::new(false),
         }
     }
@@ -105,6 +107,11 @@ impl Services {
     /// Sets the limits of OpenFGA's protocol.
     pub fn with_openfga_limits(mut self, limits: OpenfgaSection) -> Self {
         self.openfga.limits = limits;
+        self
+    }
+
+    pub fn with_foreign_zookies(mut self, foreign_zookies: ForeignZookies) -> Self {
+        self.foreign_zookies = foreign_zookies;
         self
     }
 

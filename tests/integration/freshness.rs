@@ -1,5 +1,6 @@
 //! Every read, with every way to ask for freshness, at a node and at its edge. No part of a request may be dropped: not in a
-//! restored cluster that has lost a revocation, and not on a node that is cut off from the quorum.
+//! restored cluster that has lost a revocation, not in a cluster that refuses zookies of others, and not on a node that is cut off
+//! from the quorum.
 
 use std::fs;
 use std::time::Duration;
@@ -264,7 +265,8 @@ fn field(answer: Outcome, name: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_read_drops_a_part_of_the_freshness_that_it_asks_for() {
-    let mut cluster = Cluster::form_with(2, Settings { gateway: true, ..Settings::default() }).await;
+    let flags = vec!["--foreign-zookies=refuse".to_owned()];
+    let mut cluster = Cluster::form_with(2, Settings { gateway: true, flags, ..Settings::default() }).await;
     let gateway = cluster.nodes[0].gateway_address();
     let store = field(http(&gateway, "/stores", "", &json!({ "name": "wiki" })).await, "id");
     let viewers = json!({
@@ -307,7 +309,17 @@ async fn no_read_drops_a_part_of_the_freshness_that_it_asks_for() {
     const ZOOKIE: &str = "quorate-zookie";
     let future =
         Zookie::decode(&newer).map(|it| Zookie { revision: Revision::new(1 << 40), ..it }).expect("valid").encode();
-    for (zookie, refusal) in [(&kept, None), (&lost, Some("that state is lost")), (&future, Some("has only reached"))] {
+    // Its index exists here, and the edge has reached it.
+    let foreign = Zookie { lineage: 7, ..Zookie::decode(&newer).expect("valid") };
+    let (foreign, of_spicedb) = (foreign.encode(), "GhUKEzE2OTM1NDA5NDAzNzMwNDU3Mjc=".to_owned());
+    // `kept` is of the cluster that this one was restored from, and so not foreign.
+    for (zookie, refusal) in [
+        (&kept, None),
+        (&lost, Some("that state is lost")),
+        (&future, Some("has only reached")),
+        (&foreign, Some("a zookie of another cluster")),
+        (&of_spicedb, Some("a zookie of another cluster")),
+    ] {
         let (zookie, list) = (zookie.as_str(), format!("{newer},{zookie}"));
         let kinds: [Freshness<'_>; 9] = [
             (Mode::AtLeast(zookie), &[]),

@@ -15,8 +15,8 @@ use crate::harness::wire::authzed::{
 };
 use crate::harness::wire::cluster::{ContentChangeCheckRequest, GetFloorsRequest, SetFloorsRequest};
 use crate::harness::{
-    Client, Cluster, KEY, SCHEMA, Settings, at_least, check_item, delete, exactly, exchange, filter, fully, minimize,
-    reason_of, run_at, touch, within,
+    Client, Cluster, KEY, SCHEMA, Settings, at_least, check_item, delete, exactly, exchange, filter, fully, metric,
+    minimize, reason_of, run_at, touch, within,
 };
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -244,7 +244,8 @@ async fn a_zed_token_of_a_spicedb_asks_for_everything_and_names_no_state() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_zookie_of_another_cluster_is_told_apart() {
-    let ours = Cluster::form(1).await;
+    let flags = vec!["--metrics-listen=127.0.0.1:0".to_owned()];
+    let mut ours = Cluster::form_with(1, Settings { flags, ..Settings::default() }).await;
     let theirs = Cluster::form_beside(&ours, 1).await;
     let check = "document:plan#view@user:tom";
     ours.client(0).write([touch("document:plan#viewer@user:tom")]).await.unwrap();
@@ -254,6 +255,17 @@ async fn a_zookie_of_another_cluster_is_told_apart() {
     assert_eq!(reason_of(&error).as_deref(), Some("FOREIGN_ZOOKIE"), "{error:?}");
     // As a lower bound it cannot be compared with anything, so the answer is as fresh as can be.
     assert!(ours.client(0).check(check, at_least(&foreign)).await.unwrap().allowed);
+    const COUNTED: &str = "quorate_foreign_zookies_total";
+    assert_eq!(metric(&ours.nodes[0], COUNTED).await, 1.0);
+
+    assert!(ours.nodes[0].stop().await.success());
+    ours.nodes[0].flags.push("--foreign-zookies=refuse".to_owned());
+    ours.nodes[0].start().await;
+    let own = ours.client(0).write([touch("document:plan#viewer@user:eve")]).await.unwrap();
+    assert!(ours.client(0).check(check, at_least(&own)).await.unwrap().allowed);
+    let error = ours.client(0).check(check, at_least(&foreign)).await.expect_err("it may lack that write");
+    assert_eq!((error.code(), reason_of(&error).as_deref()), (Code::FailedPrecondition, Some("FOREIGN_ZOOKIE")));
+    assert_eq!(metric(&ours.nodes[0], COUNTED).await, 1.0, "the new process has counted the refusal");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

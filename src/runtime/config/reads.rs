@@ -1,7 +1,19 @@
-//! `[reads]`: the maximum age of the state for reads.
+//! `[reads]`: the maximum age of the state for reads, and what zookies of other clusters mean.
+
+use serde::{Deserialize, Serialize};
 
 use super::section::section;
 use super::{ConfigError, invalid};
+
+/// What a node does with a read that carries a zookie of another cluster, or a token of SpiceDB.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum ForeignZookies {
+    /// Answer with full consistency in this cluster.
+    Full,
+    /// Refuse the read with FOREIGN_ZOOKIE.
+    Refuse,
+}
 
 section! {
     /// Freshness of a node's own state.
@@ -13,6 +25,9 @@ section! {
         /// Time, in milliseconds, between two checks of how old the node's state is [default: 200]
         #[arg(value_name = "MS")]
         freshness_poll_ms: u64 = 200, "freshness-poll-ms", "QUORATE_FRESHNESS_POLL_MS";
+        /// How to treat reads with a zookie of another cluster, also those that edges forward [default: full]
+        #[arg(value_name = "MODE")]
+        foreign_zookies: ForeignZookies = ForeignZookies::Full, "foreign-zookies", "QUORATE_FOREIGN_ZOOKIES";
     }
 }
 

@@ -87,6 +87,8 @@ metrics! {
         pub checks: Counter, "checks";
         /// Committed changes by clients of this node.
         pub writes: Counter, "writes";
+        /// Reads with a zookie of another cluster, whether they were answered with full consistency or refused.
+        pub foreign_zookies: Counter, "foreign_zookies";
         /// Checks sampled for a schema shadow, by whether its answer is the same; dropped if the node was busy.
         pub shadow_checks: Family<ShadowLabels, Counter>, "shadow_checks";
         /// Evaluations refused with RESOURCE_EXHAUSTED, because too many waited.

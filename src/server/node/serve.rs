@@ -82,7 +82,8 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     let audit = open_audit_log(&config).map_err(ServeError::Audit)?.map(Arc::new);
     let data_dir = config.data_dir.clone();
     let trail = config.audit.trail().map(TrailFolder::open).transpose().map_err(ServeError::Trail)?;
-    let services = Arc::new(Services::new(limits).with_openfga_limits(config.openfga.clone()));
+    let services = Services::new(limits).with_openfga_limits(config.openfga.clone());
+    let services = Arc::new(services.with_foreign_zookies(config.reads.foreign_zookies));
     let peer_services = PeerServer::default();
     let connections = Arc::new(Connections::new(secrets.peer.clone()));
     let shared = Arc::clone(&services);

@@ -2,14 +2,22 @@
 //!
 //! Invariant: a call whose zookie names a state that a restore has lost is refused, whatever else the request asks for.
 //! Every other zookie of this cluster becomes [`Call::at_least`], below which no read context lies.
+//!
+//! Zookies of other clusters are counted and, if the node is set to, refused here. That covers edges: they forward every query
+//! with such a zookie.
 
 use quorate_consistency::Requirement;
 use quorate_convert::{RequiredFreshness, StalenessBound};
-use quorate_core::model::{Error, Revision};
+use quorate_core::model::{Error, ErrorCode, Revision};
+use quorate_runtime::config::ForeignZookies;
+use quorate_runtime::telemetry::METRICS;
 
 use super::Backend;
 use crate::consistency::LowerBound;
 use crate::{Call, Services};
+
+const FOREIGN: &str = "the request has a zookie of another cluster, and this cluster may lack the write that the zookie \
+                       names (reads.foreign_zookies is refuse); send the request to the cluster that issued the zookie";
 
 impl Services {
     /// The call with the requirement, as far as this cluster's history goes.
@@ -18,6 +26,12 @@ impl Services {
         let Some(zookies) = &required.zookies else { return Ok(call) };
         let views = self.backend.views()?;
         let LowerBound { revision, has_foreign } = LowerBound::of(zookies, |zookie| views.zookie_origin(zookie))?;
+        if has_foreign {
+            METRICS.foreign_zookies.inc();
+            if self.foreign_zookies == ForeignZookies::Refuse {
+                return Err(Error::new(ErrorCode::ForeignZookie, FOREIGN));
+            }
+        }
         Ok(Call { at_least: revision.unwrap_or_default(), is_full: call.is_full || has_foreign, ..call })
     }
 
