@@ -374,3 +374,18 @@ fn keyed<T>(message: T) -> Request<T> {
     request.metadata_mut().insert("authorization", format!("Bearer {KEY}").parse().expect("plain text"));
     request
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tuple_that_brings_its_own_condition_is_a_stated_difference() {
+    let cluster = Cluster::form_with(1, Settings { gateway: true, ..Settings::default() }).await;
+    let post = |path: &str, body| crate::key_bindings::http(&cluster.nodes[0].gateway_address(), KEY, path, &body);
+    let store: Value = serde_json::from_str(&post("/stores", json!({ "name": "bots" })).1).expect("JSON");
+    let runner = json!({ "directly_related_user_types": [{ "type": "bot", "condition": "$expression" }] });
+    let action = json!({
+        "type": "action", "relations": { "runner": { "this": {} } }, "metadata": { "relations": { "runner": runner } },
+    });
+    let model = json!({ "schema_version": "1.1", "type_definitions": [{ "type": "bot" }, action] });
+    let (code, text) = post(&format!("/stores/{}/authorization-models", store["id"].as_str().expect("an id")), model);
+    assert!(code == 400 && text.contains("is experimental in OpenFGA and not supported"), "{code} {text}");
+    assert!(include_str!("../../docs/reference/openfga.md").contains("with $expression]"));
+}

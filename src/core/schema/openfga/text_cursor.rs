@@ -1,6 +1,7 @@
 //! A cursor for the text of a model, where blanks, lines and names all have a meaning.
 
 use super::model::{At, TextRange};
+use super::validate::{EXPRESSION, EXPRESSION_UNSUPPORTED};
 use crate::schema::SchemaError;
 
 /// Words that cannot be names. Other keywords, such as `model` and `type`, can.
@@ -166,10 +167,8 @@ impl<'t> TextCursor<'t> {
     pub(super) fn name(&mut self, what: &str) -> Result<At<String>, SchemaError> {
         let start = self.at;
         let word = self.word();
-        if self.rest().starts_with("$expression") {
-            const MESSAGE: &str = "`$expression`, with which a tuple brings its own condition, is experimental in OpenFGA \
-                                   and not supported; define the condition in the model";
-            return Err(self.refuse(start, MESSAGE));
+        if self.rest().starts_with(EXPRESSION) {
+            return Err(self.refuse(start, EXPRESSION_UNSUPPORTED));
         }
         if word.is_empty() {
             return Err(self.unexpected(&format!("the name of {what}")));

@@ -11,6 +11,11 @@ use super::model::{At, Model, Restriction, Subjects, Userset};
 use super::names::{NamedRelation, Names, RelationId};
 use crate::model::limits;
 
+/// What OpenFGA allows in the place of a condition's name.
+pub(super) const EXPRESSION: &str = "$expression";
+pub(super) const EXPRESSION_UNSUPPORTED: &str = "`$expression`, with which a tuple brings its own condition, is experimental in \
+                                                 OpenFGA and not supported; define the condition in the model";
+
 /// The names of `model`, if it is valid. Otherwise the error is about the first faulty relation in the text.
 pub(super) fn validate(model: &Model) -> Result<Names<'_>, RuleViolation> {
     let At { value: version, span } = &model.schema_version;
@@ -195,7 +200,11 @@ impl Validator<'_, '_> {
         if let Some(condition) = condition
             && self.names.condition(condition).is_none()
         {
-            return refuse(ModelRule::Condition, format!("condition `{}` is not defined", quoted(condition)));
+            let message = match condition.as_str() {
+                EXPRESSION => EXPRESSION_UNSUPPORTED.to_owned(),
+                _ => format!("condition `{}` is not defined", quoted(condition)),
+            };
+            return refuse(ModelRule::Condition, message);
         }
         Ok(())
     }
