@@ -28,8 +28,8 @@ use tower::ServiceExt as _;
 
 /// Time limit for the head of the next request, from the end of the previous one.
 const NEXT_REQUEST: Duration = Duration::from_secs(75);
-/// The maximum size of a request's head.
-const HEAD_BYTES: usize = 32 << 10;
+/// The maximum number of headers in a request. Each contextual relationship is one.
+const HEADERS: usize = 5 * limits::CONTEXTUAL_RELATIONSHIPS + 100;
 /// Time limit for discarding the rest of a body; `LEFTOVER_BYTES` limits its size.
 const LEFTOVER_TIMEOUT: Duration = Duration::from_secs(5);
 const LEFTOVER_BYTES: usize = limits::MESSAGE_BYTES;
@@ -77,7 +77,8 @@ async fn serve_one(connection: Connection, router: Router, age: Option<Duration>
     let serving = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(NEXT_REQUEST)
-        .max_buf_size(HEAD_BYTES)
+        .max_buf_size(limits::REQUEST_HEADER_BYTES)
+        .max_headers(HEADERS)
         .serve_connection(TokioIo::new(connection), service);
     let mut serving = std::pin::pin!(serving);
     let served = tokio::select! {

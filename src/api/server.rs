@@ -78,7 +78,7 @@ const OPEN_MESSAGE_BYTES: usize = 64 << 10;
 /// The maximum number of concurrent requests on one connection.
 const STREAMS_PER_CONNECTION: u32 = 1024;
 /// The maximum size of all headers of a request.
-const HEADER_BYTES: u32 = 16 << 10;
+const HEADER_BYTES: u32 = quorate_core::model::limits::REQUEST_HEADER_BYTES as u32;
 /// The maximum number, on one connection, of streams that the client reset before they were processed, and of streams
 /// that the server reset because of the client's errors. With more, the connection ends (CVE-2023-44487,
 /// CVE-2025-8671). A client resets each call whose deadline passes while this process stands still, and begins the next.

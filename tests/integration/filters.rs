@@ -224,3 +224,36 @@ async fn a_limited_key_gets_ids_instead_of_the_attributes_of_another_type() {
     let limited = ask(&documents);
     assert!(!limited.contains("oncology") && limited.contains("scan") && limited.contains("attr.public"), "{limited}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn too_many_contextual_relationships_get_an_error_that_names_the_limit() {
+    use crate::harness::wire::authzed::CheckPermissionRequest;
+
+    let cluster = cluster(Vec::new()).await;
+    for count in [200, 201, 1000] {
+        let ban = |n| touch(&format!("document:a#banned@user:u{n}")).relationship.expect("it has one").encode_to_vec();
+        let item = crate::harness::check_item("document:a#view@user:ann");
+        let (resource, permission, subject) = (item.resource, item.permission, item.subject);
+        let mut check =
+            tonic::Request::new(CheckPermissionRequest { resource, permission, subject, ..Default::default() });
+        let agent = ureq::Agent::config_builder().http_status_as_error(false).build().new_agent();
+        let mut post = agent.post(format!("http://{}{PATH}", cluster.nodes[0].gateway_address()));
+        for ban in (0..count).map(ban) {
+            check
+                .metadata_mut()
+                .append_bin("quorate-relationship-bin", tonic::metadata::MetadataValue::from_bytes(&ban));
+            post = post.header("quorate-relationship-bin", STANDARD.encode(ban));
+        }
+        let checked = cluster.client(0).permissions.check_permission(check).await;
+        let post = post.header("authorization", format!("Bearer {KEY}")).header("content-type", "application/json");
+        let mut answer = post.send(request(&[]).to_string()).expect("it answers");
+        if count == 200 {
+            assert!(checked.is_ok() && answer.status() == 200, "{checked:?} {answer:?}");
+            continue;
+        }
+        let words = format!("has {count} contextual relationships, but the limit is 200");
+        let refused = checked.expect_err("too many");
+        assert!(refused.code() == tonic::Code::InvalidArgument && refused.message().contains(&words), "{refused:?}");
+        assert!(answer.body_mut().read_to_string().expect("text").contains(&words));
+    }
+}

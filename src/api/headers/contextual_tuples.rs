@@ -3,7 +3,7 @@
 use http::{HeaderMap, HeaderName};
 use prost::Message as _;
 use quorate_convert::to_tuple;
-use quorate_core::model::{Error, ErrorCode, Language, Tuple};
+use quorate_core::model::{Error, ErrorCode, Language, Tuple, limits};
 use quorate_wire::authzed::v1::Relationship;
 use tonic::metadata::MetadataMap;
 
@@ -19,6 +19,12 @@ pub(crate) fn contextual_tuples(language: Language, metadata: &MetadataMap) -> R
         return Ok(Vec::new());
     }
     let invalid = |what: &str| Error::new(ErrorCode::InvalidArgument, format!("{CONTEXTUAL_TUPLE}: {what}"));
+    let (count, limit) = (headers.get_all(&CONTEXTUAL_TUPLE_HEADER).iter().count(), limits::CONTEXTUAL_RELATIONSHIPS);
+    if count > limit {
+        return Err(invalid(&format!(
+            "the request has {count} contextual relationships, but the limit is {limit}; send fewer, or store them"
+        )));
+    }
     let read = |value: &tonic::metadata::BinaryMetadataValue| {
         let bytes = value.to_bytes().map_err(|_| invalid("it is not base64"))?;
         let message = Relationship::decode(bytes).map_err(|_| invalid("it is not an authzed.api.v1.Relationship"))?;

@@ -19,6 +19,11 @@ pub const OBJECT_ID_BYTES: usize = 1024;
 /// Values that one object has in an attribute that is a set.
 pub const VALUES_PER_SET: usize = 100;
 pub const UPDATES_PER_WRITE: usize = 1000;
+/// Contextual relationships in the metadata of one query.
+pub const CONTEXTUAL_RELATIONSHIPS: usize = 200;
+/// All headers of one request to a node. Far more than [`CONTEXTUAL_RELATIONSHIPS`] need, because the HTTP libraries refuse
+/// larger requests with a bare 431.
+pub const REQUEST_HEADER_BYTES: usize = 128 << 10;
 /// Preconditions in one write or delete.
 pub const PRECONDITIONS_PER_WRITE: usize = 1000;
 /// Items in one bulk check.
