@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
@@ -19,6 +20,8 @@ pub struct FloorsAnswer {
     pub zookie: Zookie,
     /// Whether anybody is suspended in the store.
     pub has_suspensions: bool,
+    /// The node's maximum staleness, which no floor can loosen.
+    pub ceiling: Duration,
 }
 
 /// Reads and replaces floors.
@@ -40,7 +43,7 @@ impl FloorService {
             let zookie = self.backend.zookie(read_context.store, read_context.view.revision().max(floors.version))?;
             let has_suspensions = self.backend.views()?.suspensions().has_any_from(read_context.store, zookie.revision);
             self.backend.await_stable_state(call.deadline).await?;
-            Ok(FloorsAnswer { floors, zookie, has_suspensions })
+            Ok(FloorsAnswer { floors, zookie, has_suspensions, ceiling: self.backend.views()?.ceiling() })
         })
     }
 

@@ -278,3 +278,13 @@ fn index_of(token: &str) -> u64 {
     bits.by_ref().take(8 * 11).for_each(drop);
     bits.take(64).fold(0, |index, bit| index << 1 | u64::from(bit))
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_floor_that_is_looser_than_the_maximum_staleness_gets_a_warning() {
+    let cluster = Cluster::form_with(1, Settings { max_staleness_ms: Some(5_000), ..Settings::default() }).await;
+    for words in [&["floor", "set", "document=6s", "group=5s", "user=fully-consistent"][..], &["floor", "list"]] {
+        let ran = crate::harness::run_at(&cluster, 0, words).await;
+        let warning = "the floor of document, 6s, is looser than the cluster's maximum staleness of 5s";
+        assert!(ran.code == Some(0) && ran.err.contains(warning) && ran.err.matches("warning").count() == 1, "{ran:?}");
+    }
+}

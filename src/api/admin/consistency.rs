@@ -57,6 +57,7 @@ impl ConsistencyService for Consistency {
             floors: answer.floors.by_type.iter().map(|(name, floor)| from_floor(name, *floor)).collect(),
             read_at: Some(to_zed_token(answer.zookie)),
             has_suspensions: Some(answer.has_suspensions),
+            max_staleness_ms: u64::try_from(answer.ceiling.as_millis()).ok(),
         }))
     }
 

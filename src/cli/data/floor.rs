@@ -80,7 +80,10 @@ pub(super) async fn run(args: FloorArgs) -> Result<Exit, Failure> {
         FloorCommand::List => {
             let answer = read(&connection.open(DEFAULT_TIMEOUT)?).await?;
             let zookie = answer.read_at.clone().unwrap_or_default().token;
-            print(connection.json, answer.version, &by_type(answer)?, &zookie)?;
+            let (version, ceiling) = (answer.version, answer.max_staleness_ms.map(Duration::from_millis));
+            let floors = by_type(answer)?;
+            print(connection.json, version, &floors, &zookie)?;
+            warn_of_loose_floors(floors.iter(), ceiling);
             Ok(Exit::Done)
         }
     }
@@ -170,6 +173,7 @@ pub(super) async fn change(
         let current = read(&cluster).await?;
         let version = current.version;
         let read_at = current.read_at.clone();
+        let ceiling = current.max_staleness_ms.map(Duration::from_millis);
         let before = by_type(current)?;
         let mut floors = before.clone();
         change(&mut floors);
@@ -186,6 +190,7 @@ pub(super) async fn change(
             }
         };
         print(connection.json, version, &floors, &zookie.unwrap_or_default().token)?;
+        warn_of_loose_floors(floors.iter().filter(|(name, _)| named.contains(name)), ceiling);
         for name in unknown(&cluster, named).await {
             note(format_args!("note: the schema has no type {name}; the floor takes effect once it has"));
         }
@@ -193,6 +198,21 @@ pub(super) async fn change(
     }
     Err(Failure::new("the floors were not changed: others changed them at the same time")
         .hint("`quorate floor list` shows them; try again"))
+}
+
+/// Warns of floors that allow older data than the cluster's maximum staleness, if the node has named that.
+fn warn_of_loose_floors<'a>(floors: impl Iterator<Item = (&'a String, &'a Least)>, ceiling: Option<Duration>) {
+    let Some(ceiling) = ceiling else { return };
+    for (name, least) in floors {
+        if matches!(least, Least::MaxStaleness(bound) if Duration::try_from(*bound).is_ok_and(|bound| bound > ceiling))
+        {
+            note(format_args!(
+                "warning: the floor of {name}, {}, is looser than the cluster's maximum staleness of {ceiling:?} \
+                 (reads.max_staleness_ms), which still applies",
+                to_text(least)
+            ));
+        }
+    }
 }
 
 fn is_conflict(error: &CallError) -> bool {
