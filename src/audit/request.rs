@@ -300,6 +300,11 @@ pub enum AdminRequest {
         #[serde(deserialize_with = "Option::deserialize")]
         relationship_limit: Option<u64>,
     },
+    StoreReadOnly {
+        store: String,
+        #[serde(deserialize_with = "Option::deserialize")]
+        only_writer: Option<String>,
+    },
     ForgetBackup {
         place: String,
     },

@@ -1,5 +1,6 @@
 //! Stores as use cases: listing, finding, creating and deleting them.
 
+mod read_only;
 mod records;
 mod restore;
 

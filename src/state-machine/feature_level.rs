@@ -92,6 +92,8 @@ impl FeatureLevel {
     pub const FULL_BACKUP_AGE: Self = Self(13);
     /// A source can have a maximum silence.
     pub const MAX_SILENCE: Self = Self(13);
+    /// A store can be read-only for everybody but a migration.
+    pub const READ_ONLY_STORES: Self = Self(13);
 
     /// The highest level that this program implements.
     pub const NEWEST: Self = Self(13);

@@ -182,3 +182,92 @@ async fn backups_are_loaded_and_written() {
     let ran = at(&here, &["from-backup", path(&copy), "--keep"]).await;
     assert!(ran.code == Some(2) && ran.err.contains("not complete"), "{ran:?}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_only_target_takes_only_the_migration_until_it_is_promoted() {
+    let source = Cluster::form(1).await;
+    let mut here = Cluster::form_beside(&source, 3).await;
+    let home = TempDir::new().unwrap();
+    let [state, schema, file] = ["state.json", "schema.zed", "relationships.txt"].map(|name| home.path().join(name));
+    std::fs::write(&schema, format!("{}\ndefinition other {{}}", crate::harness::SCHEMA)).unwrap();
+    std::fs::write(&file, "document:1#viewer@user:eve\n").unwrap();
+    let args = ["from-spicedb", "--state", path(&state)];
+    let run =
+        async |here: &Cluster, node: usize, line: &str| run_at(here, node, &line.split(' ').collect::<Vec<_>>()).await;
+    let done = |ran: Ran| assert_eq!(ran.code, Some(0), "{ran:?}");
+    let refused = |ran: Ran, words: &str| assert!(ran.code == Some(1) && ran.err.contains(words), "{ran:?}");
+
+    refused(run(&here, 0, "store promote default").await, "was never read-only");
+    source.client(0).write([touch("document:1#viewer@user:tom")]).await.unwrap();
+    done(run(&here, 0, "store read-only default --writer another").await);
+    refused(migrate(&source, &here, &args).await, "with the key another");
+    done(run(&here, 1, "store read-only default").await);
+    done(migrate(&source, &here, &args).await);
+
+    let leader = here.leader().await;
+    here.nodes[leader].kill();
+    here.leader_among(&here.others(&[leader])).await;
+    here.nodes[leader].start().await;
+    for node in 0..3 {
+        for line in [
+            "relationship touch document:1#viewer@user:eve",
+            "relationship delete document:1#viewer@user:tom",
+            &format!("relationship import {}", path(&file)),
+            &format!("schema write {}", path(&schema)),
+        ] {
+            refused(run(&here, node, line).await, "the store is read-only");
+        }
+    }
+    assert!(run(&here, 0, "store show --json").await.json()["only_writer"].is_string());
+    done(run(&here, 2, "subject suspend user:ann --reason stolen").await);
+    source.client(0).write([touch("document:2#viewer@user:tom")]).await.unwrap();
+    done(migrate(&source, &here, &args).await);
+    assert_eq!(content(&here.client(1), "document").await, content(&source.client(0), "document").await);
+
+    // A migration that lags must not bring back what was revoked after the promotion.
+    source.client(0).write([touch("document:3#viewer@user:tom")]).await.unwrap();
+    done(run(&here, 2, "store promote default").await);
+    here.client(1).write([delete("document:2#viewer@user:tom"), delete("document:3#viewer@user:tom")]).await.unwrap();
+    refused(migrate(&source, &here, &args).await, "the store was promoted");
+    assert_eq!(content(&here.client(0), "document").await, ["document:1#viewer@user:tom"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_only_target_refuses_the_writes_of_openfga_too() {
+    use serde_json::{Value, json};
+
+    use crate::key_bindings::http;
+
+    let gateway = Settings { gateway: true, ..Settings::default() };
+    let here = Cluster::form_with(1, gateway).await;
+    let source = Cluster::form_beside(&here, 1).await;
+    let home = TempDir::new().unwrap();
+    let model = home.path().join("model.fga");
+    std::fs::write(&model, "model\n  schema 1.1\ntype user\ntype doc\n  relations\n    define viewer: [user]\n")
+        .unwrap();
+    let done = |ran: Ran| {
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+        ran.out
+    };
+    let store = done(run_at(&source, 0, &["store", "create", "acme", "--language", "openfga"]).await).trim().to_owned();
+    done(run_at(&source, 0, &["schema", "write", path(&model), "--store", &store]).await);
+    done(migrate(&source, &here, &["from-openfga"]).await);
+    done(run_at(&here, 0, &["store", "read-only", &store]).await);
+    done(run_at(&source, 0, &["relationship", "touch", "doc:1#viewer@user:tom", "--store", &store]).await);
+    done(migrate(&source, &here, &["from-openfga"]).await);
+
+    let post = |call: &str, body: &Value| {
+        http(&here.nodes[0].gateway_address(), KEY, &format!("/stores/{store}/{call}"), body)
+    };
+    let tuple = |user: &str| json!({ "user": user, "relation": "viewer", "object": "doc:1" });
+    assert!(post("check", &json!({ "tuple_key": tuple("user:tom") })).1.contains("true"));
+    let grant = json!({ "writes": { "tuple_keys": [tuple("user:eve")] } });
+    let model = json!({ "schema_version": "1.1", "type_definitions": [{ "type": "user" }] });
+    for (code, text) in [post("write", &grant), post("authorization-models", &model)] {
+        assert!(code == 400 && text.contains("the store is read-only"), "{code} {text}");
+    }
+    let deleted = run_at(&here, 0, &["store", "delete", &store]).await;
+    assert!(deleted.code == Some(1) && deleted.err.contains("the store is read-only"), "{deleted:?}");
+    done(run_at(&here, 0, &["store", "promote", &store]).await);
+    assert_eq!(post("write", &grant).0, 200);
+}

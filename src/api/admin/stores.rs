@@ -13,11 +13,14 @@ use quorate_wire::quorate::v1::store_service_server::StoreService;
 use tonic::{Request, Response, Status};
 
 use crate::authzed::{call_with_freshness, cluster_call, fresh_call};
+use crate::call_info::CallInfo;
 use crate::store_selector::StoreSelector;
 use crate::to_status;
 
 /// The longest display name of a restored store.
 const DISPLAY_NAME_BYTES: usize = 256;
+/// The longest name of a migration's key.
+const WRITER_BYTES: usize = 512;
 
 /// Serves the calls for stores.
 pub(crate) struct Stores {
@@ -36,6 +39,7 @@ impl Stores {
             relationships: size.relationships(),
             relationship_limit: size.limit,
             origin_id,
+            only_writer: self.services.stores.only_writer(store.id)?,
             ..from_store(store)
         })
     }
@@ -160,6 +164,30 @@ impl StoreService for Stores {
         let store = wire::Store { relationship_limit: relationships, ..self.with_size(store).map_err(to_status)? };
         Ok(Response::new(wire::SetStoreLimitResponse { store: Some(store) }))
     }
+
+    async fn set_store_read_only(
+        &self,
+        request: Request<wire::SetStoreReadOnlyRequest>,
+    ) -> Result<Response<wire::SetStoreReadOnlyResponse>, Status> {
+        let call = cluster_call(&self.services, &request);
+        let own_key = CallInfo::from_extensions(request.extensions()).map_err(to_status)?.key.clone();
+        let wire::SetStoreReadOnlyRequest { store, read_only, writer } = request.into_inner();
+        let called: StoreRef = store.parse().map_err(|error| to_status(Error::from(error)))?;
+        if writer.len() > WRITER_BYTES || writer.contains(char::is_control) || !(read_only || writer.is_empty()) {
+            let message = format!(
+                "`writer` needs `read_only`, and is the name of a key: one line of at most {WRITER_BYTES} bytes"
+            );
+            return Err(to_status(Error::new(ErrorCode::InvalidArgument, message)));
+        }
+        let writer = if writer.is_empty() { own_key.as_deref().unwrap_or_default().to_owned() } else { writer };
+        let only_writer = read_only.then_some(writer);
+        note_what(|| AdminRequest::StoreReadOnly { store: called.to_string(), only_writer: only_writer.clone() });
+        let store =
+            self.services.stores.set_only_writer(call, &called, only_writer.clone()).await.map_err(to_status)?;
+        // This node may not have applied the change yet.
+        let store = wire::Store { only_writer, ..self.with_size(store).map_err(to_status)? };
+        Ok(Response::new(wire::SetStoreReadOnlyResponse { store: Some(store) }))
+    }
 }
 
 fn to_name(text: &str) -> Result<StoreName, Error> {
@@ -208,6 +236,7 @@ fn from_store(StoreRecord { id: _, ulid, name, label, language, created_at }: St
         relationship_limit: None,
         display_name: label,
         origin_id: String::new(),
+        only_writer: None,
     }
 }
 

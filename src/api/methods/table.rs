@@ -220,6 +220,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("FillStore", Admin, Cluster, AllTypes, &[AlsoWrites, DecidesNothing]),
         ("CompleteStore", Admin, Cluster, AllTypes, &[]),
         ("SetStoreLimit", Admin, Cluster, AllTypes, &[DecidesNothing]),
+        ("SetStoreReadOnly", Admin, Cluster, AllTypes, &[DecidesNothing]),
     ]),
     ("quorate.v1.BackupService", &[
         ("CreateBackup", Admin, Cluster, AllTypes, &[Unlogged]),

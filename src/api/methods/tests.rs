@@ -61,6 +61,7 @@ fn every_call_has_a_place() {
             "/FillStore",
             "/CompleteStore",
             "/SetStoreLimit",
+            "/SetStoreReadOnly",
             "KeyService/",
             "/ReadTrail",
         ];

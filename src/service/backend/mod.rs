@@ -127,7 +127,7 @@ impl Backend {
         let body = self.authored(call, body).await?;
         let applied = self.member()?.log.propose(body, call.deadline).await?;
         METRICS.writes.inc();
-        Ok(applied)
+        read_only_error(&applied).map_or(Ok(applied), Err)
     }
 
     pub(crate) fn changes(&self) -> Result<Arc<dyn ChangeSource>, Error> {
@@ -166,6 +166,26 @@ impl Backend {
         let is_there = store == StoreId::DEFAULT || self.views()?.directory().has_store(store)?;
         if is_there { Ok(()) } else { Err(deleted_meanwhile()) }
     }
+}
+
+/// The error for a command of any kind that was refused because its store is, or was, the target of a migration.
+fn read_only_error(applied: &Applied) -> Option<Error> {
+    let (state, message) = match applied.outcome.refusal()? {
+        quorate_state_machine::Refusal::StoreReadOnly { writer } => (
+            "read_only",
+            format!(
+                "the store is read-only for everybody but `quorate migrate` with the key {writer}; write to the migration's \
+                 source, or run `quorate store promote`"
+            ),
+        ),
+        quorate_state_machine::Refusal::StorePromoted => (
+            "promoted",
+            "the store was promoted, so its migration must stop; to migrate into the store again, run `quorate store read-only`"
+                .to_owned(),
+        ),
+        _ => return None,
+    };
+    Some(Error::new(ErrorCode::WrongState, format!("nothing was written: {message}")).with("store_state", state))
 }
 
 /// The error for a store that was deleted after a request had found it. If this node lagged, another store may have had

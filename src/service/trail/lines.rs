@@ -219,6 +219,10 @@ fn describe_command(command: &CommandBody) -> Option<(TrailEvent, Value)> {
             quorate_raft::StoreAlteration::SetLimit { relationships } => {
                 (Store, json!({ "action": "limit", "relationships": relationships }))
             }
+            quorate_state_machine::StoreAlteration::MakeReadOnly { writer } => {
+                (Store, json!({ "action": "read_only", "writer": writer }))
+            }
+            quorate_state_machine::StoreAlteration::Promote => (Store, json!({ "action": "promote" })),
             quorate_raft::StoreAlteration::Count { .. } => return None,
         },
         CommandBody::ChangeBackups(quorate_raft::ChangeBackups::Forget { locality_name }) => {

@@ -18,7 +18,7 @@ use super::command_context::CommandContext;
 use super::{
     ClusterSettings, FloorTable, HolderTable, PointTable, RecentHashes, ShadowTable, SilenceTable, SourceTable,
     backups, cluster_settings, counters, enforcement_points, floors, history, idempotency, openfga, read_leases,
-    schema_versions, shadows, sources, store_sizes, stores, suspensions, time_repair, trail, tuples,
+    read_only_stores, schema_versions, shadows, sources, store_sizes, stores, suspensions, time_repair, trail, tuples,
 };
 use crate::entry::{Entry, LogPosition, Payload};
 use crate::{
@@ -370,6 +370,12 @@ impl<S: StateStore> Applier<S> {
     ) -> Result<Outcome, StoreError> {
         if body.level() > self.settings.level {
             return Ok(Outcome::Refused(Refusal::WrongLevel { current: self.settings.level }));
+        }
+        // An authored change comes here again without its wrapper.
+        if let Some(id) = body.store().filter(|_| body.author().is_none())
+            && let Some(refusal) = read_only_stores::refuse(batch, context, id, read_only_stores::stays_possible(body))?
+        {
+            return Ok(Outcome::Refused(refusal));
         }
         match body {
             CommandBody::WriteTuples(write) => tuples::write(store, batch, context, write, None),

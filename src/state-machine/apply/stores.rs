@@ -15,7 +15,7 @@ use super::enforcement_points::{self, PointTable};
 use super::floors::{self, FloorTable};
 use super::shadows::{self, ShadowTable};
 use super::sources::{self, SourceTable};
-use super::{DeletedCopy, DeletedStore, RestoredStore, store_sizes, suspensions};
+use super::{DeletedCopy, DeletedStore, RestoredStore, read_only_stores, store_sizes, suspensions};
 use crate::{AlterStore, CreateStore, DeleteStore, FeatureLevel, Outcome, Refusal, StoreAlteration, codec};
 
 /// Counts of the stores other than the default one.
@@ -71,7 +71,7 @@ pub(super) fn create<S: StateStore>(
     Ok(Outcome::StoreCreated { store: id })
 }
 
-/// Changes the name, the limit or the count of a store.
+/// Changes the name, the limit or the count of a store, or who may write to it.
 pub(super) fn alter<S: StateStore>(
     state: &S,
     batch: &mut S::Batch<'_>,
@@ -99,6 +99,8 @@ pub(super) fn alter<S: StateStore>(
                 size.counted = size.counted.saturating_add(*earlier);
             }
         })?,
+        StoreAlteration::MakeReadOnly { writer } => read_only_stores::make_read_only(batch, *store, writer)?,
+        StoreAlteration::Promote => return read_only_stores::promote(batch, *store),
     }
     Ok(Outcome::Done)
 }
@@ -122,6 +124,9 @@ pub(super) fn delete<S: StateStore>(
     let Some(gone) = store.find_store(&StoreRef::Ulid(delete.ulid))? else {
         return Ok(Outcome::Refused(Refusal::UnknownStore));
     };
+    if let Some(refusal) = read_only_stores::refuse(batch, context, gone.id, false)? {
+        return Ok(Outcome::Refused(refusal));
+    }
     batch.delete_store(context.at, &gone)?;
     if context.level >= FeatureLevel::CONTINUOUS_BACKUP {
         let floors = Arc::clone(floors.of(gone.id));

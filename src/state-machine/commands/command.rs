@@ -601,4 +601,11 @@ pub enum Refusal {
     Source(SourceRefusal),
     /// The limit on suspensions, in all stores together, is reached.
     TooManySuspensions { limit: u64 },
+    /// Only a migration may write to the store.
+    StoreReadOnly {
+        /// The name of the migration's API key.
+        writer: String,
+    },
+    /// The store was promoted, so its migration may not write any more.
+    StorePromoted,
 }

@@ -37,6 +37,13 @@ pub enum StoreAlteration {
         /// The store that this is a copy of, directly or through other copies.
         origin: StoreUlid,
     },
+    /// Refuses all writes but those of a migration.
+    MakeReadOnly {
+        /// The name of the migration's API key.
+        writer: String,
+    },
+    /// Ends `MakeReadOnly`, and refuses the writes of that migration.
+    Promote,
 }
 
 impl StoreAlteration {
@@ -45,6 +52,7 @@ impl StoreAlteration {
         match self {
             Self::Complete { .. } | Self::SetLimit { .. } | Self::Count { .. } => FeatureLevel::STORE_SIZES,
             Self::CompleteCopy { .. } => FeatureLevel::STORE_COPIES,
+            Self::MakeReadOnly { .. } | Self::Promote => FeatureLevel::READ_ONLY_STORES,
         }
     }
 }

@@ -10,7 +10,8 @@ use quorate_cli_common::output::{Output, confirm, print_answer, print_line, tabl
 use quorate_core::model::{StoreName, StoreRef};
 use quorate_wire::openfga::v1 as openfga;
 use quorate_wire::quorate::v1::{
-    CreateStoreRequest, DeleteStoreRequest, GetStoreRequest, ListStoresRequest, SetStoreLimitRequest, Store,
+    CreateStoreRequest, DeleteStoreRequest, GetStoreRequest, ListStoresRequest, SetStoreLimitRequest,
+    SetStoreReadOnlyRequest, Store,
 };
 use serde_json::{Value, json};
 
@@ -37,6 +38,23 @@ enum StoreCommand {
     Show,
     /// Set a quota on the number of a store's relationships
     Limit(LimitArgs),
+    /// Make the target of a migration read-only for everybody else
+    #[command(after_help = READ_ONLY_EXAMPLES)]
+    ReadOnly {
+        /// Name or id of the store
+        #[arg(value_name = "STORE")]
+        which: StoreRef,
+        /// Name of the API key that `quorate migrate` uses [default: the key of this command]
+        #[arg(long, value_name = "KEY_NAME")]
+        writer: Option<String>,
+    },
+    /// Let a read-only store take writes again, and refuse those of its migration
+    #[command(after_help = PROMOTE_EXAMPLES)]
+    Promote {
+        /// Name or id of the store
+        #[arg(value_name = "STORE")]
+        which: StoreRef,
+    },
     /// Delete a store with all its data
     Delete(DeleteArgs),
     /// Bring a store back from a backup, as it was at some time
@@ -49,6 +67,8 @@ pub(super) async fn run(args: StoreArgs) -> Result<Exit, Failure> {
         StoreCommand::List => list(&args.connection).await,
         StoreCommand::Show => show(&args.connection).await,
         StoreCommand::Limit(new) => limit(&args.connection, new).await,
+        StoreCommand::ReadOnly { which, writer } => set_read_only(&args.connection, &which, true, writer).await,
+        StoreCommand::Promote { which } => set_read_only(&args.connection, &which, false, None).await,
         StoreCommand::Restore(old) => restore::run(&args.connection.without_store(), old).await,
         StoreCommand::Delete(old) => delete(&args.connection, old).await,
     }
@@ -153,6 +173,9 @@ async fn show(connection: &ConnectionArgs) -> Result<Exit, Failure> {
     output.line(format_args!("language  {}", store.language))?;
     output.line(format_args!("index     {}", store.created_at))?;
     output.line(format_args!("size      {} relationships", size_text(&store)))?;
+    if let Some(writer) = &store.only_writer {
+        output.line(format_args!("writes    read-only, except for a migration with the key {writer}"))?;
+    }
     output.flush()?;
     Ok(Exit::Done)
 }
@@ -192,6 +215,37 @@ async fn limit(connection: &ConnectionArgs, args: LimitArgs) -> Result<Exit, Fai
         require_store(cluster.write(async |node| node.stores().set_store_limit(request.clone()).await).await?.store)?;
     let rest = if args.none { ", and no limit" } else { "" };
     let text = format!("store {} has {} relationships{rest}", store.name, size_text(&store));
+    print_answer(connection.json, to_json_with(&store, None), text)
+}
+
+const READ_ONLY_EXAMPLES: &str = "\
+Examples:
+  quorate store read-only default --writer migration
+
+The key needs the scope `admin`. Until `quorate store promote`, only `quorate migrate` with the named key can change the \
+store's relationships and schemas. Suspensions and floors stay possible.";
+
+const PROMOTE_EXAMPLES: &str = "\
+Examples:
+  quorate store promote default
+
+The key needs the scope `admin`. Changes that the migration has not copied yet are lost, including revocations: if the \
+source still runs, stop its writes and run `quorate migrate verify` first.";
+
+async fn set_read_only(
+    connection: &ConnectionArgs,
+    which: &StoreRef,
+    read_only: bool,
+    writer: Option<String>,
+) -> Result<Exit, Failure> {
+    let cluster = connection.open(DEFAULT_TIMEOUT)?;
+    let request = SetStoreReadOnlyRequest { store: which.to_string(), read_only, writer: writer.unwrap_or_default() };
+    let answer = cluster.write(async |node| node.stores().set_store_read_only(request.clone()).await).await?;
+    let store = require_store(answer.store)?;
+    let text = match &store.only_writer {
+        Some(writer) => format!("store {} is read-only, except for a migration with the key {writer}", store.name),
+        None => format!("store {} takes writes, and refuses those of its migration", store.name),
+    };
     print_answer(connection.json, to_json_with(&store, None), text)
 }
 
@@ -259,6 +313,9 @@ fn to_json_with(store: &Store, display_name: Option<&String>) -> Value {
     let mut document = to_json(store);
     (document["relationships"], document["relationship_limit"]) =
         (json!(store.relationships), json!(store.relationship_limit));
+    if let Some(writer) = &store.only_writer {
+        document["only_writer"] = json!(writer);
+    }
     if let Some(name) = display_name {
         document["display_name"] = json!(name);
     }

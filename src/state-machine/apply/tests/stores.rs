@@ -1,10 +1,10 @@
 //! Stores: entries add and delete them, and nothing can be changed in one that does not exist.
 
-use quorate_core::model::{Language, StoreName, StoreRef, StoreUlid};
+use quorate_core::model::{Author, Language, StoreName, StoreRef, StoreUlid};
 use quorate_storage::store::StoreCatalog;
 
 use super::*;
-use crate::{CreateStore, DeleteStore};
+use crate::{AlterStore, AuthoredChange, CreateStore, DeleteStore, StoreAlteration};
 
 fn ulid(number: u8) -> StoreUlid {
     StoreUlid::new(TimestampMs(1), number.into())
@@ -77,4 +77,55 @@ fn a_repetition_is_not_answered_for_a_store_that_is_gone() {
     let found = outcomes(bodies);
     assert_eq!(found[2..4], [Outcome::Done, Outcome::Done]);
     assert_eq!(found[5], Outcome::Refused(Refusal::UnknownStore));
+}
+
+#[test]
+fn a_read_only_store_takes_only_the_writes_of_its_migration_and_a_promoted_one_all_others() {
+    let alter = |store, change| CommandBody::from(AlterStore { store, change });
+    let read_only = |store| alter(store, StoreAlteration::MakeReadOnly { writer: "copier".to_owned() });
+    let by = |key: &str, operation, change| {
+        let author = Author { key: key.to_owned(), reason: String::new(), operation };
+        CommandBody::Authored(AuthoredChange { author, change: Box::new(change) })
+    };
+    let grant = || write(5, vec![], vec![(UpdateKind::Touch, key(1, 1))]);
+    let refused = || Outcome::Refused(Refusal::StoreReadOnly { writer: "copier".to_owned() });
+    let cases = [
+        (read_only(STORE), Outcome::Refused(Refusal::WrongLevel { current: FeatureLevel::FIRST })),
+        (raise(13, &[]), Outcome::Done),
+        (alter(STORE, StoreAlteration::Promote), Outcome::Refused(Refusal::ValidationOutdated)),
+        (read_only(STORE), Outcome::Done),
+        (by("copier", Author::MOVE, schema(None, vec![])), Outcome::Done),
+        (by("copier", Author::MOVE, grant()), Outcome::Done),
+        (grant(), refused()),
+        (by("copier", 0, grant()), refused()),
+        (by("app", Author::MOVE, grant()), refused()),
+        (by("app", 0, delete(1, 10, false)), refused()),
+        (by("app", 0, schema(Some(5), vec![])), refused()),
+        (by("app", 0, floor(STORE, 0, "payment")), Outcome::Done),
+        (alter(STORE, StoreAlteration::Promote), Outcome::Done),
+        (alter(STORE, StoreAlteration::Promote), Outcome::Done),
+        (by("copier", Author::MOVE, grant()), Outcome::Refused(Refusal::StorePromoted)),
+        (by("copier", 0, grant()), Outcome::Done),
+        (create(1, "acme"), Outcome::StoreCreated { store: StoreId::new(2) }),
+        (read_only(StoreId::new(2)), Outcome::Done),
+        (remove(1), refused()),
+        (grant(), Outcome::Done),
+    ];
+    let (bodies, expected): (Vec<_>, Vec<_>) = cases.into_iter().unzip();
+    let log: Vec<_> = bodies.into_iter().zip(1..).map(|(body, index)| entry(index, body)).collect();
+    // Not `outcomes`, which compares both kinds of store: only RocksDB keeps authors in the key-value table.
+    for cut in [1, log.len()] {
+        let (_dir, store) = rocks();
+        assert_eq!(outcomes_of(apply(&store, &log, cut)), expected);
+    }
+}
+
+#[test]
+fn read_only_stores_keep_their_bytes() {
+    use crate::codec::encode;
+
+    let writer = || "m".to_owned();
+    assert_eq!(encode(&StoreAlteration::MakeReadOnly { writer: writer() }), b"\x02\x04\0\0\0\x01\0\0\0\0\0\0\0m");
+    assert_eq!(encode(&StoreAlteration::Promote), b"\x02\x05\0\0\0");
+    assert_eq!(encode(&crate::MigrationTarget { writer: writer(), is_promoted: true }), b"\x02\x01\0\0\0\0\0\0\0m\x01");
 }

@@ -1,0 +1,37 @@
+//! The target of a migration as a read-only store, and its promotion. Apply enforces both.
+
+use futures::future::BoxFuture;
+use quorate_core::model::{Error, ErrorCode, StoreId, StoreRecord, StoreRef};
+use quorate_state_machine::{FeatureLevel, MigrationTarget, StoreAlteration};
+
+use super::StoreService;
+use crate::Call;
+
+impl StoreService {
+    /// The name of the API key whose migration alone may write to `store`, as far as this node has applied.
+    pub fn only_writer(&self, store: StoreId) -> Result<Option<String>, Error> {
+        let Ok(views) = self.backend.views() else { return Ok(None) };
+        let target = MigrationTarget::read(views.key_values(), store)?;
+        Ok(target.filter(|target| !target.is_promoted).map(|target| target.writer))
+    }
+
+    /// Makes a store read-only for everybody but a migration with the API key named `writer`; `None` promotes the store.
+    pub fn set_only_writer<'a>(
+        &'a self,
+        call: Call,
+        called: &'a StoreRef,
+        writer: Option<String>,
+    ) -> BoxFuture<'a, Result<StoreRecord, Error>> {
+        Box::pin(async move {
+            let needed = FeatureLevel::READ_ONLY_STORES;
+            self.backend.require_level(call.deadline, needed, "nothing was changed: read-only stores need").await?;
+            let change = writer.map_or(StoreAlteration::Promote, |writer| StoreAlteration::MakeReadOnly { writer });
+            let (store, _, refusal) = self.alter(call, called, change).await?;
+            if refusal.is_some() {
+                let message = format!("nothing was changed: the store {called} was never read-only");
+                return Err(Error::new(ErrorCode::WrongState, message));
+            }
+            Ok(store)
+        })
+    }
+}

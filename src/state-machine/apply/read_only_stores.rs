@@ -1,0 +1,82 @@
+//! Stores that only a migration may change, until an operator promotes them: a record in the store's key-value table, under the
+//! key `M`.
+//!
+//! Apply decides, and not the node that takes a write, so no write that follows the change in the log gets past it.
+
+use quorate_core::model::{Author, StoreId};
+use quorate_storage::store::{KeyValues, StateBatch, StoreError};
+use serde::{Deserialize, Serialize};
+
+use super::command_context::CommandContext;
+use crate::{CommandBody, FeatureLevel, Outcome, Refusal, codec};
+
+const KEY: &[u8] = b"M";
+
+/// A store that is, or was, the read-only target of a migration.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MigrationTarget {
+    /// The name of the migration's API key.
+    pub writer: String,
+    /// Whether the store takes everybody's writes again. The migration's are then refused: one that still runs would replay old
+    /// grants over newer revocations.
+    pub is_promoted: bool,
+}
+
+impl MigrationTarget {
+    fn decode(record: Option<Vec<u8>>) -> Result<Option<Self>, StoreError> {
+        let target = record.as_deref().map(codec::decode).transpose();
+        target.map_err(|error| StoreError::Corrupt { place: "read-only stores", what: error.to_string() })
+    }
+
+    /// The record of `store`; `None` if the store was never read-only.
+    pub fn read(state: &dyn KeyValues, store: StoreId) -> Result<Option<Self>, StoreError> {
+        Self::decode(state.stored_value(store, KEY)?)
+    }
+}
+
+pub(super) fn make_read_only<B: StateBatch>(batch: &mut B, store: StoreId, writer: &str) -> Result<(), StoreError> {
+    let target = MigrationTarget { writer: writer.to_owned(), is_promoted: false };
+    batch.put_value(store, KEY, Some(&codec::encode(&target)))
+}
+
+pub(super) fn promote<B: StateBatch>(batch: &mut B, store: StoreId) -> Result<Outcome, StoreError> {
+    let Some(target) = MigrationTarget::decode(batch.value(store, KEY)?)? else {
+        return Ok(Outcome::Refused(Refusal::ValidationOutdated));
+    };
+    batch.put_value(store, KEY, Some(&codec::encode(&MigrationTarget { is_promoted: true, ..target })))?;
+    Ok(Outcome::Done)
+}
+
+/// Whether a read-only store takes `change` from everybody: restrictions, administration, and the cluster's own work.
+pub(super) fn stays_possible(change: &CommandBody) -> bool {
+    matches!(
+        change,
+        CommandBody::ChangeSuspensions(_)
+            | CommandBody::SetFloors(_)
+            | CommandBody::SetShadow(_)
+            | CommandBody::ChangePoints(_)
+            | CommandBody::AlterStore(_)
+            | CommandBody::RemoveExpired(_)
+    )
+}
+
+/// Refuses a change of `store` that its author may not make. `stays_possible` exempts the change while the store is read-only.
+pub(super) fn refuse<B: StateBatch>(
+    batch: &mut B,
+    context: CommandContext<'_>,
+    store: StoreId,
+    stays_possible: bool,
+) -> Result<Option<Refusal>, StoreError> {
+    if context.level < FeatureLevel::READ_ONLY_STORES {
+        return Ok(None);
+    }
+    let Some(MigrationTarget { writer, is_promoted }) = MigrationTarget::decode(batch.value(store, KEY)?)? else {
+        return Ok(None);
+    };
+    let is_migration = context.author.is_some_and(|author| author.operation == Author::MOVE && author.key == writer);
+    Ok(if is_promoted {
+        is_migration.then_some(Refusal::StorePromoted)
+    } else {
+        (!is_migration && !stays_possible).then_some(Refusal::StoreReadOnly { writer })
+    })
+}
