@@ -163,6 +163,7 @@ impl IssuerKeys {
         let same = self.fetched.load_full().map(|before| Arc::clone(&before.keys)).filter(|before| **before == keys);
         if same.is_none() {
             tracing::event!(target: LOG_TARGET, Level::INFO, issuer = %self.address.issuer, count = keys.keys.len(), "new keys of an issuer");
+            keys.warn_if_empty(&self.address.issuer);
         }
         self.fetched.store(Some(Arc::new(Fetched { keys: same.unwrap_or_else(|| Arc::new(keys)), at_s })));
         let Some(file) = self.file.get().cloned() else { return Ok(()) };

@@ -63,7 +63,20 @@ impl Keys {
         if std::fs::metadata(path)?.len() > MAX_FILE_BYTES {
             return Err(KeysError::Form(format!("the file is longer than {MAX_FILE_BYTES} bytes")));
         }
-        Self::read_published(&text_encoding::bytes_from_file(path)?)
+        let keys = Self::read_published(&text_encoding::bytes_from_file(path)?)?;
+        keys.warn_if_empty(&path.display());
+        Ok(keys)
+    }
+
+    /// Warns if the file or issuer `origin` gave no key, since all its tokens are refused then.
+    pub(crate) fn warn_if_empty(&self, origin: &dyn fmt::Display) {
+        if self.keys.is_empty() {
+            tracing::event!(
+                target: LOG_TARGET, tracing::Level::WARN, %origin,
+                "a key set has no usable key, so all its tokens are refused; a key must be RSA, P-256, P-384 or Ed25519, and \
+                 its `use`, if any, `sig` or `jwt-svid`"
+            );
+        }
     }
 
     /// The public parts of all keys, whatever their order: other bytes mean other keys.
@@ -155,9 +168,10 @@ fn keys_from_jwks(text: &[u8]) -> Result<Vec<Key>, KeysError> {
     Ok(keys.iter().filter(|key| verifies(key)).filter_map(key_from_jwk).collect())
 }
 
-/// Whether a key of a set is for signatures. Both members that can say so count (RFC 7517, section 4.3).
+/// Whether a key of a set is for signatures. Both members that can say so count (RFC 7517, section 4.3). A SPIFFE
+/// trust bundle marks its keys for tokens `jwt-svid`.
 fn verifies(key: &Value) -> bool {
-    let is_for_signatures = key.get("use").is_none_or(|usage| usage == "sig");
+    let is_for_signatures = key.get("use").is_none_or(|usage| usage == "sig" || usage == "jwt-svid");
     let operations = key.get("key_ops").and_then(Value::as_array);
     is_for_signatures && operations.is_none_or(|all| all.iter().any(|one| one == "verify"))
 }

@@ -107,3 +107,37 @@ async fn a_token_does_what_its_claims_allow_while_keys_change_and_the_provider_i
         assert!(!text.contains(&first) && !text.contains(&second), "a token in a log");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_spiffe_bundle_gives_its_keys_for_tokens_and_a_file_without_any_gets_a_warning() {
+    let home = tempfile::tempdir().unwrap();
+    let provider = Provider::start(None).await;
+    let url = format!("{}/keys", provider.url);
+    let published = tokio::task::spawn_blocking(move || ureq::get(url).call()?.body_mut().read_to_string());
+    let mut bundle: Value = serde_json::from_str(&published.await.unwrap().expect("it is served")).expect("JSON");
+    let mut write_bundle = |usage: &str| {
+        bundle["keys"][0]["use"] = usage.into();
+        fs::write(home.path().join("bundle.json"), bundle.to_string()).expect("writable");
+    };
+    write_bundle("x509-svid");
+    let file = home.path().join("keys.toml");
+    write_key_file(&file, &provider, "keys = \"bundle.json\"");
+    let flags = vec!["--key-file".to_owned(), file.display().to_string()];
+    let cluster = Cluster::form_with(1, Settings { flags, ..Settings::default() }).await;
+    cluster.client(0).write_schema(crate::harness::SCHEMA).await.expect("valid");
+    let node = &cluster.nodes[0];
+    let token = provider.token("spiffe://example.test/shop", HOUR, json!({ "scope": "docs" }));
+    let client = Client::with_key(&node.client_address, Some(&token));
+
+    let refused = client.check(CHECK, fully()).await.expect_err("that key signs certificates");
+    assert_eq!(refused.code(), Code::Unauthenticated);
+    eventually("the node warns", SETTLE_LIMIT, async || {
+        let log = node.log();
+        let warns = log.lines().any(|line| line.contains("has no usable key") && line.contains("bundle.json"));
+        if warns { Ok(()) } else { Err(log) }
+    })
+    .await;
+    write_bundle("jwt-svid");
+    node.inflict(crate::harness::Fault::Hangup);
+    eventually("the token works", SETTLE_LIMIT, async || client.check(CHECK, fully()).await).await;
+}
