@@ -283,20 +283,26 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} denies more checks than its audit log records."
           runbook_url: docs/runbook.md#denials-are-not-all-recorded
-      # If your certificates are only valid for days and are replaced automatically, use shorter times in both rules.
+      # Both rules need a fixed time and a share of the lifetime. Nodes of 1.0 report no lifetime, so there the time alone counts.
       - alert: QuorateCertificateEndsSoon
-        expr: quorate_certificate_not_after_timestamp_seconds - time() < 14 * 86400
-        for: 10m
+        expr: |
+          quorate_certificate_not_after_timestamp_seconds - time() < 14 * 86400
+          unless quorate_certificate_not_after_timestamp_seconds - time()
+            > (quorate_certificate_not_after_timestamp_seconds - quorate_certificate_not_before_timestamp_seconds) / 4
+        for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: "A certificate of {{ $labels.instance }} ({{ $labels.listener }}, {{ $labels.kind }}) expires within two weeks."
+          summary: "A certificate of {{ $labels.instance }} ({{ $labels.listener }}, {{ $labels.kind }}) is due for renewal."
           runbook_url: docs/runbook.md#a-certificate-is-about-to-expire
       - alert: QuorateCertificateEnds
-        expr: quorate_certificate_not_after_timestamp_seconds - time() < 2 * 86400
-        for: 10m
+        expr: |
+          quorate_certificate_not_after_timestamp_seconds - time() < 2 * 86400
+          unless quorate_certificate_not_after_timestamp_seconds - time()
+            > (quorate_certificate_not_after_timestamp_seconds - quorate_certificate_not_before_timestamp_seconds) / 10
+        for: 1m
         labels: { severity: page }
         annotations:
-          summary: "A certificate of {{ $labels.instance }} ({{ $labels.listener }}, {{ $labels.kind }}) expires within two days."
+          summary: "A certificate of {{ $labels.instance }} ({{ $labels.listener }}, {{ $labels.kind }}) is about to expire."
           runbook_url: docs/runbook.md#a-certificate-is-about-to-expire
       - alert: QuorateIssuerUnreachable
         expr: time() - quorate_issuer_contact_timestamp_seconds > 3600

@@ -359,3 +359,40 @@ tests:
             exp_annotations:
               summary: Nodes that should form one cluster belong to several, so a revocation does not reach all of them.
               runbook_url: docs/runbook.md#two-clusters-share-addresses
+  # New certificates of an hour and of three days; one of a year with 20 days left; one with ten days left on a node of 1.0.
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_certificate_not_after_timestamp_seconds{instance="hour",listener="peer",kind="own"}', values: "3600x60" }
+      - { series: 'quorate_certificate_not_before_timestamp_seconds{instance="hour",listener="peer",kind="own"}', values: "0x60" }
+      - { series: 'quorate_certificate_not_after_timestamp_seconds{instance="days",listener="peer",kind="own"}', values: "259200x60" }
+      - { series: 'quorate_certificate_not_before_timestamp_seconds{instance="days",listener="peer",kind="own"}', values: "0x60" }
+      - { series: 'quorate_certificate_not_after_timestamp_seconds{instance="year",listener="peer",kind="own"}', values: "1728000x60" }
+      - { series: 'quorate_certificate_not_before_timestamp_seconds{instance="year",listener="peer",kind="own"}', values: "-29808000x60" }
+      - { series: 'quorate_certificate_not_after_timestamp_seconds{instance="old",listener="peer",kind="own"}', values: "864000x60" }
+    alert_rule_test:
+      - eval_time: 40m
+        alertname: QuorateCertificateEndsSoon
+        exp_alerts:
+          - exp_labels: { severity: ticket, instance: old, listener: peer, kind: own }
+            exp_annotations:
+              summary: A certificate of old (peer, own) is due for renewal.
+              runbook_url: docs/runbook.md#a-certificate-is-about-to-expire
+      - eval_time: 50m
+        alertname: QuorateCertificateEndsSoon
+        exp_alerts:
+          - exp_labels: { severity: ticket, instance: old, listener: peer, kind: own }
+            exp_annotations:
+              summary: A certificate of old (peer, own) is due for renewal.
+              runbook_url: docs/runbook.md#a-certificate-is-about-to-expire
+          - exp_labels: { severity: ticket, instance: hour, listener: peer, kind: own }
+            exp_annotations:
+              summary: A certificate of hour (peer, own) is due for renewal.
+              runbook_url: docs/runbook.md#a-certificate-is-about-to-expire
+      - { eval_time: 50m, alertname: QuorateCertificateEnds, exp_alerts: [] }
+      - eval_time: 57m
+        alertname: QuorateCertificateEnds
+        exp_alerts:
+          - exp_labels: { severity: page, instance: hour, listener: peer, kind: own }
+            exp_annotations:
+              summary: A certificate of hour (peer, own) is about to expire.
+              runbook_url: docs/runbook.md#a-certificate-is-about-to-expire

@@ -292,3 +292,28 @@ async fn what_others_could_read_along_needs_a_word() {
     let ran = run(&[&start[..], &missing].concat(), LIMIT).await;
     assert!(ran.code == Some(1) && ran.err.contains("/nonexistent/c.pem"), "{ran:?}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_short_lived_certificate_is_a_problem_only_near_its_end() {
+    let _turn = turn().await;
+    let authority = Authority::new();
+    let mut cluster = Secured::new();
+    let now = SystemTime::now();
+    cluster.write("peers.pem", &authority.pem());
+    authority.issue_between(cluster.home.path(), "client", now - HOUR / 60, now + HOUR);
+    authority.issue_between(cluster.home.path(), "node", now - 70 * HOUR, now + 2 * HOUR);
+    cluster.add("node").await;
+    cluster.assert_done(0, "peers.pem", &["cluster", "init"]).await;
+    let warned_of = async |expected: [bool; 2]| {
+        eventually("the status has these warnings", LIMIT, async || {
+            let ran = cluster.ask(0, "peers.pem", &["cluster", "status", "--json"]).await;
+            let found = ["for clients ends in", "for other nodes ends in"].map(|words| ran.out.contains(words));
+            if ran.code == Some(0) && found == expected { Ok(()) } else { Err(ran) }
+        })
+        .await;
+    };
+    warned_of([false, true]).await;
+    authority.issue_between(cluster.home.path(), "node", now - HOUR / 60, now + 72 * HOUR);
+    cluster.nodes[0].inflict(Fault::Hangup);
+    warned_of([false, false]).await;
+}

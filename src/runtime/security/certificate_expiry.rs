@@ -9,8 +9,8 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{CertificateError, RootCertStore};
 
-/// The time before a certificate's expiry from which the node warns.
-const EXPIRY_WARNING: Duration = Duration::from_secs(24 * 3600);
+/// The earliest warning before a certificate's expiry: whoever renews certificates has a working day in between.
+const MAX_EXPIRY_WARNING: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// A time after the expiry of any certificate: its year has four digits (RFC 5280, section 4.1.2.5).
 const DISTANT_FUTURE: Duration = Duration::from_secs(9_000 * 366 * 24 * 3600);
@@ -22,21 +22,51 @@ pub enum CertificateProblem {
     Expired,
     #[error("is not valid yet: check the clocks of this machine and of the one that issued it")]
     NotYetValid,
-    #[error("expires within a day")]
+    #[error("expires soon: renew it")]
     ExpiresSoon,
     /// Others that trust the same authorities as this node refuse it.
     #[error("will not be accepted by other nodes that trust the same authorities as this one: {0}")]
     Unaccepted(String),
 }
 
-/// The expiry of a listener's certificates, as time since 1970; `None` if there is no certificate, or its expiry is
-/// unknown.
+/// The validity period of a certificate, as times since 1970.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Validity {
+    pub not_before: Duration,
+    pub not_after: Duration,
+}
+
+impl Validity {
+    /// Whether less than a fifth of the lifetime is left at `now`, and less than a week. Automatic renewal usually begins when a
+    /// half or a third is left.
+    pub fn is_ending(self, now: Duration) -> bool {
+        let lifetime = self.not_after.saturating_sub(self.not_before);
+        self.not_after.saturating_sub(now) <= (lifetime / 5).min(MAX_EXPIRY_WARNING)
+    }
+
+    /// `None` for a certificate that is unusable for TLS.
+    fn of(certificate: &CertificateDer<'static>) -> Option<Self> {
+        let alone = std::slice::from_ref(certificate);
+        // Outside of the period, the verifier reports that before any other problem.
+        let at = |time| refusal(alone, alone, UnixTime::since_unix_epoch(time));
+        let CertificateError::ExpiredContext { not_after, .. } = at(DISTANT_FUTURE)? else { return None };
+        let not_before = match at(Duration::ZERO) {
+            Some(CertificateError::NotValidYetContext { not_before, .. }) => not_before.as_secs(),
+            _ => 0,
+        };
+        Some(Self { not_before: Duration::from_secs(not_before), not_after: Duration::from_secs(not_after.as_secs()) })
+    }
+}
+
+/// The certificates of a listener that expire first; `None` if there is no such certificate, or its expiry is unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CertificateExpiry {
-    /// The first expiry in the presented chain: the certificate and those between it and its authority.
-    pub own: Option<Duration>,
-    /// The first expiry among the trusted authorities.
-    pub authority: Option<Duration>,
+    /// In the presented chain: the certificate and those between it and its authority.
+    pub own: Option<Validity>,
+    /// Among those between, which a short-lived certificate would hide until its last hours.
+    pub intermediate: Option<Validity>,
+    /// Among the trusted authorities.
+    pub authority: Option<Validity>,
 }
 
 /// The reason to refuse `chain` at `now` for others that trust `trusted`. Without `trusted`, only the validity period
@@ -55,25 +85,16 @@ pub(super) fn problem(
         }
         Some(other) if trusted.is_some() => Some(CertificateProblem::Unaccepted(other.to_string())),
         _ => {
-            let later = UnixTime::since_unix_epoch(Duration::from_secs(now.as_secs()) + EXPIRY_WARNING);
-            let then = refusal(chain, roots, later)?;
-            let ends = matches!(then, CertificateError::Expired | CertificateError::ExpiredContext { .. });
-            ends.then_some(CertificateProblem::ExpiresSoon)
+            let now = Duration::from_secs(now.as_secs());
+            let is_ending = chain.iter().filter_map(Validity::of).any(|validity| validity.is_ending(now));
+            is_ending.then_some(CertificateProblem::ExpiresSoon)
         }
     }
 }
 
-/// The first expiry of these certificates, as time since 1970. Certificates that are unusable for TLS are ignored.
-pub(super) fn first_expiry(certificates: &[CertificateDer<'static>]) -> Option<Duration> {
-    let end = |one: &CertificateDer<'static>| {
-        let alone = std::slice::from_ref(one);
-        // At that time, the verifier reports the expiry before any other problem.
-        match refusal(alone, alone, UnixTime::since_unix_epoch(DISTANT_FUTURE)) {
-            Some(CertificateError::ExpiredContext { not_after, .. }) => Some(Duration::from_secs(not_after.as_secs())),
-            _ => None,
-        }
-    };
-    certificates.iter().filter_map(end).min()
+/// The validity of the certificate that expires first. Certificates that are unusable for TLS are ignored.
+pub(super) fn first_expiry(certificates: &[CertificateDer<'static>]) -> Option<Validity> {
+    certificates.iter().filter_map(Validity::of).min_by_key(|validity| validity.not_after)
 }
 
 /// The reason why a server that trusts `trusted` refuses `chain` from a client at that time, if it does.
@@ -116,6 +137,27 @@ mod tests {
     }
 
     #[test]
+    fn a_certificate_ends_in_the_last_fifth_of_its_life_and_its_last_week() {
+        let hours = |count: u32| Duration::from_secs(3600) * count;
+        for (lifetime, left, is_ending) in [
+            (5, 5, false),
+            (5, 2, false),
+            (5, 1, true),
+            (72, 15, false),
+            (72, 14, true),
+            (8760, 169, false),
+            (8760, 167, true),
+        ] {
+            let (not_before, not_after) = (hours(100), hours(100 + lifetime));
+            let mut params = params(not_after, false);
+            params.not_before = (UNIX_EPOCH + not_before).into();
+            let validity = Validity::of(params.self_signed(&key()).expect("a certificate").der()).expect("usable");
+            assert_eq!(validity, Validity { not_before, not_after });
+            assert_eq!(validity.is_ending(not_after - hours(left)), is_ending, "{left} of {lifetime} hours");
+        }
+    }
+
+    #[test]
     fn the_end_is_that_of_whatever_ends_first() {
         let day = Duration::from_secs(24 * 3600);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
@@ -132,7 +174,7 @@ mod tests {
                 Issuer::new(params(at(20), true), KeyPair::from_pem(&between_key.serialize_pem()).expect("a key"));
             params(until, false).signed_by(&own, &issuer).expect("a certificate").der().clone()
         };
-        let expiry = |chain: &[CertificateDer<'static>]| first_expiry(chain);
+        let expiry = |chain: &[CertificateDer<'static>]| first_expiry(chain).map(|validity| validity.not_after);
         assert_eq!(expiry(&[leaf(at(3)), between.der().clone()]), Some(at(3)));
         assert_eq!(expiry(&[leaf(at(30)), between.der().clone()]), Some(at(20)), "what it hangs on ends before it");
         assert_eq!(expiry(&[root.der().clone(), between.der().clone()]), Some(at(20)));

@@ -7,7 +7,7 @@ mod connection_limits;
 mod listener;
 mod tls;
 
-pub use certificate_expiry::{CertificateExpiry, CertificateProblem};
+pub use certificate_expiry::{CertificateExpiry, CertificateProblem, Validity};
 pub use connection::Connection;
 pub use connection_limits::{ConnectionHandle, ConnectionLimits, UnauthenticatedCall};
 pub use listener::{Listener, ListenerSettings};

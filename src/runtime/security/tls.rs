@@ -101,7 +101,8 @@ impl Tls {
     pub fn expiry(&self) -> CertificateExpiry {
         let current = self.certificate.current();
         let authority = current.authorities.as_deref().and_then(first_expiry);
-        CertificateExpiry { own: first_expiry(&current.chain), authority }
+        let intermediate = current.chain.get(1..).and_then(first_expiry);
+        CertificateExpiry { own: first_expiry(&current.chain), intermediate, authority }
     }
 
     /// The certificates in force, for the audit log.
@@ -218,7 +219,8 @@ mod tests {
         };
         for (from, until, expected) in [
             (now - hour, now + hour * 48, None),
-            (now - hour, now + hour, Some(CertificateProblem::ExpiresSoon)),
+            (now - hour, now + hour, None),
+            (now - hour * 9, now + hour, Some(CertificateProblem::ExpiresSoon)),
             (now - hour * 2, now - hour, Some(CertificateProblem::Expired)),
             (now + hour, now + hour * 48, Some(CertificateProblem::NotYetValid)),
         ] {

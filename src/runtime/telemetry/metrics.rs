@@ -171,6 +171,8 @@ metrics! {
         pub scrubs: Counter, "scrubs";
         /// Time at which the first certificate of a listener expires, in seconds since 1970, by owner.
         pub certificate_not_after: Family<CertificateLabels, SecondsGauge>, "certificate_not_after_timestamp" in Seconds;
+        /// Time from which the certificate that expires first is valid, in seconds since 1970, by owner.
+        pub certificate_not_before: Family<CertificateLabels, SecondsGauge>, "certificate_not_before_timestamp" in Seconds;
         /// Time at which the keys of an issuer of tokens were last fetched, in seconds since 1970; 0 for never.
         pub issuer_contact: Family<IssuerLabels, SecondsGauge>, "issuer_contact_timestamp" in Seconds;
         /// Lines of the log on standard error that were dropped, because they were not read in time.
@@ -461,6 +463,7 @@ mod tests {
         METRICS.data.set_backups([("s3://bucket", std::time::Duration::ZERO, Some(Default::default()))].into_iter());
         drop(METRICS.member_lateness.get_or_create(&MemberLabels { member: 1 }));
         drop(METRICS.certificate_not_after.get_or_create(&CertificateLabels { listener: "peer", kind: "own" }));
+        drop(METRICS.certificate_not_before.get_or_create(&CertificateLabels { listener: "peer", kind: "own" }));
         drop(METRICS.issuer_contact.get_or_create(&IssuerLabels { issuer: "idp".to_owned() }));
         drop(METRICS.store_bytes.get_or_create(&PartLabels { part: "files" }));
         drop(METRICS.disk_bytes.get_or_create(&PartLabels { part: "free" }));

@@ -13,6 +13,7 @@ use quorate_raft::{
     FeatureLevel, Fence, LogExport, Replica, SourceSummary, StoreSize, disk_warning_bytes, read_backups,
     read_full_backups, spawn_for_call,
 };
+use quorate_runtime::security::Validity;
 use quorate_runtime::telemetry::{CertificateLabels, DiskSpace, METRICS, PartLabels, Warning, WarningKind};
 use quorate_service::{
     BackupRequest, BackupStream, ClockSurvey, ClusterAdmin, ContinuousBackup, JoinAs, MemberChange, MemberChangeResult,
@@ -37,8 +38,6 @@ const JOIN_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 const PREVIOUS_JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval of the reports on a join.
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
-/// A node warns so long before a certificate ends: whoever renews them has a working day in between.
-const CERTIFICATE_WARNING: Duration = Duration::from_secs(7 * 24 * 3600);
 /// A backup that lacks more is warned of. Its process may be replaced meanwhile, or a leader elected.
 const BACKUP_WARNING: Duration = Duration::from_secs(120);
 /// Time limit of a snapshot.
@@ -466,24 +465,32 @@ fn few_inodes(free: i64, total: i64) -> Option<Warning> {
 
 /// A warning for each certificate of this node that ends soon.
 fn certificates_that_end() -> impl Iterator<Item = String> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
-    let which = ["client", "peer"].into_iter().flat_map(|listener| ["own", "authority"].map(|kind| (listener, kind)));
-    which.filter_map(move |(listener, kind)| {
-        let end = METRICS.certificate_not_after.get(&CertificateLabels { listener, kind })?.get();
-        ends_soon(listener, kind, end - now)
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let kinds = |listener: &'static str| ["own", "intermediate", "authority"].map(|kind| (listener, kind));
+    ["client", "peer"].into_iter().flat_map(kinds).filter_map(move |(listener, kind)| {
+        let labels = CertificateLabels { listener, kind };
+        let not_before = Duration::from_secs_f64(METRICS.certificate_not_before.get(&labels)?.get());
+        let not_after = Duration::from_secs_f64(METRICS.certificate_not_after.get(&labels)?.get());
+        Validity { not_before, not_after }
+            .is_ending(now)
+            .then(|| ends_soon(listener, kind, not_after.saturating_sub(now)))
     })
 }
 
-/// The warning for a certificate that ends after so many seconds; `None` if that is long.
-fn ends_soon(listener: &str, kind: &str, left: f64) -> Option<String> {
+/// The warning for a certificate that has so much time left.
+fn ends_soon(listener: &str, kind: &str, left: Duration) -> String {
     let whose = if listener == "peer" { "other nodes" } else { "clients" };
-    let what = if kind == "own" { "the certificate" } else { "a trusted authority's certificate" };
-    let when = match left {
-        _ if left > CERTIFICATE_WARNING.as_secs_f64() => return None,
-        _ if left <= 0.0 => "has ended".to_owned(),
-        _ => format!("ends in {:.0} hours", (left / 3600.0).floor()),
+    let what = match kind {
+        "own" => "the certificate",
+        "intermediate" => "an intermediate authority's certificate",
+        _ => "a trusted authority's certificate",
     };
-    Some(format!("{what} for {whose} {when}: renew it"))
+    let when = match left.as_secs() {
+        0 => "has ended".to_owned(),
+        seconds @ 1..7200 => format!("ends in {} minutes", seconds / 60),
+        seconds => format!("ends in {} hours", seconds / 3600),
+    };
+    format!("{what} for {whose} {when}: renew it")
 }
 
 #[cfg(test)]
@@ -523,10 +530,10 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_warned_of_in_its_last_week() {
-        let message = |days: f64| ends_soon("peer", "own", days * 86_400.0);
-        assert_eq!(message(7.1), None);
-        assert_eq!(message(2.0).as_deref(), Some("the certificate for other nodes ends in 48 hours: renew it"));
-        assert_eq!(message(-1.0).as_deref(), Some("the certificate for other nodes has ended: renew it"));
+    fn the_warning_of_a_certificate_says_when_it_ends() {
+        let warning = |minutes: u64| ends_soon("peer", "own", Duration::from_secs(minutes * 60));
+        assert_eq!(warning(2880), "the certificate for other nodes ends in 48 hours: renew it");
+        assert_eq!(warning(10), "the certificate for other nodes ends in 10 minutes: renew it");
+        assert_eq!(warning(0), "the certificate for other nodes has ended: renew it");
     }
 }

@@ -98,11 +98,16 @@ impl Secrets {
         for (listener, tls) in [("client", &self.grpc), ("peer", &self.peer)] {
             let Some(tls) = tls else { continue };
             let ends = tls.expiry();
-            for (kind, end) in [("own", ends.own), ("authority", ends.authority)] {
+            for (kind, end) in [("own", ends.own), ("intermediate", ends.intermediate), ("authority", ends.authority)] {
                 let labels = CertificateLabels { listener, kind };
-                match end {
-                    Some(end) => _ = METRICS.certificate_not_after.get_or_create(&labels).set(end.as_secs_f64()),
-                    None => _ = METRICS.certificate_not_after.remove(&labels),
+                for (family, time) in [
+                    (&METRICS.certificate_not_before, end.map(|validity| validity.not_before)),
+                    (&METRICS.certificate_not_after, end.map(|validity| validity.not_after)),
+                ] {
+                    match time {
+                        Some(time) => _ = family.get_or_create(&labels).set(time.as_secs_f64()),
+                        None => _ = family.remove(&labels),
+                    }
                 }
             }
         }

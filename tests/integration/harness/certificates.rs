@@ -31,10 +31,14 @@ impl Authority {
 
     /// Issues a certificate that expires at `until`.
     pub(crate) fn issue_until(&self, folder: &Path, name: &str, until: SystemTime) {
+        self.issue_between(folder, name, until - 2000 * HOUR, until);
+    }
+
+    pub(crate) fn issue_between(&self, folder: &Path, name: &str, from: SystemTime, until: SystemTime) {
         let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
         let key = KeyPair::generate().expect("a key");
         let mut params = CertificateParams::new(names).expect("good names");
-        (params.not_before, params.not_after) = ((until - 2000 * HOUR).into(), until.into());
+        (params.not_before, params.not_after) = (from.into(), until.into());
         let certificate = params.signed_by(&key, &self.0).expect("signed");
         fs::write(folder.join(format!("{name}.pem")), certificate.pem()).expect("writable");
         fs::write(folder.join(format!("{name}.key")), key.serialize_pem()).expect("writable");
