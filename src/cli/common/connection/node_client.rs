@@ -22,6 +22,8 @@ use quorate_wire::quorate::v1::store_service_client::StoreServiceClient;
 use quorate_wire::quorate::v1::suspension_service_client::SuspensionServiceClient;
 use tonic_health::pb::health_client::HealthClient;
 
+use super::openfga_errors::{OpenfgaChannel, keeping_numbers};
+
 /// Largest message of a backup: the list of its files.
 const BACKUP_BYTES: usize = 256 << 20;
 /// A filter may have as many ids as it can, each as long as it can be, and quoted twice.
@@ -34,7 +36,7 @@ const WATCH_MESSAGE_BYTES: usize = 256 << 20;
 pub struct NodeClient(pub(super) NodeChannel);
 
 /// A client for OpenFGA's protocol.
-pub type OpenfgaClient = OpenFgaServiceClient<NodeChannel>;
+pub type OpenfgaClient = OpenFgaServiceClient<OpenfgaChannel>;
 
 impl NodeClient {
     /// A client for checks, lookups and relationships.
@@ -59,7 +61,7 @@ impl NodeClient {
 
     /// A client for OpenFGA's protocol.
     pub fn openfga(self) -> OpenfgaClient {
-        OpenFgaServiceClient::new(self.0).max_decoding_message_size(limits::MESSAGE_BYTES)
+        OpenFgaServiceClient::new(keeping_numbers(self.0)).max_decoding_message_size(limits::MESSAGE_BYTES)
     }
 
     /// A client for plans of schema changes.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use prost_types::Timestamp;
 use quorate_cli_common::call_error::{CallError, CallKind};
-use quorate_cli_common::connection::{Connection, ConnectionArgs, OpenfgaClient};
+use quorate_cli_common::connection::{Connection, ConnectionArgs, OpenfgaClient, with_grpc_code};
 use quorate_cli_common::failure::Failure;
 use quorate_core::model::limits;
 use quorate_wire::openfga::v1::{
@@ -30,14 +30,6 @@ const _: () = assert!(MODELS as usize * (1 << 20) <= limits::MESSAGE_BYTES);
 const NEW_ID: &str = "quorate-new-id";
 /// The header with the times at which tuples were written, in milliseconds since 1970: a copy is as old as its original.
 const WRITE_TIMES: &str = "quorate-write-times";
-/// How messages about errors that pass begin, at an OpenFGA server and at a node. The numbers of these errors are unknown
-/// to gRPC, as are those of refusals.
-const TRANSIENT_ERRORS: [&str; 4] = [
-    "Internal Server Error",
-    "Request Deadline Exceeded",
-    "the deadline passed",
-    "the outcome of the write is unknown",
-];
 
 /// One side of a migration.
 pub(super) struct OpenfgaEndpoint {
@@ -138,7 +130,7 @@ impl OpenfgaEndpoint {
                 "is it running, and is this its gRPC address, not the one for HTTP? with TLS write {flag} https://HOST:PORT, \
                  and {flag}-ca for an authority of your own"
             )
-        } else if lacks_key(error.code(), error.message()) {
+        } else if matches!(error.code(), Code::Unauthenticated | Code::PermissionDenied) {
             format!("give the {side}'s preshared key with {flag}-key or {variable}")
         } else if error.code() == Code::Unimplemented {
             "is this the gRPC address of an OpenFGA server?".to_owned()
@@ -305,22 +297,6 @@ fn write_times(times: &[Option<Timestamp>]) -> Option<MetadataValue<Ascii>> {
     if texts.iter().all(String::is_empty) { None } else { texts.join(",").parse().ok() }
 }
 
-/// Gives an error that passes the gRPC code after which a read may be repeated, and the outcome of a write is unknown.
-fn with_grpc_code(status: Status) -> Status {
-    let passes =
-        status.code() == Code::Unknown && TRANSIENT_ERRORS.iter().any(|begin| status.message().starts_with(begin));
-    if passes { Status::deadline_exceeded(status.message()) } else { status }
-}
-
-/// Whether a server refused the key. OpenFGA has error numbers for that which gRPC does not know.
-fn lacks_key(code: Code, message: &str) -> bool {
-    match code {
-        Code::Unauthenticated | Code::PermissionDenied => true,
-        Code::Unknown => ["missing bearer token", "unauthenticated"].contains(&message),
-        _ => false,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use quorate_cli_common::tls::TlsArgs;
@@ -363,25 +339,47 @@ mod tests {
         assert_eq!((text(&[]), text(&[None, time(-1, 0)])), (None, None));
     }
 
-    #[test]
-    fn what_passes_is_known_by_its_words() {
-        let error = |kind, message: &str| CallError::new(kind, "a:1", with_grpc_code(Status::unknown(message)));
-        for message in TRANSIENT_ERRORS {
-            assert!(error(CallKind::Read, message).is_transient(), "{message}");
-            assert!(error(CallKind::KeyedWrite, message).is_transient(), "{message}");
-            // What may have been created must not be created again.
-            assert!(error(CallKind::Write, message).outcome_unknown(), "{message}");
-        }
-        assert!(!error(CallKind::KeyedWrite, "type 'doc' not found").is_transient());
+    /// The error of a call to a server that refuses everything with `number`: in the trailers, as OpenFGA does, or in the headers.
+    async fn refusal(kind: CallKind, number: &'static str, in_trailers: bool) -> CallError {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("it is bound").to_string();
+        tokio::spawn(async move {
+            let (connection, _) = listener.accept().await.expect("a client");
+            let mut connection = h2::server::handshake(connection).await.expect("HTTP/2");
+            while let Some(Ok((_, mut respond))) = connection.accept().await {
+                let mut status = http::HeaderMap::new();
+                status.insert("grpc-status", http::HeaderValue::from_static(number));
+                status.insert("grpc-message", http::HeaderValue::from_static("Internal Server Error"));
+                let mut head = http::Response::new(());
+                if in_trailers {
+                    respond.send_response(head, false).expect("it is open").send_trailers(status).expect("it is open");
+                } else {
+                    *head.headers_mut() = status;
+                    respond.send_response(head, true).expect("it is open");
+                }
+            }
+        });
+        let endpoint = OpenfgaEndpoint { retry_timeout: Duration::ZERO, ..source(&address) };
+        let call = |mut it: OpenfgaClient| async move { it.list_stores(ListStoresRequest::default()).await };
+        endpoint.ask_with(kind, call).await.expect_err("it refuses")
     }
 
     #[tokio::test]
-    async fn a_refused_key_is_known_by_the_words_of_openfga() {
-        let explained = |status| source("a:1").explain(CallError::new(CallKind::Read, "a:1", status)).whole();
-        for status in [Status::unknown("missing bearer token"), Status::unauthenticated("no preshared key")] {
-            let told = explained(status);
-            assert!(told.contains("the source at a:1") && told.contains("--from-key"), "{told}");
+    async fn an_error_is_known_by_its_number_and_not_by_its_words() {
+        for in_trailers in [true, false] {
+            for number in ["4000", "4004", "2058"] {
+                assert!(refusal(CallKind::Read, number, in_trailers).await.is_transient(), "{number}");
+                // What may have been created must not be created again.
+                assert!(refusal(CallKind::Write, number, in_trailers).await.outcome_unknown(), "{number}");
+            }
+            for (number, hint) in
+                [("1010", "--from-key"), ("1500", "--from-key"), ("16", "--from-key"), ("2021", "repeat the")]
+            {
+                let error = refusal(CallKind::Read, number, in_trailers).await;
+                assert!(!error.is_transient(), "{number}");
+                let text = source("a:1").explain(error).whole();
+                assert!(text.contains("the source at a:1") && text.contains(hint), "{text}");
+            }
         }
-        assert!(explained(Status::unknown("type 'doc' not found")).contains("repeat the command"));
     }
 }
