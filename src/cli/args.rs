@@ -117,9 +117,7 @@ impl Cli {
             Command::Migrate(migrate) => migrate.interruption_hint(),
             Command::Cluster(cluster) => cluster.interruption_hint(),
             Command::Restore(_) => Some("the unfinished data is not used; repeat the command to start again"),
-            Command::Bench(_) => {
-                Some("the loaded data stays in the cluster, and the next run with the same data uses it")
-            }
+            Command::Bench(bench) => bench.interruption_hint(),
             Command::Serve(_)
             | Command::Dev(_)
             | Command::ServeTesting(_)

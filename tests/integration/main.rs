@@ -59,6 +59,7 @@ mod local_reads;
 mod members;
 mod metrics;
 mod migrate;
+mod new_enemy;
 mod openfga;
 mod openfga_command;
 mod outputs;

@@ -3,7 +3,7 @@
 //!
 //! Reads downward: `dataset` (the data, and the right answers) → `workload`, `operation_sequence` (the requests) →
 //! `operation` (one request) → `arrival_schedule`, `load_generator` (when they are sent) → `measurements` → `report`,
-//! `plot`. `ab_comparison` measures two kinds of a load in turn.
+//! `plot`. `ab_comparison` measures two kinds of a load in turn. `new_enemy` measures nothing: it searches for stale allows.
 
 // `println!` and `eprintln!` panic if nobody reads the output, which must not affect a command: see `output`.
 #![deny(clippy::print_stdout, clippy::print_stderr)]
@@ -18,6 +18,8 @@ mod etcd;
 mod load_generator;
 mod measurements;
 mod messages;
+mod new_enemy;
+mod new_enemy_calls;
 mod openfga;
 mod operation;
 mod operation_sequence;
@@ -34,7 +36,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use quorate_cli_common::command::{CommandFuture, Run};
-use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::connection::{ConnectionArgs, parse_endpoint};
 use quorate_cli_common::duration::parse_timeout;
 use run::run;
 use workload::{Workload, WorkloadArgs};
@@ -50,12 +52,15 @@ Examples:
   quorate bench --workload flat --openfga --pid 4711             also measures the same over openfga.v1
   quorate bench --workload flat --openfga-only --endpoint 127.0.0.1:8081
   quorate bench --workload write --etcd --endpoint 127.0.0.1:2379
+  quorate bench --workload new-enemy --seconds 600 --endpoint 10.0.0.1:50051,10.0.0.2:50051
 
 A benchmark needs a cluster to itself: it loads its own schema and relationships, or uses those of an earlier run. The \
 same --tuples and --seed always produce the same data. Every answer is verified: the first wrong one ends the run with \
 exit code 1.
 With --clients, each client sends its next request when it has the answer to the last one. With --rate, operations start \
-on schedule even if earlier ones are still running, and latencies count from the scheduled time.";
+on schedule even if earlier ones are still running, and latencies count from the scheduled time.
+The workload new-enemy can share a cluster: it creates the store quorate-new-enemy, or that of --store, and deletes it at the \
+end. It exits with 1 if a check allows what was revoked. The key needs the scopes admin, schema, write and read.";
 
 /// A load on a cluster, and its result.
 #[derive(Debug, clap::Args)]
@@ -130,6 +135,17 @@ pub struct BenchArgs {
     /// The endpoint is an etcd server: `write` puts keys, `flat` gets them
     #[arg(long)]
     etcd: bool,
+    /// For new-enemy: edges to check too, which follow the scratch store; separate several with commas
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = parse_endpoint)]
+    edge: Vec<String>,
+}
+
+impl BenchArgs {
+    /// What an interrupted run leaves behind; `None` for the workload that cleans up itself.
+    pub fn interruption_hint(&self) -> Option<&'static str> {
+        let hint = "the loaded data stays in the cluster, and the next run with the same data uses it";
+        (self.workload != Workload::NewEnemy).then_some(hint)
+    }
 }
 
 /// The consistency of reads.

@@ -69,6 +69,7 @@ impl PreparedWorkload {
                 | Workload::CacheCold
                 | Workload::LookupResources
                 | Workload::LookupSubjects
+                | Workload::NewEnemy
                 | Workload::BulkCheck => OperationSequence::Prepared(turn()),
             }
         };

@@ -17,9 +17,21 @@ use super::prepared_workload::{PreparedWorkload, WorkloadSpec};
 use super::report::{self, RunSettings};
 use super::target::Target;
 use super::workload::Workload;
-use super::{BenchArgs, openfga, plot, shadow_overhead};
+use super::{BenchArgs, new_enemy, openfga, plot, shadow_overhead};
 
 pub(crate) async fn run(args: BenchArgs) -> Result<Exit, Failure> {
+    if args.workload == Workload::NewEnemy {
+        let measures = args.etcd || args.shadow || args.openfga || args.openfga_only || args.sweep;
+        if measures || args.points.is_some() || args.plot.is_some() || !args.rate.is_empty() || args.clients.len() > 1 {
+            return Err(Failure::usage(
+                "--workload new-enemy measures nothing; it takes --seconds, --edge and one --clients",
+            ));
+        }
+        return Box::pin(new_enemy::run(&args)).await;
+    }
+    if !args.edge.is_empty() {
+        return Err(Failure::usage("--edge needs --workload new-enemy"));
+    }
     let dataset = Dataset::new(args.tuples.max(MIN_RELATIONSHIPS), args.seed);
     let (endpoints, authorization) = args.connection.endpoints()?;
     let store = args.connection.store_metadata();

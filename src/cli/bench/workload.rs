@@ -60,6 +60,8 @@ pub(super) enum Workload {
     Import,
     /// Each client writes (--writes), and checks what it wrote with the zookie of the write
     ReadYourWrites,
+    /// Revocations and checks in a scratch store, to find stale allows under your own faults (--edge)
+    NewEnemy,
 }
 
 /// The parameters of a workload.
@@ -124,7 +126,7 @@ impl Workload {
             Self::Mix => format!("{name}, depth {}, {:.0} % writes", args.depth, args.write_share() * 100.0),
             Self::ReadYourWrites => format!("{name}, {:.0} % writes", args.write_share() * 100.0),
             Self::Flat if args.zipf => format!("{name}, zipf"),
-            Self::Empty | Self::Flat | Self::SetAlgebra | Self::CacheHot | Self::CacheCold => name,
+            Self::Empty | Self::Flat | Self::SetAlgebra | Self::CacheHot | Self::CacheCold | Self::NewEnemy => name,
         }
     }
 
@@ -158,7 +160,7 @@ impl Workload {
             Self::BulkCheck => asks.bulk(args.items(self), random),
             Self::LookupResources => asks.lookups(|list| asks.lookup_resources(list))?,
             Self::LookupSubjects => asks.lookups(|list| asks.lookup_subjects(list))?,
-            Self::Write | Self::Import | Self::ReadYourWrites => Arc::from([]),
+            Self::Write | Self::Import | Self::ReadYourWrites | Self::NewEnemy => Arc::from([]),
         })
     }
 }

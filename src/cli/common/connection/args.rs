@@ -221,6 +221,11 @@ impl ConnectionArgs {
         self.key.is_some()
     }
 
+    /// The endpoints as the user wrote them.
+    pub fn endpoint_names(&self) -> &[String] {
+        &self.endpoint
+    }
+
     /// The endpoints and the authorization of requests, for callers that make their own connections.
     pub fn endpoints(&self) -> Result<(Vec<Endpoint>, Option<MetadataValue<Ascii>>), Failure> {
         let key = self.key.as_deref();
