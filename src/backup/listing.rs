@@ -2,7 +2,7 @@
 //!
 //! Invariant: unreadable is never absent. A backup whose manifest cannot be read has an entry with the error.
 
-use crate::{BackupError, ClusterId, ErrorKind, Manifest, Position, Segment};
+use crate::{Ancestry, BackupError, ClusterId, ErrorKind, Manifest, Position, Segment};
 
 /// Why a full backup is of no use for a time that a restore is looking for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,9 +120,11 @@ impl Listing {
     }
 
     /// Refuses a cluster that was not restored from all others in the location: an empty one must not bury the real one.
-    pub fn admit(&self, cluster: ClusterId, ancestors: &[ClusterId]) -> Result<(), BackupError> {
+    pub fn admit(&self, cluster: ClusterId, ancestry: &Ancestry) -> Result<(), BackupError> {
         let mut clusters = self.entries.iter().filter(|entry| !entry.is_unfinished()).map(|entry| entry.cluster);
-        let Some(other) = clusters.find(|other| *other != cluster && !ancestors.contains(other)) else { return Ok(()) };
+        let Some(other) = clusters.find(|other| *other != cluster && !ancestry.contains_key(other)) else {
+            return Ok(());
+        };
         let location = &self.location;
         let message =
             format!("{location} has backups of cluster {other}, and cluster {cluster} was not restored from it");

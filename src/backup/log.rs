@@ -64,6 +64,11 @@ impl Segment {
         ((after.index < end.index || after == end) && parts.next().is_none()).then_some(segment)
     }
 
+    /// The hash that its object should have, and the size that it has.
+    pub(crate) fn content(&self) -> ([u8; 32], u64) {
+        (*self.blake3.as_bytes(), self.bytes)
+    }
+
     pub(crate) fn has_usable_entries(&self) -> bool {
         self.after != self.end && !self.is_damaged
     }

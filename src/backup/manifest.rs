@@ -147,11 +147,15 @@ impl StateInfo {
     }
 }
 
+/// The clusters that a cluster was restored or recovered from, each with the time when it was replaced. A node of version 1.0
+/// does not report that time.
+pub type Ancestry = BTreeMap<ClusterId, Option<u64>>;
+
 /// What came before a backup, so that the planner needs no clock to put it in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Predecessors {
-    /// The clusters that its cluster was restored or recovered from, if the node could say.
-    pub ancestors: Option<Vec<ClusterId>>,
+    /// `None` if the node could not report it.
+    pub ancestry: Option<Ancestry>,
     /// Backups that were in the location before it began, each with the last index that it had then.
     pub supersedes: BTreeMap<String, u64>,
 }

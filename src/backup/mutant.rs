@@ -11,6 +11,10 @@ pub(crate) enum Mutant {
     RetentionReadsNothing,
     /// The active process never looks at the backup location again.
     StatusIsNotChecked,
+    /// The active process only lists the segments.
+    SegmentsAreNotRead,
+    /// A replaced cluster counts until the first full backup of the restored cluster.
+    ReplacedClusterCounts,
     /// The active process keeps its lease although it ships nothing.
     LeaseNeedsNoProgress,
 }

@@ -67,8 +67,12 @@ pub async fn restore<S: RestoredState>(
         };
         match attempt.await {
             Ok(state) => {
-                let successor = Planner::new(&listing).current_cluster().ok().filter(|it| *it != plan.cluster());
-                if let (Target::Time(_), Some(successor)) = (target, successor) {
+                let planner = Planner::new(&listing);
+                let successor = planner.current_cluster().ok().filter(|it| *it != plan.cluster());
+                // Backups of version 1.0 do not say when a cluster was replaced.
+                if let (Target::Time(_), Some(successor), None) =
+                    (target, successor, planner.replaced_ms(plan.cluster()))
+                {
                     note(&format!(
                         "warning: this is the state of cluster {}, which cluster {successor} has replaced. If {successor} \
                          was already serving at that time, its changes are missing: restore its first full backup instead",

@@ -81,7 +81,8 @@ impl BackupService for Backup {
         let overview = async { self.admin.log_export()?.overview(deadline()).await }.await.map_err(to_status)?;
         Ok(Response::new(wire::ListBackupsResponse {
             lineage: format!("{:016x}", overview.lineage),
-            ancestors: overview.ancestors.into_iter().map(|lineage| format!("{lineage:016x}")).collect(),
+            ancestors: overview.foundings.iter().map(|founding| format!("{:016x}", founding.from)).collect(),
+            replaced_ms: overview.foundings.iter().map(|founding| founding.time.0).collect(),
             now_ms: overview.now.0,
             backups: ContinuousBackup::all(overview.places, &overview.full_backups, overview.now)
                 .into_iter()

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::future::pending;
 use std::time::Duration;
 
+use futures::{StreamExt as _, stream};
 use quorate_core::model::Backoff;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -19,12 +20,15 @@ use super::{Cluster, Complaints, FullBackupStatus, LogRead, Progress, Route, Sch
 use crate::mutant::Mutant;
 use crate::restore::MAX_SKEW_MS;
 use crate::{
-    BackupError, ClusterId, Entry, ErrorKind, Listing, Manifest, Plan, Planner, Position, Predecessors, StateInfo,
-    Target,
+    Ancestry, BackupError, Entry, ErrorKind, Listing, Manifest, Plan, Planner, Position, Predecessors, Segment,
+    StateInfo, Target,
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const PAUSE_AFTER_FAILED_CHECK: Duration = Duration::from_secs(10);
+/// How many segments a check downloads at most, the newest first. The others wait for the next check.
+const SEGMENTS_PER_CHECK: usize = 1_000;
+const CONCURRENT_SEGMENTS: usize = 16;
 /// How long uploads count as progress after a check.
 const CHECK_LIFETIME: Duration = Duration::from_secs(150);
 /// How long shipped entries keep the lease.
@@ -44,10 +48,13 @@ enum Finding {
     Broken(Option<String>),
 }
 
+/// The hashes and sizes of segments that were downloaded and found intact.
+type VerifiedSegments = BTreeSet<([u8; 32], u64)>;
+
 /// The active process.
 pub(super) struct Keeper<'a, C> {
     route: Route<'a, C>,
-    ancestors: Vec<ClusterId>,
+    ancestry: Ancestry,
     schedule: Schedule,
     grace: Duration,
     /// The name under which nodes keep the log for a backup that this process continues.
@@ -64,12 +71,12 @@ pub(super) struct Keeper<'a, C> {
 
 impl<'a, C: Cluster> Keeper<'a, C> {
     /// A process that counts as working for `grace` whenever it begins something without a log to ship.
-    pub(super) fn new(route: Route<'a, C>, ancestors: Vec<ClusterId>, schedule: Schedule, grace: Duration) -> Self {
+    pub(super) fn new(route: Route<'a, C>, ancestry: Ancestry, schedule: Schedule, grace: Duration) -> Self {
         Self {
             reader: route.cluster.random(),
             spare_reader: route.cluster.random(),
             route,
-            ancestors,
+            ancestry,
             schedule,
             grace,
             progress: Cell::new(None),
@@ -165,12 +172,12 @@ impl<'a, C: Cluster> Keeper<'a, C> {
     /// Ships the log and checks the location, until a check finds something else than this log in good order.
     async fn tend(&self, cursor: &LogCursor, is_being_replaced: bool) -> Result<Finding, BackupError> {
         let checks = async {
-            let (mut known, mut complaints) = (Vec::new(), Complaints::default());
+            let (mut known, mut verified, mut complaints) = (Vec::new(), BTreeSet::new(), Complaints::default());
             let mut pause = if is_being_replaced { CHECK_INTERVAL } else { Duration::ZERO };
             while !Mutant::StatusIsNotChecked.is_on() {
                 sleep(pause).await;
                 pause = CHECK_INTERVAL;
-                match self.check(cursor, &mut known).await {
+                match self.check(cursor, &mut known, &mut verified).await {
                     Ok(Finding::Sound(name, ..)) if name == cursor.backup || is_being_replaced => {}
                     Ok(Finding::Degraded(_)) if is_being_replaced => {}
                     Err(error) if error.kind != ErrorKind::OtherCluster => {
@@ -190,7 +197,12 @@ impl<'a, C: Cluster> Keeper<'a, C> {
     }
 
     /// Earlier backups no longer change, and their logs are long: they are taken from `known`, unless the plan needs them.
-    async fn check(&self, cursor: &LogCursor, known: &mut Vec<Entry>) -> Result<Finding, BackupError> {
+    async fn check(
+        &self,
+        cursor: &LogCursor,
+        known: &mut Vec<Entry>,
+        verified: &mut VerifiedSegments,
+    ) -> Result<Finding, BackupError> {
         let shipped = cursor.end.get();
         let mut listing = self.route.archive.listing_with(std::mem::take(known)).await?;
         let is_own = |plan: Plan| {
@@ -200,16 +212,38 @@ impl<'a, C: Cluster> Keeper<'a, C> {
         if !Planner::new(&listing).plan(Target::Latest).is_ok_and(is_own) {
             listing = self.route.archive.listing().await?;
         }
+        self.verify_segments(&mut listing, verified).await?;
         let finding = self.assess(&listing, Some((cursor, shipped))).await?;
         self.forget_former_name(&listing).await;
         known.extend(listing.entries.into_iter().filter(|it| it.name != cursor.backup && it.usable().is_some()));
         Ok(finding)
     }
 
+    /// Compares each segment that a restore needs with its hash: once, and again if its size changes. Marks the damaged ones.
+    async fn verify_segments(&self, listing: &mut Listing, verified: &mut VerifiedSegments) -> Result<(), BackupError> {
+        let Ok(plan) = Planner::new(listing).plan(Target::Latest) else { return Ok(()) };
+        let is_due = |segment: &Segment| !verified.contains(&segment.content()) && !Mutant::SegmentsAreNotRead.is_on();
+        let due = Vec::from_iter(plan.segments.into_iter().rev().filter(is_due).take(SEGMENTS_PER_CHECK));
+        let check = async |segment: Segment| (self.route.archive.check_segment(&segment).await, segment);
+        let mut checks = stream::iter(due).map(check).buffered(CONCURRENT_SEGMENTS);
+        while let Some((checked, segment)) = checks.next().await {
+            match checked {
+                Ok(()) => verified.extend([segment.content()]),
+                Err(error) if error.kind == ErrorKind::Damaged => {
+                    self.note(&format!("warning: {error}"));
+                    listing.mark_damaged(&segment);
+                    return Ok(());
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
     /// Runs the planner, and corrects the progress. `shipped` is the log that this process ships, with its end before the listing.
     async fn assess(&self, listing: &Listing, shipped: Option<(&LogCursor, Position)>) -> Result<Finding, BackupError> {
         let Route { cluster, id, keys, .. } = self.route;
-        listing.admit(id, &self.ancestors)?;
+        listing.admit(id, &self.ancestry)?;
         listing.require_readable()?;
         let planner = Planner::new(listing);
         let own =
@@ -327,7 +361,7 @@ impl<'a, C: Cluster> Keeper<'a, C> {
         let Route { cluster, id, archive, keys } = self.route;
         archive.create().await?;
         let listing = archive.listing().await?;
-        listing.admit(id, &self.ancestors)?;
+        listing.admit(id, &self.ancestry)?;
         listing.require_readable()?;
         archive.admit(&listing, keys).await?;
         let reader = cluster.random();
@@ -340,7 +374,7 @@ impl<'a, C: Cluster> Keeper<'a, C> {
         let sequence = listing.manifests().map(|it| it.state.sequence).max().unwrap_or_default().saturating_add(1);
         let state = StateInfo { sequence, created_ms: i64::try_from(now.until_ms).unwrap_or(i64::MAX), ..state };
         let (start, predecessors) =
-            (state.position(), Predecessors::new(&listing, &state, Some(self.ancestors.clone())));
+            (state.position(), Predecessors::new(&listing, &state, Some(self.ancestry.clone())));
         let mut writer = archive.begin(state, Some(predecessors), keys, cluster.random())?;
         let cursor = LogCursor::new(writer.name().to_owned(), reader, start);
         let shipped = |_| {

@@ -35,13 +35,13 @@ pub async fn run_continuously(
     let process = Process { cluster, archive, location: archive.address().status_name(), number: cluster.random() };
     let (mut stop, mut grace) = (pin!(stop), FIRST_GRACE);
     loop {
-        let Overview { cluster: id, ancestors, .. } = tokio::select! {
+        let Overview { cluster: id, ancestry, .. } = tokio::select! {
             biased;
             () = &mut stop => return Ok(()),
             overview = process.take_turn(keys) => overview?,
         };
         cluster.note(&format!("backing up cluster {id} to {}", process.location));
-        let keeper = Keeper::new(Route { cluster, id, archive, keys }, ancestors, schedule, grace);
+        let keeper = Keeper::new(Route { cluster, id, archive, keys }, ancestry, schedule, grace);
         let mut cursor = None;
         let refusal = tokio::select! {
             biased;
@@ -127,7 +127,7 @@ impl<C: Cluster> Process<'_, C> {
         let overview = self.cluster.overview().await?;
         if standby.admitted != Some(overview.cluster) {
             let listing = self.archive.listing().await?;
-            listing.admit(overview.cluster, &overview.ancestors)?;
+            listing.admit(overview.cluster, &overview.ancestry)?;
             self.archive.admit(&listing, keys).await?;
             *standby = Standby { admitted: Some(overview.cluster), ..Standby::default() };
         }

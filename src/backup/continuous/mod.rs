@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 pub use self::lease::run_continuously;
 pub use self::retention::Schedule;
-use crate::{Archive, BackupError, BackupWriter, ClusterId, Position, PublicKeys, StateInfo};
+use crate::{Ancestry, Archive, BackupError, BackupWriter, ClusterId, Position, PublicKeys, StateInfo};
 
 /// A failure that lasts is mentioned again after this long.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
@@ -52,8 +52,7 @@ pub struct LocationStatus {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Overview {
     pub cluster: ClusterId,
-    /// The clusters that it was restored or recovered from.
-    pub ancestors: Vec<ClusterId>,
+    pub ancestry: Ancestry,
     /// The time of the node that answered.
     pub now_ms: u64,
     /// Its continuous backups.

@@ -23,6 +23,7 @@ pub(crate) use self::order::Ranked;
 use self::order::{descends, rank};
 use crate::listing::Miss;
 use crate::log::link;
+use crate::mutant::Mutant;
 use crate::{BackupError, ClusterId, Entry, ErrorKind, Listing, Manifest, Position, Segment};
 
 /// How far one of two logs that are shipped side by side can be ahead of the other.
@@ -303,6 +304,17 @@ impl<'a> Planner<'a> {
         Ok(plan)
     }
 
+    /// When a restore or a recovery replaced `cluster`, if a backup says so. Later states of `cluster` do not count.
+    pub(crate) fn replaced_ms(&self, cluster: ClusterId) -> Option<u64> {
+        let ancestries = self.listing.manifests().filter_map(|it| it.predecessors.as_ref()?.ancestry.as_ref());
+        let time = ancestries.filter_map(|ancestry| *ancestry.get(&cluster)?).min();
+        time.filter(|_| !Mutant::ReplacedClusterCounts.is_on())
+    }
+
+    fn is_replaced_at(&self, cluster: ClusterId, time: u64) -> bool {
+        self.replaced_ms(cluster).is_some_and(|replaced| replaced < time)
+    }
+
     /// The times in manifests and names only say where to look first. The restore reports a [`Miss`], and asks again.
     fn at_time(&self, time: u64) -> Result<Plan, BackupError> {
         self.listing.require_readable()?;
@@ -311,7 +323,8 @@ impl<'a> Planner<'a> {
             let from = created.or(one.entry.segments.first().map(|first| first.until_ms));
             from.is_some_and(|from| from <= time) && one.entry.miss != Some(Miss::TooLate)
         };
-        let mut all = Vec::from_iter(self.ranked.iter().filter(|one| one.entry.is_continuous()));
+        let counts = |one: &&Ranked<'_>| one.entry.is_continuous() && !self.is_replaced_at(one.entry.cluster, time);
+        let mut all = Vec::from_iter(self.ranked.iter().filter(counts));
         if let (Err(undecided), false) = (self.current_cluster(), all.is_empty()) {
             let covering = all.iter().filter(|one| has_begun(one) && time <= one.until_ms);
             let clusters = BTreeSet::from_iter(covering.map(|one| one.entry.cluster));
@@ -361,7 +374,7 @@ impl<'a> Planner<'a> {
                 // The time of a stale backup says nothing about its state.
                 let mut later = Vec::from_iter(all.filter(|one| !one.state.stale && one.state.created_ms() >= time));
                 later.sort_by_key(|one| one.state.created_ms);
-                later.into_iter().find(|one| !is_replaced(one))
+                later.into_iter().find(|one| !is_replaced(one) && !self.is_replaced_at(one.state.lineage, time))
             }
             Target::Index(cluster, index) => all
                 .filter(|one| one.state.lineage == cluster && one.state.index >= index)
@@ -380,7 +393,11 @@ impl<'a> Planner<'a> {
                 continue;
             }
             let Some(plan) = self.furthest_from(start) else { continue };
-            let (from_ms, until_ms, index) = (plan.full.state.created_ms(), plan.until_ms, plan.end.index);
+            let (from_ms, index) = (plan.full.state.created_ms(), plan.end.index);
+            if self.is_replaced_at(plan.cluster(), from_ms) {
+                continue;
+            }
+            let until_ms = plan.until_ms.min(self.replaced_ms(plan.cluster()).unwrap_or(u64::MAX));
             let gap_after_ms = ranges.iter().map(|range| range.until_ms).max().filter(|reached| *reached < from_ms);
             ranges.push(Range { first: plan.full.name, from_ms, until_ms, index, gap_after_ms });
             last = Some((start, index));

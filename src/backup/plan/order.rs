@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use crate::mutant::Mutant;
-use crate::{ClusterId, Entry, Listing, Manifest, Position, Predecessors, StateInfo};
+use crate::{Ancestry, ClusterId, Entry, Listing, Manifest, Position, Predecessors, StateInfo};
 
 /// A backup that is not stale, with its standing among the others.
 #[derive(Debug, Clone, Copy)]
@@ -96,21 +96,21 @@ pub(super) fn descends(listing: &Listing, later: ClusterId, earlier: ClusterId) 
         let last = |cluster| of(cluster).map(|it| it.state.sequence).max();
         return last(later) > last(earlier);
     }
-    let ancestors = |cluster| of(cluster).find_map(|it| it.predecessors.as_ref()?.ancestors.as_ref());
+    let ancestors = |cluster| of(cluster).find_map(|it| it.predecessors.as_ref()?.ancestry.as_ref());
     if let Some(ancestors) = ancestors(later) {
-        return ancestors.contains(&earlier);
+        return ancestors.contains_key(&earlier);
     }
     let is_before = |Manifest { state: old, .. }: &Manifest, Manifest { state: new, .. }: &Manifest| {
         old.created_ms < new.created_ms && (old.sequence < new.sequence || new.sequence == 0)
     };
     [later, earlier].into_iter().all(|cluster| of(cluster).next().is_some())
-        && ancestors(earlier).is_none_or(|ancestors| !ancestors.contains(&later))
+        && ancestors(earlier).is_none_or(|ancestors| !ancestors.contains_key(&later))
         && of(earlier).all(|old| of(later).all(|new| is_before(old, new)))
 }
 
 impl Predecessors {
     /// Those of a backup of `state`, which a quorum has confirmed *after* `listing` was read.
-    pub fn new(listing: &Listing, state: &StateInfo, ancestors: Option<Vec<ClusterId>>) -> Self {
+    pub fn new(listing: &Listing, state: &StateInfo, ancestry: Option<Ancestry>) -> Self {
         // Leaves out what the order by ancestry and index puts first anyway, so that manifests do not grow with the location.
         let could_compete = |other: &Ranked<'_>| {
             let is_further =
@@ -118,6 +118,6 @@ impl Predecessors {
             other.entry.intact_manifest().is_none() || (other.entry.cluster == state.lineage && is_further)
         };
         let others = listing.entries.iter().filter(|entry| !entry.is_stale).map(Ranked::new).filter(could_compete);
-        Self { ancestors, supersedes: others.map(|other| (other.entry.name.clone(), other.end)).collect() }
+        Self { ancestry, supersedes: others.map(|other| (other.entry.name.clone(), other.end)).collect() }
     }
 }

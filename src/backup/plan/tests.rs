@@ -32,8 +32,8 @@ fn listing(entries: &[Entry]) -> Listing {
 /// `entries`, and `new` as this version writes it after them.
 fn followed(entries: &[Entry], mut new: Entry, ancestors: &[u64]) -> Vec<Entry> {
     let manifest = new.manifest.as_mut().unwrap().as_mut().unwrap();
-    let ancestors = Some(ancestors.iter().copied().map(ClusterId).collect());
-    manifest.predecessors = Some(Predecessors::new(&listing(entries), &manifest.state, ancestors));
+    let ancestry = Some(ancestors.iter().map(|id| (ClusterId(*id), None)).collect());
+    manifest.predecessors = Some(Predecessors::new(&listing(entries), &manifest.state, ancestry));
     [entries, &[new]].concat()
 }
 
@@ -62,6 +62,23 @@ fn a_restored_cluster_wins_or_both_are_named() {
     assert_eq!(latest(&entries), Ok((2, 30, 30)), "whatever its clock says");
     assert_eq!(planned(&entries, Target::Index(ClusterId(9), 95)), Ok((9, 90, 99)));
     latest(&followed(&entries, old(3, 30, 5, 5, &[]), &[9])).expect_err("two were restored from the same cluster");
+}
+
+#[test]
+fn a_replaced_cluster_has_no_state_after_the_restore() {
+    let replaced = DAY + 30_000;
+    let mut entries = followed(&[old(9, 10, 1, 1, &[20, 100])], old(2, 25, 2, 2, &[26]), &[9]);
+    let predecessors = entries[1].manifest.as_mut().unwrap().as_mut().unwrap().predecessors.as_mut().unwrap();
+    predecessors.ancestry = Some([(ClusterId(9), Some(replaced))].into());
+    assert_eq!(planned(&entries, Target::Time(replaced)), Ok((9, 10, 100)));
+    assert_eq!(
+        planned(&entries, Target::Time(replaced + 1)),
+        Ok((2, 25, 26)),
+        "its state shows whether it is too late"
+    );
+    assert_eq!(planned(&entries, Target::Index(ClusterId(9), 100)), Ok((9, 10, 100)));
+    let ranges = Planner::new(&listing(&entries)).ranges();
+    assert_eq!((ranges[0].until_ms, ranges[1].gap_after_ms), (replaced, Some(replaced)));
 }
 
 #[test]

@@ -31,13 +31,11 @@ use self::bucket::{Bucket, Connection, Removal, Weather, archive};
 use self::site::{Machine, Record, Site, Status, write_files};
 use crate::mutant::{CHOSEN, Mutant};
 use crate::{
-    BackupError, ClusterId, ErrorKind, Location, Plan, PrivateKeys, PublicKeys, Schedule, StateInfo, Target, restore,
-    run_continuously,
+    Ancestry, BackupError, ClusterId, ErrorKind, Location, Plan, PrivateKeys, PublicKeys, Schedule, StateInfo, Target,
+    restore, run_continuously,
 };
 
 const SEEDS: u64 = 12;
-/// In these, a restore by time must not join the logs of two histories whose indexes overlap.
-const ONCE_FAILED: [u64; 2] = [117, 480];
 const EVENTS: usize = 14;
 const KEEP: Duration = Duration::from_secs(120);
 
@@ -149,10 +147,10 @@ impl World {
         })
     }
 
-    fn found(&mut self, ancestors: Vec<ClusterId>, ledger: Vec<Record>) {
+    fn found(&mut self, ancestry: Ancestry, ledger: Vec<Record>) {
         let (id, purged, epoch) = (ClusterId(self.below(u64::MAX)), ledger.len() as u64 - 1, self.epoch);
         let site =
-            Site { id, ancestors, ledger, purged, status: Status::default(), is_up: true, skews_ms: [0; 2], epoch };
+            Site { id, ancestry, ledger, purged, status: Status::default(), is_up: true, skews_ms: [0; 2], epoch };
         let site = Rc::new(RefCell::new(site));
         let (clients, bucket) = (Rc::clone(&site), Arc::clone(&self.bucket));
         spawn_local(async move {
@@ -214,6 +212,16 @@ impl World {
         self.damage_times.push(Instant::now());
     }
 
+    /// Cuts the newest segment short.
+    async fn truncate(&mut self) {
+        let Some(path) = self.objects().await.into_iter().rfind(|path| path.as_ref().contains("/log/")) else { return };
+        let bytes = self.bucket.objects.get(&path).await.unwrap().bytes().await.unwrap();
+        say(self.epoch, format_args!("truncated: {path}"));
+        self.bucket.objects.put(&path, bytes.slice(..bytes.len() / 2).into()).await.unwrap();
+        self.is_unchecked = true;
+        self.damage_times.push(Instant::now());
+    }
+
     fn ledgers(&self) -> Vec<Vec<Record>> {
         self.deployments
             .iter()
@@ -247,7 +255,16 @@ impl World {
 
     /// The same for a time.
     async fn audit_time(&self, time: u64) -> Result<Result<Record, BackupError>, String> {
-        let restored = restore_from(self.bucket.objects.fork(), Target::Time(time)).await.map(|(_, state)| state);
+        let restored = restore_from(self.bucket.objects.fork(), Target::Time(time)).await;
+        if let Ok((plan, _)) = &restored {
+            let listing = archive(self.bucket.objects.fork()).listing().await.unwrap();
+            let site = self.site();
+            let is_known = listing.manifests().any(|it| it.state.lineage == site.id && it.predecessors.is_some());
+            if is_known && site.ancestry.get(&plan.cluster()).is_some_and(|replaced| *replaced < Some(time)) {
+                return Err(format!("{} was replaced before {time}", plan.cluster()));
+            }
+        }
+        let restored = restored.map(|(_, state)| state);
         let is_right =
             |state: &Record, ledger: &Vec<Record>| ledger.iter().rfind(|it| it.time_ms <= time) == Some(state);
         match &restored {
@@ -330,22 +347,24 @@ impl World {
         ledger.truncate(state.position.index as usize + 1);
         ledger.last_mut().unwrap().position.hash ^= 1;
         let parent = self.deployments.iter().map(|it| it.site.borrow()).find(|site| site.id == plan.cluster());
-        let ancestors = [parent.unwrap().ancestors.clone(), vec![plan.cluster()]].concat();
+        let mut ancestry = parent.unwrap().ancestry.clone();
+        let latest = ancestry.values().flatten().copied().max().unwrap_or_default();
+        ancestry.insert(plan.cluster(), Some(self.site().true_time_ms().max(state.time_ms).max(latest + 1)));
         // As the manual says, the operator removes the backups of clusters that are abandoned.
-        for other in self.deployments.iter().filter(|it| !ancestors.contains(&it.site.borrow().id)) {
+        for other in self.deployments.iter().filter(|it| !ancestry.contains_key(&it.site.borrow().id)) {
             other.set_reachable(false);
             let prefix = other.site.borrow().id.to_string();
             for path in self.objects().await.iter().filter(|path| path.as_ref().starts_with(&prefix)) {
                 self.bucket.objects.delete(path).await.unwrap();
             }
         }
-        self.found(ancestors, ledger);
+        self.found(ancestry, ledger);
         Ok(())
     }
 
     /// The site that the current cluster was restored from comes back. Its backup may be of version 1.0, which never looks again.
     async fn old_site_returns(&self) {
-        let parent = self.site().ancestors.last().copied();
+        let parent = self.site().ancestry.iter().max_by_key(|(_, replaced)| **replaced).map(|(cluster, _)| *cluster);
         let Some(old) = self.deployments.iter().find(|it| Some(it.site.borrow().id) == parent) else { return };
         old.set_reachable(true);
         if self.below(2) == 0 {
@@ -376,7 +395,7 @@ impl World {
     }
 
     async fn happen(&mut self) -> Result<(), String> {
-        let event = self.below(20);
+        let event = self.below(21);
         say(self.epoch, format_args!("event {event}"));
         match event {
             0 | 1 => self.bucket.weather.lock().failing_percent = self.below(30),
@@ -421,6 +440,7 @@ impl World {
                 self.is_unchecked = true;
             }
             17 => self.cut_active_process().await?,
+            20 => self.truncate().await,
             _ => self.settle().await?,
         }
         pause(self.below(70)).await;
@@ -452,7 +472,7 @@ fn simulate<T>(seed: u64, story: impl AsyncFnOnce(World) -> T) -> T {
             flipped: Vec::new(),
             damage_times: Vec::new(),
         };
-        world.found(Vec::new(), vec![Record::FIRST]);
+        world.found(Ancestry::new(), vec![Record::FIRST]);
         pause(30).await;
         story(world).await
     })
@@ -472,7 +492,7 @@ fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
 
 #[test]
 fn a_restore_gives_what_the_status_promised() {
-    let usual = (0..number_in("QUORATE_SEEDS").unwrap_or(SEEDS)).chain(ONCE_FAILED);
+    let usual = 0..number_in("QUORATE_SEEDS").unwrap_or(SEEDS);
     let seeds = number_in("QUORATE_SEED").map_or_else(|| Vec::from_iter(usual), |seed| vec![seed]).into_iter();
     let failures =
         Vec::from_iter(seeds.filter_map(|seed| Some(format!("QUORATE_SEED={seed}: {}", run(seed, None).err()?))));
@@ -483,11 +503,13 @@ fn a_restore_gives_what_the_status_promised() {
 fn each_mutant_is_caught() {
     // The search begins at a seed that has caught the mutant.
     for (mutant, first, symptom) in [
-        (Mutant::UnreadableIsAbsent, 82, "the status says"),
-        (Mutant::LastWriterWins, 6, "the status says"),
-        (Mutant::RetentionReadsNothing, 2, "a removal"),
-        (Mutant::StatusIsNotChecked, 18, "refused without a cause"),
-        (Mutant::LeaseNeedsNoProgress, 0, "no standby took over"),
+        (Mutant::UnreadableIsAbsent, 101, "the status says"),
+        (Mutant::LastWriterWins, 48, "the status says"),
+        (Mutant::RetentionReadsNothing, 27, "a removal"),
+        (Mutant::StatusIsNotChecked, 25, "refused without a cause"),
+        (Mutant::SegmentsAreNotRead, 15, "refused without a cause"),
+        (Mutant::ReplacedClusterCounts, 56, "was replaced before"),
+        (Mutant::LeaseNeedsNoProgress, 1, "no standby took over"),
     ] {
         let caught = (first..first + 300)
             .find_map(|seed| Some((seed, run(seed, Some(mutant)).err().filter(|it| it.contains(symptom))?)));

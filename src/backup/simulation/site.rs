@@ -9,8 +9,8 @@ use tokio::time::{Instant, sleep};
 use super::bucket::Connection;
 use super::say;
 use crate::{
-    BackupError, BackupWriter, Cluster, ClusterId, Digest, ErrorKind, LocationStatus, LogPiece, LogRead, Overview,
-    Position, Progress, Report, RestoredState, StateInfo, Target,
+    Ancestry, BackupError, BackupWriter, Cluster, ClusterId, Digest, ErrorKind, LocationStatus, LogPiece, LogRead,
+    Overview, Position, Progress, Report, RestoredState, StateInfo, Target,
 };
 
 const PIECE_ENTRIES: usize = 20;
@@ -79,7 +79,7 @@ pub(super) struct Status {
 
 pub(super) struct Site {
     pub(super) id: ClusterId,
-    pub(super) ancestors: Vec<ClusterId>,
+    pub(super) ancestry: Ancestry,
     /// By index.
     pub(super) ledger: Vec<Record>,
     /// Entries up to this one can no longer be read.
@@ -153,7 +153,7 @@ impl Cluster for Machine {
             let status =
                 LocationStatus { location, index: progress.index, reported_index, is_stopped: process.is_none() };
             let now_ms = site.true_time_ms().saturating_add_signed(site.skews_ms[1]);
-            Overview { cluster: site.id, ancestors: site.ancestors.clone(), now_ms, locations: vec![status] }
+            Overview { cluster: site.id, ancestry: site.ancestry.clone(), now_ms, locations: vec![status] }
         })
         .await
     }

@@ -79,8 +79,8 @@ pub enum LogRead {
 pub struct BackupOverview {
     /// The cluster.
     pub lineage: Lineage,
-    /// The clusters that it was restored or recovered from.
-    pub ancestors: Vec<Lineage>,
+    /// The restores and recoveries that led to the cluster.
+    pub foundings: Vec<Founding>,
     /// The node's time, without jumps that it doubts.
     pub now: TimestampMs,
     /// The continuous backups.
@@ -132,9 +132,9 @@ impl LogExport {
     /// The cluster and its backups, with all that was committed before the call.
     pub async fn overview(&self, deadline: Instant) -> Result<BackupOverview, Error> {
         let now = self.confirm(deadline).await?;
-        let ancestors = Founding::read_all(&*self.store)?.iter().map(|founding| founding.from).collect();
+        let foundings = Founding::read_all(&*self.store)?;
         let (places, full_backups) = (read_backups(&*self.store)?, read_full_backups(&*self.store)?);
-        Ok(BackupOverview { lineage: self.lineage, ancestors, now, places, full_backups })
+        Ok(BackupOverview { lineage: self.lineage, foundings, now, places, full_backups })
     }
 
     /// Records the last full backup of a location, unless the cluster knows it already, or is below the feature level.

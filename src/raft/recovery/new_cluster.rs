@@ -84,7 +84,8 @@ pub(super) async fn found<S: StateStore>(
     }
     if let Some(TrailHead { newest, .. }) = TrailHead::read(state)? {
         let NewCluster { kind, from, .. } = *founding;
-        Founding { kind, from, lineage: *lineage, through: applied.revision(), newest, time: wall_clock() }
+        let time = wall_clock().max(applied.cluster_time);
+        Founding { kind, from, lineage: *lineage, through: applied.revision(), newest, time }
             .record(state, &mut batch)?;
     }
     batch.commit(applied.revision())?;

@@ -51,7 +51,7 @@ pub struct Founding {
     pub through: Revision,
     /// The entry of the last change that both have.
     pub newest: Revision,
-    /// The time by the clock of the machine that founded it.
+    /// The time by the clock of the machine that founded it, or the log's time if that is later.
     pub time: TimestampMs,
 }
 

@@ -47,6 +47,9 @@ async fn an_old_site_that_comes_back_does_not_bury_the_restored_one() {
     shipped(&old, 0, &old.client(0).write([touch(TOM)]).await.unwrap()).await;
     Fault::Pause.inflict(old_shipper.child.id());
     place.restore(&mut new, &[]).await;
+    let after_the_restore = now().await;
+    write(&new, 0, ANN).await;
+    new.client(0).write([delete(ANN)]).await.unwrap();
     let shipper = place.ship(&new, &[]);
     shipper.says("wrote the full backup").await;
     shipped(&new, 0, &new.client(0).write([delete(TOM)]).await.unwrap()).await;
@@ -65,7 +68,10 @@ async fn an_old_site_that_comes_back_does_not_bury_the_restored_one() {
     }
     shipper.stop().await;
     let earlier = place.restore_to(&aside.home.path().join("earlier"), &["--at", &before_the_restore]).await;
-    assert!(earlier.code == Some(0) && earlier.err.contains("has replaced"), "{earlier:?}");
+    assert!(earlier.code == Some(0) && !earlier.err.contains("has replaced"), "{earlier:?}");
+    // The old site has a log for that time, and the new cluster has none.
+    let between = place.restore_to(&aside.home.path().join("between"), &["--at", &after_the_restore]).await;
+    assert!(between.code != Some(0) && between.err.contains("no log of a continuous backup covers"), "{between:?}");
     for location in [place, singles] {
         assert_eq!(location.restore(&mut new, &[]).await.0, set(&[]));
     }

@@ -57,6 +57,7 @@ impl Cluster for Nodes {
             .await
             .map_err(failed)?;
         let cluster = |text: &String| text.parse::<ClusterId>().map_err(|_| unreadable());
+        let ancestor = |(at, lineage)| Ok((cluster(lineage)?, response.replaced_ms.get(at).copied()));
         let status = |backup: wire::ContinuousBackup| LocationStatus {
             location: backup.place,
             index: backup.index,
@@ -65,7 +66,7 @@ impl Cluster for Nodes {
         };
         Ok(Overview {
             cluster: cluster(&response.lineage)?,
-            ancestors: response.ancestors.iter().map(cluster).collect::<Result<_, _>>()?,
+            ancestry: response.ancestors.iter().enumerate().map(ancestor).collect::<Result<_, BackupError>>()?,
             now_ms: response.now_ms,
             locations: response.backups.into_iter().map(status).collect(),
         })

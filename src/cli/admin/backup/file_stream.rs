@@ -58,9 +58,9 @@ impl Before {
         if let Some(now_ms) = overview.and_then(|overview| i64::try_from(overview.now_ms).ok()) {
             manifest.state.created_ms = now_ms;
         }
-        let ancestors = overview.map(|overview| overview.ancestors.clone());
+        let ancestry = overview.map(|overview| overview.ancestry.clone());
         manifest.predecessors =
-            (confirmed == Some(true)).then(|| Predecessors::new(&self.listing, &manifest.state, ancestors));
+            (confirmed == Some(true)).then(|| Predecessors::new(&self.listing, &manifest.state, ancestry));
     }
 }
 

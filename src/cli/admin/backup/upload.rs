@@ -63,7 +63,8 @@ async fn send_files(
         let own = manifest.state.lineage;
         if listing.manifests().any(Manifest::is_continuous) && Planner::new(listing).current_cluster() != Ok(own) {
             listing.require_readable().map_err(failure)?;
-            listing.admit(own, overview.as_ref().map_or(&[][..], |overview| &overview.ancestors)).map_err(failure)?;
+            let ancestry = overview.as_ref().map(|overview| overview.ancestry.clone()).unwrap_or_default();
+            listing.admit(own, &ancestry).map_err(failure)?;
         }
         archive.admit(listing, keys).await.map_err(failure)?;
         let begun = archive
