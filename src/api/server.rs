@@ -26,6 +26,7 @@ use quorate_wire::quorate::v1::edge_service_server::EdgeServiceServer;
 use quorate_wire::quorate::v1::filter_service_server::FilterServiceServer;
 use quorate_wire::quorate::v1::history_service_server::HistoryServiceServer;
 use quorate_wire::quorate::v1::key_service_server::KeyServiceServer;
+use quorate_wire::quorate::v1::object_service_server::ObjectServiceServer;
 use quorate_wire::quorate::v1::schema_plan_service_server::SchemaPlanServiceServer;
 use quorate_wire::quorate::v1::schema_shadow_service_server::SchemaShadowServiceServer;
 use quorate_wire::quorate::v1::schema_version_service_server::SchemaVersionServiceServer;
@@ -42,8 +43,8 @@ use tonic_health::server::{HealthReporter, HealthService};
 use tower::Layer as _;
 
 use crate::admin::{
-    Backup, Cluster, Connectors, Consistency, Edge, Filters, History, Keys, SchemaHistory, SchemaPlanning, Shadows,
-    Stores, Suspensions,
+    Backup, Cluster, Connectors, Consistency, Edge, Filters, History, Keys, Objects, SchemaHistory, SchemaPlanning,
+    Shadows, Stores, Suspensions,
 };
 use crate::audit::Recorder;
 use crate::auth::RequireKey;
@@ -306,6 +307,9 @@ pub(crate) fn with_services(open: Routes, api: ApiServices, key: &RequireKey) ->
         .max_decoding_message_size(limits::MESSAGE_BYTES)
         .accept_compressed(CompressionEncoding::Gzip)
         .send_compressed(CompressionEncoding::Gzip);
+    let objects = ObjectServiceServer::new(Objects(Arc::clone(&api.services)))
+        .max_decoding_message_size(OPEN_MESSAGE_BYTES)
+        .accept_compressed(CompressionEncoding::Gzip);
     let history = HistoryServiceServer::new(History::new(Arc::clone(&api.services)))
         .max_decoding_message_size(OPEN_MESSAGE_BYTES)
         .accept_compressed(CompressionEncoding::Gzip);
@@ -332,6 +336,7 @@ pub(crate) fn with_services(open: Routes, api: ApiServices, key: &RequireKey) ->
         .add_service(guarded(suspensions, key, limits::MESSAGE_BYTES))
         .add_service(guarded(stores, key, limits::MESSAGE_BYTES))
         .add_service(guarded(filters, key, limits::MESSAGE_BYTES))
+        .add_service(guarded(objects, key, OPEN_MESSAGE_BYTES))
         .add_service(guarded(history, key, OPEN_MESSAGE_BYTES))
         .add_service(guarded(connectors, key, limits::MESSAGE_BYTES))
         .add_service(guarded(cluster, key, limits::MESSAGE_BYTES))
@@ -419,6 +424,7 @@ fn reflection() -> tonic_reflection::server::Builder<'static> {
         .with_service_name("quorate.v1.EdgeService")
         .with_service_name("quorate.v1.FilterService")
         .with_service_name("quorate.v1.KeyService")
+        .with_service_name("quorate.v1.ObjectService")
         .with_service_name("quorate.v1.HistoryService")
         .with_service_name("quorate.v1.SuspensionService")
         .with_service_name("quorate.v1.StoreService")

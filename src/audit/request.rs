@@ -61,6 +61,14 @@ pub enum RequestSummary {
         #[serde(skip_serializing_if = "Option::is_none")]
         idempotency_key: Option<String>,
     },
+    /// The deletion of an object, with all its relationships.
+    DeleteObject {
+        delete_object: String,
+        #[serde(default)]
+        dry_run: bool,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        idempotency_key: Option<String>,
+    },
     /// A read of relationships.
     Read {
         read: FilterSummary,

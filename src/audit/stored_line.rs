@@ -129,6 +129,7 @@ impl StoredCall {
                 | Request::Gateway(_)
                 | Request::Lookup { .. }
                 | Request::Delete { .. }
+                | Request::DeleteObject { .. }
                 | Request::Read { .. }
                 | Request::Export { .. }
                 | Request::Undo { .. }
@@ -162,6 +163,7 @@ mod tests {
         {"read":{}}
         {"export":"everything"}
         {"export":{"resource_id_prefix":"a","traits":{"caveat":"c","expires":true}}}
+        {"delete_object":"u:t","dry_run":false,"idempotency_key":"k"}
         {"dry_run":false,"undo":"zookie"}
         {"all_stores":false,"count":1,"origin":null,"reason":"","subjects":["u:t"],"until":null}
         {"all_stores":true,"count":1,"origin":"scim","subjects":["u:t"]}

@@ -364,6 +364,10 @@ fn history(golden: &mut Golden) {
     let intent = Intent::Filter { filter: Box::default(), after: Some(Box::new(key())) };
     golden.record("trace_of_filter", &IntentRecord { operation: 9, intent });
     golden.record("trace_of_undo", &IntentRecord { operation: 9, intent: Intent::Undo(Revision::new(6)) });
+    let object = key().subject.object;
+    golden.record("intent_of_object", &IntentRecord { operation: 9, intent: Intent::Object(object.clone()) });
+    let delete = quorate_state_machine::DeleteObject { store: StoreId::new(2), object, limit: 7, request: None };
+    golden.record("delete_object", &CommandBody::DeleteObject(delete));
     golden.record("time_gap", &super::TimeGap { after: TimestampMs(5), before: TimestampMs(7) });
     let change = Box::new(undo.into());
     let author = quorate_core::model::Author { key: "hr".into(), reason: "why".into(), operation: 9 };

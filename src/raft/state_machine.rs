@@ -425,6 +425,7 @@ pub(crate) fn named_tuples(body: &CommandBody) -> Option<usize> {
         | CommandBody::ChangePoints(_) => Some(0),
         CommandBody::DeleteTuples(_)
         | CommandBody::DeleteStep(_)
+        | CommandBody::DeleteObject(_)
         | CommandBody::Prescanned(_)
         | CommandBody::ChangeReleases(_)
         | CommandBody::ChangeSource(_)

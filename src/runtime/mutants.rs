@@ -121,6 +121,8 @@ pub enum Mutant {
     UndoIgnoresWiderSchema,
     /// An undo takes an attribute without a value for unknown, although it has a default or is asked for with `has`.
     UndoIgnoresDefaults,
+    /// The deletion of an object leaves the relationships whose subject is a userset of that object.
+    ObjectKeepsUsersets,
     /// A filter has the NULL of SQL. The engine looks for it itself.
     FilterNullAsInSql,
     /// A filter forgets the suspensions. The engine looks for it itself.
@@ -253,6 +255,7 @@ impl Mutant {
             "undos-are-later-changes" => Self::UndosAreLaterChanges,
             "undo-ignores-wider-schema" => Self::UndoIgnoresWiderSchema,
             "undo-ignores-defaults" => Self::UndoIgnoresDefaults,
+            "object-keeps-usersets" => Self::ObjectKeepsUsersets,
             "filter-null-as-in-sql" => Self::FilterNullAsInSql,
             "filter-ignores-suspensions" => Self::FilterIgnoresSuspensions,
             "filter-reads-any-number" => Self::FilterReadsAnyNumber,

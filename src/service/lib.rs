@@ -106,7 +106,7 @@ pub use stores::{
 pub use suspensions::{ListedSuspension, ResumeAnswer, SuspendAnswer, SuspensionPosition, SuspensionService};
 pub use trail::TrailReader;
 pub use tuples::{
-    DeleteAnswer, DeleteTuples, ExportPage, ExportStream, ExportTuples, ImportAnswer, ReadTuples, TupleService,
-    TupleStream, TupleWithCursor, WriteTuples,
+    DeleteAnswer, DeleteTuples, DeletedObject, ExportPage, ExportStream, ExportTuples, ImportAnswer, ReadTuples,
+    TupleService, TupleStream, TupleWithCursor, WriteTuples,
 };
 pub use watch::{Watch, WatchEvent, WatchKinds, WatchService, WatchStart, WatchStream};

@@ -25,6 +25,8 @@ pub(crate) enum RepeatableWrite<'a> {
         metadata_json: &'a str,
         cursor: Option<&'a str>,
     },
+    /// Deletion of an object, written as `type:id`.
+    ObjectDeletion { object: &'a str },
     /// A new schema.
     Schema { text: &'a str },
     /// A schema that is kept beside the active one.
@@ -85,6 +87,7 @@ impl RepeatableWrite<'_> {
                     Some(cursor) => json(&("delete", (asked, cursor))),
                 }
             }
+            Self::ObjectDeletion { object } => json(&("delete_object", object)),
             Self::Schema { text } => json(&("schema", text)),
             Self::Candidate { text } => json(&("candidate", text)),
             Self::Counter { name, filter } => json(&("counter", (name, filter.map(Filter::from)))),

@@ -90,6 +90,8 @@ impl FeatureLevel {
     pub const STORE_COPIES: Self = Self(13);
     /// The cluster knows the time of the last full backup in each backup location.
     pub const FULL_BACKUP_AGE: Self = Self(13);
+    /// One entry deletes an object wherever it is the resource or the subject.
+    pub const OBJECT_DELETION: Self = Self(13);
     /// A source can have a maximum silence.
     pub const MAX_SILENCE: Self = Self(13);
     /// A store can be read-only for everybody but a migration.

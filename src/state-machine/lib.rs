@@ -30,6 +30,7 @@ pub use commands::command::{
 };
 pub use commands::enforcement_points::{ChangePoints, PointChange, PointRefusal, RegisterPoint};
 pub use commands::history::{AuthoredChange, GuardedUndo, UndoTuples};
+pub use commands::objects::DeleteObject;
 pub use commands::openfga::{OpenfgaChange, OpenfgaRefusal, OpenfgaWrite, WriteModel};
 pub use commands::prescan::{FilterMatches, PrescanResult, Prescanned, PrescannedChange, TupleChange};
 pub use commands::read_leases::ChangeReadLeases;

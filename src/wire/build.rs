@@ -23,6 +23,7 @@ const SERVICES: &[&str] = &[
     "quorate/v1/filter.proto",
     "quorate/v1/key.proto",
     "quorate/v1/history.proto",
+    "quorate/v1/object.proto",
     "quorate/v1/proof.proto",
     "quorate/v1/schema.proto",
     "quorate/v1/shadow.proto",

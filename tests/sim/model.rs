@@ -334,6 +334,7 @@ impl State {
             | CommandBody::PlaceNode { .. }
             | CommandBody::SetHomeRegion { .. }
             | CommandBody::RepairTime(_)
+            | CommandBody::DeleteObject(_)
             | CommandBody::AnnounceMemberChange
             | CommandBody::ChangeBackups(_)
             | CommandBody::AlterStore(_)

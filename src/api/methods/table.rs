@@ -166,6 +166,10 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
     ("quorate.v1.FilterService", &[
         ("FilterResources", Read, Store, Obeys, &[Kind(Evaluated), Contextual, Version, Past]),
     ]),
+    ("quorate.v1.ObjectService", &[
+        // The object can be a subject of any resource type.
+        ("DeleteObject", Write, Store, AllTypes, &[Await, Idempotency]),
+    ]),
     ("quorate.v1.HistoryService", &[
         ("ReadRelationshipLog", Read, Store, Obeys, &[Past, Unsampled]),
         ("ListDeletedRelationships", Read, Store, Obeys, &[Past, Unsampled]),

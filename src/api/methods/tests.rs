@@ -111,7 +111,7 @@ fn a_key_to_read_changes_nothing_and_one_to_write_writes_relationships_only() {
     }
     for (of, name) in calls(Scope::Write) {
         let writes = (of.starts_with("authzed.") && name.ends_with("Relationships"))
-            || name == "UndoRelationships"
+            || ["UndoRelationships", "DeleteObject"].contains(&name)
             || (of, name) == (OPENFGA, "Write");
         assert!(writes, "{of}/{name}");
     }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{CounterName, ObjectId, Qualifiers, RelationName, SubjectRef, TupleKey, TypeName};
+use super::{CounterName, ObjectId, ObjectRef, Qualifiers, RelationName, SubjectRef, TupleKey, TypeName};
 
 /// Selects tuples. Every field that is set must match; a filter without any field set matches all tuples of the store.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
@@ -53,6 +53,19 @@ pub enum SubjectRelationFilter {
 }
 
 impl TupleFilter {
+    /// The filters for all tuples that name `object`: as their resource, and as their subject, with or without a relation.
+    pub fn of_object(ObjectRef { object_type, object_id }: &ObjectRef) -> [Self; 2] {
+        let subject = SubjectFilter {
+            subject_type: object_type.clone(),
+            subject_id: Some(object_id.clone()),
+            relation: SubjectRelationFilter::Any,
+        };
+        [
+            Self { resource_type: Some(object_type.clone()), resource_id: Some(object_id.clone()), ..Self::default() },
+            Self { subject: Some(subject), ..Self::default() },
+        ]
+    }
+
     /// Whether no field is set.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()

@@ -80,7 +80,7 @@ static WRITES: [AtomicU64; BUCKETS] = [const { AtomicU64::new(0) }; BUCKETS];
 pub fn count_latency(method: &str, time: Duration) {
     let counters = match method {
         "CheckPermission" | "CheckBulkPermissions" | "BulkCheckPermission" | "Check" | "BatchCheck" => &CHECKS,
-        "WriteRelationships" | "DeleteRelationships" | "Write" => &WRITES,
+        "WriteRelationships" | "DeleteRelationships" | "DeleteObject" | "Write" => &WRITES,
         _ => return,
     };
     counters[bucket(time)].fetch_add(1, Ordering::Relaxed);

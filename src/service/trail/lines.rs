@@ -188,6 +188,7 @@ fn describe_command(command: &CommandBody) -> Option<(TrailEvent, Value)> {
             let filter = change.filter.as_ref().map(FilterSummary::from);
             (Counter, json!({ "action": action, "counter": change.name.as_str(), "filter": filter }))
         }
+        CommandBody::DeleteObject(delete) => (TrailEvent::Delete, json!({ "object": text(&delete.object) })),
         CommandBody::SetFloors(set) => {
             let floors: Vec<String> = set.floors.iter().map(|(name, floor)| format!("{name}={floor}")).collect();
             (Floors, json!({ "floors": floors }))

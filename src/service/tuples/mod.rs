@@ -2,6 +2,7 @@
 
 pub(super) mod attributes;
 mod delete;
+mod delete_object;
 mod export;
 #[cfg(test)]
 mod fuzz;
@@ -17,6 +18,7 @@ mod write;
 use std::sync::Arc;
 
 pub use delete::{DeleteAnswer, DeleteTuples};
+pub use delete_object::DeletedObject;
 pub use export::{ExportPage, ExportStream, ExportTuples};
 pub use import::ImportAnswer;
 use quorate_core::model::limits;

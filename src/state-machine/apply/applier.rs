@@ -412,6 +412,7 @@ impl<S: StateStore> Applier<S> {
             CommandBody::AnnounceMemberChange => Ok(Outcome::Done),
             CommandBody::RemoveExpired(remove) => tuples::remove_expired(batch, context, remove),
             CommandBody::DeleteStep(step) => tuples::delete_step(store, batch, context, step, None),
+            CommandBody::DeleteObject(delete) => tuples::delete_object(store, batch, context, delete),
             CommandBody::Prescanned(change) => tuples::apply_prescanned(store, batch, context, change),
             CommandBody::CreateStore(create) => stores::create(store, batch, context, create, ""),
             CommandBody::DeleteStore(delete) => {
@@ -467,6 +468,7 @@ fn scans(entry: &Entry) -> bool {
         CommandBody::Authored(_) | CommandBody::UndoTuples(_) | CommandBody::GuardedUndo(_) => true,
         CommandBody::DeleteTuples(_)
         | CommandBody::DeleteStep(_)
+        | CommandBody::DeleteObject(_)
         | CommandBody::Prescanned(_)
         | CommandBody::ChangeReleases(_) => true,
         CommandBody::WriteSchema(write) => !write.orphan_guards.is_empty(),

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use quorate_core::model::{
-    ObjectId, PreconditionKind, Revision, StoreId, TupleFilter, TupleKey, TupleUpdate, UpdateKind,
+    ObjectId, ObjectRef, PreconditionKind, Revision, StoreId, TupleFilter, TupleKey, TupleUpdate, UpdateKind,
 };
 use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::intents::{self, IntentKind};
@@ -32,6 +32,8 @@ pub enum Intent {
     },
     /// Those of the write at this entry, which was taken back.
     Undo(Revision),
+    /// All that would have had this object as their resource or subject, had they existed.
+    Object(ObjectRef),
 }
 
 /// What is kept of one entry, for one kind.
@@ -141,6 +143,16 @@ pub(super) fn record_filter<B: StateBatch>(
     record(batch, context, store, IntentKind::Deletion, intent)
 }
 
+/// Like [`record_filter`], for the deletion of an object.
+pub(super) fn record_object<B: StateBatch>(
+    batch: &mut B,
+    context: CommandContext<'_>,
+    store: StoreId,
+    object: &ObjectRef,
+) -> Result<(), StoreError> {
+    record(batch, context, store, IntentKind::Deletion, Intent::Object(object.clone()))
+}
+
 fn record<B: StateBatch>(
     batch: &mut B,
     context: CommandContext<'_>,
@@ -224,6 +236,10 @@ impl IntentSearch<'_> {
                         |key: &TupleKey| after.as_ref().is_none_or(|after| order.compare(key, after).is_gt());
                     let candidates = candidates.into_iter().flatten().copied();
                     candidates.filter(|key| filter.matches(key) && is_ahead(key)).cloned().collect()
+                }
+                Intent::Object(object) => {
+                    let candidates = by_id.get(&object.object_id).into_iter().flatten().copied();
+                    candidates.filter(|key| key.resource == object || key.subject.object == object).cloned().collect()
                 }
                 Intent::Undo(_) => Vec::new(),
             };

@@ -437,6 +437,7 @@ fn keyed(mut body: CommandBody, number: u8) -> CommandBody {
         CommandBody::DeleteTuples(delete) | CommandBody::DeleteStep(DeleteStep { delete, .. }) => {
             delete.request = named;
         }
+        CommandBody::DeleteObject(delete) => delete.request = named,
         CommandBody::WriteSchema(write) => write.request = named,
         CommandBody::ChangeCounter(change) => change.request = named,
         CommandBody::Modelled(OpenfgaChange::WriteTuples(write)) => write.request = named,

@@ -9,9 +9,9 @@ use super::command_context::CommandContext;
 use crate::entry::{LogPosition, Members};
 use crate::trail::MemberAnnouncement;
 use crate::{
-    ChangeBackups, ChangeReadLeases, ChangeReleases, ChangeSuspensions, CommandBody, CreateStore, DeleteStep,
-    GuardedUndo, OpenfgaChange, Outcome, PointChange, ReleaseChange, SchemaDigest, SourceChange, StoreAlteration,
-    TrailAction, TrailHead, TrailMembers, TrailRecord, TrailStore, codec,
+    ChangeBackups, ChangeReadLeases, ChangeReleases, ChangeSuspensions, CommandBody, CreateStore, DeleteObject,
+    DeleteStep, GuardedUndo, OpenfgaChange, Outcome, PointChange, ReleaseChange, SchemaDigest, SourceChange,
+    StoreAlteration, TrailAction, TrailHead, TrailMembers, TrailRecord, TrailStore, codec,
 };
 
 /// The head of a trail that begins with the entry at `at`. If no command came before it, the trail lacks nothing.
@@ -120,6 +120,9 @@ fn action(context: CommandContext<'_>, command: &AppliedCommand<'_>) -> Option<T
         }
         CommandBody::DeleteTuples(delete) | CommandBody::DeleteStep(DeleteStep { delete, .. }) => {
             if_tuples_changed(TrailAction::Delete(Box::new(delete.filter.clone())))
+        }
+        CommandBody::DeleteObject(delete) => {
+            if_tuples_changed(TrailAction::Command(Box::new(DeleteObject { request: None, ..delete.clone() }.into())))
         }
         CommandBody::Prescanned(prescanned) => if_tuples_changed(match prescanned.change.removed() {
             Some(filter) => TrailAction::Delete(Box::new(filter.clone())),

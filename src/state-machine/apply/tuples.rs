@@ -16,8 +16,8 @@ use super::preconditions;
 use super::preconditions::{DeletionBatch, OrphanGuards};
 use super::prescan::{DeletionMatches, PrescanDelta};
 use crate::{
-    DeleteStep, DeleteTuples, FeatureLevel, Outcome, PrescannedChange, Refusal, RemoveExpired, TupleChange,
-    WriteSchema, WriteTuples,
+    DeleteObject, DeleteStep, DeleteTuples, FeatureLevel, Outcome, PrescannedChange, Refusal, RemoveExpired,
+    TupleChange, WriteSchema, WriteTuples,
 };
 
 /// The state right before the entry that is being applied; correct only for the first entry of a segment.
@@ -151,7 +151,7 @@ pub(super) fn delete<S: StateStore>(
     let Some(DeletionBatch { tuples, count, partial }) = taken else {
         return Ok(Outcome::Refused(Refusal::TooManyDeletes { limit: delete.limit }));
     };
-    if let Some(refusal) = remove(batch, context, delete, tuples)? {
+    if let Some(refusal) = remove(batch, context, delete.store, &delete.metadata_json, tuples)? {
         return Ok(Outcome::Refused(refusal));
     }
     intents::record_filter(batch, context, delete.store, &delete.filter, None)?;
@@ -177,7 +177,7 @@ pub(super) fn delete_step<S: StateStore>(
         None => None,
     };
     let (DeletionBatch { tuples, count, .. }, last) = preconditions::step(&*view, step, context.now, known)?;
-    if let Some(refusal) = remove(batch, context, delete, tuples)? {
+    if let Some(refusal) = remove(batch, context, delete.store, &delete.metadata_json, tuples)? {
         return Ok(Outcome::Refused(refusal));
     }
     intents::record_filter(batch, context, delete.store, &delete.filter, step.after.as_ref())?;
@@ -185,6 +185,24 @@ pub(super) fn delete_step<S: StateStore>(
         Some(last) => Outcome::DeletedThrough { count, last },
         None => Outcome::Deleted { count, partial: false },
     })
+}
+
+pub(super) fn delete_object<S: StateStore>(
+    store: &S,
+    batch: &mut S::Batch<'_>,
+    context: CommandContext<'_>,
+    delete: &DeleteObject,
+) -> Result<Outcome, StoreError> {
+    let view = before(store, delete.store)?;
+    let Some(tuples) = delete.tuples(&*view)? else {
+        return Ok(Outcome::Refused(Refusal::TooManyDeletes { limit: delete.limit }));
+    };
+    let count = tuples.iter().filter(|tuple| !tuple.qualifiers.expired(context.now)).count() as u64;
+    if let Some(refusal) = remove(batch, context, delete.store, "", tuples)? {
+        return Ok(Outcome::Refused(refusal));
+    }
+    intents::record_object(batch, context, delete.store, &delete.object)?;
+    Ok(Outcome::Deleted { count, partial: false })
 }
 
 /// Applies a change, using the prescanned matches of its wide filters.
@@ -209,10 +227,11 @@ pub(super) fn apply_prescanned<S: StateStore>(
 fn remove<B: StateBatch>(
     batch: &mut B,
     context: CommandContext<'_>,
-    delete: &DeleteTuples,
+    store: StoreId,
+    metadata_json: &str,
     tuples: Vec<Tuple>,
 ) -> Result<Option<Refusal>, StoreError> {
-    if let Some(refusal) = context.sources.refuse(delete.store, tuples.iter().map(|tuple| &tuple.key)) {
+    if let Some(refusal) = context.sources.refuse(store, tuples.iter().map(|tuple| &tuple.key)) {
         return Ok(Some(refusal));
     }
     if tuples.is_empty() {
@@ -220,11 +239,11 @@ fn remove<B: StateBatch>(
     }
     let mut told = DeleteEvents::at(context.level);
     let updates = tuples.into_iter().map(|tuple| told.deletion(tuple.key, tuple.qualifiers, &Qualifiers::default()));
-    let change = context.change(updates.collect(), delete.metadata_json.clone());
-    batch.put_change(delete.store, context.at, &change)?;
+    let change = context.change(updates.collect(), metadata_json.to_owned());
+    batch.put_change(store, context.at, &change)?;
     context.grow(-i64::try_from(change.updates.len()).expect("they fit into memory"));
     // The keys are moved, not copied: for a large deletion, fresh memory costs more than anything done in it.
-    batch.delete_all(delete.store, context.at, change.updates.into_iter().map(|update| update.tuple.key).collect())?;
+    batch.delete_all(store, context.at, change.updates.into_iter().map(|update| update.tuple.key).collect())?;
     Ok(None)
 }
 

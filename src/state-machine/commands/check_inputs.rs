@@ -11,6 +11,7 @@ impl CommandBody {
             Self::WriteTuples(_)
                 | Self::DeleteTuples(_)
                 | Self::DeleteStep(_)
+                | Self::DeleteObject(_)
                 | Self::Prescanned(_)
                 | Self::RemoveExpired(_)
                 | Self::UndoTuples(_)

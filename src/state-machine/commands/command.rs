@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use crate::entry::KeptRecord;
 use crate::{
     AlterStore, AuthoredChange, ChangeBackups, ChangePoints, ChangeReadLeases, ChangeReleases, ChangeSource,
-    ChangeSuspensions, FeatureLevel, GuardedUndo, Ingest, NodeId, OpenfgaChange, PointChange, PrescannedChange,
-    RepairTime, SetShadow, SourceChange, SourceRefusal, SourceReport, TupleChange, UndoTuples,
+    ChangeSuspensions, DeleteObject, FeatureLevel, GuardedUndo, Ingest, NodeId, OpenfgaChange, PointChange,
+    PrescannedChange, RepairTime, SetShadow, SourceChange, SourceRefusal, SourceReport, TupleChange, UndoTuples,
 };
 
 /// One entry of the log.
@@ -58,6 +58,7 @@ impl fmt::Display for Command {
             CommandBody::ChangeBackups(_) => "change the continuous backups",
             CommandBody::AlterStore(_) => "alter a store",
             CommandBody::RemoveExpired(_) => "remove what has expired",
+            CommandBody::DeleteObject(_) => "delete an object",
             CommandBody::DeleteStep(_) => "delete some tuples",
             CommandBody::Prescanned(_) => "change tuples, prescanned",
             CommandBody::CreateStore(_) => "create a store",
@@ -145,6 +146,8 @@ pub enum CommandBody {
     ChangeBackups(ChangeBackups),
     /// Change the name, the limit or the count of a store.
     AlterStore(AlterStore),
+    /// Remove the tuples that have an object as their resource or subject.
+    DeleteObject(DeleteObject),
 }
 
 /// Implements `From` for the commands that are a variant of [`CommandBody`] as they stand.
@@ -168,6 +171,7 @@ bodies_from! {
     ChangeSource(ChangeSource),
     ChangeSuspensions(ChangeSuspensions),
     CreateStore(CreateStore),
+    DeleteObject(DeleteObject),
     DeleteStore(DeleteStore),
     GuardedUndo(GuardedUndo),
     Ingest(Ingest),
@@ -186,6 +190,7 @@ impl CommandBody {
         match self {
             Self::WriteTuples(write) => Some(write.store),
             Self::DeleteTuples(delete) | Self::DeleteStep(DeleteStep { delete, .. }) => Some(delete.store),
+            Self::DeleteObject(delete) => Some(delete.store),
             Self::WriteSchema(write) => Some(write.store),
             Self::ChangeCounter(change) => Some(change.store),
             Self::SetFloors(set) => Some(set.store),
@@ -220,6 +225,7 @@ impl CommandBody {
         let (store, request) = match self {
             Self::WriteTuples(write) => (write.store, &write.request),
             Self::DeleteTuples(delete) | Self::DeleteStep(DeleteStep { delete, .. }) => (delete.store, &delete.request),
+            Self::DeleteObject(delete) => (delete.store, &delete.request),
             Self::WriteSchema(write) => (write.store, &write.request),
             Self::Authored(authored) => return authored.change.keyed(),
             Self::UndoTuples(undo) | Self::GuardedUndo(GuardedUndo { undo, .. }) => {
@@ -271,6 +277,7 @@ impl CommandBody {
             Self::PlaceNode { .. } | Self::SetHomeRegion { .. } => FeatureLevel::LOCALITIES,
             Self::RemoveExpired(_) => FeatureLevel::EXPIRATION,
             Self::DeleteStep(_) => FeatureLevel::DELETION_IN_STEPS,
+            Self::DeleteObject(_) => FeatureLevel::OBJECT_DELETION,
             Self::CreateStore(_) | Self::DeleteStore(_) => FeatureLevel::STORES,
             Self::Prescanned(_) => FeatureLevel::PRESCANNED_CHANGES,
             Self::SetShadow(_) => FeatureLevel::SHADOWS,

@@ -5,6 +5,7 @@ mod check_inputs;
 pub(crate) mod command;
 pub(crate) mod enforcement_points;
 pub(crate) mod history;
+pub(crate) mod objects;
 pub(crate) mod openfga;
 pub(crate) mod prescan;
 pub(crate) mod read_leases;

@@ -11,7 +11,7 @@ use quorate_audit::{
 };
 use quorate_cli_common::duration::parse_ago;
 use quorate_core::caveat::ValueType;
-use quorate_core::model::{escape_id, unescape_id};
+use quorate_core::model::{ObjectRef, TupleFilter, escape_id, unescape_id};
 use quorate_core::text_encoding::unescape_name;
 use quorate_validation::text_format::plain_values::value_id;
 
@@ -192,7 +192,8 @@ impl Query {
             (false, false) => false,
         };
         let is_open = || {
-            let filters = ["\"delete\"", "\"read\":", "\"export\"", "\"subjects\"", "left_out", "left out"];
+            let filters =
+                ["\"delete\"", "\"delete_object\"", "\"read\":", "\"export\"", "\"subjects\"", "left_out", "left out"];
             let of_stores = ["\"schema\"", "Rollout\"", "DeleteStore\""];
             filters.iter().chain(&of_stores).any(|it| text.contains(it))
         };
@@ -364,6 +365,12 @@ impl Query {
                 updates.map(|(row, update)| update_fact(update, &row_name(row))).collect()
             }
             Some(RequestSummary::Delete { delete, .. }) => vec![filter_fact("delete", Some(delete))],
+            Some(RequestSummary::DeleteObject { delete_object, dry_run: false, .. }) => {
+                let object = delete_object.split_once(':').and_then(|(of, id)| ObjectRef::kept(of, id).ok());
+                let mut filters = object.iter().flat_map(TupleFilter::of_object);
+                let is_wanted = filters.any(|filter| self.matches_filter(&FilterSummary::from(&filter)));
+                vec![fact(is_wanted, format!("delete_object {delete_object}"), None)]
+            }
             Some(RequestSummary::Read { read }) => vec![filter_fact("read", Some(read))],
             Some(RequestSummary::Export { export: ExportScope::Filter(filter) }) => {
                 vec![filter_fact("export", Some(filter))]
@@ -383,6 +390,7 @@ impl Query {
             Some(
                 RequestSummary::Gateway(_)
                 | RequestSummary::Undo { dry_run: true, .. }
+                | RequestSummary::DeleteObject { dry_run: true, .. }
                 | RequestSummary::Source { .. }
                 | RequestSummary::Admin(_)
                 | RequestSummary::PartsLeftOut { .. }

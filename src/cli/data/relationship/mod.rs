@@ -1,6 +1,7 @@
 //! `quorate relationship`: writes, deletes and lists relationships.
 
 mod delete;
+mod delete_object;
 mod deletion;
 mod disambiguation;
 mod expired;
@@ -58,6 +59,8 @@ enum RelationshipCommand {
     Touch(write::WriteArgs),
     /// Delete the given relationships, or all that match a filter
     Delete(delete::DeleteArgs),
+    /// Delete an object wherever it is the resource or the subject
+    DeleteObject(delete_object::DeleteObjectArgs),
     /// List relationships
     #[command(aliases = ["export", "list"])]
     Read(read::ReadArgs),
@@ -75,6 +78,7 @@ pub(super) async fn run(args: RelationshipArgs) -> Result<Exit, Failure> {
         RelationshipCommand::Create(write) => write::run(connection, write, Operation::Create).await,
         RelationshipCommand::Touch(write) => write::run(connection, write, Operation::Touch).await,
         RelationshipCommand::Delete(delete) => delete::run(connection, delete).await,
+        RelationshipCommand::DeleteObject(delete) => delete_object::run(connection, delete).await,
         RelationshipCommand::Read(read) => read::run(connection, read).await,
         RelationshipCommand::Import(import) => import::run(connection, import).await,
         RelationshipCommand::Log(log) => log::run(connection, log).await,
