@@ -7,10 +7,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use quorate_core::model::Revision;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::{log_debug, log_error, log_info};
-use quorate_storage::store::{Collector, RocksStore, StateStore, StoreError, intents};
+use quorate_storage::store::{Collector, StateStore, StoreError, intents};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
@@ -90,26 +91,21 @@ const MAX_PAUSE: Duration = Duration::from_secs(5);
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Checks regularly whether there is something to remove. Runs as long as it is polled.
-pub(crate) async fn collect(store: Arc<RocksStore>, look_every: Duration) {
-    let mut collector = Collector::new(store);
+pub(crate) async fn collect(collector: Arc<Mutex<Collector>>, look_every: Duration) {
     let mut ticks = tokio::time::interval(look_every.min(MAX_CHECK_INTERVAL));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         loop {
             let began = Instant::now();
-            let step = tokio::task::spawn_blocking(move || {
-                let more = collector.step();
-                (collector, more)
-            });
-            let more;
-            match step.await {
-                Ok(stepped) => (collector, more) = stepped,
+            let collector = Arc::clone(&collector);
+            let more = match tokio::task::spawn_blocking(move || collector.lock().step()).await {
+                Ok(more) => more,
                 Err(error) => {
                     log_error!(%error, "this node does not remove old history any more until it is restarted");
                     return;
                 }
-            }
+            };
             match more {
                 Ok(true) => tokio::time::sleep((began.elapsed() * PAUSE_FACTOR).min(MAX_PAUSE)).await,
                 Ok(false) => break,

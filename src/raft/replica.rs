@@ -12,11 +12,12 @@ use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::WarningKind;
 use quorate_storage::graph::Graphs;
 use quorate_storage::recent_changes::RecentChanges;
-use quorate_storage::store::{CheckpointStore, Footprint, RocksStore, StateStore, StoreOptions};
+use quorate_storage::store::{CheckpointStore, Collector, Footprint, RocksStore, StateStore, StoreOptions};
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::apply::ClusterSettings;
+use crate::disk::Compactor;
 use crate::disk_fault::Cause;
 use crate::disk_health::DiskHealth;
 use crate::election::{Elections, heartbeats, timeouts};
@@ -74,6 +75,8 @@ pub struct Replica {
     pub(crate) elections: Arc<Elections>,
     pub(crate) snapshots: Arc<Snapshots>,
     pub(crate) disk: Arc<DiskHealth>,
+    /// Unset in a simulation.
+    pub(crate) compactor: OnceLock<Arc<Compactor>>,
     clock_monitor: ClockMonitor,
     time_repair: TimeRepair,
     log_export: LogExport,
@@ -113,8 +116,9 @@ impl Replica {
         let state = Arc::new(RocksStore::open(&state_dir(&options.dir), options.store.clone())?);
         let look_every = options.history.sample_interval();
         let replica = Self::start(options, log, Arc::clone(&state), transport, Arc::new(SystemClock)).await?;
-        replica.run_beside(history_retention::collect(state, look_every));
-        replica.watch_disk(&dir, disk, device);
+        let collector = Arc::new(parking_lot::Mutex::new(Collector::new(state)));
+        replica.run_beside(history_retention::collect(Arc::clone(&collector), look_every));
+        replica.watch_disk(&dir, disk, device, collector);
         replica.fencing.check_own_address().await;
         Ok(replica)
     }
@@ -206,6 +210,7 @@ impl Replica {
             clock_monitor: assemble!(ClockMonitor { clock, peers, leader, tables }),
             time_repair: assemble!(TimeRepair { clock, peers, leader, tables, proposer, read_index, store }),
             disk: Arc::new(disk),
+            compactor: OnceLock::new(),
             history: options.history,
             raft,
             peers,

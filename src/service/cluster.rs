@@ -128,6 +128,13 @@ pub trait ClusterAdmin: Send + Sync {
         NodeGauges::default()
     }
 
+    /// Removes from this node's disk what history has dropped, and returns the revision up to which that is verified.
+    fn compact(&self) -> BoxFuture<'_, Result<Revision, Error>> {
+        Box::pin(async {
+            Err(Error::new(ErrorCode::WrongState, "this server keeps no data on disk, so it compacts none"))
+        })
+    }
+
     /// Writes a snapshot and removes the log that it covers.
     fn snapshot(&self) -> BoxFuture<'_, Result<wire::SnapshotResponse, Error>>;
 }

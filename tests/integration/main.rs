@@ -36,6 +36,7 @@ mod disk_full;
 mod durability;
 mod edges;
 mod enforcement;
+mod erasure;
 mod expiration;
 mod fencing;
 mod files;

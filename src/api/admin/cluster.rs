@@ -228,6 +228,12 @@ impl ClusterService for Cluster {
         Ok(Response::new(taken))
     }
 
+    async fn compact(&self, _: Request<wire::CompactRequest>) -> Result<Response<wire::CompactResponse>, Status> {
+        let compacted_index = self.admin.compact().await.map_err(to_status)?.index();
+        let node_id = self.admin.position().map_or(0, |position| position.node_id.0);
+        Ok(Response::new(wire::CompactResponse { node_id, compacted_index }))
+    }
+
     async fn report(&self, _: Request<wire::ReportRequest>) -> Result<Response<wire::ReportResponse>, Status> {
         let is_ready = *self.readiness.borrow();
         observe(self.admin.as_ref(), is_ready).await;

@@ -253,6 +253,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
         ("ConfirmTime", Admin, Cluster, AllTypes, &[]),
         ("RepairTime", Admin, Cluster, AllTypes, &[]),
         ("Snapshot", Admin, Cluster, AllTypes, &[]),
+        ("Compact", Admin, Cluster, AllTypes, &[]),
         ("Report", Admin, Cluster, AllTypes, &[ReadOnly]),
     ]),
     ("quorate.v1.ConnectorService", &[

@@ -1,7 +1,9 @@
 //! The care of a node's own disk. `scrub` reads all files, and `damage` records what it or anybody else finds. `reserve`
-//! tracks which members are short of space, and `ballast` holds space back for the next start.
+//! tracks which members are short of space, and `ballast` holds space back for the next start. `compactor` removes
+//! deleted data from the files.
 
 mod ballast;
+mod compactor;
 mod damage;
 mod reserve;
 mod scrub;
@@ -12,8 +14,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 pub(crate) use ballast::release_ballast;
+pub(crate) use compactor::Compactor;
 pub(crate) use damage::DamageStatus;
+use parking_lot::Mutex;
+use quorate_core::model::Revision;
 use quorate_runtime::telemetry::DiskSpace;
+use quorate_storage::store::Collector;
 pub(crate) use reserve::MemberDisks;
 pub use reserve::{DiskShortage, disk_warning_bytes};
 
@@ -27,11 +33,14 @@ pub struct DiskOptions {
     pub reserve_percent: u8,
     /// The interval at which all files are read.
     pub scrub_interval: Duration,
+    /// The longest interval between full compactions; zero for none.
+    pub compaction_interval: Duration,
 }
 
 impl Default for DiskOptions {
     fn default() -> Self {
-        Self { reserve_percent: 5, scrub_interval: Duration::from_secs(24 * 3600) }
+        let day = Duration::from_secs(24 * 3600);
+        Self { reserve_percent: 5, scrub_interval: day, compaction_interval: day * 7 }
     }
 }
 
@@ -43,8 +52,27 @@ pub(crate) fn space_of(dir: &Path) -> io::Result<DiskSpace> {
 }
 
 impl Replica {
+    /// Removes from this node's disk what history has dropped, and returns the revision up to which that is verified.
+    pub async fn compact(&self) -> io::Result<Revision> {
+        let compactor = self.compactor.get().ok_or_else(|| io::Error::other("this node has no disk"))?;
+        Arc::clone(compactor).compact().await
+    }
+
     /// Starts the tasks that look after the data folder `dir`, in which `log` lies.
-    pub(crate) fn watch_disk(&self, dir: &Path, options: DiskOptions, log: Weak<dyn LogDevice>) {
+    pub(crate) fn watch_disk(
+        &self,
+        dir: &Path,
+        options: DiskOptions,
+        log: Weak<dyn LogDevice>,
+        collector: Arc<Mutex<Collector>>,
+    ) {
+        let compactor = self.compactor.get_or_init(|| {
+            let (dir, log, snapshots) = (dir.to_owned(), Weak::clone(&log), Arc::clone(&self.snapshots));
+            Arc::new(Compactor { dir, options, collector, log, snapshots, turn: Arc::default() })
+        });
+        if !options.compaction_interval.is_zero() {
+            self.run_beside(Arc::clone(compactor).run_every(options.compaction_interval));
+        }
         let scrubber = scrub::Scrubber {
             dir: dir.to_owned(),
             state: Arc::downgrade(&self.snapshots.checkpoints),

@@ -45,7 +45,7 @@ const BELOW_RESERVE: &str = "the free space on the disk with the data folder is 
                              majority of the voters has more, writes that only grant access are refused";
 
 /// The reserve of a disk of this size.
-fn reserve_bytes(total_bytes: u64, percent: u8) -> u64 {
+pub(super) fn reserve_bytes(total_bytes: u64, percent: u8) -> u64 {
     let share = total_bytes.min(MAX_COUNTED_BYTES) / 100 * u64::from(percent);
     if percent == 0 { 0 } else { share.max(MIN_RESERVE_BYTES.min(total_bytes / 2)) }
 }

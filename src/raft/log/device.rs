@@ -66,6 +66,11 @@ pub trait LogDevice: Send + Sync + 'static {
         let _ = end;
     }
 
+    /// Rewrites all files now, and verifies that none is left which can hold a removed entry. Blocks.
+    fn rewrite_files(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Visits the entries with keys in `from..end` in order, until `visit` breaks.
     fn scan(&self, from: &[u8], end: &[u8], visit: EntryVisitor<'_>) -> io::Result<()>;
 

@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 use parking_lot::Mutex;
 use quorate_runtime::config::buffer_size;
 use quorate_runtime::log_warn;
-use quorate_storage::store::EngineHealth;
+use quorate_storage::store::{EngineHealth, rewrite_files};
 use rocksdb::{
     BlockBasedOptions, ColumnFamilyDescriptor, CompactOptions, DB, DBCompressionType, DBRecoveryMode, Options,
     ReadOptions, WriteBatch,
@@ -147,6 +147,12 @@ impl LogDevice for RocksDevice {
 
     fn trim(&self, end: &[u8]) {
         self.trimmer.trim(end);
+    }
+
+    fn rewrite_files(&self) -> io::Result<()> {
+        let (entries, records) = (self.family(LogSpace::Entries), self.family(LogSpace::Records));
+        let touch = || self.db.put_cf(&records, keys::record(keys::Record::HasSyncFile), b"");
+        rewrite_files(self.db.as_ref(), &[&entries, &records], &touch).map_err(io::Error::other)
     }
 
     fn get(&self, space: LogSpace, key: &[u8]) -> io::Result<Option<Vec<u8>>> {

@@ -134,6 +134,11 @@ impl Snapshots {
     /// Makes a snapshot of the applied state, and purges the log that it covers. Entries that a member needs to catch
     /// up are kept, within the disk budget.
     pub async fn make(&self, deadline: Instant) -> Result<(), SnapshotError> {
+        self.make_and_purge(u64::MAX, deadline).await
+    }
+
+    /// Like [`Snapshots::make`], but purges no entry after `at_most`.
+    pub(crate) async fn make_and_purge(&self, at_most: u64, deadline: Instant) -> Result<(), SnapshotError> {
         let target = self.tables.applied.borrow().revision.index();
         if target == 0 {
             return Err(SnapshotError::NothingApplied);
@@ -156,7 +161,7 @@ impl Snapshots {
                 Err(_) => {}
             }
         };
-        let upto = self.purgeable_index(covered, deadline).await;
+        let upto = self.purgeable_index(covered.min(at_most), deadline).await;
         let purged = metrics_of(&self.raft).purged.map_or(0, |id| id.index);
         let upto =
             upto.min(self.kept_log.needless_for_backups(crate::log_retention::size_of(&self.kept_log.dir), purged));

@@ -5,6 +5,7 @@
 //! file are left over from a crash and are removed at start-up, as are all snapshots but the newest. `incoming/` has
 //! the received part of a snapshot from another node.
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use parking_lot::Mutex;
 use quorate_core::model::Revision;
 use quorate_io::atomic_file::{self, Access, Durability};
 use quorate_runtime::{log_debug, log_warn};
-use quorate_storage::store::{CheckpointStore, FileEntry, StoreError};
+use quorate_storage::store::{CheckpointStore, FileEntry, StoreError, await_removal};
 
 use super::build;
 use super::build::BuildStatus;
@@ -120,6 +121,21 @@ impl SnapshotFolder {
         let (number, made) = self.make(store)?;
         let meta = meta_of(&made.state);
         self.keep(StoredSnapshot { number, meta, files: made.files })
+    }
+
+    /// Makes a snapshot even if the current one is as new, and waits until no files of earlier snapshots and backups are left.
+    pub(crate) fn replace_all(&self, store: &dyn CheckpointStore) -> io::Result<()> {
+        let first_new = folder_name(self.take_number());
+        self.build_within_disk_space(store)?;
+        let leftover = || -> io::Result<Option<PathBuf>> {
+            let entries = fs::read_dir(&self.root)?.collect::<io::Result<Vec<_>>>()?;
+            // Numbers have a fixed width, and `incoming` sorts before all of them.
+            Ok(entries
+                .iter()
+                .find(|entry| entry.file_name().as_os_str() < OsStr::new(&first_new))
+                .map(fs::DirEntry::path))
+        };
+        await_removal(|| leftover().map_err(|error| StoreError::Engine(error.to_string()))).map_err(io::Error::other)
     }
 
     /// Returns the current files of `store`, for other use than as a snapshot: they are removed with their last user,

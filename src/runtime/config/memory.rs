@@ -174,6 +174,9 @@ section! {
         /// Interval at which all files are read to find corruption [default: 86400000]
         #[arg(value_name = "MS")]
         scrub_interval_ms: u64 = 86_400_000, "scrub-interval-ms", "QUORATE_SCRUB_INTERVAL_MS";
+        /// Longest interval between full compactions, which remove deleted data from the disk; 0: none [default: 604800000]
+        #[arg(value_name = "MS")]
+        compaction_interval_ms: u64 = 604_800_000, "compaction-interval-ms", "QUORATE_COMPACTION_INTERVAL_MS";
     }
 }
 
@@ -189,6 +192,10 @@ impl StoreSection {
         if self.disk_reserve_percent > MAX_RESERVE_PERCENT {
             let what = format!("is {}; use 0 to {MAX_RESERVE_PERCENT}", self.disk_reserve_percent);
             return Err(invalid("store.disk_reserve_percent", what));
+        }
+        if (1..1_000).contains(&self.compaction_interval_ms) {
+            let what = format!("is {}; use at least 1000 (a second), or 0 for none", self.compaction_interval_ms);
+            return Err(invalid("store.compaction_interval_ms", what));
         }
         if self.scrub_interval_ms == 0 {
             return Err(invalid("store.scrub_interval_ms", "is 0; use at least 1".to_owned()));

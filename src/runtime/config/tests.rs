@@ -246,6 +246,7 @@ fn each_rule_names_its_key() {
         (&["--write-buffer-mib", "9999999"], "store.write_buffer_mib"),
         (&["--disk-reserve-percent", "51"], "store.disk_reserve_percent"),
         (&["--scrub-interval-ms", "0"], "store.scrub_interval_ms"),
+        (&["--compaction-interval-ms", "7"], "store.compaction_interval_ms"),
         (&["--history-retain-ms", "999"], "history.retain_ms"),
         (&["--history-retain-entries", "0"], "history.retain_entries"),
         (&["--history-expired-grace-ms", "999"], "history.expired_grace_ms"),

@@ -169,6 +169,8 @@ metrics! {
         pub file_damaged: Gauge, "file_damaged";
         /// Passes over all files that found them whole.
         pub scrubs: Counter, "scrubs";
+        /// 1 while the last full compaction has failed, so that deleted data stays on the disk.
+        pub compaction_failing: Gauge, "compaction_failing";
         /// Time at which the first certificate of a listener expires, in seconds since 1970, by owner.
         pub certificate_not_after: Family<CertificateLabels, SecondsGauge>, "certificate_not_after_timestamp" in Seconds;
         /// Time from which the certificate that expires first is valid, in seconds since 1970, by owner.

@@ -203,6 +203,15 @@ impl ClusterAdmin for Admin {
         }
     }
 
+    fn compact(&self) -> BoxFuture<'_, Result<Revision, Error>> {
+        async move {
+            let failed =
+                |error| Error::new(ErrorCode::WrongState, format!("deleted data may be left on the disk: {error}"));
+            self.replica()?.compact().await.map_err(failed)
+        }
+        .boxed()
+    }
+
     fn snapshot(&self) -> BoxFuture<'_, Result<wire::SnapshotResponse, Error>> {
         async move {
             let replica = self.replica()?;

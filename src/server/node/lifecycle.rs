@@ -223,6 +223,7 @@ impl Node {
             disk: DiskOptions {
                 reserve_percent: self.config.store.disk_reserve_percent,
                 scrub_interval: Duration::from_millis(self.config.store.scrub_interval_ms),
+                compaction_interval: Duration::from_millis(self.config.store.compaction_interval_ms),
             },
             graph_bytes: self.config.cache.graph.bytes(),
             announcement: self.announcement(),

@@ -27,6 +27,7 @@ pub use quorate_core::store::{
 };
 use quorate_core::store::{revision_bounds, writer};
 pub use rocks::{
-    Collector, Inspection, RocksBatch, RocksStore, StoreOptions, decode_tuple_key, inspect_checkpoint, tuple_key,
-    verify_checkpoint, verify_hash, verify_records, verify_table, verify_tables,
+    Collector, FullCompaction, Inspection, RocksBatch, RocksStore, StoreOptions, await_removal, decode_tuple_key,
+    inspect_checkpoint, rewrite_files, tuple_key, verify_checkpoint, verify_hash, verify_records, verify_table,
+    verify_tables,
 };

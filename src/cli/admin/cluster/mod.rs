@@ -1,5 +1,6 @@
 //! `quorate cluster`: forms, changes and shows a cluster.
 
+mod compact;
 mod dashboard;
 mod join;
 mod json;
@@ -75,6 +76,8 @@ enum ClusterCommand {
     /// Write a snapshot on one node now, and purge the log that it covers
     #[command(after_help = SNAPSHOT_EXAMPLES)]
     Snapshot,
+    /// Remove what history has dropped from the disks of all members
+    Compact(compact::CompactArgs),
     /// Write a support bundle: status, settings, metrics
     Report(report::ReportArgs),
 }
@@ -88,6 +91,9 @@ impl ClusterArgs {
             | ClusterCommand::Report(_)
             | ClusterCommand::RepairTime(time::RepairArgs { dry_run: true }) => None,
             ClusterCommand::ReplacePods(_) => Some("some pods may have the older template; repeat the command"),
+            ClusterCommand::Compact(_) => {
+                Some("a node may still be compacting; repeat the command to verify all nodes")
+            }
             ClusterCommand::Join(_) => Some("the node may continue to join; repeat the command to follow its progress"),
             ClusterCommand::Init
             | ClusterCommand::Promote(_)
@@ -129,6 +135,7 @@ pub(super) async fn run(args: ClusterArgs) -> Result<Exit, Failure> {
         ClusterCommand::ConfirmTime => time::confirm(&args.connection).await,
         ClusterCommand::RepairTime(repair) => time::repair(&args.connection, repair).await,
         ClusterCommand::Snapshot => snapshot(&args.connection).await,
+        ClusterCommand::Compact(compact) => compact::run(&args.connection, compact).await,
         ClusterCommand::Report(report) => report::run(&args.connection, report).await,
     }
 }

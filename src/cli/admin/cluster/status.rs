@@ -164,7 +164,7 @@ async fn ask_member(
 
 /// Asks the first endpoint that is a member, or, if none is, the first that answers. A node that lost its data waits,
 /// and does not know the cluster of the others; a removed or fenced node knows only an old state.
-async fn ask_a_member(connection: &ConnectionArgs) -> Result<(Connection, StatusResponse), Failure> {
+pub(super) async fn ask_a_member(connection: &ConnectionArgs) -> Result<(Connection, StatusResponse), Failure> {
     let is_member =
         |status: &StatusResponse| !matches!(status.state(), State::Waiting | State::Removed | State::Fenced);
     let any = connection.open(DEFAULT_TIMEOUT)?;

@@ -44,7 +44,9 @@ use super::instance::DatabaseInstance;
 use super::keys::{Prefix, TupleNames};
 use super::mvcc::{RawIterator, SeekRange, iterate, iterate_tuples};
 use super::options::Family;
-use super::{RocksStore, expiration_index, key_values, keys, schema_releases, store_catalog, values, write_times};
+use super::{
+    FullCompaction, RocksStore, expiration_index, key_values, keys, schema_releases, store_catalog, values, write_times,
+};
 
 /// Changelog updates after which a step ends. A record is never split.
 const STEP_UPDATES: usize = if cfg!(test) { 6 } else { 4096 };
@@ -92,6 +94,13 @@ impl Collector {
             self.merged = Some(Instant::now());
         }
         Ok(more)
+    }
+
+    /// The compaction that removes from the files what has been collected so far.
+    pub fn full_compaction(&self) -> FullCompaction {
+        let generation = self.store.generation();
+        let through = if self.generation == Some(generation.id()) { self.through } else { Revision::ZERO };
+        FullCompaction { store: Arc::clone(&self.store), generation, through }
     }
 
     fn collect(&mut self, generation: &DatabaseInstance) -> Result<bool, StoreError> {

@@ -11,6 +11,7 @@ mod database;
 mod durable_files;
 mod expiration_index;
 mod file_verification;
+mod full_compaction;
 #[cfg(test)]
 mod fuzz;
 mod gc;
@@ -39,6 +40,7 @@ pub use checkpoint::verify_checkpoint;
 pub use checkpoint_verification::{Inspection, inspect_checkpoint};
 pub(super) use file_verification::describe;
 pub use file_verification::{verify_hash, verify_records, verify_table, verify_tables};
+pub use full_compaction::{FullCompaction, await_removal, rewrite_files};
 pub use gc::Collector;
 pub use keys::{decode_tuple_key, tuple_key};
 pub use options::StoreOptions;

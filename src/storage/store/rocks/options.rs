@@ -13,7 +13,8 @@
 
 use quorate_runtime::config::buffer_size;
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode, Options, SliceTransform,
+    BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode, LogLevel, Options,
+    SliceTransform,
 };
 
 use super::super::{ScanOrder, StoreError};
@@ -159,7 +160,7 @@ pub(super) fn families(store: &StoreOptions, cache: &Cache) -> Vec<ColumnFamilyD
 pub(super) fn database(store: &StoreOptions) -> Result<Options, StoreError> {
     // The binding has no setters for these. A file that takes its space in advance may take all that a disk has left.
     let mut options = Options::default()
-        .get_options_from_string("track_and_verify_wals=true;allow_fallocate=false")
+        .get_options_from_string("track_and_verify_wals=true;allow_fallocate=false;max_manifest_space_amp_pct=0")
         .map_err(|e| StoreError::Engine(format!("the engine does not know an option: {e}")))?;
     options.create_if_missing(true);
     options.create_missing_column_families(true);
@@ -169,6 +170,10 @@ pub(super) fn database(store: &StoreOptions) -> Result<Options, StoreError> {
     options.set_max_background_jobs(i32::from(store.background_jobs));
     options.set_db_write_buffer_size(store.write_buffer_bytes);
     options.set_max_total_wal_size(4 * store.write_buffer_bytes as u64);
+    // Deleted ids must not outlive their table files. A MANIFEST that grows keeps the first and last key of each former file,
+    // so each change writes a new one; and at the level `Info`, LOG has the keys between which a compaction runs.
+    options.set_max_manifest_file_size(1);
+    options.set_log_level(LogLevel::Warn);
     options.set_keep_log_file_num(4);
     options.set_max_log_file_size(4 << 20);
     Ok(options)
