@@ -4,6 +4,7 @@ mod attribute;
 mod attribute_property;
 mod dependency_property;
 mod filter;
+mod filter_cost;
 mod filter_property;
 mod language;
 mod property;

@@ -30,6 +30,9 @@ pub enum FilterError {
     /// What the request says about a column's type cannot be right.
     #[error("the description of {column} cannot be used: {reason}")]
     UnfitStorage { column: String, reason: &'static str },
+    /// A column cannot be fixed to that value.
+    #[error("cannot fix the value of `{name}`: {reason}")]
+    UnfitValue { name: RelationName, reason: String },
     /// The condition would be too long.
     #[error("the filter would have more than {} values; {}", limits::FILTER_VALUES, advice(.column.as_ref()))]
     TooManyValues {
@@ -64,6 +67,7 @@ impl From<FilterError> for Error {
             FilterError::UnfitName { .. } | FilterError::UnfitStorage { .. } => {
                 Self::new(ErrorCode::InvalidArgument, message)
             }
+            FilterError::UnfitValue { name, .. } => Self::new(ErrorCode::InvalidArgument, message).with("column", name),
             FilterError::TooManyValues { column } => {
                 let error =
                     Self::new(ErrorCode::DepthExceeded, message).with("maximum_values_allowed", limits::FILTER_VALUES);

@@ -11,6 +11,7 @@ mod condition;
 mod elasticsearch;
 mod error;
 mod evaluation;
+mod index;
 mod sql;
 mod storage;
 
@@ -24,6 +25,7 @@ pub use sql::{Placeholder, Sql, SqlDialect, SqlOptions};
 pub use storage::{ColumnStorage, ColumnType, TableStorage};
 
 use self::evaluation::OpenEvaluation;
+pub(super) use self::evaluation::Thresholds;
 use super::check::{member, refuse_attribute_of};
 use super::lookup::ExceptionSearch;
 use super::{CancelToken, CheckContext, CheckError, LookupError, Plan, ResourceQuestion, suspension};
@@ -86,20 +88,31 @@ pub fn filter(
     check_context: &CheckContext,
     cancel_token: &CancelToken,
 ) -> Result<RowFilter, FilterError> {
+    filter_with(Thresholds::DEFAULT, plan, view, question, check_context, cancel_token)
+}
+
+pub(super) fn filter_with(
+    thresholds: Thresholds,
+    plan: &Plan,
+    view: &dyn TupleReader,
+    question: &FilterQuestion,
+    check_context: &CheckContext,
+    cancel_token: &CancelToken,
+) -> Result<RowFilter, FilterError> {
     let ResourceQuestion { resource_type, permission, subject } = &question.resources;
     let wanted = member(plan, resource_type, permission)?;
     refuse_attribute_of(plan, resource_type, permission, subject)?;
-    let columns = columns::resolve(plan, question)?;
+    let columns = (columns::resolve(plan, question)?, index::fixed_values(plan, question)?);
     let search = ExceptionSearch::new(plan, view, subject, check_context, cancel_token)?;
     if suspension::since(&check_context.suspended, subject)?.is_some() && !has_bug("filter-ignores-suspensions") {
         return Ok(RowFilter { condition: RowCondition::Constant(false), left_out: None });
     }
-    let mut evaluation = OpenEvaluation::new(plan, subject, columns, search);
+    let mut evaluation = OpenEvaluation::new(plan, subject, columns, search, thresholds);
     let condition = evaluation.certain(wanted)?;
     // What is open may not matter, as for an administrator.
     let is_whole = evaluation.undecided().is_none()
         || match evaluation.possible(wanted) {
-            Ok(possible) => possible == condition,
+            Ok(possible) => possible.as_ref() == Some(&condition),
             Err(error @ FilterError::Lookup(LookupError::Check(CheckError::GivenUp))) => return Err(error),
             Err(_) => false,
         };

@@ -24,14 +24,6 @@ const UNKNOWN_OBJECT: &str = "# #";
 /// Where few objects matter, a walk may pass this many more before they are checked one by one instead.
 const WALK_ALLOWANCE: usize = 256;
 
-/// The value of a part on every object.
-#[derive(Debug)]
-pub(in crate::engine) struct Verdicts {
-    /// On all objects but the exceptions.
-    pub(in crate::engine) usual: Verdict,
-    pub(in crate::engine) exceptions: Vec<(ObjectId, Verdict)>,
-}
-
 /// Finds such values for one subject, within the budget of one lookup.
 pub(in crate::engine) struct ExceptionSearch<'a> {
     plan: &'a Plan,
@@ -118,71 +110,86 @@ impl<'a> ExceptionSearch<'a> {
         Ok(value)
     }
 
-    /// The objects whose `attribute` has the mark of a value that could not be read; `None` if there are more than `most`.
-    pub(in crate::engine) fn marked(
+    /// Adds to `found` the objects whose `relation` names `value`. Returns false, and stops, once more than `most` are found.
+    pub(in crate::engine) fn add_holders(
         &mut self,
-        attribute: MemberId,
-        of: ValueType,
+        relation: MemberId,
+        value: ObjectRef,
+        found: &mut BTreeSet<String>,
         most: usize,
-    ) -> Result<Option<BTreeSet<String>>, LookupError> {
-        let of = AttributeType { value: of, is_set: false };
-        let mut scan = holders(self.plan, attribute, of, ValueType::UNKNOWN_ID);
-        let mut ids = BTreeSet::new();
-        while ids.len() <= most {
-            let has_more = scan.piece(self.view, &mut self.spent, &mut |row| {
-                ids.insert(row.tuple.key.resource.object_id.to_string());
+    ) -> Result<bool, LookupError> {
+        let mut scan = Scan::naming(self.plan, relation, &SubjectRef::direct(value)).for_at_most(most);
+        let mut has_more = true;
+        while has_more && found.len() <= most {
+            has_more = scan.piece(self.view, &mut self.spent, &mut |row| {
+                found.insert(row.tuple.key.resource.object_id.to_string());
                 Ok(())
             })?;
-            if !has_more {
-                return Ok(Some(ids));
-            }
         }
-        Ok(None)
+        Ok(found.len() <= most)
     }
 
-    /// The values of a part of the member `at`; `None` if there are more than `most` exceptions, or the walk passes too many
-    /// objects. With `within`, only the values on these objects are sure to be right, and there always is an answer.
-    pub(in crate::engine) fn verdicts(
+    /// The objects that `relation` of one object names.
+    pub(in crate::engine) fn held(&mut self, relation: MemberId, id: &ObjectId) -> Result<Vec<ObjectRef>, LookupError> {
+        let mut scan = Scan::held(self.plan, relation, id, None);
+        let mut held = Vec::new();
+        let mut has_more = true;
+        while has_more {
+            has_more = scan.piece(self.view, &mut self.spent, &mut |row| {
+                held.push(row.tuple.key.subject.object.clone());
+                Ok(())
+            })?;
+        }
+        Ok(held)
+    }
+
+    /// The objects on which a part of the member `at` can have another value than the usual one; `None` if the walk passes
+    /// more than `most` objects. Checks none of them.
+    pub(in crate::engine) fn find(
         &mut self,
         part: Part<'a>,
         at: MemberId,
-        within: Option<&BTreeSet<String>>,
         most: usize,
-    ) -> Result<Option<Verdicts>, LookupError> {
+    ) -> Result<Option<Vec<ObjectId>>, LookupError> {
+        let walk = self.prepare(part, at)?;
+        self.walk(walk, most)
+    }
+
+    /// The same among the objects `within`, at a cost that follows their number.
+    pub(in crate::engine) fn find_within(
+        &mut self,
+        part: Part<'a>,
+        at: MemberId,
+        within: &BTreeSet<String>,
+    ) -> Result<Vec<ObjectId>, LookupError> {
+        let walk = self.prepare(part, at)?;
+        if walk.whole.is_empty()
+            && let Some(mut found) = self.walk(walk, within.len() + WALK_ALLOWANCE)?
+        {
+            found.retain(|id| within.contains(id.as_str()));
+            return Ok(found);
+        }
+        Ok(within.iter().filter_map(|id| ObjectId::kept(id).ok()).collect())
+    }
+
+    fn prepare(&mut self, part: Part<'a>, at: MemberId) -> Result<Walk, LookupError> {
         let mut walk = Walk::default();
         self.follow(part, at, None, &mut walk)?;
         while let Some(member) = walk.unexamined.pop() {
             self.examine(member, &mut walk)?;
         }
-        let Some(within) = within else { return self.walk(walk, (part, at), most, self.spent.bounds().max_seen) };
-        let allowance = within.len() + WALK_ALLOWANCE;
-        if walk.whole.is_empty()
-            && let Some(verdicts) = self.walk(walk, (part, at), allowance, allowance)?
-        {
-            return Ok(Some(verdicts));
-        }
-        let mut exceptions = Vec::new();
-        for id in within.iter().filter_map(|id| ObjectId::kept(id).ok()) {
-            let verdict = self.decide(part, at, &id)?;
-            exceptions.extend((verdict != Verdict::False).then_some((id, verdict)));
-        }
-        Ok(Some(Verdicts { usual: Verdict::False, exceptions }))
+        Ok(walk)
     }
 
-    fn walk(
-        &mut self,
-        Walk { leads, mut scans, mut nodes, .. }: Walk,
-        (part, at): (Part<'a>, MemberId),
-        most_exceptions: usize,
-        most_seen: usize,
-    ) -> Result<Option<Verdicts>, LookupError> {
+    fn walk(&mut self, walk: Walk, most: usize) -> Result<Option<Vec<ObjectId>>, LookupError> {
+        let Walk { leads, mut scans, mut nodes, .. } = walk;
         let (plan, now) = (self.plan, self.now);
-        let usual = self.decide(part, at, &self.unknown_object.clone())?;
-        let mut exceptions = Vec::new();
+        let mut found = Vec::new();
         let mut seen = HashSet::default();
-        while exceptions.len() <= most_exceptions && seen.len() <= most_seen {
+        while seen.len() <= most {
             let Some((target, id)) = nodes.pop() else {
-                let Some((to, mut scan)) = scans.pop_front() else { return Ok(Some(Verdicts { usual, exceptions })) };
+                let Some((to, scan)) = scans.pop_front() else { return Ok(Some(found)) };
+                let mut scan = scan.for_at_most(most);
                 let has_more = scan.piece(self.view, &mut self.spent, &mut |row| {
                     if !row.tuple.qualifiers.expired(now) {
                         nodes.push((to, row.tuple.key.resource.object_id.clone()));
@@ -198,8 +205,7 @@ impl<'a> ExceptionSearch<'a> {
                 continue;
             }
             let Some(member) = target else {
-                let verdict = self.decide(part, at, &id)?;
-                exceptions.extend((verdict != usual).then_some((id, verdict)));
+                found.push(id);
                 continue;
             };
             for Lead { to, through } in leads.get(&member).into_iter().flatten() {
@@ -215,7 +221,18 @@ impl<'a> ExceptionSearch<'a> {
         Ok(None)
     }
 
-    fn decide(&mut self, part: Part<'a>, at: MemberId, id: &ObjectId) -> Result<Verdict, LookupError> {
+    /// The value of a part on an object without relationships.
+    pub(in crate::engine) fn usual(&mut self, part: Part<'a>, at: MemberId) -> Result<Verdict, LookupError> {
+        self.decide(part, at, &self.unknown_object.clone())
+    }
+
+    /// The value of a part on one object.
+    pub(in crate::engine) fn decide(
+        &mut self,
+        part: Part<'a>,
+        at: MemberId,
+        id: &ObjectId,
+    ) -> Result<Verdict, LookupError> {
         let ((verdict, missing), work) = self.checks.judge(part, (at, id), self.spent.budget())?;
         self.spent.read(work)?;
         if verdict == Verdict::Open {

@@ -16,7 +16,7 @@ mod subjects;
 mod tests;
 
 pub use budget::{BatchContext, LookupBudget};
-pub(super) use exceptions::{ExceptionSearch, Verdicts};
+pub(super) use exceptions::ExceptionSearch;
 pub use resources::{FoundResource, ResourceLookup, ResourceQuestion};
 pub use subjects::{ExcludedSubject, FoundSubject, SubjectLookup, SubjectQuestion};
 #[cfg(test)]

@@ -20,6 +20,7 @@ pub(super) struct Scan {
     relation: MemberId,
     filter: TupleFilter,
     after: Option<TupleKey>,
+    rows_per_read: u64,
 }
 
 impl Scan {
@@ -60,7 +61,12 @@ impl Scan {
             subject,
             traits: None,
         };
-        Self { relation, filter, after: None }
+        Self { relation, filter, after: None, rows_per_read: ROWS_PER_READ }
+    }
+
+    /// The same scan in smaller pieces, for a reader that gives up after `most` rows.
+    pub(super) fn for_at_most(self, most: usize) -> Self {
+        Self { rows_per_read: (most as u64).saturating_add(2).min(ROWS_PER_READ), ..self }
     }
 
     /// The relation whose tuples are read.
@@ -80,7 +86,7 @@ impl Scan {
         spent: &mut LookupMeter,
         visit: &mut dyn FnMut(&TupleRow) -> Result<(), LookupError>,
     ) -> Result<bool, LookupError> {
-        let limit = if spent.is_brief() { BRIEF_READS } else { ROWS_PER_READ };
+        let limit = if spent.is_brief() { BRIEF_READS } else { self.rows_per_read };
         let mut rows = 0_u64;
         let mut failed = Ok(());
         let last = view.scan_lent(&self.filter, self.after.as_ref(), limit as usize, &mut |row| {

@@ -1,6 +1,7 @@
 //! Compares filters with the reference: the random schemas and tuples of [`property`](super::property), with and without
 //! attributes, and a random choice of columns. A real SQLite runs the filter of every question over a table of the objects,
-//! and must select exactly those that the reference allows.
+//! and must select exactly those that the reference allows. Each question is asked once more as if the data were large: in turn
+//! with a fixed value, and compared with the length of the filter without columns.
 //!
 //! Where an exclusion is in a cycle with its right side, a filter may be refused or select fewer, as a check may.
 
@@ -18,12 +19,12 @@ use super::property::{
     raw_traits, schema, tuples, views,
 };
 use crate::caveat::ValueType;
-use crate::engine::filter::BUG;
+use crate::engine::filter::{BUG, Thresholds, filter_with};
 use crate::engine::reference_evaluator::{FAILED, Truth};
 use crate::engine::testbed::{context, object};
 use crate::engine::{
     CancelToken, CheckContext, CheckError, ColumnNames, FilterError, FilterQuestion, LookupError, ResourceQuestion,
-    Sql, SqlDialect, SqlOptions, filter,
+    Sql, SqlDialect, SqlOptions,
 };
 use crate::model::{ObjectRef, RelationName, TupleKey, TypeName};
 use crate::schema::{AllowedSubject, ExclusionCycle, InvalidTuples, Member, Relation, Schema, WildcardSubjects};
@@ -33,6 +34,8 @@ type Tuples = BTreeMap<TupleKey, RawQualifiers>;
 type Columns = BTreeMap<TypeName, BTreeSet<RelationName>>;
 
 const SQLITE: SqlOptions = SqlOptions::new(SqlDialect::Sqlite);
+/// Treats every list as long, and every search as costly.
+const EAGER: Thresholds = Thresholds { short: 0, first_round: 1 };
 /// Rows that no relationship names. Their ids equal those of others, but for their case.
 const STRANGERS: [&str; 2] = ["folder:ONE", "group:AAA"];
 
@@ -107,6 +110,27 @@ pub(super) fn selected(database: &Connection, table: &str, sql: &Sql) -> BTreeSe
     statement.query_map(params_from_iter(&sql.parameters), |row| row.get(0)).unwrap().map(Result::unwrap).collect()
 }
 
+/// One of the values that the table has in its columns, and the ids of the rows that have it.
+fn choose_fixed(
+    database: &Connection,
+    tuples: &Tuples,
+    question: &FilterQuestion,
+    choice: usize,
+) -> Option<((RelationName, String), BTreeSet<String>)> {
+    let of = &question.resources.resource_type;
+    let is_cell = |key: &&TupleKey| {
+        key.resource.object_type == *of
+            && question.columns.contains(&key.relation)
+            && key.subject.object.object_id.as_str() != ValueType::UNKNOWN_ID
+    };
+    let cells: Vec<&TupleKey> = tuples.keys().filter(is_cell).collect();
+    let key = cells.get(choice.checked_rem(cells.len())?)?;
+    let value = key.subject.object.object_id.to_string();
+    let condition = format!("CAST(`{}` AS TEXT) = ? COLLATE BINARY", key.relation);
+    let parameters = vec![value.replace("true", "1").replace("false", "0")];
+    Some(((key.relation.clone(), value), selected(database, of.as_str(), &Sql { condition, parameters })))
+}
+
 fn compare(
     asked: &QueriedSchema,
     tuples: &Tuples,
@@ -125,18 +149,27 @@ fn compare(
     let items = items
         .filter(|it| it.subject.relation.is_none() || ["one", "aaa"].contains(&it.subject.object.object_id.as_str()));
     let all: BTreeSet<_> = items.map(|it| (it.resource.object_type, it.permission, it.subject)).collect();
-    for (resource_type, permission, subject) in all {
+    for (number, (resource_type, permission, subject)) in all.into_iter().flat_map(|it| [it.clone(), it]).enumerate() {
         let rows = universe.iter().filter(|it| it.object_type == resource_type);
         let spots = rows.map(|row| (row.clone(), permission.clone()));
         let truths: Vec<_> = spots.map(|spot| (reference.truth(&spot, &subject), spot)).collect();
         let resources = ResourceQuestion { resource_type: resource_type.clone(), permission, subject };
-        let question = FilterQuestion::new(resources, columns[&resource_type].clone());
-        let ask = |index: usize| filter(&plan, &*views[index].1, &question, &check_context, &CancelToken::default());
-        // No graph has all tuples of a relation in one place; a node reads those from its store.
-        let answer = match ask(index % 2) {
-            Err(FilterError::Lookup(LookupError::Store(StoreError::NotInMemory))) => ask(0),
-            answer => answer,
+        let mut question = FilterQuestion::new(resources, columns[&resource_type].clone());
+        let (is_eager, choice) = (number % 2 == 1, number / 2 + index);
+        let fixed = choose_fixed(&database, tuples, &question, choice / 2).filter(|_| is_eager && choice % 2 == 1);
+        question.fixed.extend(fixed.as_ref().map(|(value, _)| value.clone()));
+        let thresholds = if is_eager { EAGER } else { Thresholds::DEFAULT };
+        let ask = |question: &FilterQuestion| {
+            let ask_in = |index: usize| {
+                filter_with(thresholds, &plan, &*views[index].1, question, &check_context, &CancelToken::default())
+            };
+            // No graph has all tuples of a relation in one place; a node reads those from its store.
+            match ask_in(index % 2) {
+                Err(FilterError::Lookup(LookupError::Store(StoreError::NotInMemory))) => ask_in(0),
+                answer => answer,
+            }
         };
+        let answer = ask(&question);
         let answer = match answer {
             Ok(answer) => answer,
             Err(FilterError::Lookup(LookupError::Check(CheckError::CycleThroughExclusion {
@@ -147,12 +180,20 @@ fn compare(
             }
             Err(error) => return Err(format!("{question:?}: {error}")),
         };
+        if is_eager
+            && fixed.is_none()
+            && let Ok(ids) = ask(&FilterQuestion::new(question.resources.clone(), BTreeSet::new()))
+            && ids.condition.values() < answer.condition.values()
+        {
+            return Err(format!("{question:?}: {answer:?} is longer than {ids:?}"));
+        }
         let names = ColumnNames::new("id", &question.columns, &BTreeMap::new()).unwrap();
         let sql = Sql::new(answer.condition.clone(), &names, SQLITE);
         let selected = selected(&database, resource_type.as_str(), &sql);
         for (truth, spot) in truths {
             let is_selected = selected.contains(spot.0.object_id.as_str());
             let fits = match (&truth, &answer.left_out) {
+                _ if fixed.as_ref().is_some_and(|(_, rows)| !rows.contains(spot.0.object_id.as_str())) => !is_selected,
                 _ if !reference.stratified(&spot) => !is_selected || truth == Truth::True,
                 (Truth::True, _) => is_selected,
                 (Truth::False | Truth::Undefined, _) => !is_selected,
@@ -243,6 +284,9 @@ fn the_comparison_catches_each_deliberate_bug() {
         "filter-unknown-does-not-exclude",
         "filter-forgets-defaults",
         "filter-ignores-marks",
+        "filter-always-takes-columns",
+        "filter-null-is-no-candidate",
+        "filter-only-assumes-fixed-values",
     ] {
         BUG.set(Some(bug));
         let mut runner = TestRunner::deterministic();
