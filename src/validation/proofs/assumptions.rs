@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::CheckItem;
-use quorate_core::model::{Decision, ObjectRef, SubjectRef, Tuple};
+use quorate_core::model::{Decision, ObjectId, ObjectRef, SubjectRef, Tuple};
 use quorate_core::schema::{Implication, Schema};
 use quorate_prover::{side_names, with_sides};
 
@@ -33,8 +33,15 @@ pub(super) fn broken_assumptions(
         return Vec::new();
     }
     let named = tuples.iter().flat_map(|Tuple { key, .. }| [&key.resource, &key.subject.object]);
-    let objects: BTreeSet<&ObjectRef> =
-        named.filter(|it| !it.object_id.is_wildcard() && !schema.is_value_type(it.object_type.as_str())).collect();
+    let (wildcards, objects): (BTreeSet<&ObjectRef>, BTreeSet<&ObjectRef>) =
+        named.filter(|it| !schema.is_value_type(it.object_type.as_str())).partition(|it| it.object_id.is_wildcard());
+    // A wildcard also grants to subjects that no relationship names.
+    let stranger = |wildcard: &ObjectRef| {
+        let ids = (1..).filter_map(|number| ObjectId::new(&format!("stranger{number}")).ok());
+        ids.map(|object_id| ObjectRef { object_id, ..wildcard.clone() }).find(|it| !objects.contains(it))
+    };
+    let strangers: Vec<ObjectRef> = wildcards.into_iter().filter_map(stranger).collect();
+    let subjects: Vec<&ObjectRef> = objects.iter().copied().chain(&strangers).collect();
     let asking = environment.proofs();
     let warning = |(number, (Text { line, text }, claim)): (usize, &(&Text, Implication))| {
         let breaks = |(resource, subject): &(&ObjectRef, &ObjectRef)| {
@@ -46,9 +53,14 @@ pub(super) fn broken_assumptions(
                 && matches!(sandbox.check(&conclusion), Ok(Decision::Denied))
         };
         let resources = objects.iter().filter(|object| object.object_type == claim.object_type);
-        let pairs = resources.flat_map(|resource| objects.iter().map(move |subject| (*resource, *subject)));
+        let pairs = resources.flat_map(|resource| subjects.iter().map(move |subject| (*resource, *subject)));
         let (resource, subject) =
             pairs.take(MAX_PAIRS / assumptions.len()).take_while(|_| asking.waits()).find(breaks)?;
+        let subject = if strangers.contains(subject) {
+            format!("a subject that only {}:* names", subject.object_type)
+        } else {
+            subject.to_string()
+        };
         let message = format!(
             "assumption `{:.200}` does not hold for {subject} on {resource} in this file, so no proof covers such data",
             text.trim()

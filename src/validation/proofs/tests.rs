@@ -244,6 +244,19 @@ fn a_list_of_warnings_says_that_it_is_cut() {
 }
 
 #[test]
+fn a_wildcard_breaks_an_assumption_for_subjects_that_nothing_else_names() {
+    let schema = SCHEMA.replace("owner: user", "owner: user | user:*").replace("member: user", "member: user | user:*");
+    let head = format!("schema: {schema:?}\nassumptions: ['doc: owner => org->member']\nrelationships: |-");
+    for (member, is_broken) in [("user:ann", true), ("user:stranger1", true), ("user:*", false)] {
+        let text = format!("{head}\n  doc:1#owner@user:*\n  doc:1#org@org:a\n  org:a#member@{member}");
+        let found = report("a.yaml", &text);
+        let is_warned =
+            found.warnings.iter().any(|it| it.message.contains("a subject that only user:* names on doc:1"));
+        assert!(found.problems.is_empty() && is_warned == is_broken, "{member}: {found:?}");
+    }
+}
+
+#[test]
 fn claims_that_cover_less_than_they_seem_to_get_a_warning() {
     let assumed =
         "assumptions: ['doc: owner => org->member']\nrelationships: |-\n  doc:1#owner@user:ann\n  doc:1#org@org:a";
