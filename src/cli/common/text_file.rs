@@ -8,6 +8,8 @@ use std::path::{Component, Path};
 use quorate_validation::Files;
 pub use quorate_validation::{TextFileError, read_text as read_from};
 
+use crate::failure::Failure;
+
 /// The files on this machine.
 pub struct Disk;
 
@@ -33,7 +35,15 @@ pub fn read(file: &Path, max_bytes: usize) -> Result<String, TextFileError> {
     read_file(file, max_bytes)
 }
 
-/// The same for regular files only, for a file name from another file.
+/// A password or another secret: from `file`, or else from the environment variable `name`.
+pub fn secret(file: Option<&Path>, name: &str) -> Result<Option<String>, Failure> {
+    let Some(file) = file else { return Ok(quorate_io::variable(name).and_then(|value| value.into_string().ok())) };
+    let text =
+        read(file, 4_096).map_err(|problem| Failure::usage(format!("cannot use {}: {problem}", file.display())))?;
+    Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned()))
+}
+
+/// Like [`read`] for regular files only, for a file name from another file.
 fn read_file(file: &Path, max_bytes: usize) -> Result<String, TextFileError> {
     // Check before opening: opening a pipe would wait for a writer.
     if !fs::metadata(file)?.is_file() {

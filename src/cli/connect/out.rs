@@ -12,7 +12,7 @@ use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT, begun};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note, print_line};
-use quorate_cli_common::text_file;
+use quorate_cli_common::text_file::{self, secret};
 use quorate_connect::cluster_api::ClusterResult;
 use quorate_connect::events::ConnectorEvent;
 use quorate_connect::out::permissions::{TableKind, TablePlan, function_name, plan_tables};
@@ -23,7 +23,6 @@ use quorate_connect::out::{
 use quorate_connect::postgres::{Address, closed_message, schema_name, validate_statements};
 use quorate_core::schema::{AllowedSubject, Question, Schema};
 use quorate_io::Proxy;
-use quorate_io::variable;
 use quorate_validation::text_format::relationship_syntax::RelationshipText;
 use quorate_wire::authzed::v1::{WatchRequest, WatchResponse};
 use quorate_wire::quorate::v1::follow_request::Message as Word;
@@ -40,7 +39,7 @@ use tonic::{Request, Status, Streaming};
 
 use crate::explain;
 use crate::run::{ProgressDisplay, listen_for_metrics, stop_when_asked};
-use crate::source_args::{failed, invalid_mapping, read_password};
+use crate::source_args::{failed, invalid_mapping};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum OutCommand {
@@ -439,13 +438,6 @@ impl TargetArgs {
                 "add --to postgresql://USER@HOST/DATABASE, --to https://HOST/PATH or --to FILE, or set QUORATE_TARGET",
             )
         })
-    }
-}
-
-fn secret(file: Option<&Path>, name: &str) -> Result<Option<String>, Failure> {
-    match file {
-        Some(file) => read_password(file).map(Some),
-        None => Ok(variable(name).and_then(|value| value.into_string().ok())),
     }
 }
 

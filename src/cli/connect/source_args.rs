@@ -8,7 +8,6 @@ use quorate_connect::error::ConnectorError;
 use quorate_connect::kafka;
 use quorate_connect::mapping::{Mapping, Problem, ScimSettings};
 use quorate_connect::postgres::Address;
-use quorate_io::variable;
 
 /// The maximum size of a mapping file.
 const MAPPING_BYTES: usize = 4 << 20;
@@ -89,10 +88,7 @@ impl AddressArgs {
 
     /// The password from the file, or otherwise from the variable `name`.
     fn password(&self, name: &'static str) -> Result<Option<String>, Failure> {
-        match &self.password_file {
-            Some(file) => read_password(file).map(Some),
-            None => Ok(variable(name).and_then(|password| password.into_string().ok())),
-        }
+        text_file::secret(self.password_file.as_deref(), name)
     }
 }
 
@@ -151,12 +147,6 @@ pub(super) fn missing() -> Failure {
 }
 
 /// Reads the password in a file.
-pub(super) fn read_password(file: &Path) -> Result<String, Failure> {
-    let text = text_file::read(file, 4_096)
-        .map_err(|problem| Failure::usage(format!("cannot use {}: {problem}", file.display())))?;
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
-}
-
 /// The failure for an invalid mapping file: the message has the first problem, and the hint all others.
 pub(super) fn invalid_mapping(file: &Path, problems: &[Problem]) -> Failure {
     let lines: Vec<String> = problems.iter().map(|problem| format!("{}:{problem}", file.display())).collect();

@@ -41,10 +41,12 @@ impl Address {
     pub fn parse(text: &str) -> Result<Self, AddressError> {
         let error = |message: &str| AddressError(message.to_owned());
         let rest = scheme(text).ok_or_else(|| error(FORM))?;
+        // A password may contain `/` or `?`, and no other message may show a part of it.
+        let has_password = rest.split_once('@').is_some_and(|(user, _)| user.contains(':'));
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
         let (user, host_port) = authority.rsplit_once('@').unwrap_or(("", authority));
-        if user.contains(':') {
+        if has_password || user.contains(':') {
             return Err(error(
                 "others can read a password in the address: put it into PGPASSWORD or a file for --password-file",
             ));
@@ -137,6 +139,7 @@ mod tests {
         for (text, message) in [
             ("mysql://ada@h/db", "postgresql://user@host"),
             ("postgresql://ada:secret@h/db", "PGPASSWORD"),
+            ("postgresql://ada:secret/1@h/db", "PGPASSWORD"),
             ("postgresql://h/db", "user is missing"),
             ("postgresql://ada@h:x/db", "not a port"),
             ("postgresql://ada@h/db?sslmode=require", "verify-full"),
