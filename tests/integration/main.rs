@@ -40,6 +40,7 @@ mod erasure;
 mod expiration;
 mod fencing;
 mod files;
+mod filter_verification;
 mod filters;
 mod first_steps;
 mod floors;

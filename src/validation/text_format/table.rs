@@ -207,6 +207,24 @@ impl Columns {
     }
 }
 
+/// The first `most` rows of any table, each with its line. The first row shows the separator.
+pub fn read_cells(input: impl BufRead, most: usize) -> Result<Vec<(u64, Vec<String>)>, LineError> {
+    let mut rows = Rows { input, divider: None, first: 0, line: 0, bytes: 0, text: Vec::new() };
+    let mut read = Vec::new();
+    while read.len() < most
+        && let Some(line) = rows.next()?
+    {
+        let text = rows.text(line)?;
+        if text.trim().is_empty() {
+            continue;
+        }
+        let divider = rows.divider.or_else(|| text.bytes().find(|byte| DIVIDERS.contains(byte))).unwrap_or(b',');
+        read.push((line, Cells::new(divider).cut(text.as_bytes()).map(str::to_owned).collect()));
+        rows.divider = Some(divider);
+    }
+    Ok(read)
+}
+
 /// The rows of an input, as texts.
 struct Rows<R> {
     input: R,

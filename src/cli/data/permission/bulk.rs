@@ -152,7 +152,7 @@ fn request(
     }
 }
 
-async fn ask(
+pub(super) async fn ask(
     cluster: &Connection,
     consistency: &BatchConsistency,
     request: CheckBulkPermissionsRequest,

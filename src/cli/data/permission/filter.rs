@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use prost_types::value::Kind as ValueKind;
-use quorate_cli_common::connection::ConnectionArgs;
+use quorate_cli_common::connection::{Connection, ConnectionArgs};
 use quorate_cli_common::consistency::ConsistencyArgs;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note};
@@ -21,6 +21,7 @@ use quorate_wire::quorate::v1::{
 };
 use serde_json::{Value, json};
 
+use super::filter_verify::{self, VerifyArgs};
 use crate::permission::ContextArgs;
 
 const EXAMPLES: &str = "\
@@ -29,6 +30,7 @@ Examples:
   quorate permission filter document view user:ann --columns parent --json
   quorate permission filter document view user:ann --format postgresql
   quorate permission filter document view user:ann --format mysql --id-type uuid-hex --columns parent=folder_id:integer
+  quorate permission filter document view user:ann --columns parent --verify postgresql://app@localhost/app --table documents
 
 Prints a condition over the id and the columns that is true for exactly the objects that a check allows. SQL is followed by \
 its parameters, one on each line. With --json, a plan has the shape of a Cerbos query plan.
@@ -83,6 +85,8 @@ pub(super) struct FilterArgs {
     context: ContextArgs,
     #[command(flatten)]
     consistency: ConsistencyArgs,
+    #[command(flatten)]
+    verification: VerifyArgs,
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -176,23 +180,28 @@ fn to_request(args: &FilterArgs) -> Result<FilterResourcesRequest, Failure> {
     })
 }
 
-/// Refuses the answer of a node that has ignored a part of the request: its bans might match no row.
-fn require_applied(request: &FilterResourcesRequest, answer: &FilterResourcesResponse) -> Result<(), Failure> {
+/// Asks for a filter. Refuses the answer of a node that has ignored a part of the request: its bans might match no row.
+pub(super) async fn ask(
+    cluster: &Connection,
+    request: &FilterResourcesRequest,
+) -> Result<FilterResourcesResponse, Failure> {
+    let answer = cluster.read(async |node| node.filters().filter_resources(request.clone()).await).await?;
     let is_described = request.id_type.is_some() || !request.column_types.is_empty();
     if !answer.column_types_applied
         && (is_described || !request.fixed_values.is_empty() || request.placeholder_offset > 0)
     {
         return Err(Failure::new("the node does not know column types, fixed values or offsets; upgrade it to 1.1"));
     }
-    Ok(())
+    Ok(answer)
 }
 
 pub(super) async fn run(connection: &ConnectionArgs, args: FilterArgs) -> Result<Exit, Failure> {
     let connection = &args.consistency.ask(connection).await?;
     let request = to_request(&args)?;
-    let cluster = connection.open(TIMEOUT)?;
-    let answer = cluster.read(async |node| node.filters().filter_resources(request.clone()).await).await?;
-    require_applied(&request, &answer)?;
+    if args.verification.verify.is_some() {
+        return filter_verify::run(connection, &args.verification, request).await;
+    }
+    let answer = ask(&connection.open(TIMEOUT)?, &request).await?;
     let mut output = Output::new();
     if connection.json {
         output.json(&to_json(&answer))?;

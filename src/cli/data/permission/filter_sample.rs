@@ -1,0 +1,200 @@
+//! Rows of the application's table, each with whether a filter selects it: from PostgreSQL, which runs the filter, or from a CSV
+//! file, for which the filter's plan is evaluated here.
+
+use std::cmp::Ordering;
+use std::path::Path;
+use std::time::Duration;
+
+use prost_types::value::Kind as ValueKind;
+use quorate_cli_common::failure::Failure;
+use quorate_cli_common::input_file;
+use quorate_connect::postgres::{Address, SampleQuery};
+use quorate_core::caveat::ValueType;
+use quorate_core::engine::ColumnStorage;
+use quorate_core::schema::Schema;
+use quorate_validation::text_format::{plain_values, table};
+use quorate_wire::quorate::v1::filter_operand::Node;
+use quorate_wire::quorate::v1::filter_plan::Kind;
+use quorate_wire::quorate::v1::{FilterColumn, FilterOperand, FilterPlan, FilterResourcesRequest, SqlFilter};
+
+/// How exports write NULL.
+const NULLS: [&str; 3] = ["", "NULL", "\\N"];
+
+/// A column of the table, as the request describes it.
+pub(super) struct TableColumn {
+    /// The relation or attribute; `None` for the id.
+    pub(super) relation: Option<String>,
+    /// Its name in the table.
+    pub(super) name: String,
+    pub(super) attribute: Option<ValueType>,
+    pub(super) storage: ColumnStorage,
+    pub(super) escaped: bool,
+}
+
+pub(super) struct Row {
+    pub(super) is_selected: bool,
+    /// One for each column, the id first.
+    pub(super) cells: Vec<Option<String>>,
+}
+
+impl TableColumn {
+    /// The id, and then the columns of `request`.
+    pub(super) fn all(request: &FilterResourcesRequest, schema: &Schema) -> Result<Vec<Self>, Failure> {
+        let column =
+            |relation: Option<&String>, name: &str, described: Option<&FilterColumn>| -> Result<Self, Failure> {
+                let attribute = relation.and_then(|relation| schema.attribute(&request.resource_object_type, relation));
+                let storage = described.map(quorate_convert::to_column_storage).transpose();
+                Ok(Self {
+                    relation: relation.cloned(),
+                    name: name.to_owned(),
+                    attribute: attribute.map(|it| it.value),
+                    storage: storage.map_err(|error| Failure::usage(error.to_string()))?.unwrap_or_default(),
+                    escaped: request.escaped_ids,
+                })
+            };
+        let id = if request.id_column.is_empty() { "id" } else { request.id_column.as_str() };
+        let others = request.columns.iter().map(|relation| {
+            let name = request.column_names.get(relation).unwrap_or(relation);
+            column(Some(relation), name, request.column_types.get(relation))
+        });
+        [column(None, id, request.id_type.as_ref())].into_iter().chain(others).collect()
+    }
+
+    /// A cell as the cluster has it: an id, or the plain value of an attribute. `None` if the cell is not of the column's type.
+    pub(super) fn value(&self, cell: &str) -> Option<String> {
+        match self.attribute {
+            None => self.storage.to_id(cell, self.escaped),
+            Some(ValueType::String) => self.storage.to_id(cell, false),
+            Some(of) => plain(of, cell),
+        }
+    }
+}
+
+/// The one spelling of a value that a database has written.
+pub(super) fn plain(of: ValueType, text: &str) -> Option<String> {
+    let text = match (of, text) {
+        (ValueType::Bool, "1" | "t") => "true",
+        (ValueType::Bool, "0" | "f") => "false",
+        _ => text,
+    };
+    let in_utc = || of.spell(&format!("{}Z", text.replacen(' ', "T", 1))).ok();
+    of.plain(&of.spell(text).ok().or_else(in_utc).or_else(|| plain_values::spell(of, text, None).ok())?)
+}
+
+/// At most `rows` rows that the filter selects, and as many others.
+pub(super) async fn from_postgres(
+    (address, table): (&Address, &str),
+    columns: &[TableColumn],
+    sql: &SqlFilter,
+    rows: usize,
+    timeout: Duration,
+) -> Result<Vec<Row>, Failure> {
+    let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
+    let query =
+        SampleQuery { table, columns: &names, condition: &sql.condition, parameters: &sql.parameters, rows, timeout };
+    let sample = query.run(address).await.map_err(|error| Failure::new(format!("cannot read {table}: {error}")))?;
+    if sample.iter().any(|(_, cells)| cells.len() != columns.len()) {
+        return Err(Failure::new(format!(
+            "cannot read {table}: the server returned other columns than it was asked for"
+        )));
+    }
+    Ok(sample.into_iter().map(|(is_selected, cells)| Row { is_selected, cells }).collect())
+}
+
+/// The first `rows` rows of a file. The `plan` must have the ids of the cluster.
+pub(super) fn from_csv(
+    file: &Path,
+    columns: &[TableColumn],
+    plan: &FilterPlan,
+    rows: usize,
+) -> Result<Vec<Row>, Failure> {
+    let unusable = |problem: String| Failure::usage(problem).at(file.display());
+    let lines = table::read_cells(input_file::open(file)?.0, rows + 1).map_err(|error| unusable(error.to_string()))?;
+    let Some(((_, header), lines)) = lines.split_first() else { return Ok(Vec::new()) };
+    let position = |column: &TableColumn| {
+        let name = column.name.rsplit('.').next().unwrap_or_default();
+        let found = header.iter().position(|it| it.trim().eq_ignore_ascii_case(name));
+        found.ok_or_else(|| unusable(format!("the first line must name the columns, and lacks `{name}`")))
+    };
+    let positions: Vec<usize> = columns.iter().map(position).collect::<Result<_, _>>()?;
+    let mut sample = Vec::new();
+    for (line, texts) in lines {
+        if texts.len() != header.len() {
+            return Err(unusable(format!(
+                "line {line} has {} cells, and the first line {}",
+                texts.len(),
+                header.len()
+            )));
+        }
+        let cells: Vec<Option<String>> =
+            positions.iter().map(|at| texts.get(*at).filter(|it| !NULLS.contains(&it.as_str())).cloned()).collect();
+        let mut values = Vec::new();
+        for (column, cell) in columns.iter().zip(&cells) {
+            let value = cell.as_deref().map(|cell| column.value(cell).ok_or(cell)).transpose();
+            let misfit = |cell| unusable(format!("line {line}: {cell:?} is not of the type of `{}`", column.name));
+            values.push((column, value.map_err(misfit)?));
+        }
+        let is_selected = match (plan.kind(), &plan.condition) {
+            (Kind::AlwaysAllowed, _) => true,
+            (Kind::Conditional, Some(condition)) => holds(condition, &values) == Some(true),
+            _ => false,
+        };
+        sample.push(Row { is_selected, cells });
+    }
+    Ok(sample)
+}
+
+/// Evaluates a plan as SQL would: `None` is NULL.
+fn holds(operand: &FilterOperand, row: &[(&TableColumn, Option<String>)]) -> Option<bool> {
+    let Some(Node::Expression(expression)) = &operand.node else { return None };
+    let (operator, operands) = (expression.operator.as_str(), &expression.operands[..]);
+    match (operator, operands) {
+        ("not", [inner]) => holds(inner, row).map(|value| !value),
+        ("and" | "or", _) => {
+            let deciding = Some(operator == "or");
+            let values: Vec<Option<bool>> = operands.iter().map(|it| holds(it, row)).collect();
+            if values.contains(&deciding) { deciding } else { (!values.contains(&None)).then_some(operator == "and") }
+        }
+        (_, [left, right]) => {
+            let (Node::Variable(variable), Node::Value(value)) = (leaf(left)?, leaf(right)?) else { return None };
+            let relation = variable.strip_prefix("request.resource.attr.");
+            let (column, cell) = row.iter().find(|(column, _)| column.relation.as_deref() == relation)?;
+            let order = |value: &prost_types::Value| compare(column.attribute, cell.as_deref()?, value.kind.as_ref()?);
+            match (operator, value.kind.as_ref()?) {
+                ("eq" | "ne", ValueKind::NullValue(_)) => Some(cell.is_none() == (operator == "eq")),
+                ("in", ValueKind::ListValue(list)) => {
+                    cell.is_some().then(|| list.values.iter().any(|it| order(it) == Some(Ordering::Equal)))
+                }
+                ("eq", _) => order(value).map(Ordering::is_eq),
+                ("lt", _) => order(value).map(Ordering::is_lt),
+                ("le", _) => order(value).map(Ordering::is_le),
+                ("gt", _) => order(value).map(Ordering::is_gt),
+                ("ge", _) => order(value).map(Ordering::is_ge),
+                _ => None,
+            }
+        }
+        _ => None,
+    }
+}
+
+/// A side of a comparison, without the `timestamp` around it.
+fn leaf(operand: &FilterOperand) -> Option<&Node> {
+    match operand.node.as_ref()? {
+        Node::Expression(conversion) => conversion.operands.first()?.node.as_ref(),
+        node => Some(node),
+    }
+}
+
+fn compare(of: Option<ValueType>, cell: &str, value: &ValueKind) -> Option<Ordering> {
+    fn parsed<T: std::str::FromStr + PartialOrd>(cell: &str, value: &str) -> Option<Ordering> {
+        cell.parse::<T>().ok()?.partial_cmp(&value.parse::<T>().ok()?)
+    }
+    match (value, of) {
+        (ValueKind::BoolValue(value), _) => Some(cell.parse::<bool>().ok()?.cmp(value)),
+        (ValueKind::NumberValue(value), _) => cell.parse::<f64>().ok()?.partial_cmp(value),
+        (ValueKind::StringValue(value), Some(ValueType::Int | ValueType::Uint)) => parsed::<i128>(cell, value),
+        (ValueKind::StringValue(value), Some(ValueType::Timestamp)) => parsed::<jiff::Timestamp>(cell, value),
+        (ValueKind::StringValue(value), _) => Some(cell.cmp(value.as_str())),
+        _ => None,
+    }
+}
