@@ -14,9 +14,9 @@ use openraft::{EntryPayload, Membership};
 use quorate_core::model::{
     CaveatUse, CounterName, EnforcementMode, EnforcementModes, Floor, Floors, IdempotencyKey, Language, ModelUlid,
     ObjectRef, PointName, Precondition, PreconditionKind, Qualifiers, RelationName, Revision, RolloutBy, RowName,
-    RowVersion, SchemaVersionId, SourceName, StoreId, StoreName, StoreUlid, SubjectRef, Suspension, SuspensionScope,
-    SuspensionStart, SuspensionTerms, TimestampMs, Tuple, TupleFilter, TupleKey, TupleUpdate, TypeEnforcementMode,
-    TypeName, TypeRelation, UpdateKind,
+    RowVersion, SchemaVersionId, SilenceLimit, SourceName, StoreId, StoreName, StoreUlid, SubjectRef, Suspension,
+    SuspensionScope, SuspensionStart, SuspensionTerms, TimestampMs, Tuple, TupleFilter, TupleKey, TupleUpdate,
+    TypeEnforcementMode, TypeName, TypeRelation, UpdateKind,
 };
 use quorate_storage::store::FileEntry;
 use quorate_wire::quorate::peer::Envelope;
@@ -683,6 +683,16 @@ fn proposal_messages(golden: &mut Golden) {
     golden.message("source_refusals", &refusals.map(Refusal::Source));
     let report = SourceReport { rows: 1, outdated: 2, strays: 3, finished: true, epoch: 4, ..SourceReport::default() };
     golden.message("source_changed", &Outcome::SourceChanged(report));
+    let current =
+        SourceChange::Current { session: SourceLeaseToken { epoch: 3, holder: "one".into() }, time: TimestampMs(77) };
+    let limit = SilenceLimit {
+        source: SourceName::new("crm").unwrap(),
+        relations: Vec::new(),
+        max_silence_ms: 5_000,
+        counted_from: TimestampMs(77),
+        resumed_at: Revision::new(9),
+    };
+    golden.message("source_silence", &(SourceChange::SetMaxSilence { max_silence_ms: 5_000 }, current, limit));
 }
 
 /// The requests and replies of `Points`.

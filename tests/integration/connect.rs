@@ -11,6 +11,7 @@ mod json_lines;
 mod kafka;
 mod revocation_watch;
 mod scim;
+mod silence;
 
 use std::io::Write as _;
 use std::path::Path;

@@ -3,6 +3,7 @@
 
 mod histories;
 mod qualifiers;
+mod silence;
 
 use std::collections::BTreeSet;
 use std::slice::from_ref;

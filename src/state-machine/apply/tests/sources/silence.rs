@@ -1,0 +1,71 @@
+//! The maximum silence of a source: which reports count, and what becomes of a limit.
+
+use quorate_core::model::SilenceLimit;
+
+use super::*;
+use crate::{RepairTime, SourceTable};
+
+fn set(max_silence_ms: u64) -> CommandBody {
+    change(SourceChange::SetMaxSilence { max_silence_ms })
+}
+
+fn current(epoch: u64, time: u64) -> CommandBody {
+    change(SourceChange::Current { session: session(epoch), time: TimestampMs(time) })
+}
+
+fn limits(log: &Log) -> Vec<SilenceLimit> {
+    SourceTable::read(&*log.durable).unwrap().silences[&STORE].to_vec()
+}
+
+fn deadline(log: &Log) -> u64 {
+    limits(log)[0].deadline().0
+}
+
+/// A source from level 6 whose first reconcile runs, with a limit of five seconds from the time 1000 on.
+fn limited() -> Log {
+    let mut log = Log::sending();
+    assert!(matches!(log.apply(set(5_000)), Outcome::Refused(Refusal::WrongLevel { .. })));
+    assert_eq!(log.apply(raise(13, &[])), Outcome::Done);
+    log.take(set(5_000));
+    log
+}
+
+#[test]
+fn only_the_holder_of_a_reconciled_source_extends_the_deadline() {
+    let mut log = limited();
+    log.now = 3_000;
+    log.take(current(1, 2_000));
+    assert_eq!(deadline(&log), 6_000, "rows that are gone may still grant access");
+    log.take(start_sweep(1, 10_000));
+    log.take(sweep(1, 1, &[], vec![], true));
+    assert!(matches!(log.refuse(current(2, 2_000)), SourceRefusal::Lost(_)));
+    for (reported, expected) in [(2_000, 7_000), (1_500, 7_000), (99_000, 8_000)] {
+        log.take(current(1, reported));
+        assert_eq!(deadline(&log), expected, "{reported}");
+    }
+    assert_eq!(limits(&log)[0].resumed_at, Revision::ZERO);
+
+    log.now = 20_000;
+    log.take(set(6_000));
+    assert_eq!(deadline(&log), 9_000, "another limit does not begin anew");
+    log.take(current(1, 19_000));
+    assert_eq!((deadline(&log), limits(&log)[0].resumed_at), (25_000, Revision::new(log.index)));
+    let repair = RepairTime { from: TimestampMs(20_000), to: TimestampMs(16_000) };
+    assert_eq!(log.apply(CommandBody::RepairTime(repair)), Outcome::Done);
+    assert!(limits(&log)[0].is_exceeded(TimestampMs(16_000)), "a report at the wrong time proves nothing");
+}
+
+#[test]
+fn a_limit_covers_what_its_source_owns_and_goes_with_the_source() {
+    let mut log = limited();
+    let owner = TypeRelation { relation: RelationName::new("owner").unwrap(), ..viewer() };
+    log.take(register(from_ref(&owner)));
+    assert_eq!(limits(&log)[0].relations, [owner, viewer()], "a relation stays owned until the next reconcile");
+    log.take(set(0));
+    assert!(limits(&log).is_empty());
+    log.take(set(5_000));
+    log.take(change(SourceChange::Remove { keep: true }));
+    assert_eq!(limits(&log).len(), 1);
+    log.take(change(SourceChange::RemoveStep { rows: vec![], others: vec![], last: true }));
+    assert!(limits(&log).is_empty());
+}
