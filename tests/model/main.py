@@ -21,6 +21,9 @@ SHRINKING_SECONDS = 300
 MUTANTS = {
     "leaver-forgets-names": ["suspensions"],
     "failed-row-gives-nothing": ["relationships"],
+    "silence-ignores-other-types": ["the node answers from a silent source"],
+    "probe-needs-no-stream": ["the node answers from a silent source"],
+    "edge-ignores-silence": ["the edge answers from a silent source"],
     "undo-ignores-intents": ["an undo ignores a revocation"],
     "undo-ignores-later-grants": ["an undo lets somebody in"],
     "undo-forgets-versions": ["an undo ignores a revocation", "an undo lets somebody in", "an undo leaves too much", "an undo is silent about what remains"],

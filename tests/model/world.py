@@ -28,6 +28,7 @@ from questions import (
 from schema import OPEN_SCHEMA, PEOPLE, PERMISSIONS, ROWS_MAPPING, TABLES, TEAMS, schema_text, scim_mapping
 from sequences import Step
 from servers import KEY, SCIM_TOKEN, Cluster, Json, Postgres, Violation, eventually, request
+from silence import fall_silent
 from undo_rules import Undo
 
 DAY_SECONDS = 86_400
@@ -220,11 +221,18 @@ class World:
             del self.model.suspensions[suspension]
 
     def put_row(self, person: str, columns: dict[str, str | None]) -> None:
+        self.commit_row(person, columns)
+        self.wait_for_rows()
+
+    def put_row_in_silence(self, person: str, columns: dict[str, str | None]) -> None:
+        fall_silent(self.cluster, self.postgres, self.model, lambda: self.commit_row(person, columns))
+        self.wait_for_rows()
+
+    def commit_row(self, person: str, columns: dict[str, str | None]) -> None:
         values = ", ".join("NULL" if value is None else f"'{value}'" for value in columns.values())
         update = f"UPDATE SET ({', '.join(columns)}) = ({values})"
         self.postgres.sql(f"INSERT INTO people VALUES ('{person}', {values}) ON CONFLICT (id) DO {update}")
         self.model.rows[person] = Row(**columns)
-        self.wait_for_rows()
 
     def delete_row(self, person: str) -> None:
         self.postgres.sql(f"DELETE FROM people WHERE id = '{person}'")

@@ -1,0 +1,56 @@
+"""A source with a maximum silence whose stream hangs: no answer may rest on rows that are older than the limit."""
+
+import json
+import os
+import signal
+import time
+from collections.abc import Callable
+
+from model import QUESTIONS, Model, Question
+from questions import bulk_check, compare, compare_second_store, evaluation
+from servers import KEY, Cluster, Json, Postgres, Violation, eventually, request
+
+LIMIT_SECONDS = 5
+
+
+def evaluations(port: int, questions: list[Question]) -> list[Json]:
+    body = {"evaluations": [evaluation(*question) for question in questions]}
+    status, [answer] = request(port, "POST", "/access/v1/evaluations", body, {"Authorization": f"Bearer {KEY}"})
+    return answer["evaluations"] if status == 200 else [{"decision": False, "context": answer}] * len(questions)
+
+
+def is_refused(answer: Json) -> bool:
+    return not answer["decision"] and "the source hr" in json.dumps(answer)
+
+
+def fall_silent(cluster: Cluster, postgres: Postgres, model: Model, change_row: Callable[[], None]) -> None:
+    """Changes a row, in the database and the model, while the connector is alive and gets nothing."""
+    places = {"node": cluster.gateway_port, "edge": cluster.edge_port}
+    sender = "SELECT active_pid FROM pg_replication_slots WHERE slot_name = 'quorate_hr'"
+    eventually("the connector streams", lambda: postgres.sql(sender))
+    cluster.run("connect", "sources", "limit", "hr", f"--max-silence={LIMIT_SECONDS}s")
+    process = int(postgres.sql(sender))
+    os.kill(process, signal.SIGSTOP)
+    try:
+        change_row()
+        end = time.time() + LIMIT_SECONDS
+        eventually("the limit has passed", lambda: time.time() > end)
+        for place, port in places.items():
+            # `view` reads relations of the source on the document; `edit` reads only an attribute of the subject.
+            answered = [it for it, answer in zip(QUESTIONS, evaluations(port, QUESTIONS), strict=True) if not is_refused(answer)]
+            if answered:
+                raise Violation(f"the {place} answers from a silent source", str(answered))
+            if any(map(is_refused, evaluations(port, [(document, "viewer", person) for document, _, person in QUESTIONS]))):
+                raise Violation("a silent source stops other queries", place)
+        compare_second_store(cluster, model)
+    finally:
+        os.kill(process, signal.SIGCONT)
+
+    def has_caught_up() -> bool:
+        answers = evaluations(cluster.edge_port, QUESTIONS)
+        decided = {it: answer["decision"] for it, answer in zip(QUESTIONS, answers, strict=True) if "context" not in answer}
+        compare("the edge after a silence", {it for it in decided if decided[it]}, model.allowed() & decided.keys())
+        return not any(map(is_refused, answers)) and bulk_check(cluster)[0] is not None
+
+    eventually("the source has caught up", has_caught_up)
+    cluster.run("connect", "sources", "limit", "hr", "--off")
