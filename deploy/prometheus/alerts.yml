@@ -209,6 +209,13 @@ groups:
         annotations:
           summary: A source of relationships is {{ $labels.state }}, so revocations in it have no effect.
           runbook_url: docs/runbook.md#a-source-has-stalled
+      - alert: QuorateSourceUnavailable
+        expr: max by (cluster, namespace) (quorate_sources_unavailable) > 0
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: A source of relationships has exceeded its maximum silence, so queries that depend on it fail.
+          runbook_url: docs/runbook.md#a-source-has-exceeded-its-maximum-silence
       - alert: QuorateSourceUnconfirmed
         expr: max by (cluster, namespace) (quorate_source_unconfirmed_rows) > 0
         for: 5m

@@ -101,6 +101,19 @@ tests:
             exp_annotations:
               summary: 7 rows that their source has no longer still grant access, until somebody confirms their removal.
               runbook_url: docs/runbook.md#a-source-waits-for-a-confirmation
+  # A source exceeds its maximum silence for a moment, and later for good.
+  - interval: 15s
+    input_series:
+      - { series: 'quorate_sources_unavailable{instance="a",job="quorate"}', values: "0x4 1 0x14 1x20" }
+    alert_rule_test:
+      - { eval_time: 3m, alertname: QuorateSourceUnavailable, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: QuorateSourceUnavailable
+        exp_alerts:
+          - exp_labels: { severity: page }
+            exp_annotations:
+              summary: A source of relationships has exceeded its maximum silence, so queries that depend on it fail.
+              runbook_url: docs/runbook.md#a-source-has-exceeded-its-maximum-silence
   # Local reads: b loses its lease once, c for good, and the leader a gives a holder up every five minutes.
   - interval: 15s
     input_series:
