@@ -5,11 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, Throughput};
-use quorate::model::{Revision, StoreId, TimestampMs, TupleUpdate, UpdateKind};
-use quorate::raft::{
-    Announcement, CommandBody, Connections, HistoryOptions, Lineage, NodeAddress, NodeId, NodeIdentity, Outcome,
-    Propose, Replica, ReplicaOptions, WriteSchema, WriteTuples,
-};
+use quorate::model::{Lineage, NodeId, NodeIdentity, Revision, StoreId, TimestampMs, TupleUpdate, UpdateKind};
+use quorate::raft::{Announcement, Connections, HistoryOptions, Propose, Replica, ReplicaOptions};
+use quorate::state_machine::{CommandBody, NodeAddress, Outcome, WriteSchema, WriteTuples};
 use quorate::store::StoreOptions;
 use tokio::runtime::Runtime;
 

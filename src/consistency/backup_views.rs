@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use quorate_core::model::{
-    Error, ErrorCode, Floors, Revision, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid, Suspension,
+    Error, ErrorCode, Floors, Lineage, Revision, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid, Suspension,
     SuspensionHistory, SuspensionScope, TimestampMs,
 };
-use quorate_raft::{AppliedMark, BackupState, DeletedStore, FeatureLevel, Lineage, RestorePoint, Shadow};
+use quorate_raft::{AppliedMark, BackupState, RestorePoint};
+use quorate_state_machine::{DeletedStore, FeatureLevel, Shadow};
 use quorate_storage::store::{KeyValues, ReadView, StateStore as _, StoreCatalog, StoreError};
 
 use crate::{Requirement, ViewSource, require_complete, revision_at};

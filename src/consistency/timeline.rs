@@ -5,8 +5,9 @@
 use std::ops::ControlFlow;
 
 use quorate_core::model::{Error, ErrorCode, Revision, StoreId, TimestampMs};
-use quorate_raft::{RestoredStore, TimeGap, last_noted, log_time, timed_since};
+use quorate_raft::TimeGap;
 use quorate_runtime::mutants::Mutant;
+use quorate_state_machine::{RestoredStore, last_noted, log_time, timed_since};
 use quorate_storage::store::{ExpiredChanges, KeyValues, StateStore, StoreError};
 
 /// The earliest readable revision that has all changes of the store `id` and of suspensions up to `time`, and no later

@@ -5,8 +5,10 @@ use std::time::{Duration, Instant};
 
 use futures::future::{self, BoxFuture};
 use futures::{FutureExt as _, TryFutureExt as _};
-use quorate_core::model::{Error, Floors, Revision, SilenceLimit, StoreId, SuspensionHistory, TimeBounds, TimestampMs};
-use quorate_raft::{FeatureLevel, Lineage, Shadow};
+use quorate_core::model::{
+    Error, Floors, Lineage, Revision, SilenceLimit, StoreId, SuspensionHistory, TimeBounds, TimestampMs,
+};
+use quorate_state_machine::{FeatureLevel, Shadow};
 use quorate_storage::recent_changes::TrackedView;
 use quorate_storage::store::{KeyValues, ReadView, StoreCatalog};
 

@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use quorate_core::model::{
-    Error, ErrorCode, Floors, Revision, SilenceLimit, StoreId, SuspensionHistory, TimeBounds, TimestampMs,
+    Error, ErrorCode, Floors, Lineage, Revision, SilenceLimit, StoreId, SuspensionHistory, TimeBounds, TimestampMs,
 };
-use quorate_raft::{
-    AppliedMark, ClusterSettings, FeatureLevel, Fence, FloorTable, Lineage, PreviousCluster, ReadIndex, ReadLeases,
-    Replica, RunningShadows, Shadow, SilenceTable, previous_clusters, stored_revision,
-};
+use quorate_raft::{AppliedMark, Fence, PreviousCluster, ReadIndex, ReadLeases, Replica, previous_clusters};
 use quorate_runtime::clock::{BootInstant, WallClock, monotonic};
 use quorate_runtime::log_info;
 use quorate_runtime::mutants::Mutant;
 use quorate_runtime::telemetry::{METRICS, part_of_trace, seconds};
+use quorate_state_machine::{
+    ClusterSettings, FeatureLevel, FloorTable, RunningShadows, Shadow, SilenceTable, stored_revision,
+};
 use quorate_storage::graph::Graphs;
 use quorate_storage::recent_changes::{RecentChanges, TrackedView};
 use quorate_storage::store::{KeyValues, ReadView, StateStore, StoreCatalog};
@@ -396,7 +396,8 @@ impl ViewSource for ReplicaViews {
 
 #[cfg(test)]
 mod tests {
-    use quorate_raft::{Connections, NodeId, NodeIdentity, quick_replica};
+    use quorate_core::model::{NodeId, NodeIdentity};
+    use quorate_raft::{Connections, quick_replica};
 
     use super::*;
 

@@ -1,8 +1,8 @@
 //! The result of one attempt to propose, and its form between nodes.
 
+use quorate_state_machine::Applied;
 use serde::{Deserialize, Serialize, Serializer};
 
-use crate::Applied;
 use crate::network::Rejection;
 use crate::proposal::ProposeError;
 

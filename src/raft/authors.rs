@@ -2,9 +2,8 @@
 //! names them, and no use case can forget to. Requests about the members take their author along to the leader.
 
 use quorate_core::model::Author;
+use quorate_state_machine::{AuthoredChange, CommandBody, FeatureLevel, codec};
 use tokio::task::JoinHandle;
-
-use crate::{AuthoredChange, CommandBody, FeatureLevel, codec};
 
 tokio::task_local! {
     static AUTHOR: Option<Author>;

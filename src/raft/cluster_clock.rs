@@ -8,10 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorate_core::model::TimestampMs;
+use quorate_core::model::{NodeId, TimestampMs};
 use quorate_runtime::clock::{WallClock as _, monotonic};
 
-use crate::NodeId;
 use crate::leader::LeaderWatch;
 use crate::network::Peers;
 use crate::node_clock::NodeClock;

@@ -5,9 +5,9 @@ use std::io;
 
 use openraft::RaftTypeConfig;
 use openraft::errors::{ErrorSource, Fatal};
+use quorate_state_machine::apply::ApplyError;
 use quorate_storage::store::StoreError;
 
-use crate::apply::ApplyError;
 use crate::log::LogError;
 
 /// A fault of a node's files that an operator can do something about.

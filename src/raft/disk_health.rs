@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::{METRICS, Warning, WarningKind};
 use quorate_runtime::{log_info, log_warn};
+use quorate_state_machine::apply::CommitTimer;
 use quorate_storage::store::{CheckpointStore, EngineHealth};
 
-use crate::apply::CommitTimer;
 use crate::log::{LogCounters, LogDevice};
 
 /// An operation that takes this long is slow.

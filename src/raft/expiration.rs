@@ -15,6 +15,7 @@ use quorate_runtime::clock::{BootInstant, monotonic};
 use quorate_runtime::mutants::Mutant;
 use quorate_runtime::telemetry::METRICS;
 use quorate_runtime::{log_debug, log_error, log_warn};
+use quorate_state_machine::{Applied, ClusterSettings, CommandBody, FeatureLevel, Outcome, RemoveExpired};
 use quorate_storage::store::{ExpiredPage, ExpiringTuple, StateStore};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -23,9 +24,7 @@ use crate::attempt::Attempt;
 use crate::clock_trust::ClockTrust;
 use crate::leader::LeaderWatch;
 use crate::propose::Proposer;
-use crate::{
-    Applied, AppliedMark, ClusterSettings, CommandBody, FeatureLevel, HistoryOptions, Outcome, RemoveExpired, blocking,
-};
+use crate::{AppliedMark, HistoryOptions, blocking};
 
 // Decides how much is removed at a time, and how long the log is left to others afterwards. Reads no clock: callers
 // pass the times.

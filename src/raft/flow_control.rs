@@ -16,9 +16,10 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use quorate_core::model::Revision;
+use quorate_core::model::{NodeId, Revision};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
+use quorate_state_machine::{Applied, CommandBody, FeatureLevel, Outcome, TupleChange};
 use tokio::sync::watch;
 
 use crate::enforcement::ask_if_applied;
@@ -26,7 +27,6 @@ use crate::leader::LeaderWatch;
 use crate::network::Peers;
 use crate::state_machine::named_tuples;
 use crate::tasks;
-use crate::{Applied, CommandBody, FeatureLevel, NodeId, Outcome, TupleChange};
 
 /// A write of at least this many tuples is a bulk write.
 const BULK_TUPLES: usize = 100;

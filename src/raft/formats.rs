@@ -10,11 +10,11 @@ use openraft::raft::{
     self, AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
 };
 use openraft::vote::RaftVote;
+use quorate_core::model::NodeId;
+use quorate_state_machine::codec::{self, CodecError};
+use quorate_state_machine::entry::{Entry, LogPosition, Members};
 use serde::{Deserialize, Serialize};
 
-use crate::NodeId;
-use crate::codec::{self, CodecError};
-use crate::entry::{Entry, LogPosition, Members};
 use crate::openraft_types::{
     LeaderId, SnapshotMeta, StoredMembership, TypeConfig, log_id_at, members_of, membership_of, position_of,
     to_replicate,
@@ -248,8 +248,9 @@ impl SnapshotRecord {
 mod tests {
     use std::collections::BTreeSet;
 
+    use quorate_state_machine::entry::Payload;
+
     use super::*;
-    use crate::entry::Payload;
 
     #[test]
     fn a_transfer_ends_only_the_lease_of_the_leader_that_handed_over() {

@@ -12,8 +12,10 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use parking_lot::Mutex;
+use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::traceparent;
+use quorate_state_machine::{CommandBody, codec};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tracing::{Instrument as _, Span};
@@ -22,7 +24,6 @@ use crate::attempt::Attempt;
 use crate::network::{CallError, MessageKind, Peers, Rejection, Rpc, forwarding};
 use crate::proposal::ProposeError;
 use crate::tasks;
-use crate::{CommandBody, NodeId, codec};
 
 /// The maximum number of unanswered messages to one leader. More than one: the leader commits the proposals of the
 /// second while the answer to the first is being sent.

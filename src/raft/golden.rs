@@ -12,18 +12,27 @@ use openraft::raft::{self, AppendEntriesRequest, TransferLeaderError, TransferLe
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, Membership};
 use quorate_core::model::{
-    CaveatUse, CounterName, EnforcementMode, EnforcementModes, Floor, Floors, IdempotencyKey, Language, ModelUlid,
-    ObjectRef, PointName, Precondition, PreconditionKind, Qualifiers, RelationName, Revision, RolloutBy, RowName,
-    RowVersion, SchemaVersionId, SilenceLimit, SourceName, StoreId, StoreName, StoreUlid, SubjectRef, Suspension,
-    SuspensionScope, SuspensionStart, SuspensionTerms, TimestampMs, Tuple, TupleFilter, TupleKey, TupleUpdate,
-    TypeEnforcementMode, TypeName, TypeRelation, UpdateKind,
+    CaveatUse, CounterName, EnforcementMode, EnforcementModes, Floor, Floors, IdempotencyKey, Language, Lineage,
+    ModelUlid, NodeId, ObjectRef, PointName, Precondition, PreconditionKind, Qualifiers, RelationName, Revision,
+    RolloutBy, RowName, RowVersion, SchemaVersionId, SilenceLimit, SourceName, StoreId, StoreName, StoreUlid,
+    SubjectRef, Suspension, SuspensionScope, SuspensionStart, SuspensionTerms, TimestampMs, Tuple, TupleFilter,
+    TupleKey, TupleUpdate, TypeEnforcementMode, TypeName, TypeRelation, UpdateKind,
+};
+use quorate_state_machine::apply::{AppliedState, Intent, IntentRecord};
+use quorate_state_machine::{
+    Applied, ChangeCounter, ChangePoints, ChangeReleases, ChangeSource, ChangeSuspensions, Command, CommandBody,
+    CreateStore, DeleteStep, DeleteStore, DeleteTuples, FeatureLevel, FilterMatches, Ingest, KeyedRequest, NodeAddress,
+    OpenfgaChange, OpenfgaWrite, Outcome, PointChange, PointRecord, PrescanResult, PrescannedChange, Refusal,
+    RegisterPoint, ReleaseChange, RemoveExpired, RowChange, RowUpdate, SetFloors, SetShadow, Shadow, ShadowDefinition,
+    SourceBound, SourceChange, SourceLeaseToken, SourceProgress, SourceRefusal, SourceReport, SourceState,
+    StartRollout, SupportedLevels, SuspensionChange, SweepStep, TupleChange, WriteModel, WriteSchema, WriteTuples,
+    codec,
 };
 use quorate_storage::store::FileEntry;
 use quorate_wire::quorate::peer::Envelope;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::apply::{AppliedState, Intent, IntentRecord};
 use crate::attempt::Attempt;
 use crate::enforcement::messages::{
     Confirmations, LeaseRemainder, MissingPoints, NodeSilence, PointRequest, PointState, PointStates, Renewal,
@@ -40,16 +49,7 @@ use crate::openraft_types::{
     Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig, Vote, decode_entry, members_of, meta_of, position_of,
     record_of, to_apply,
 };
-use crate::{
-    Applied, ChangeCounter, ChangePoints, ChangeReleases, ChangeSource, ChangeSuspensions, Command, CommandBody,
-    CreateStore, DeleteStep, DeleteStore, DeleteTuples, FeatureLevel, FilterMatches, Ingest, KeyedRequest, Lineage,
-    MemberChange, MemberChangeError, MemberChangeResult, NodeAddress, NodeId, OpenfgaChange, OpenfgaWrite, Outcome,
-    PointChange, PointRecord, PrescanResult, PrescannedChange, ProposeError, Refusal, RegisterPoint, ReleaseChange,
-    RemoveExpired, RowChange, RowUpdate, SetFloors, SetShadow, Shadow, ShadowDefinition, SourceChange,
-    SourceLeaseToken, SourceProgress, SourceState, StartRollout, SuspensionChange, SweepStep, TupleChange, WriteModel,
-    WriteSchema, WriteTuples, codec,
-};
-use crate::{SourceBound, SourceRefusal, SourceReport, SupportedLevels};
+use crate::{MemberChange, MemberChangeError, MemberChangeResult, ProposeError};
 
 const GOLDEN: &str = include_str!("golden.txt");
 
@@ -308,10 +308,12 @@ fn suspended(golden: &mut Golden) {
 }
 
 fn clocks_and_votes(golden: &mut Golden) {
+    use quorate_state_machine::RepairTime;
+
+    use crate::ClockAnswer;
     use crate::leader_confirmation::VoteReport;
     use crate::node_clock::SavedJump;
     use crate::time_repair::ClockQuestion;
-    use crate::{ClockAnswer, RepairTime};
 
     let time = TimestampMs(55);
     golden.record("repair_time", &CommandBody::RepairTime(RepairTime { from: TimestampMs(77), to: time }));
@@ -322,8 +324,9 @@ fn clocks_and_votes(golden: &mut Golden) {
 }
 
 fn read_leases(golden: &mut Golden) {
+    use quorate_state_machine::{ChangeReadLeases, HolderRecord, HolderTable};
+
     use crate::read_leases::messages::{LeaseMessage, RenewalAnswer};
-    use crate::{ChangeReadLeases, HolderRecord, HolderTable};
 
     let (instance, node_id, process, at) = (7, NodeId(2), 8, Revision::new(6));
     let regions = BTreeSet::from([quorate_core::model::LocalityName::new("far").unwrap()]);
@@ -375,7 +378,7 @@ fn history(golden: &mut Golden) {
 }
 
 fn backups_and_sizes(golden: &mut Golden) {
-    use crate::{
+    use quorate_state_machine::{
         AlterStore, BackupProgress, BackupRecord, BackupTable, ChangeBackups, DeletedStore, StoreAlteration, StoreSize,
     };
 
@@ -384,7 +387,7 @@ fn backups_and_sizes(golden: &mut Golden) {
     let report = ChangeBackups::Report { place: place(), process: 9, replaces: at, progress, is_last: true };
     golden.record("change_backups", &[report, ChangeBackups::Forget { place: place() }].map(CommandBody::from));
     let record = BackupRecord { process: Some(9), reported_at: at, since: time, progress };
-    let full = crate::FullBackup { taken: time, interval_ms: 3 };
+    let full = quorate_state_machine::FullBackup { taken: time, interval_ms: 3 };
     golden.record("record_full_backup", &CommandBody::from(ChangeBackups::RecordFull { place: place(), full }));
     golden.record("backup_table", &BackupTable::from([(place(), record)]));
     let changes = [
@@ -397,16 +400,18 @@ fn backups_and_sizes(golden: &mut Golden) {
     let (name, origin) = (StoreName::new("acme").unwrap(), StoreUlid::new(time, 8));
     golden.record("complete_copy", &StoreAlteration::CompleteCopy { name: name.clone(), origin });
     golden.record("restore_schema", &ReleaseChange::Restore { written_at: at, text: "x".into(), is_active: true });
-    golden.record("restored_store", &crate::RestoredStore { origin, completed_at: at, time });
-    golden.record("deleted_copy", &crate::DeletedCopy { ulid: origin, name, suspensions: 3 });
+    golden.record("restored_store", &quorate_state_machine::RestoredStore { origin, completed_at: at, time });
+    golden.record("deleted_copy", &quorate_state_machine::DeletedCopy { ulid: origin, name, suspensions: 3 });
     golden.record("store_size", &StoreSize { counted: 4, is_complete: true, limit: Some(3) });
     let record = quorate_core::model::StoreRecord::of_default();
     golden.record("deleted_store", &DeletedStore { record, floors: std::sync::Arc::default(), at, time });
 }
 
 fn trail(golden: &mut Golden) {
-    use crate::MemberAnnouncement;
-    use crate::{Founding, FoundingKind, SchemaDigest, TrailAction, TrailHead, TrailMembers, TrailRecord, TrailStore};
+    use quorate_state_machine::{
+        Founding, FoundingKind, MemberAnnouncement, SchemaDigest, TrailAction, TrailHead, TrailMembers, TrailRecord,
+        TrailStore,
+    };
 
     let (since, newest, time) = (Revision::new(5), Revision::new(6), TimestampMs(7));
     let author = quorate_core::model::Author { key: "hr".into(), reason: "why".into(), operation: 9 };
@@ -726,7 +731,8 @@ fn point_messages(golden: &mut Golden) {
 
 /// `Compare`, `Discover` and `CopyNotice`, and the records of a fence.
 fn fencing(golden: &mut Golden) {
-    use crate::entry::LogPosition;
+    use quorate_state_machine::entry::LogPosition;
+
     use crate::fencing::Fence;
     use crate::fencing::comparison::{Comparison, Progress};
     use crate::fencing::old_address::CopyNotice;

@@ -8,17 +8,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorate_core::model::Revision;
+use quorate_core::model::{NodeId, Revision};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::{log_debug, log_error, log_info};
+use quorate_state_machine::CommandBody;
 use quorate_storage::store::{Collector, StateStore, StoreError, intents};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
+use crate::AppliedMark;
 use crate::attempt::Attempt;
 use crate::leader::LeaderWatch;
 use crate::propose::Proposer;
-use crate::{AppliedMark, CommandBody, NodeId};
 
 // The task that releases old history: every node records its progress, and the leader proposes.
 

@@ -1,13 +1,12 @@
 //! The identity of the node that a log and a state belong to: written once, and compared at every start, so that the
 //! data of two nodes is never mixed.
 
-use quorate_core::model::Revision;
+use quorate_core::model::{Lineage, NodeId, NodeIdentity, Revision};
+use quorate_state_machine::codec;
 use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
 
-use crate::codec;
 use crate::log::{LogError, LogStore};
 use crate::replica_error::ReplicaError;
-use crate::{Lineage, NodeId, NodeIdentity};
 
 /// Marks an empty log and an empty state as belonging to `membership`. The log's mark is synced.
 pub(crate) async fn write(

@@ -10,16 +10,16 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_core::model::SuspensionHistory;
 use quorate_runtime::clock::wall_clock;
+use quorate_state_machine::apply::{Applier, Apply, FloorTable, RunningShadows};
+use quorate_state_machine::entry::{Entry, LogPosition, Payload};
+use quorate_state_machine::{
+    Applied, ChangeSuspensions, Command, CommandBody, FeatureLevel, RaiseLevel, SupportedLevels, codec,
+};
 use quorate_storage::store::{StateStore, StoreError};
 use tokio::sync::watch;
 
-use crate::apply::{Applier, Apply, FloorTable, RunningShadows};
-use crate::entry::{Entry, LogPosition, Payload};
 use crate::propose::COMMAND_BYTES;
-use crate::{
-    Applied, AppliedMark, ChangeSuspensions, Command, CommandBody, FeatureLevel, Propose, ProposeError, RaiseLevel,
-    SupportedLevels, codec,
-};
+use crate::{AppliedMark, Propose, ProposeError};
 
 /// The log, and the only writer of its store.
 pub struct InMemoryLog<S> {

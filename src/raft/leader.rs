@@ -9,14 +9,16 @@ use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use parking_lot::Mutex;
+use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::METRICS;
 use quorate_runtime::{log_info, log_warn};
+use quorate_state_machine::NodeAddress;
 use tokio::sync::watch;
 
 use crate::network::Peers;
 use crate::openraft_types::{TypeConfig, Vote};
-use crate::{NodeAddress, NodeId, tasks};
+use crate::tasks;
 
 /// Follows the leader. The result may be outdated when it is used; a node that no longer leads says so when asked.
 ///

@@ -44,9 +44,10 @@ use futures::stream::FuturesUnordered;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{RaftState, ServerState};
 use parking_lot::Mutex;
-use quorate_core::model::Revision;
+use quorate_core::model::{NodeId, Revision};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::mutants::Mutant;
+use quorate_state_machine::{FeatureLevel, codec};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -58,7 +59,7 @@ use crate::network::{CallError, MessageKind, Peers, Rejection, Rpc};
 use crate::openraft_types::{StoredMembership, TypeConfig, Vote};
 use crate::shared_calls::{Answer, NEAR, SharedCalls};
 use crate::state_machine::Raft;
-use crate::{FeatureLevel, NodeId, codec, tasks};
+use crate::tasks;
 
 /// Questions that a near voter may leave unanswered before rounds share them. Rounds end without the slowest voters, and must
 /// not pile up work there.

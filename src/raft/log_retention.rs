@@ -17,12 +17,12 @@ use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftMetrics;
 use parking_lot::Mutex;
+use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::{METRICS, PartLabels};
 use quorate_runtime::{log_info, log_warn};
 use tokio::sync::watch;
 
-use crate::NodeId;
 use crate::openraft_types::TypeConfig;
 use crate::replication_lag::LogEndHistory;
 use crate::snapshot::SnapshotFolder;

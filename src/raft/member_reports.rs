@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use quorate_core::model::NodeId;
 
-use crate::NodeId;
 use crate::network::CallError;
 use crate::replica::Replica;
 

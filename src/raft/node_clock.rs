@@ -14,18 +14,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_core::model::{ClockGuard, ClockJump, ClockReading, TimeBounds, TimestampMs};
+use quorate_core::model::{ClockGuard, ClockJump, ClockReading, NodeId, TimeBounds, TimestampMs};
 use quorate_io::atomic_file::{self, Access, Durability};
 use quorate_runtime::clock::{BootInstant, WallClock};
 use quorate_runtime::mutants::Mutant;
 use quorate_runtime::telemetry::{METRICS, Warning, WarningKind};
 use quorate_runtime::{log_info, log_warn};
+use quorate_state_machine::codec;
 use serde::{Deserialize, Serialize};
 
+use crate::blocking;
 use crate::leader::LeaderWatch;
 use crate::network::Peers;
 use crate::state_machine::AppliedTables;
-use crate::{NodeId, blocking, codec};
 
 /// The file in the data folder that exists while a jump ahead is doubted.
 const JUMP_FILE: &str = "clock-jump";

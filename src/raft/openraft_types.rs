@@ -5,14 +5,15 @@ use std::borrow::Cow;
 
 use openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::{EntryPayload, Membership};
+use quorate_core::model::NodeId;
+use quorate_state_machine::apply::AppliedState;
+use quorate_state_machine::codec::{self, CodecError};
+use quorate_state_machine::entry::{self, LogPosition, Members, Payload};
+use quorate_state_machine::{Applied, Command, NodeAddress};
 
-use crate::apply::AppliedState;
-use crate::codec::{self, CodecError};
 use crate::disk_fault::Cause;
-use crate::entry::{self, LogPosition, Members, Payload};
 pub(crate) use crate::formats::Vote;
 use crate::snapshot::SnapshotFiles;
-use crate::{Applied, Command, NodeAddress, NodeId};
 
 openraft::declare_raft_types!(
     /// The types that this product replicates. Standard leader ids: one leader a term, as in the Raft paper (section

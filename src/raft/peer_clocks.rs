@@ -8,11 +8,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorate_core::model::{ClockJump, TimestampMs};
+use quorate_core::model::{ClockJump, NodeId, TimestampMs};
 use quorate_runtime::clock::monotonic;
 use quorate_wire::quorate::peer::Announcement;
 
-use crate::NodeId;
 use crate::node_clock::{ClockReport, NodeClock};
 
 /// How long a reported time is used, counted from the message that it answers. A leader hears from each member several

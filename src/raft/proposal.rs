@@ -4,9 +4,10 @@ use std::time::Instant;
 
 use futures::future::BoxFuture;
 use quorate_core::model::{Effect, Error, ErrorCode};
+use quorate_state_machine::{Applied, CommandBody};
 use serde::{Deserialize, Serialize};
 
-use crate::{Applied, CommandBody, DiskShortage};
+use crate::DiskShortage;
 
 /// Why a proposal has no outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

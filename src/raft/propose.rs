@@ -21,14 +21,16 @@ use quorate_runtime::clock::monotonic;
 #[cfg(feature = "testing")]
 use quorate_runtime::mutants::Mutant;
 use quorate_runtime::telemetry::{METRICS, part_of_trace, seconds};
+use quorate_state_machine::apply::ClusterSettings;
+use quorate_state_machine::codec::RECORD_BYTES;
+use quorate_state_machine::{Applied, Command, CommandBody, FeatureLevel, codec};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tracing::{Instrument as _, field};
 
-use crate::apply::ClusterSettings;
+use crate::DiskShortage;
 use crate::attempt::Attempt;
 use crate::cluster_clock::ClusterClock;
-use crate::codec::RECORD_BYTES;
 use crate::flow_control::{FlowControl, bulk_tuples};
 use crate::forward::{Forwarder, removed};
 use crate::leader::LeaderWatch;
@@ -39,7 +41,6 @@ use crate::overload::OverloadDetector;
 use crate::proposal::{Propose, ProposeError};
 use crate::read_leases::StableIndex;
 use crate::state_machine::Raft;
-use crate::{Applied, Command, CommandBody, DiskShortage, FeatureLevel, codec};
 
 /// Pause before asking the same leader again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -200,7 +201,7 @@ impl Proposer {
         .await;
         #[cfg(feature = "testing")]
         if let (Some(key), Ok(response)) = (key, &written)
-            && !matches!(response.data.outcome, super::Outcome::Refused(_))
+            && !matches!(response.data.outcome, quorate_state_machine::Outcome::Refused(_))
         {
             self.answered.lock().insert(key, response.data.clone());
         }

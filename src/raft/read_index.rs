@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use quorate_core::model::{Error, ErrorCode, Revision};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::part_of_trace;
+use quorate_state_machine::codec;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::watch;
 use tracing::{Instrument as _, Span};
@@ -19,7 +20,7 @@ use crate::leader::LeaderWatch;
 use crate::leader_confirmation::LeaderConfirmation;
 use crate::network::{CallError, MessageKind, Peers, Rejection, Rpc};
 use crate::shared_calls::{Answer, SharedCalls};
-use crate::{AppliedMark, codec, tasks};
+use crate::{AppliedMark, tasks};
 
 /// Time limit for one confirmation, before the leader is looked up again. It covers the round trip to the leader, and the
 /// leader's time limit for its voters.
@@ -162,10 +163,12 @@ fn describe(rejection: &Rejection) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::model::{Lineage, NodeId, NodeIdentity};
+    use quorate_state_machine::NodeAddress;
     use tracing::Level;
 
     use super::*;
-    use crate::{Connections, Lineage, NodeAddress, NodeId, NodeIdentity, Replica, quick_replica};
+    use crate::{Connections, Replica, quick_replica};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn nobody_asks_a_leader_that_has_stopped() {

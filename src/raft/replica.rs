@@ -7,16 +7,18 @@ use std::sync::{Arc, OnceLock};
 use futures::future::BoxFuture;
 use openraft::errors::{ErrorSource as _, Fatal, RaftError};
 use openraft::storage::RaftLogStorage;
+use quorate_core::model::{Lineage, NodeId, NodeIdentity};
 use quorate_runtime::clock::{SystemClock, WallClock, monotonic};
 use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::WarningKind;
+use quorate_state_machine::apply::ClusterSettings;
+use quorate_state_machine::{NodeAddress, SourceSummary};
 use quorate_storage::graph::Graphs;
 use quorate_storage::recent_changes::RecentChanges;
 use quorate_storage::store::{CheckpointStore, Collector, Footprint, RocksStore, StateStore, StoreOptions};
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::apply::ClusterSettings;
 use crate::disk::Compactor;
 use crate::disk_fault::Cause;
 use crate::disk_health::DiskHealth;
@@ -44,10 +46,7 @@ use crate::status::{LocalStatus, ReplicaStatus};
 use crate::store_counting::CountingTask;
 use crate::tasks;
 use crate::time_repair::TimeRepair;
-use crate::{
-    Lineage, NodeAddress, NodeId, NodeIdentity, SourceSummary, blocking, graph_loader, history_retention, identity,
-    suspension_expiry,
-};
+use crate::{blocking, graph_loader, history_retention, identity, suspension_expiry};
 
 /// A part or a task, from clones of the handles that it names, and other fields after the `;`.
 macro_rules! assemble {

@@ -2,11 +2,11 @@
 
 use std::io;
 
+use quorate_state_machine::{FeatureLevel, SupportedLevels};
 use quorate_storage::store::StoreError;
 
 use crate::disk_fault::{Cause, DiskFault};
 use crate::log::LogError;
-use crate::{FeatureLevel, SupportedLevels};
 
 /// Why a replica could not be opened or made, or stopped by itself.
 #[derive(Debug, thiserror::Error)]

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_core::model::NodeIdentity;
 use quorate_storage::store::StoreOptions;
 
-use crate::NodeIdentity;
 use crate::disk::DiskOptions;
 use crate::history_retention::HistoryOptions;
 use crate::network::Announcement;

@@ -6,9 +6,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use quorate_core::model::NodeId;
 use quorate_runtime::telemetry::{METRICS, MemberLabels, seconds};
-
-use crate::NodeId;
 
 /// The number of remembered moments: one a second for a busy log.
 const MAX_SAMPLES: usize = 4096;

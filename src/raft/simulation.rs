@@ -7,19 +7,21 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use quorate_core::model::{NodeId, NodeIdentity};
 use quorate_runtime::clock::WallClock;
+use quorate_state_machine::Command;
+use quorate_state_machine::codec::{self, CodecError};
+use quorate_state_machine::entry::{Entry, Payload};
 use quorate_storage::store::CheckpointStore;
 use quorate_wire::quorate::peer::Envelope;
 
-use crate::codec::{self, CodecError};
-use crate::entry::{Entry, Payload};
+use crate::identity;
 use crate::log::{LogCounters, LogDevice, LogStore};
 use crate::network::{MessageKind, Transport};
 pub use crate::network::{MessageStream, RequestQueue};
 use crate::replica::Replica;
 use crate::replica_error::ReplicaError;
 use crate::replica_options::ReplicaOptions;
-use crate::{Command, NodeId, NodeIdentity, identity};
 
 pub struct ReplicaDependencies<S> {
     /// The device under the log.

@@ -10,26 +10,28 @@ use futures::{FutureExt, Stream, StreamExt};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::metrics::RaftMetrics;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
-use quorate_core::model::{Revision, SubjectRelationFilter, SuspensionHistory, TimestampMs, TupleFilter, limits};
+use quorate_core::model::{
+    NodeId, Revision, SubjectRelationFilter, SuspensionHistory, TimestampMs, TupleFilter, limits,
+};
 use quorate_runtime::log_info;
 use quorate_runtime::telemetry::{METRICS, seconds};
-use quorate_state_machine::SilenceTable;
+use quorate_state_machine::apply::{
+    AppliedState, Applier, Apply, ApplyError, ClusterSettings, FloorTable, HolderTable, PointTable, RecentHashes,
+    RunningShadows,
+};
+use quorate_state_machine::entry::Entry;
+use quorate_state_machine::{CommandBody, SilenceTable, SupportedLevels};
 use quorate_storage::recent_changes::RecentChanges;
 use quorate_storage::store::{CheckpointStore, StoreError};
 use tokio::sync::watch;
 
-use crate::apply::{
-    AppliedState, Applier, Apply, ApplyError, ClusterSettings, FloorTable, HolderTable, PointTable, RecentHashes,
-    RunningShadows,
-};
+use crate::blocking;
 use crate::disk_health::DiskTimer;
-use crate::entry::Entry;
 use crate::log::LogStore;
 use crate::openraft_types::{
     LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, log_id_at, meta_of, to_apply,
 };
 use crate::snapshot::{SnapshotFiles, SnapshotFolder, is_damage};
-use crate::{CommandBody, NodeId, SupportedLevels, blocking};
 
 /// The maximum number of entries in one batch: limits the memory of a batch, and how long readers wait for the first.
 const BATCH_ENTRIES: usize = 512;
@@ -459,14 +461,14 @@ mod tests {
         ObjectRef, Precondition, PreconditionKind, RelationName, Revision, StoreId, SubjectFilter, SubjectRef,
         TimestampMs, Tuple, TupleKey, TupleUpdate, UpdateKind,
     };
+    use quorate_state_machine::{
+        Command, CommandBody, DeleteTuples, FeatureLevel, NodeAddress, RaiseLevel, RemoveExpired, WriteSchema,
+        WriteTuples,
+    };
     use quorate_storage::store::{RocksStore, StoreOptions};
 
     use super::*;
     use crate::openraft_types::Entry;
-    use crate::{
-        Command, CommandBody, DeleteTuples, FeatureLevel, NodeAddress, RaiseLevel, RemoveExpired, WriteSchema,
-        WriteTuples,
-    };
 
     /// A node that comes back after a long import has very many entries to apply, each with thousands of tuples.
     #[tokio::test]

@@ -5,15 +5,16 @@ use std::time::Duration;
 
 use openraft::metrics::RaftMetrics;
 use openraft::{Instant as _, ServerState};
-use quorate_core::model::{Locality, Revision};
+use quorate_core::model::{Lineage, Locality, NodeId, Revision};
 use quorate_runtime::telemetry::{Warning, WarningKind};
+use quorate_state_machine::apply::ClusterSettings;
+use quorate_state_machine::{NodeAddress, SupportedLevels};
 use quorate_storage::store::Footprint;
 
-use crate::apply::ClusterSettings;
+use crate::LocalReadStatus;
 use crate::network::RoundTrips;
 use crate::openraft_types::TypeConfig;
 use crate::state_machine::AppliedMark;
-use crate::{Lineage, LocalReadStatus, NodeAddress, NodeId, SupportedLevels};
 
 /// The role of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

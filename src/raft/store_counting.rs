@@ -7,12 +7,13 @@ use std::time::Duration;
 use quorate_core::model::{StoreId, TupleFilter};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_warn;
+use quorate_state_machine::{AlterStore, FeatureLevel, StoreAlteration, StoreSize, stored_revision};
 use quorate_storage::store::{StateStore, StoreError};
 use tokio_util::sync::CancellationToken;
 
 use crate::leader::LeaderWatch;
 use crate::state_machine::AppliedTables;
-use crate::{AlterStore, FeatureLevel, Propose as _, Proposer, StoreAlteration, StoreSize, blocking, stored_revision};
+use crate::{Propose as _, Proposer, blocking};
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(60);

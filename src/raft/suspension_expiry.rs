@@ -13,13 +13,13 @@ use std::time::Duration;
 use quorate_core::model::{ClockGuard, SuspensionHistory, TimestampMs};
 use quorate_runtime::clock::{BootInstant, wall_clock};
 use quorate_runtime::{log_debug, log_info};
+use quorate_state_machine::{ChangeSuspensions, CommandBody};
 use tokio::sync::watch;
 
 use crate::attempt::Attempt;
 use crate::leader::LeaderWatch;
 use crate::node_clock::STARTUP_PERIOD;
 use crate::propose::Proposer;
-use crate::{ChangeSuspensions, CommandBody};
 
 /// The time between two checks of the clocks, while some suspension has an end time.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

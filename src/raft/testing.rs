@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use quorate_core::model::{Lineage, NodeId, NodeIdentity};
+use quorate_state_machine::NodeAddress;
 use quorate_storage::store::StoreOptions;
 use quorate_wire::quorate::peer::{Envelope, Reply, SnapshotPart};
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::{
-    Announcement, CallError, Connections, HistoryOptions, Lineage, NodeAddress, NodeId, NodeIdentity, PeerServer,
-    Replica, ReplicaOptions, Rpc, Transport,
+    Announcement, CallError, Connections, HistoryOptions, PeerServer, Replica, ReplicaOptions, Rpc, Transport,
 };
 
 /// A replica in `dir` that announces nothing, and keeps nothing of its log behind a snapshot.

@@ -7,13 +7,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, join_all};
-use quorate_core::model::{ClockGuard, Effect, Error, ErrorCode, TimestampMs, TupleKey};
+use quorate_core::model::{ClockGuard, Effect, Error, ErrorCode, NodeId, TimestampMs, TupleKey};
 use quorate_runtime::log_warn;
 use quorate_runtime::mutants::Mutant;
+use quorate_state_machine::{CommandBody, FeatureLevel, RepairTime, codec};
 use quorate_storage::store::{ExpiredPage, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
 
 use crate::authors::authored;
+use crate::blocking;
 use crate::leader::LeaderWatch;
 use crate::leader_confirmation::is_quorum;
 use crate::network::{MessageKind, Peers, Rpc};
@@ -22,7 +24,6 @@ use crate::proposal::Propose as _;
 use crate::propose::Proposer;
 use crate::read_index::ReadIndex;
 use crate::state_machine::AppliedTables;
-use crate::{CommandBody, FeatureLevel, NodeId, RepairTime, blocking, codec};
 
 /// Time limit for a member to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);

@@ -12,6 +12,7 @@ pub use quorate_core::{caveat, enforcement, engine, model, schema, text_encoding
 pub use quorate_raft as raft;
 pub use quorate_runtime::{clock, config, mutants, request_attributes, security, telemetry};
 pub use quorate_service as service;
+pub use quorate_state_machine as state_machine;
 pub use quorate_storage::{graph, store};
 pub use quorate_validation::{self as validation, text_format};
 pub use quorate_wire as wire;

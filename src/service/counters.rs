@@ -12,8 +12,8 @@ use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
     Counter, CounterName, Error, ErrorCode, IdempotencyKey, SubjectRelationFilter, TimestampMs, TupleFilter, TupleKey,
 };
-use quorate_raft::{ChangeCounter, CounterRefusal, ProposalResult};
 use quorate_runtime::clock::monotonic;
+use quorate_state_machine::{ChangeCounter, CounterRefusal, ProposalResult};
 use quorate_storage::store::ReadView;
 
 use crate::backend::{Backend, Precheck, ReadContext, keyed};

@@ -14,10 +14,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_consistency::{Zookie, is_of_spicedb};
 use quorate_core::model::{
-    Error, ErrorCode, ObjectRef, RelationName, Revision, SchemaVersionId, StoreId, SubjectRef, TimestampMs, Tuple,
-    TupleKey, limits,
+    Error, ErrorCode, Lineage, ObjectRef, RelationName, Revision, SchemaVersionId, StoreId, SubjectRef, TimestampMs,
+    Tuple, TupleKey, limits,
 };
-use quorate_raft::Lineage;
 
 use crate::request_digest::PagedRead;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, Floor, Floors, Revision, TypeName, limits};
-use quorate_raft::{FloorRefusal, SetFloors};
+use quorate_state_machine::{FloorRefusal, SetFloors};
 
 use crate::Call;
 use crate::backend::{Backend, proposal_result};

@@ -78,11 +78,13 @@ pub use quorate_core::engine::{
     CaveatProof, CaveatResult, CheckItem, Condition, ExcludedSubject, ExpandedBody, ExpandedTree, Explanation,
     FoundResource, FoundSubject, Proof, ResourceQuestion, Step, SubjectQuestion, TupleProof, Verdict,
 };
-pub use quorate_core::model::{RolloutShare, SchemaVersionId};
+pub use quorate_core::model::{Lineage, NodeId, RolloutShare, SchemaVersionId};
 pub use quorate_raft::{
-    BackupOverview, BackupProgress, BackupRecord, BackupTable, CallError, ChangeBackups, ClockAnswer, ClockSurvey,
-    Enforcement, FeatureLevel, Fence, FullBackup, HistoryPosition, Lineage, LogExport, LogPiece, LogRead, MemberChange,
-    MemberChangeResult, MemberReport, NodeId, StoreSize, TimeRepairPlan,
+    BackupOverview, CallError, ClockAnswer, ClockSurvey, Enforcement, Fence, HistoryPosition, LogExport, LogPiece,
+    LogRead, MemberChange, MemberChangeResult, MemberReport, TimeRepairPlan,
+};
+pub use quorate_state_machine::{
+    BackupProgress, BackupRecord, BackupTable, ChangeBackups, FeatureLevel, FullBackup, StoreSize,
 };
 pub use quorate_storage::store::Footprint;
 pub use schema::{

@@ -16,8 +16,8 @@ use quorate_core::model::{
 };
 use quorate_core::schema::Schema;
 use quorate_core::schema::compatibility::{OrphanFilter, never_allowed, orphaning};
-use quorate_raft::{ProposalResult, SchemaRefusal};
 use quorate_runtime::mutants::Mutant;
+use quorate_state_machine::{ProposalResult, SchemaRefusal};
 pub use reflection::{ComputableQuestion, ReflectionAnswer};
 
 use self::orphans::{SearchBounds, search};
@@ -136,7 +136,7 @@ impl SchemaService {
                 let mut guards = Vec::new();
                 let change = |validated: ValidSchemaChange| {
                     guards = validated.guards;
-                    quorate_raft::WriteSchema {
+                    quorate_state_machine::WriteSchema {
                         store: call.store,
                         replaces: validated.replaces,
                         orphan_guards: guards.iter().map(|guard| guard.filter.clone()).collect(),
@@ -324,8 +324,8 @@ fn in_use(message: String, details: Vec<(&'static str, String)>) -> Error {
 #[cfg(test)]
 mod tests {
     use quorate_core::model::UpdateKind;
-    use quorate_raft::FeatureLevel;
     use quorate_runtime::clock::wall_clock;
+    use quorate_state_machine::FeatureLevel;
 
     use super::*;
     use crate::WriteTuples;

@@ -9,7 +9,9 @@ use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
     Error, ErrorCode, Language, Revision, Rollout, RolloutBy, RolloutShare, SchemaVersionId, limits,
 };
-use quorate_raft::{ChangeReleases, FeatureLevel, ProposalResult, ReleaseChange, ReleaseRefusal, StartRollout};
+use quorate_state_machine::{
+    ChangeReleases, FeatureLevel, ProposalResult, ReleaseChange, ReleaseRefusal, StartRollout,
+};
 
 use crate::backend::{Backend, Precheck, ReadContext, keyed, proposal_result};
 use crate::request_digest::RepeatableWrite;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_core::model::{Error, ErrorCode, Language};
 use quorate_core::schema::{self, Schema, SchemaError, openfga};
-use quorate_raft::FeatureLevel;
+use quorate_state_machine::FeatureLevel;
 
 /// Reads a schema that a client wrote for a store of this language. If it is in the other language, the error says so.
 pub(crate) fn read_written(language: Language, text: &str) -> Result<Schema, Error> {

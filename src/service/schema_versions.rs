@@ -269,7 +269,7 @@ impl VersionService {
 
 #[cfg(test)]
 mod tests {
-    use quorate_raft::CommandBody;
+    use quorate_state_machine::CommandBody;
 
     use super::*;
     use crate::Services;

@@ -10,7 +10,7 @@ use std::time::Instant;
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, Language, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid, limits};
-use quorate_raft::{
+use quorate_state_machine::{
     AlterStore, CreateStore, CreateStoreRefusal, DeleteStore, FeatureLevel, OpenfgaChange, Refusal, StoreAlteration,
     StoreSize,
 };

@@ -13,8 +13,8 @@ use quorate_core::model::{
     SubjectRelationFilter, Suspension, SuspensionScope, SuspensionTerms, TupleFilter, TypeName, escaped_object, limits,
     unescaped_object,
 };
-use quorate_raft::{ChangeSuspensions, FeatureLevel, SuspensionChange, TooManySuspensions};
 use quorate_runtime::clock::monotonic;
+use quorate_state_machine::{ChangeSuspensions, FeatureLevel, SuspensionChange, TooManySuspensions};
 
 use crate::Call;
 use crate::backend::{Backend, proposal_result};

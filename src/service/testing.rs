@@ -10,14 +10,15 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_consistency::{ChangeSource, Changes, LocalView, Requirement, ViewSource, await_stable};
 use quorate_core::model::{
-    Error, ErrorCode, Floors, Language, ObjectRef, RelationName, Revision, StoreId, SubjectRef, SuspensionHistory,
-    TimestampMs, Tuple, TupleKey, TupleUpdate, UpdateKind,
+    Error, ErrorCode, Floors, Language, Lineage, ObjectRef, RelationName, Revision, StoreId, SubjectRef,
+    SuspensionHistory, TimestampMs, Tuple, TupleKey, TupleUpdate, UpdateKind,
 };
-use quorate_raft::{
-    Applied, CommandBody, DiskShortage, FeatureLevel, Lineage, Propose, ProposeError, RaiseLevel, Shadow, WriteSchema,
-    apply_alone, floors_of, level_of, log_time_of, shadow_of, suspensions_of,
-};
+use quorate_raft::{DiskShortage, Propose, ProposeError};
 use quorate_runtime::clock::wall_clock;
+use quorate_state_machine::{
+    Applied, CommandBody, FeatureLevel, RaiseLevel, Shadow, WriteSchema, apply_alone, floors_of, level_of, log_time_of,
+    shadow_of, suspensions_of,
+};
 use quorate_storage::recent_changes::{RecentChanges, TrackedView};
 use quorate_storage::store::{ExpiredChanges, KeyValues, MemoryStore, ReadView, StateBatch, StateStore, StoreCatalog};
 use tokio::sync::watch;

@@ -12,10 +12,9 @@ use futures::future::BoxFuture;
 use quorate_consistency::{ChangeSource, Changes, Requirement, ViewSource, Zookie, ZookieError, ZookieOrigin};
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{
-    Error, ErrorCode, Revision, StoreId, Tuple, TupleFilter, TupleKey, TupleUpdate, TypeName, UpdateKind, WriteRecord,
-    limits,
+    Error, ErrorCode, Lineage, Revision, StoreId, Tuple, TupleFilter, TupleKey, TupleUpdate, TypeName, UpdateKind,
+    WriteRecord, limits,
 };
-use quorate_raft::Lineage;
 use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::{ChangeRecord, ReadView, history_hashes};
 use tokio::sync::mpsc;

@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+use quorate_core::model::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::{Command, NodeAddress, NodeId, codec};
+use crate::{Command, NodeAddress, codec};
 
 /// The term and the index of an entry, ordered as Raft compares the ends of logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! The replicated state machine: what the log carries, and what each entry does to the state.
 //!
-//! Reads downward: `apply` → `entry` → `commands`, `sources`, `trail` → `codec`, `feature_level`, `ids`. All of it is a function
+//! Reads downward: `apply` → `entry` → `commands`, `sources`, `trail` → `codec`, `feature_level`. All of it is a function
 //! of state and entry. It must not know how entries are agreed on, stored or sent, nor evaluation.
 
 pub mod apply;
@@ -10,7 +10,6 @@ pub mod entry;
 mod feature_level;
 #[cfg(test)]
 mod fuzz;
-mod ids;
 mod sources;
 #[cfg(any(test, feature = "testing"))]
 mod testing;
@@ -45,7 +44,6 @@ pub use commands::stores::{AlterStore, StoreAlteration};
 pub use commands::suspensions::{ChangeSuspensions, SuspensionChange, TooManySuspensions};
 pub use commands::time_repair::RepairTime;
 pub use feature_level::{FeatureLevel, SupportedLevels};
-pub use ids::{Lineage, NodeId, NodeIdentity};
 pub use sources::{
     ChangeRefusal, ChangeSource, Ingest, OpenSource, OwnedRelation, Phase, ReconcileReason, Row, RowChange, RowState,
     RowUpdate, SourceBound, SourceChange, SourceCounts, SourceHealth, SourceLeaseToken, SourceProgress, SourceRefusal,

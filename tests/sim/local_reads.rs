@@ -7,7 +7,7 @@
 
 use futures::FutureExt;
 use quorate::raft::simulation::LoggedEntry;
-use quorate::raft::{ChangeReadLeases, CommandBody};
+use quorate::state_machine::{ChangeReadLeases, CommandBody};
 use quorate::telemetry::METRICS;
 use rand::RngExt;
 

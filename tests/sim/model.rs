@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::model::{
-    Precondition, PreconditionKind, Qualifiers, Revision, StoreRecord, SubjectRelationFilter, TimestampMs, Tuple,
-    TupleFilter, TupleKey, TupleUpdate, UpdateKind,
+    NodeId, Precondition, PreconditionKind, Qualifiers, Revision, StoreRecord, SubjectRelationFilter, TimestampMs,
+    Tuple, TupleFilter, TupleKey, TupleUpdate, UpdateKind,
 };
 use quorate::raft::simulation::LoggedEntry;
-use quorate::raft::{
-    ChangeReleases, CommandBody, DeleteStep, DeleteTuples, FeatureLevel, FilterMatches, NodeId, OpenfgaChange,
-    PrescanResult, PrescannedChange, TupleChange, WriteSchema, WriteTuples,
+use quorate::state_machine::{
+    ChangeReleases, CommandBody, DeleteStep, DeleteTuples, FeatureLevel, FilterMatches, OpenfgaChange, PrescanResult,
+    PrescannedChange, TupleChange, WriteSchema, WriteTuples,
 };
 
 use crate::history::{Seen, Verdict, WallClocks};

@@ -12,13 +12,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate::clock::{WallClock, monotonic};
 use quorate::consistency::{ReplicaChanges, ReplicaViews, StalenessOptions};
-use quorate::model::{Locality, LocalityName, TimestampMs};
+use quorate::model::{Lineage, Locality, LocalityName, NodeId, NodeIdentity, TimestampMs};
 use quorate::raft::simulation::{ReplicaDependencies, asks_for_vote, delegates_snapshot};
 use quorate::raft::{
-    Announcement, CallError, Enrollment, HistoryOptions, Lineage, MemberChange, NodeAddress, NodeId, NodeIdentity,
-    Opening, PeerServer, Propose, Replica, ReplicaOptions, ReplicaStatus, Rpc, SupportedLevels, request_admission,
+    Announcement, CallError, Enrollment, HistoryOptions, MemberChange, Opening, PeerServer, Propose, Replica,
+    ReplicaOptions, ReplicaStatus, Rpc, request_admission,
 };
 use quorate::service::{ServiceLimits, Services};
+use quorate::state_machine::{NodeAddress, SupportedLevels};
 use quorate::store::{MemoryStore, StoreOptions};
 use quorate::wire::quorate::peer::Reply;
 use quorate::wire::quorate::peer::peer_service_server::PeerService;

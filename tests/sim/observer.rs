@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use quorate::model::Lineage;
 use quorate::raft::simulation::LoggedEntry;
-use quorate::raft::{Lineage, ReplicaStatus, Role};
+use quorate::raft::{ReplicaStatus, Role};
 
 use crate::disk::Disk;
 use crate::history::WallClocks;

@@ -8,7 +8,8 @@ use futures::FutureExt;
 use futures::future::join;
 use quorate::clock::monotonic;
 use quorate::model::Revision;
-use quorate::raft::{CommandBody, Propose, Replica};
+use quorate::raft::{Propose, Replica};
+use quorate::state_machine::CommandBody;
 
 use crate::client::{Answer, Clients};
 use crate::net::Request;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use quorate::clock::monotonic;
 use quorate::model::{ObjectRef, SourceName, SuspensionScope, SuspensionTerms, TimestampMs};
-use quorate::raft::{ChangeSuspensions, SuspensionChange};
 use quorate::service::{Call, StalenessBound};
+use quorate::state_machine::{ChangeSuspensions, SuspensionChange};
 use rand::RngExt;
 
 use crate::client::{Answer, Clients, call};

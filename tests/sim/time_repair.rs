@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use quorate::clock::monotonic;
 use quorate::model::ErrorCode;
-use quorate::raft::{CommandBody, FeatureLevel, Replica};
+use quorate::raft::Replica;
+use quorate::state_machine::{CommandBody, FeatureLevel};
 use rand::RngExt;
 
 use crate::client::Clients;

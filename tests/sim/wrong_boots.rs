@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use quorate::model::{ErrorCode, ObjectRef, SuspensionTerms, TimestampMs};
-use quorate::raft::FeatureLevel;
 use quorate::service::StalenessBound;
+use quorate::state_machine::FeatureLevel;
 use quorate::telemetry::WarningKind;
 use rand::RngExt;
 

@@ -12,7 +12,7 @@ const CONFINED: [(&str, &[&str]); 5] = [
     ("openraft", &["raft"]),
     ("rocksdb", &["raft", "storage"]),
     ("quorate-raft", &["consistency", "server", "service"]),
-    ("quorate-state-machine", &["raft"]),
+    ("quorate-state-machine", &["consistency", "raft", "server", "service"]),
     ("quorate-storage", &["consistency", "raft", "server", "service", "state-machine"]),
 ];
 

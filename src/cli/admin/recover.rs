@@ -3,8 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate::model::Lineage;
 use quorate::node::Recovery;
-use quorate::raft::{Lineage, SurvivalReport};
+use quorate::raft::SurvivalReport;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::file_permissions;
 use quorate_cli_common::output::{note, print_line};

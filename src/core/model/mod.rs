@@ -10,6 +10,7 @@ mod error;
 mod filter;
 mod filter_index;
 mod id_escaping;
+mod ids;
 mod key_binding;
 mod language;
 pub mod limits;
@@ -38,6 +39,7 @@ pub use filter::{Counter, SubjectFilter, SubjectRelationFilter, TraitFilter, Tup
 pub use filter_index::FilterIndex;
 pub(crate) use id_escaping::is_unescaped;
 pub use id_escaping::{escape_id, escaped_object, needs_escape, unescape_id, unescaped_object};
+pub use ids::{Lineage, NodeId, NodeIdentity};
 pub use key_binding::KeyBinding;
 pub use language::Language;
 pub use locality::Locality;

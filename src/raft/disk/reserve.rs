@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use parking_lot::Mutex;
+use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::{METRICS, Warning, WarningKind};
 use quorate_runtime::{log_info, log_warn};
@@ -22,7 +23,7 @@ use super::ballast::{Ballast, MAX_GROWTH_BYTES};
 use super::space_of;
 use crate::network::Peers;
 use crate::tasks;
-use crate::{AppliedMark, NodeId, blocking};
+use crate::{AppliedMark, blocking};
 
 /// A larger disk has the reserve of one of this size: what writes and compactions need does not grow with it.
 const MAX_COUNTED_BYTES: u64 = 100 << 30;
@@ -172,8 +173,9 @@ async fn tell_members(peers: Arc<Peers>) {
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::model::NodeId;
+
     use super::*;
-    use crate::NodeId;
 
     #[test]
     fn the_reserve_is_a_share_within_bounds() {

@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use openraft::Config;
+use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::{log_info, log_warn};
 
 use super::Elections;
-use crate::NodeId;
 use crate::network::RoundTrips;
 
 /// Interval of the measurements, after the first ones.
@@ -211,10 +211,11 @@ impl Elections {
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::model::{Lineage, NodeIdentity};
+
     use super::*;
     use crate::election::timeouts;
     use crate::testing::quick_replica;
-    use crate::{Lineage, NodeIdentity};
 
     fn limit_with(shortest: u64, longest: u64) -> Duration {
         let mut options =

@@ -14,11 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::raft::TransferLeaderRequest;
+use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_warn;
 
 use super::Elections;
-use crate::NodeId;
 use crate::leader_confirmation::read_core;
 use crate::network::{CallError, Peers};
 use crate::openraft_types::Vote;

@@ -11,20 +11,21 @@ use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use quorate_core::enforcement::{LeaseTable, PointReadiness, PointRegistration};
-use quorate_core::model::{Revision, StoreId};
+use quorate_core::model::{NodeId, Revision, StoreId};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::METRICS;
+use quorate_state_machine::apply::PointTable;
+use quorate_state_machine::{ChangePoints, PointChange, codec};
 
 use super::EnforcementPoints;
 use super::messages::{
     Confirmations, LeaseRemainder, MissingPoints, PointRequest, PointState, PointStates, Renewal, RenewalResult,
     RenewalResults,
 };
-use crate::apply::PointTable;
 use crate::network::{MessageKind, Rejection, Rpc};
 use crate::tasks;
-use crate::{ChangePoints, NodeId, PointChange, Propose as _, ProposeError, codec};
+use crate::{Propose as _, ProposeError};
 
 /// Time limit for applying what a majority has confirmed.
 pub(super) const APPLY_TIMEOUT: Duration = Duration::from_secs(1);

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_core::model::{Revision, StoreId};
+use quorate_core::model::{NodeId, Revision, StoreId};
 use serde::{Deserialize, Serialize};
 
-use crate::NodeId;
 use crate::network::Rejection;
 
 /// A request from one node to another.
@@ -34,7 +33,7 @@ pub(crate) enum PointRequest {
         /// The instance number of the point.
         instance: u64,
     },
-    /// To any node, from [`FeatureLevel::SUSPENSIONS`](crate::FeatureLevel::SUSPENSIONS) on: wait until it has
+    /// To any node, from [`FeatureLevel::SUSPENSIONS`](quorate_state_machine::FeatureLevel::SUSPENSIONS) on: wait until it has
     /// applied an entry. The answer says whether it has.
     Applied {
         /// The entry.
@@ -42,7 +41,7 @@ pub(crate) enum PointRequest {
         /// The time limit for the answer.
         timeout: Duration,
     },
-    /// To the leader, if it supports [`FeatureLevel::POINT_REPORTS`](crate::FeatureLevel::POINT_REPORTS): report for how
+    /// To the leader, if it supports [`FeatureLevel::POINT_REPORTS`](quorate_state_machine::FeatureLevel::POINT_REPORTS): report for how
     /// long a node has been given no read index before an entry. The answer is [`NodeSilence`].
     Silence {
         node_id: NodeId,

@@ -26,18 +26,17 @@ pub use messages::{PointState, RenewalResult};
 use nodes::KnownNodes;
 pub(super) use nodes::ask_if_applied;
 use parking_lot::Mutex;
-use quorate_core::model::Revision;
+use quorate_core::model::{NodeId, Revision};
 use quorate_runtime::clock::monotonic;
+use quorate_state_machine::apply::{PointRecord, PointTable};
 use read_index_history::ReadIndexHistory;
 use tokio::sync::{mpsc, watch};
 pub use wait::Enforcement;
 
-use super::apply::{PointRecord, PointTable};
 use super::leader::LeaderWatch;
 use super::network::Peers;
 use super::propose::Proposer;
 use super::state_machine::{AppliedMark, Raft};
-use crate::NodeId;
 use crate::tasks;
 
 /// One node's view of the enforcement points, and its service for them.

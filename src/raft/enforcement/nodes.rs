@@ -11,9 +11,10 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use quorate_core::model::{Revision, StoreId};
+use quorate_core::model::{NodeId, Revision, StoreId};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::mutants::Mutant;
+use quorate_state_machine::{FeatureLevel, codec};
 use tokio::sync::watch;
 use tokio::time::{sleep, sleep_until, timeout_at};
 
@@ -22,7 +23,6 @@ use super::{Enforcement, EnforcementPoints, leases};
 use crate::leader::LeaderWatch;
 use crate::leader_confirmation::read_core;
 use crate::network::{MessageKind, Peers, Rejection, Rpc};
-use crate::{FeatureLevel, NodeId, codec};
 
 /// How long a node waits for the entry before it reports that it lacks the entry.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(500);

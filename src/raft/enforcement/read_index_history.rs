@@ -4,9 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use quorate_core::model::Revision;
-
-use crate::NodeId;
+use quorate_core::model::{NodeId, Revision};
 
 /// Requests within this time are recorded together, so a write may wait that much longer than it must.
 const SPAN: Duration = Duration::from_millis(250);

@@ -7,14 +7,15 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use quorate_core::enforcement::DRIFT_PERCENT;
-use quorate_core::model::{Error, ErrorCode, PointName, Revision, StoreId};
+use quorate_core::model::{Error, ErrorCode, NodeId, PointName, Revision, StoreId};
 use quorate_runtime::clock::monotonic;
+use quorate_state_machine::{ChangePoints, PointChange, codec};
 use serde::de::DeserializeOwned;
 
 use super::EnforcementPoints;
 use super::messages::{LeaseRemainder, MissingPoints, PointRequest, PointState, PointStates};
+use crate::Propose as _;
 use crate::network::{MessageKind, Rpc};
-use crate::{ChangePoints, NodeId, PointChange, Propose as _, codec};
 
 /// Time limit for one question to the leader: after that, another node may lead.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);

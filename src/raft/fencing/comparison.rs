@@ -13,15 +13,15 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
+use quorate_core::model::NodeId;
 use quorate_runtime::telemetry::METRICS;
 use quorate_runtime::{log_error, log_warn};
+use quorate_state_machine::codec;
+use quorate_state_machine::entry::LogPosition;
 use serde::{Deserialize, Serialize};
 
 use super::standing::AddressState;
 use super::{Fence, Fencing};
-use crate::NodeId;
-use crate::codec;
-use crate::entry::LogPosition;
 use crate::leader_confirmation::{is_quorum, read_core};
 use crate::network::{Acknowledgement, MessageKind, Rpc};
 use crate::openraft_types::{LogId, StoredMembership, Vote, position_of};

@@ -1,9 +1,7 @@
 //! The reasons for which a node is fenced, each with its advice.
 
-use quorate_core::model::{Error, ErrorCode};
+use quorate_core::model::{Error, ErrorCode, NodeId};
 use serde::{Deserialize, Serialize};
-
-use crate::NodeId;
 
 /// Why a node neither votes nor answers. Stored, so variants are appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

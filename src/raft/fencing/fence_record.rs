@@ -10,11 +10,11 @@ use quorate_core::model::{Effect, Error, ErrorCode};
 use quorate_runtime::mutants::Mutant;
 use quorate_runtime::telemetry::{Warning, WarningKind};
 use quorate_runtime::{log_error, log_warn};
+use quorate_state_machine::entry::LogPosition;
 use tokio::sync::watch;
 
 use super::standing::AddressState;
 use super::{Fence, Fencing};
-use crate::entry::LogPosition;
 use crate::log::LogError;
 use crate::status::{ReplicaStatus, Role};
 use crate::tasks;

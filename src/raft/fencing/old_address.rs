@@ -9,16 +9,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use quorate_core::model::NodeId;
 use quorate_runtime::mutants::Mutant;
+use quorate_state_machine::codec;
 use serde::{Deserialize, Serialize};
 
 use super::quorum_guard::Placement;
 use super::standing::AddressState;
 use super::{Fence, Fencing};
-use crate::codec;
 use crate::leader_confirmation::read_core;
 use crate::network::{MessageKind, Rpc};
-use crate::{NodeId, tasks};
+use crate::tasks;
 
 /// Time limit for an answer from an old address. A move from a machine that is gone takes this long.
 pub(crate) const OLD_ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);

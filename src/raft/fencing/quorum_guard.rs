@@ -10,9 +10,9 @@
 use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
+use quorate_core::model::NodeId;
 use quorate_runtime::mutants::Mutant;
 
-use crate::NodeId;
 use crate::leader_confirmation::is_quorum;
 use crate::network::MessageKind;
 

@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 
 use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
+use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
+use quorate_state_machine::entry::LogPosition;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::Fence;
 use super::quorum_guard::QuorumGuard;
-use crate::NodeId;
-use crate::entry::LogPosition;
 use crate::network::MessageKind;
 use crate::openraft_types::{TypeConfig, position_of};
 

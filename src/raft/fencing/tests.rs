@@ -8,17 +8,19 @@ use futures::FutureExt as _;
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::raft::VoteRequest;
 use openraft::vote::RaftLeaderId as _;
+use quorate_core::model::{Lineage, NodeId, NodeIdentity};
 use quorate_runtime::clock::monotonic;
+use quorate_state_machine::apply::RecentHashes;
+use quorate_state_machine::entry::LogPosition;
+use quorate_state_machine::{NodeAddress, codec};
 use quorate_wire::quorate::peer::Reply;
 
 use super::comparison::{Comparison, Progress, is_outvoted};
 use super::{Fence, Standing};
-use crate::apply::RecentHashes;
-use crate::entry::LogPosition;
 use crate::network::{Acknowledgement, MessageKind};
 use crate::openraft_types::{LogId, Vote, position_of};
 use crate::testing::{Answers, lone_member, quick_replica};
-use crate::{CallError, Lineage, NodeAddress, NodeId, NodeIdentity, Replica, Role, codec};
+use crate::{CallError, Replica, Role};
 
 const LIMIT: Duration = Duration::from_secs(30);
 

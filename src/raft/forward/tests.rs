@@ -2,13 +2,14 @@
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use quorate_core::model::Revision;
+use quorate_core::model::{Lineage, NodeId, NodeIdentity, Revision};
+use quorate_state_machine::{Applied, NodeAddress, Outcome};
 use quorate_wire::quorate::peer::{Envelope, Reply};
 use tokio::sync::mpsc;
 
 use super::*;
+use crate::Announcement;
 use crate::testing::Answers;
-use crate::{Announcement, Applied, Lineage, NodeAddress, NodeId, NodeIdentity, Outcome};
 
 const LEADER: NodeId = NodeId(1);
 

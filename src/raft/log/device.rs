@@ -8,9 +8,8 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::ControlFlow;
 
+use quorate_state_machine::codec::CodecError;
 use quorate_storage::store::EngineHealth;
-
-use crate::codec::CodecError;
 
 /// Called with the outcome of the sync that covers a write. Only sends on a channel: it may run on any thread.
 pub type Completion = Box<dyn FnOnce(io::Result<()>) + Send>;

@@ -24,6 +24,8 @@ use openraft::{EntryPayload, RaftLogReader};
 use parking_lot::Mutex;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_warn;
+use quorate_state_machine::codec;
+use quorate_state_machine::entry::LogPosition;
 use serde::Serialize;
 use tokio::sync::oneshot;
 
@@ -33,10 +35,9 @@ use super::flusher::LogCounters;
 use super::keys;
 use super::keys::Record;
 use super::rocks::RocksDevice;
-use crate::entry::LogPosition;
+use crate::blocking;
 use crate::fencing::Fence;
 use crate::openraft_types::{Entry, LogId, TypeConfig, Vote, decode_entry, log_id_at, position_of, record_of};
-use crate::{blocking, codec};
 
 /// Appends of so many bytes let other tasks continue on another thread: heartbeats must not wait for the disk.
 const LARGE_APPEND: usize = 64 << 10;
@@ -466,10 +467,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
 mod tests {
     use openraft::impls::leader_id_std::LeaderId;
     use openraft::vote::RaftLeaderId as _;
+    use quorate_core::model::NodeId;
 
     use super::super::entry_cache::{MAX_BYTES, MAX_ENTRIES};
     use super::*;
-    use crate::NodeId;
     use crate::openraft_types::LogId;
 
     fn entry(index: u64) -> Entry {

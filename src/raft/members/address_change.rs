@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use futures::future::join;
 use openraft::ChangeMembers;
+use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::{log_info, log_warn};
+use quorate_state_machine::NodeAddress;
 
 use super::MemberChanges;
 use super::change::MemberChangeError;
 use super::join::JoinRequest;
-use crate::{NodeAddress, NodeId};
 
 /// Time limit for one attempt.
 const ATTEMPT: Duration = Duration::from_secs(5);

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::model::{Effect, Error, ErrorCode};
+use quorate_core::model::{Effect, Error, ErrorCode, NodeId};
+use quorate_state_machine::{FeatureLevel, NodeAddress, SupportedLevels};
 use serde::{Deserialize, Serialize};
-
-use crate::{FeatureLevel, NodeAddress, NodeId, SupportedLevels};
 
 /// A change to the members, or of the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,14 +15,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::join_all;
+use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::mutants::Mutant;
 use quorate_runtime::telemetry::{Warning, WarningKind};
 use quorate_runtime::{log_info, log_warn};
+use quorate_state_machine::codec;
 use serde::{Deserialize, Serialize};
 
-use crate::NodeId;
-use crate::codec;
 use crate::fencing::old_address::OLD_ADDRESS_TIMEOUT;
 use crate::fencing::quorum_guard::{Placement, may_split};
 use crate::fencing::{Fence, Fencing};

@@ -15,9 +15,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
+use quorate_core::model::{Lineage, NodeId, NodeIdentity};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
 use quorate_runtime::mutants::Mutant;
+use quorate_state_machine::NodeAddress;
 
 use super::MemberChanges;
 use super::join::ask_for_id;
@@ -25,7 +27,6 @@ use super::replacement::{VacateRequest, request_vacancy};
 use crate::leader_confirmation::read_core;
 use crate::network::{Announcement, EmptyNode, Introduction, Peers, Transport, ask_introduction};
 use crate::state_machine::metrics_of;
-use crate::{Lineage, NodeAddress, NodeId, NodeIdentity};
 
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(500);

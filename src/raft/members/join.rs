@@ -10,20 +10,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use openraft::ChangeMembers;
-use quorate_core::model::{Effect, Error, ErrorCode};
+use quorate_core::model::{Effect, Error, ErrorCode, Lineage, NodeId, NodeIdentity};
 use quorate_runtime::clock::monotonic;
+use quorate_state_machine::{Applied, CommandBody, NodeAddress, Outcome, SupportedLevels, codec};
 
 use super::MemberChanges;
 use super::change::MemberChangeError;
+use crate::Propose as _;
 use crate::authors::authored;
 use crate::leader::LeaderWatch;
 use crate::network::{
     AdmitReply, AdmitRequest, Announcement, CallError, MessageKind, Peers, PromoteRequest, Rejection, Rpc, Transport,
 };
 use crate::state_machine::metrics_of;
-use crate::{
-    Applied, CommandBody, Lineage, NodeAddress, NodeId, NodeIdentity, Outcome, Propose as _, SupportedLevels, codec,
-};
 
 /// Time limit for one request to a member. Catching up may take longer; the request is then repeated.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);

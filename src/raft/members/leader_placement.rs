@@ -8,14 +8,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_core::model::{Backoff, Effect, Error, ErrorCode, LocalityName};
+use quorate_core::model::{Backoff, Effect, Error, ErrorCode, LocalityName, NodeId};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
+use quorate_state_machine::{CommandBody, FeatureLevel};
 
 use super::MemberChanges;
 use super::safety_rules;
+use crate::Propose;
 use crate::authors::authored;
-use crate::{CommandBody, FeatureLevel, NodeId, Propose};
 
 /// A voter in the home region must have been able to lead for this long before it gets leadership.
 const MIN_BACKOFF: Duration = Duration::from_secs(2);
@@ -137,9 +138,11 @@ impl MemberChanges {
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::model::{Lineage, NodeId, NodeIdentity};
+
     use super::*;
     use crate::testing::quick_replica;
-    use crate::{Connections, Lineage, NodeId, NodeIdentity, Replica};
+    use crate::{Connections, Replica};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn without_a_leader_the_home_region_stays_and_the_operator_is_told() {

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use openraft::metrics::RaftMetrics;
+use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 
 use super::MemberChanges;
 use super::change::{MemberChange, MemberChangeError, MemberChangeResult};
 use super::safety_rules;
 use super::safety_rules::MembershipView;
-use crate::NodeId;
 use crate::openraft_types::TypeConfig;
 use crate::state_machine::{election_timeout, metrics_of};
 

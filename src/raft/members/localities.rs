@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::model::Locality;
+use quorate_core::model::{Locality, NodeId};
 use quorate_runtime::{log_debug, log_info};
+use quorate_state_machine::{Applied, ClusterSettings, CommandBody, FeatureLevel, Outcome};
 
 use crate::attempt::Attempt;
 use crate::leader::LeaderWatch;
 use crate::network::Peers;
 use crate::propose::Proposer;
 use crate::state_machine::AppliedTables;
-use crate::{Applied, ClusterSettings, CommandBody, FeatureLevel, NodeId, Outcome};
 
 /// Interval of the checks that reported localities are replicated: a proposal may fail.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -14,8 +14,10 @@ use std::time::{Duration, Instant};
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::metrics::RaftMetrics;
 use openraft::{ChangeMembers, ServerState};
+use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
+use quorate_state_machine::{Command, CommandBody, FeatureLevel, NodeAddress};
 
 use super::MemberChanges;
 use super::change::{MemberChangeError, MemberChangeResult};
@@ -24,7 +26,6 @@ use super::safety_rules::MembershipView;
 use crate::authors::{authored, current_author};
 use crate::openraft_types::{LogId, TypeConfig};
 use crate::state_machine::{election_timeout, metrics_of};
-use crate::{Command, CommandBody, FeatureLevel, NodeAddress, NodeId};
 
 /// Time limit for a majority to confirm a change, after which its outcome is unknown.
 pub(super) const COMMIT_LIMIT: Duration = Duration::from_secs(20);

@@ -7,8 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_core::model::NodeId;
 use quorate_runtime::log_warn;
 use quorate_runtime::mutants::Mutant;
+use quorate_state_machine::codec;
 use serde::{Deserialize, Serialize};
 
 use super::MemberChanges;
@@ -16,7 +18,6 @@ use super::change::MemberChangeError;
 use super::safety_rules::{self, MembershipView};
 use crate::network::{EmptyNode, Introduction, MessageKind, Peers, Rejection, Rpc, ask_introduction};
 use crate::state_machine::metrics_of;
-use crate::{NodeId, codec};
 
 /// Time limit for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

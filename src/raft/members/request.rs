@@ -6,13 +6,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
+use quorate_state_machine::codec;
 
 use super::MemberChanges;
 use super::change::{MemberChange, MemberChangeError, MemberChangeResult};
-use crate::NodeId;
 use crate::authors::spawn_for_call;
-use crate::codec;
 use crate::network::{CallError, MessageKind, Rpc};
 use crate::state_machine::metrics_of;
 
@@ -120,11 +120,13 @@ fn operator_error(error: MemberChangeError, begun: bool) -> MemberChangeError {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
+    use quorate_core::model::{Lineage, NodeIdentity};
+    use quorate_state_machine::FeatureLevel;
     use tonic::Status;
 
     use super::*;
+    use crate::Replica;
     use crate::testing::{Answers, quick_replica};
-    use crate::{FeatureLevel, Lineage, NodeIdentity, Replica};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_leader_that_does_not_know_of_a_change_is_told_from_one_that_is_not_there() {

@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use openraft::metrics::RaftMetrics;
 use openraft::{Instant as _, ServerState};
+use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
+use quorate_state_machine::{FeatureLevel, SupportedLevels};
 
 use super::change::MemberChangeError;
 use crate::network::Announcement;
 use crate::openraft_types::TypeConfig;
-use crate::{FeatureLevel, NodeId, SupportedLevels};
 
 /// Log entries that the next leader may lack when a transfer begins: this many can be sent while writes are paused.
 const TRANSFER_LAG: u64 = 1_000;

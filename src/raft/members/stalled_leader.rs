@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 
+use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_warn;
 
-use crate::NodeId;
 use crate::disk_health::{CHECK_INTERVAL, DiskHealth};
 use crate::leader::LeaderWatch;
 use crate::network::Peers;

@@ -7,15 +7,16 @@
 
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
+use quorate_state_machine::{CommandBody, FeatureLevel, RaiseLevel, RaiseRefusal};
 
 use super::MemberChanges;
 use super::change::{MemberChangeError, MemberChangeResult};
 use super::reconfiguration::{APPLY_LIMIT, COMMIT_LIMIT, unchanged};
 use super::safety_rules;
+use crate::ProposeError;
 use crate::attempt::Attempt;
 use crate::authors::authored;
 use crate::network::Rejection;
-use crate::{CommandBody, FeatureLevel, ProposeError, RaiseLevel, RaiseRefusal};
 
 impl MemberChanges {
     /// Raises the cluster to `to`.

@@ -11,13 +11,13 @@
 use std::collections::HashMap;
 
 use parking_lot::Mutex;
+use quorate_core::model::NodeId;
 use quorate_runtime::log_error;
 use quorate_runtime::mutants::Mutant;
+use quorate_state_machine::entry::LogPosition;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::NodeId;
-use crate::entry::LogPosition;
 use crate::openraft_types::{LogId, Vote, position_of};
 
 /// The highest log id that each node acknowledged to the leader of one vote.

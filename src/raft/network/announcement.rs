@@ -2,9 +2,8 @@
 //! locality.
 
 use quorate_core::model::{Locality, LocalityName};
+use quorate_state_machine::{FeatureLevel, SupportedLevels};
 use quorate_wire::quorate::peer::Announcement as Message;
-
-use crate::{FeatureLevel, SupportedLevels};
 
 /// What a node announces about itself.
 #[derive(Debug, Clone, PartialEq, Eq)]

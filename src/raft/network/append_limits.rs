@@ -8,8 +8,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-
-use crate::NodeId;
+use quorate_core::model::NodeId;
 
 /// The largest limit: about what is read from the log at once.
 pub(super) const MAX_APPEND_BYTES: usize = 2 << 20;

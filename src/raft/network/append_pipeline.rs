@@ -23,7 +23,9 @@ use futures::stream::{self, BoxStream, Fuse};
 use futures::{FutureExt as _, StreamExt as _};
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
+use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
+use quorate_state_machine::codec;
 use serde::de::DeserializeOwned;
 
 use super::acknowledgements::AcknowledgedConflict;
@@ -32,8 +34,6 @@ use super::envelope::MessageKind;
 use super::message_stream::REQUESTS_IN_FLIGHT;
 use super::peers::Peers;
 use super::transport::{CallError, OrderedStream, Rpc};
-use crate::NodeId;
-use crate::codec;
 use crate::formats::{AppendResponse, encode_append};
 use crate::openraft_types::{Entry, LogId, TypeConfig, Vote, record_of};
 

@@ -25,6 +25,7 @@ use hyper_util::client::legacy::connect::dns::Name;
 use parking_lot::{Mutex, MutexGuard};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::security::{Pem, Tls};
+use quorate_state_machine::codec::RECORD_BYTES;
 use quorate_wire::quorate::peer::peer_service_client::PeerServiceClient;
 use quorate_wire::quorate::peer::{Envelope, Reply, SnapshotPart};
 use tokio::sync::watch;
@@ -40,7 +41,6 @@ use super::message_stream::MessageStream;
 use super::peers::PEER_MESSAGE_BYTES;
 use super::resolver::Resolver;
 use super::transport::{CallError, OrderedStream, Rpc, Transport};
-use crate::codec::RECORD_BYTES;
 
 /// Longer than the one second after which TCP retries when the first packet was lost.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -5,12 +5,12 @@
 
 use std::collections::HashMap;
 
+use quorate_core::model::{Lineage, NodeId, NodeIdentity};
+use quorate_state_machine::NodeAddress;
 use quorate_wire::quorate::peer::Envelope;
 use serde::{Deserialize, Serialize};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
-
-use crate::{Lineage, NodeAddress, NodeId, NodeIdentity};
 
 /// Which message a payload holds. Numbers are append-only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,13 +5,13 @@
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorate_core::model::Lineage;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::{Warning, WarningKind};
 use quorate_wire::quorate::peer::Envelope;
 
 use super::envelope::MessageKind;
-use crate::Lineage;
 
 /// The warning lasts this long after the last call. Leaders and candidates call much more often.
 const WARNING_DURATION: Duration = Duration::from_secs(10);

@@ -11,9 +11,12 @@ use futures::stream::BoxStream;
 use futures::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
 use openraft::raft::VoteRequest;
 use openraft::storage::Snapshot as RaftSnapshot;
+use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_error;
 use quorate_runtime::telemetry::{TRACE, continue_trace};
+use quorate_state_machine::codec::{CodecError, RECORD_BYTES};
+use quorate_state_machine::{CommandBody, SupportedLevels, codec};
 use quorate_storage::store::FileEntry;
 use quorate_wire::quorate::peer::peer_service_server::{PeerService, PeerServiceServer};
 use quorate_wire::quorate::peer::{Envelope, Reply, SnapshotPart, StreamReply, StreamRequest, snapshot_part};
@@ -32,7 +35,6 @@ use super::message_stream::replies;
 use super::peers::PEER_MESSAGE_BYTES;
 use super::snapshot_delegation::Delegation;
 use crate::authors::{self, spawn_for_call, with_author};
-use crate::codec::{CodecError, RECORD_BYTES};
 use crate::enforcement::PointRequest;
 use crate::formats::{
     self, AppendResponse, SnapshotRecord, TransferRefusal, TransferRequest, VoteResponse, decode_append,
@@ -43,7 +45,7 @@ use crate::members::JoinRequest;
 use crate::openraft_types::{LogId, TypeConfig, Vote, position_of};
 use crate::replica::Replica;
 use crate::snapshot::SnapshotFiles;
-use crate::{CommandBody, MemberChange, MemberChangeError, NodeId, SupportedLevels, blocking, codec};
+use crate::{MemberChange, MemberChangeError, blocking};
 
 /// Time limit for the first message of a stream, which decides whether the stream is accepted.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -596,11 +598,11 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use openraft::ChangeMembers;
+    use quorate_state_machine::{FeatureLevel, NodeAddress};
 
     use super::*;
     use crate::state_machine::metrics_of;
     use crate::testing::lone_member;
-    use crate::{FeatureLevel, NodeAddress};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_call_takes_its_own_messages_for_this_node_and_no_others() {

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use quorate_core::model::{Lineage, NodeId};
+use quorate_state_machine::codec;
 use serde::{Deserialize, Serialize};
 
 use super::envelope::MessageKind;
 use super::peers::Peers;
 use super::transport::Rpc;
-use crate::{Lineage, NodeId, codec};
 
 /// Time limit for the answer.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -15,7 +15,9 @@ use openraft::network::{
 use openraft::raft::{
     AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use quorate_core::model::NodeId;
 use quorate_runtime::log_warn;
+use quorate_state_machine::{NodeAddress, codec};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -30,7 +32,6 @@ use crate::formats::{self, TransferRefusal, TransferRequest};
 use crate::log_retention::SnapshotTransfers;
 use crate::openraft_types::{Snapshot, TypeConfig, Vote};
 use crate::snapshot::SnapshotFiles;
-use crate::{NodeAddress, NodeId, codec};
 
 /// The number of interruptions of a snapshot from a nearby member after which the leader sends one itself.
 const INTERRUPTIONS: u32 = 5;

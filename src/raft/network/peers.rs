@@ -6,10 +6,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorate_core::model::{NodeId, NodeIdentity};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::mutants::Mutant;
 use quorate_runtime::telemetry::{part_of_trace, traceparent};
 use quorate_runtime::{log_error, log_info, log_warn};
+use quorate_state_machine::FeatureLevel;
+use quorate_state_machine::codec::RECORD_BYTES;
 use quorate_wire::quorate::peer::{Announcement as Announced, Envelope, Reply, SnapshotPart};
 use tokio::sync::watch;
 use tokio_stream::wrappers::ReceiverStream;
@@ -21,11 +24,9 @@ use super::envelope::MessageKind;
 use super::foreign_calls::ForeignCalls;
 use super::routes::Routes;
 use super::transport::{CallError, OrderedStream, Rpc, Transport};
-use crate::codec::RECORD_BYTES;
 use crate::disk::MemberDisks;
 use crate::fencing::Standing;
 use crate::peer_clocks::PeerClocks;
-use crate::{FeatureLevel, NodeId, NodeIdentity};
 
 /// Largest message between nodes: a record and its envelope.
 pub(super) const PEER_MESSAGE_BYTES: usize = RECORD_BYTES + (1 << 20);
@@ -618,11 +619,12 @@ impl PeerMeasurements {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
+    use quorate_core::model::Lineage;
+    use quorate_state_machine::SupportedLevels;
 
     use super::super::envelope::NodeRemoval;
     use super::*;
     use crate::testing::Answers;
-    use crate::{Lineage, SupportedLevels};
 
     /// Answers every call with this removal.
     fn remover(removal: NodeRemoval) -> Arc<dyn Transport> {

@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use parking_lot::Mutex;
-
-use crate::NodeId;
+use quorate_core::model::NodeId;
 
 /// Unverified addresses that are kept for one member. Those at which it does not answer are soon dropped.
 const MAX_CLAIMS: usize = 4;

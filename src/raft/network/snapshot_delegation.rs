@@ -13,8 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
+use quorate_state_machine::codec;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -24,7 +26,7 @@ use super::transport::Rpc;
 use crate::network::send_snapshot;
 use crate::openraft_types::{Snapshot, Vote, meta_of};
 use crate::snapshot::Snapshots;
-use crate::{NodeId, blocking, codec, tasks};
+use crate::{blocking, tasks};
 
 /// A member that has not answered within this time is not asked.
 const MAX_SILENCE: Duration = Duration::from_secs(5);
@@ -228,7 +230,8 @@ mod tests {
 
     use futures::FutureExt as _;
     use parking_lot::Mutex;
-    use quorate_core::model::{Locality, LocalityName};
+    use quorate_core::model::{Lineage, Locality, LocalityName, NodeIdentity};
+    use quorate_state_machine::SupportedLevels;
     use quorate_wire::quorate::peer::Reply;
 
     use super::super::announcement::Announcement;
@@ -236,7 +239,6 @@ mod tests {
     use super::*;
     use crate::openraft_types::Vote;
     use crate::testing::Answers;
-    use crate::{Lineage, NodeIdentity, SupportedLevels};
 
     fn announced(region: &str) -> Announcement {
         let locality = Locality { region: LocalityName::new(region).ok(), zone: None };

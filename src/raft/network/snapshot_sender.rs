@@ -7,7 +7,9 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::time::Duration;
 
+use quorate_core::model::NodeId;
 use quorate_runtime::{log_info, log_warn};
+use quorate_state_machine::codec;
 use quorate_wire::quorate::peer::{SnapshotPart, snapshot_part};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -15,10 +17,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::envelope::MessageKind;
 use super::peers::Peers;
 use super::transport::{CallError, Rpc};
+use crate::blocking;
 use crate::formats::SnapshotRecord;
 use crate::openraft_types::{Snapshot, Vote};
 use crate::snapshot::SnapshotFiles;
-use crate::{NodeId, blocking, codec};
 
 /// Bytes of a snapshot in one message.
 const CHUNK_BYTES: u64 = 256 << 10;

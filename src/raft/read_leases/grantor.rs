@@ -10,20 +10,21 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_core::enforcement::{HolderRegistration, LeaseGrantor, LeaseRefusal, READ_LEASE, ReadLeaseRule};
-use quorate_core::model::Revision;
+use quorate_core::model::{NodeId, Revision};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::METRICS;
+use quorate_state_machine::apply::{HolderRecord, HolderTable};
+use quorate_state_machine::{ChangeReadLeases, CommandBody};
 use tokio::time::{sleep, timeout};
 
 use super::applied_history::AppliedHistory;
 use super::messages::{LeaseMessage, RenewalAnswer};
 use super::notifier::keep_informed;
 use super::{CALL_TIMEOUT, HolderProgress, HolderStatus, RETRY_PAUSE, ReadLeases};
-use crate::apply::{HolderRecord, HolderTable};
 use crate::attempt::Attempt;
 use crate::propose::Unattended;
-use crate::{ChangeReadLeases, CommandBody, NodeId, tasks};
+use crate::tasks;
 
 /// A holder that lacks an entry of this age gets no lease. So a write waits at most for this time, for a lease with its margin,
 /// and for the entry that fences.

@@ -11,15 +11,16 @@ use quorate_core::enforcement::{ClockReading, LeaseHolder, READ_LEASE};
 use quorate_core::model::{Revision, limits};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::{log_debug, log_info, log_warn};
+use quorate_state_machine::ChangeReadLeases;
+use quorate_state_machine::apply::ClusterSettings;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::grantor::{MAX_LAG, RELAPSE};
 use super::messages::{LeaseMessage, RenewalAnswer};
 use super::notifier::keep_informed;
 use super::{CALL_TIMEOUT, RETRY_PAUSE, ReadLeases};
-use crate::apply::ClusterSettings;
 use crate::propose::Unattended;
-use crate::{ChangeReadLeases, Propose as _, ProposeError};
+use crate::{Propose as _, ProposeError};
 
 /// The interval between two renewals. A lease outlasts one that fails.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);

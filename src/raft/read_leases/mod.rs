@@ -24,21 +24,22 @@ use grantor::GrantorState;
 use messages::LeaseMessage;
 use parking_lot::Mutex;
 use quorate_core::enforcement::LeaseHolder;
-use quorate_core::model::{LocalityName, Revision};
+use quorate_core::model::{LocalityName, NodeId, Revision};
 use quorate_runtime::clock::{BootInstant, WallClock, monotonic};
+use quorate_state_machine::apply::{ClusterSettings, HolderTable};
+use quorate_state_machine::codec;
 use serde::de::DeserializeOwned;
 pub(crate) use stable_index::StableIndex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::apply::{ClusterSettings, HolderTable};
 use crate::leader::LeaderWatch;
 use crate::network::{MessageKind, Peers, Rpc};
 use crate::propose::Proposer;
 use crate::read_index::ReadIndex;
 use crate::snapshot::SnapshotFolder;
 use crate::state_machine::AppliedMark;
-use crate::{NodeId, codec, tasks};
+use crate::tasks;
 
 /// Time limit for one message about leases.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use quorate_core::model::{Effect, Error, ErrorCode, LocalityName, limits};
+use quorate_state_machine::{ChangeReadLeases, FeatureLevel};
 
 use super::ReadLeases;
+use crate::Propose as _;
 use crate::authors::authored;
-use crate::{ChangeReadLeases, FeatureLevel, Propose as _};
 
 impl ReadLeases {
     /// Replaces the regions whose nodes hold read leases; none ends local reads. Returns whether that changed anything.

@@ -9,9 +9,9 @@ use std::time::Instant;
 
 use quorate_core::enforcement::stable_index;
 use quorate_core::model::Revision;
+use quorate_state_machine::apply::HolderTable;
 use tokio::sync::watch;
 
-use crate::apply::HolderTable;
 use crate::state_machine::AppliedMark;
 
 /// The stable index on one node.

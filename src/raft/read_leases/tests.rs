@@ -6,16 +6,14 @@ use std::cell::Cell;
 use futures::future::{join, join_all};
 use quorate_core::enforcement::{READ_LEASE, ReadLeaseRule};
 use quorate_core::model::{CounterName, ErrorCode, IdempotencyKey, StoreId, TupleFilter};
+use quorate_state_machine::{ChangeCounter, ChangeReadLeases, CommandBody, FeatureLevel, KeyedRequest};
 use quorate_storage::store::StoreError;
 use tokio::time::sleep;
 
 use super::messages::RenewalAnswer;
 use super::*;
 use crate::leader_confirmation::tests::cluster::{Cluster, Member, is};
-use crate::{
-    ChangeCounter, ChangeReadLeases, CommandBody, FeatureLevel, Fence, KeyedRequest, MemberChange, Propose as _,
-    ProposeError, Replica,
-};
+use crate::{Fence, MemberChange, Propose as _, ProposeError, Replica};
 
 const LIMIT: Duration = Duration::from_secs(20);
 /// The longest time for which a holder may delay a write.

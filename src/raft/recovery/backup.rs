@@ -5,17 +5,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use quorate_core::model::{Error, ErrorCode, Revision, SuspensionHistory};
+use quorate_core::model::{Error, ErrorCode, Lineage, NodeId, Revision, SuspensionHistory};
+use quorate_state_machine::apply::{AppliedState, ApplyError, ClusterSettings, read_suspensions};
+use quorate_state_machine::{DeletedStore, FeatureLevel, FloorTable, codec};
 use quorate_storage::store::{
     FileEntry, Inspection, MetaKey, RocksStore, StateStore, StoreCatalog as _, StoreError, StoreOptions,
     inspect_checkpoint,
 };
 
-use crate::apply::{AppliedState, ApplyError, ClusterSettings, read_suspensions};
 use crate::replica::Replica;
 use crate::replica_error::ReplicaError;
 use crate::snapshot::SnapshotFiles;
-use crate::{AppliedMark, DeletedStore, FeatureLevel, FloorTable, Lineage, NodeId, blocking, codec};
+use crate::{AppliedMark, blocking};
 
 /// Why the files are not a valid backup, or no cluster can be founded from them.
 #[derive(Debug, thiserror::Error)]

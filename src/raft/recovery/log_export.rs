@@ -11,9 +11,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
-use quorate_core::model::{Effect, Error, ErrorCode, Revision, TimestampMs, limits};
+use quorate_core::model::{Effect, Error, ErrorCode, Lineage, Revision, TimestampMs, limits};
 use quorate_runtime::clock::WallClock;
 use quorate_runtime::mutants::Mutant;
+use quorate_state_machine::{
+    BackupTable, ChangeBackups, CommandBody, FeatureLevel, Founding, FullBackup, Refusal, read_backups,
+    read_full_backups,
+};
 use quorate_storage::store::{StateStore, history_hashes};
 
 use crate::authors::authored;
@@ -23,10 +27,7 @@ use crate::log_retention::LogRetention;
 use crate::openraft_types::{record_of, to_apply};
 use crate::read_index::ReadIndex;
 use crate::state_machine::AppliedTables;
-use crate::{
-    BackupTable, ChangeBackups, CommandBody, FeatureLevel, Fence, Founding, FullBackup, Lineage, Propose as _,
-    Proposer, Refusal, blocking, read_backups, read_full_backups,
-};
+use crate::{Fence, Propose as _, Proposer, blocking};
 
 /// The bytes of entries in one answer, unless the first alone has more.
 const PIECE_BYTES: usize = 8 << 20;

@@ -8,20 +8,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::errors::ErrorSource as _;
-use quorate_core::model::{Revision, TimestampMs};
+use quorate_core::model::{Lineage, NodeIdentity, Revision, TimestampMs};
 use quorate_runtime::clock::wall_clock;
+use quorate_state_machine::apply::{AppliedState, ClusterSettings, HolderTable};
+use quorate_state_machine::entry::Members;
+use quorate_state_machine::{FeatureLevel, Founding, FoundingKind, NodeAddress, TrailHead, codec};
 use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::TimeGap;
-use crate::apply::{AppliedState, ClusterSettings, HolderTable};
-use crate::entry::Members;
 use crate::log::{LogError, LogStore};
 use crate::openraft_types::{Vote, log_id_at};
 use crate::replica_error::ReplicaError;
-use crate::{
-    Cause, FeatureLevel, Founding, FoundingKind, Lineage, NodeAddress, NodeIdentity, TrailHead, codec, identity,
-};
+use crate::{Cause, identity};
 
 /// Added to the hash chain, to distinguish the new cluster's history from the old one's.
 const CHAIN: &[u8] = b"a cluster was founded";

@@ -10,18 +10,19 @@ use std::{fs, io};
 
 use openraft::EntryPayload;
 use openraft::storage::{LogState, RaftLogReader, RaftLogStorage};
-use quorate_core::model::Revision;
+use quorate_core::model::{Lineage, NodeId, NodeIdentity, Revision};
+use quorate_state_machine::apply::{AppliedState, Applier, Apply, ApplyError};
+use quorate_state_machine::{FoundingKind, NodeAddress};
 use quorate_storage::store::{CheckpointStore, RocksStore, StoreError, StoreOptions};
 
 use super::new_cluster;
 use super::new_cluster::{NewCluster, found};
-use crate::apply::{AppliedState, Applier, Apply, ApplyError};
 use crate::log::{LogError, LogStore};
 use crate::openraft_types::{LogId, StoredMembership, log_id_at, meta_of, to_apply};
 use crate::replica::{log_dir, state_dir};
 use crate::replica_error::ReplicaError;
 use crate::snapshot::SnapshotFolder;
-use crate::{Fence, FoundingKind, Lineage, NodeAddress, NodeId, NodeIdentity, identity};
+use crate::{Fence, identity};
 
 /// The number of bytes of the log that are applied at a time.
 const PIECE_BYTES: usize = 2 << 20;

@@ -6,7 +6,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_core::model::{Revision, StoreUlid, TimestampMs};
+use quorate_core::model::{Lineage, NodeIdentity, Revision, StoreUlid, TimestampMs};
+use quorate_state_machine::apply::{Applier, Apply as _};
+use quorate_state_machine::entry::Entry;
+use quorate_state_machine::{CommandBody, FoundingKind, NodeAddress, TrailHead, codec};
 use quorate_storage::store::{
     CheckpointStore as _, MetaKey, RocksStore, StateStore as _, StoreError, StoreOptions, verify_tables,
 };
@@ -14,13 +17,10 @@ use quorate_storage::store::{
 use super::backup::{BackupInfo, BackupState, RestoreError};
 use super::log_export::{HistoryPosition, split_record};
 use super::new_cluster::{self, NewCluster, PreviousCluster, found, previous_clusters};
-use crate::apply::{Applier, Apply as _};
-use crate::entry::Entry;
 use crate::log::LogStore;
 use crate::replica::{log_dir, state_dir};
 use crate::replica_error::ReplicaError;
 use crate::state_machine::tuples_of;
-use crate::{CommandBody, FoundingKind, Lineage, NodeAddress, NodeIdentity, TrailHead, codec};
 
 /// A batch ends after so many entries and tuples together.
 const BATCH_SIZE: usize = 8_192;

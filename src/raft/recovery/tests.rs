@@ -11,19 +11,19 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, Membership as Members};
-use quorate_core::model::{Locality, LocalityName, Revision, TimestampMs};
+use quorate_core::model::{Lineage, Locality, LocalityName, NodeId, NodeIdentity, Revision, TimestampMs};
+use quorate_state_machine::apply::{AppliedState, Applier, Apply};
+use quorate_state_machine::{
+    ChangeReadLeases, Command, CommandBody, FeatureLevel, HolderTable, NodeAddress, RaiseLevel, SupportedLevels,
+};
 use quorate_storage::store::{CheckpointStore, RocksStore, StoreOptions};
 
 use super::*;
-use crate::apply::{AppliedState, Applier, Apply};
 use crate::log::LogStore;
 use crate::openraft_types::{Entry, LogId, TypeConfig, Vote, position_of, to_apply};
 use crate::replica::{log_dir, state_dir};
 use crate::testing::quick_replica;
-use crate::{
-    Announcement, ChangeReadLeases, Command, CommandBody, Connections, FeatureLevel, HolderTable, Lineage, NodeAddress,
-    NodeId, NodeIdentity, RaiseLevel, Replica, ReplicaOptions, SupportedLevels,
-};
+use crate::{Announcement, Connections, Replica, ReplicaOptions};
 
 const OLD: NodeIdentity = NodeIdentity { lineage: Lineage(0xa), node_id: NodeId(3) };
 const NEW: Lineage = Lineage(0xb);
@@ -237,7 +237,7 @@ fn forebears_are_bounded() {
     let mut known = Vec::new();
     for lineage in 1..=20 {
         let record = new_cluster::record(known, Some(one(lineage)));
-        known = crate::codec::decode(&record).unwrap();
+        known = quorate_state_machine::codec::decode(&record).unwrap();
     }
     assert_eq!(known, (5..=20).map(one).collect::<Vec<_>>());
 }

@@ -8,10 +8,9 @@
 use std::ops::ControlFlow;
 
 use quorate_core::model::{StoreId, TimestampMs};
+use quorate_state_machine::codec;
 use quorate_storage::store::{KeyValues, StateBatch, StoreError};
 use serde::{Deserialize, Serialize};
-
-use crate::codec;
 
 const PREFIX: u8 = b'R';
 

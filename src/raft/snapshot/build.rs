@@ -10,14 +10,15 @@ use quorate_core::model::Backoff;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::METRICS;
 use quorate_runtime::{log_info, log_warn};
+use quorate_state_machine::ClusterSettings;
 use quorate_storage::store::{MetaKey, StoreError};
 use tokio::sync::watch;
 
 use super::Snapshots;
 use super::receiver::SnapshotProgress;
+use crate::ReplicaError;
 use crate::openraft_types::TypeConfig;
 use crate::state_machine::metrics_of;
-use crate::{ClusterSettings, ReplicaError};
 
 /// The pauses after failures.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
@@ -218,6 +219,8 @@ mod tests {
 
     use futures::FutureExt as _;
     use openraft::ChangeMembers;
+    use quorate_core::model::{Lineage, NodeId, NodeIdentity};
+    use quorate_state_machine::{CommandBody, NodeAddress, codec};
     use quorate_wire::quorate::peer::{Envelope, Reply};
 
     use super::*;
@@ -226,10 +229,7 @@ mod tests {
     use crate::openraft_types::{LogId, position_of};
     use crate::state_machine::metrics_of;
     use crate::testing::{Answers, quick_replica};
-    use crate::{
-        CallError, CommandBody, Connections, Lineage, NodeAddress, NodeId, NodeIdentity, Propose as _, Replica,
-        Transport, codec,
-    };
+    use crate::{CallError, Connections, Propose as _, Replica, Transport};
 
     #[tokio::test(start_paused = true)]
     async fn each_attempt_waits_longer_than_the_one_before_it() {

@@ -16,14 +16,14 @@ use parking_lot::Mutex;
 use quorate_core::model::Revision;
 use quorate_io::atomic_file::{self, Access, Durability};
 use quorate_runtime::{log_debug, log_warn};
+use quorate_state_machine::apply::AppliedState;
+use quorate_state_machine::codec;
 use quorate_storage::store::{CheckpointStore, FileEntry, StoreError, await_removal};
 
 use super::build;
 use super::build::BuildStatus;
 use super::files::SnapshotFiles;
 use super::receiver::{IncomingFolder, SnapshotProgress, SnapshotReceiver};
-use crate::apply::AppliedState;
-use crate::codec;
 use crate::disk::DamageStatus;
 use crate::formats::SnapshotRecord;
 use crate::openraft_types::{Snapshot, SnapshotMeta, meta_of};

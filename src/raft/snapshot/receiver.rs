@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use quorate_core::model::NodeId;
 use quorate_storage::store::{FileEntry, verify_checkpoint, verify_tables};
 
 use super::files::SnapshotFiles;
-use crate::NodeId;
 use crate::disk::DamageStatus;
 
 /// The received part of a snapshot from another node.

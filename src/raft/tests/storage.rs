@@ -16,23 +16,21 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt;
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, StorageError};
-use quorate_core::model::TimestampMs;
+use quorate_core::model::{Lineage, NodeId, NodeIdentity, TimestampMs};
 use quorate_runtime::clock::monotonic;
+use quorate_state_machine::apply::{Applier, Apply};
+use quorate_state_machine::{Command, CommandBody, FeatureLevel, NodeAddress, Outcome, SupportedLevels};
 use quorate_storage::store::crash_copy::copy_tree;
 use quorate_storage::store::{RocksStore, StateStore, StoreOptions};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
-use crate::apply::{Applier, Apply};
 use crate::log::LogStore;
 use crate::openraft_types::{Entry, LogId, TypeConfig, Vote, to_apply};
 use crate::snapshot::SnapshotFolder;
 use crate::state_machine::StateMachine;
 use crate::testing::quick_replica;
-use crate::{
-    Announcement, Command, CommandBody, Connections, FeatureLevel, Lineage, MemberChange, NodeAddress, NodeId,
-    NodeIdentity, Outcome, Propose, Replica, ReplicaOptions, SupportedLevels,
-};
+use crate::{Announcement, Connections, MemberChange, Propose, Replica, ReplicaOptions};
 
 const NODE: NodeIdentity = NodeIdentity { lineage: Lineage(0xabc), node_id: NodeId::FIRST };
 

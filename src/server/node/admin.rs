@@ -9,16 +9,14 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use quorate_core::model::{Effect, Error, ErrorCode, LocalityName, Revision, StoreRecord, limits};
-use quorate_raft::{
-    FeatureLevel, Fence, LogExport, Replica, SourceSummary, StoreSize, disk_warning_bytes, read_backups,
-    read_full_backups, spawn_for_call,
-};
+use quorate_raft::{Fence, LogExport, Replica, disk_warning_bytes, spawn_for_call};
 use quorate_runtime::security::Validity;
 use quorate_runtime::telemetry::{CertificateLabels, DiskSpace, METRICS, PartLabels, Warning, WarningKind};
 use quorate_service::{
     BackupRequest, BackupStream, ClockSurvey, ClusterAdmin, ContinuousBackup, JoinAs, MemberChange, MemberChangeResult,
     MemberReport, NodeGauges, NodePosition, TimeRepairPlan,
 };
+use quorate_state_machine::{FeatureLevel, SourceSummary, StoreSize, read_backups, read_full_backups};
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::join_progress::Stage;
 use quorate_wire::quorate::v1::status_response::State;

@@ -10,9 +10,10 @@ use futures::future::BoxFuture;
 use quorate_api::{ApiServices, Listeners, RequestLimits};
 use quorate_consistency::{BackupViews, ReplicaChanges};
 use quorate_core::model::{StoreRef, TimestampMs};
-use quorate_raft::{Applied, BackupState, CommandBody, Propose, ProposeError, RestorePoint};
+use quorate_raft::{BackupState, Propose, ProposeError, RestorePoint};
 use quorate_runtime::security::{ConnectionLimits, Keyring, Protocol, RateLimits};
 use quorate_service::{ServiceLimits, Services, StoreReader};
+use quorate_state_machine::{Applied, CommandBody};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 

@@ -156,7 +156,7 @@ fn sync_tree(path: &Path) -> Result<(), IdentityError> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_raft::{Lineage, NodeId, NodeIdentity};
+    use quorate_core::model::{Lineage, NodeId, NodeIdentity};
 
     use super::super::identity::Origin;
     use super::*;

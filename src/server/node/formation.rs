@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
-use quorate_core::model::{Effect, Error, ErrorCode};
-use quorate_raft::{Lineage, MemberChange, MemberChangeError, NodeId, NodeIdentity, Opening, Replica};
+use quorate_core::model::{Effect, Error, ErrorCode, Lineage, NodeId, NodeIdentity};
+use quorate_raft::{MemberChange, MemberChangeError, Opening, Replica};
 
 use super::identity::Origin;
 use super::lifecycle::{LifecycleError, Member, Node, Transition};

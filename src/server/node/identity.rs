@@ -9,8 +9,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use quorate_core::model::{Lineage, NodeId, NodeIdentity};
 use quorate_io::atomic_file::{Access, AtomicFile, Durability};
-use quorate_raft::{Lineage, NodeId, NodeIdentity};
 use serde::{Deserialize, Serialize};
 
 const FORMAT: u32 = 1;
@@ -209,7 +209,7 @@ mod tests {
     use std::fs::Permissions;
     use std::os::unix::fs::PermissionsExt as _;
 
-    use quorate_raft::NodeId;
+    use quorate_core::model::NodeId;
 
     use super::*;
 

@@ -4,13 +4,15 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use quorate_consistency::{ReplicaChanges, ReplicaViews, StalenessOptions, ViewSource as _};
+use quorate_core::model::NodeIdentity;
 use quorate_raft::{
-    Announcement, Connections, DiskOptions, Enrollment, HistoryOptions, NodeAddress, NodeIdentity, PeerServer, Propose,
-    Replica, ReplicaError, ReplicaOptions, SupportedLevels,
+    Announcement, Connections, DiskOptions, Enrollment, HistoryOptions, PeerServer, Propose, Replica, ReplicaError,
+    ReplicaOptions,
 };
 use quorate_runtime::config::NodeConfig;
 use quorate_runtime::telemetry::{LastHour, LocalityLabels, METRICS};
 use quorate_service::Services;
+use quorate_state_machine::{NodeAddress, SupportedLevels};
 use quorate_storage::store::StoreOptions;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, MutexGuard, SetOnce};

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use quorate_api::Listeners;
 use quorate_gate::authzen::PublicAddress;
-use quorate_raft::NodeAddress;
 use quorate_runtime::config::{LimitsSection, NodeConfig};
 use quorate_runtime::security::{ConnectionLimits, Listener, ListenerSettings, Protocol, Tls};
+use quorate_state_machine::NodeAddress;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 

@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use futures::future::BoxFuture;
-use quorate_raft::{Lineage, NodeIdentity, SurvivalReport, Survivor, SurvivorError};
+use quorate_core::model::{Lineage, NodeIdentity};
+use quorate_raft::{SurvivalReport, Survivor, SurvivorError};
 use quorate_storage::store::StoreOptions;
 
 use super::data_dir_swap::holds_data;

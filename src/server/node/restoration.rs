@@ -5,8 +5,8 @@ use std::{fs, io};
 
 use futures::future::BoxFuture;
 use quorate_audit::BACKLOG_FOLDER;
-use quorate_core::model::TimestampMs;
-use quorate_raft::{BackupInfo, Lineage, NodeIdentity, Replay, RestoreError};
+use quorate_core::model::{Lineage, NodeIdentity, TimestampMs};
+use quorate_raft::{BackupInfo, Replay, RestoreError};
 use quorate_runtime::security::KEY_USE_FILE;
 use quorate_tokens::ISSUER_KEYS_FOLDER;
 

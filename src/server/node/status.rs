@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::model::{LocalityName, millis};
-use quorate_raft::{LocalReadStatus, MemberStatus, ReplicaStatus, Role, SupportedLevels};
+use quorate_raft::{LocalReadStatus, MemberStatus, ReplicaStatus, Role};
 use quorate_runtime::telemetry::{Latency, METRICS, Sample};
+use quorate_state_machine::SupportedLevels;
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::status_response::State;
 
@@ -117,9 +118,10 @@ mod tests {
     use std::sync::Arc;
 
     use quorate_core::model::{Locality, Revision, TimestampMs};
-    use quorate_raft::{AppliedMark, ClusterSettings, HolderProgress, HolderStatus, NodeAddress};
+    use quorate_raft::{AppliedMark, HolderProgress, HolderStatus};
     use quorate_runtime::telemetry::DiskSpace;
     use quorate_service::{ContinuousBackup, FeatureLevel, Footprint, Lineage, NodeId};
+    use quorate_state_machine::{ClusterSettings, NodeAddress};
 
     use super::*;
 

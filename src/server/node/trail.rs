@@ -14,9 +14,10 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use quorate_audit::{SegmentFolder, SegmentOptions, TrailEvent, TrailLine};
 use quorate_core::model::Revision;
-use quorate_raft::{FeatureLevel, Replica, TrailHead};
+use quorate_raft::Replica;
 use quorate_runtime::telemetry::METRICS;
 use quorate_service::TrailReader;
+use quorate_state_machine::{FeatureLevel, TrailHead};
 use quorate_storage::store::StoreError;
 use tokio::sync::oneshot;
 

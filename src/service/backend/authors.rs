@@ -1,7 +1,8 @@
 //! Adds the author of a call to each command that is proposed for it.
 
 use quorate_core::model::Error;
-use quorate_raft::{AuthoredChange, CommandBody, FeatureLevel, GuardedUndo, current_author};
+use quorate_raft::current_author;
+use quorate_state_machine::{AuthoredChange, CommandBody, FeatureLevel, GuardedUndo};
 
 use super::Backend;
 use crate::Call;

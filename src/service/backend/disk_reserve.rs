@@ -7,10 +7,11 @@
 use quorate_consistency::Requirement;
 use quorate_core::model::{Effect, Error, ErrorCode, Tuple, TupleUpdate, UpdateKind};
 use quorate_core::schema::{DependencyGraph, Schema};
-use quorate_raft::{
-    Applied, CommandBody, DiskShortage, GuardedUndo, OpenfgaChange, PrescannedChange, StoreSize, TupleChange,
-};
+use quorate_raft::DiskShortage;
 use quorate_runtime::mutants::Mutant;
+use quorate_state_machine::{
+    Applied, CommandBody, GuardedUndo, OpenfgaChange, PrescannedChange, StoreSize, TupleChange,
+};
 
 use super::{Backend, ReadContext};
 use crate::Call;
@@ -129,8 +130,8 @@ fn may_revoke(schema: &Schema, tuples: &[Tuple]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::model::{IdempotencyKey, Language, Qualifiers, TimestampMs, limits};
-    use quorate_raft::{FeatureLevel, NodeId};
+    use quorate_core::model::{IdempotencyKey, Language, NodeId, Qualifiers, TimestampMs, limits};
+    use quorate_state_machine::FeatureLevel;
 
     use super::*;
     use crate::testing::{TestNode, call, key, update};

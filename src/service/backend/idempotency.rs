@@ -6,8 +6,8 @@
 
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, IdempotencyKey, Revision, StoreId};
-use quorate_raft::{Applied, CommandError, KeyedRequest, Outcome, Proposal, ProposalResult, Refusal};
 use quorate_runtime::request_attributes::{note_effect, note_zookie};
+use quorate_state_machine::{Applied, CommandError, KeyedRequest, Outcome, Proposal, ProposalResult, Refusal};
 
 use super::{Backend, deleted_meanwhile};
 use crate::Call;
@@ -86,7 +86,7 @@ impl Backend {
         let recalled = self
             .pool
             .run(call.deadline, move || match view.metadata().request(&request.key)? {
-                Some(record) => Ok(Some(quorate_raft::recall(&record, &request, view.revision())?)),
+                Some(record) => Ok(Some(quorate_state_machine::recall(&record, &request, view.revision())?)),
                 None => Ok(None),
             })
             .await?;

@@ -20,10 +20,11 @@ pub use idempotency::WriteReceipt;
 pub(crate) use idempotency::{Precheck, keyed, proposal_result};
 pub use question_state::QuestionState;
 use quorate_consistency::{ChangeSource, Requirement, ViewSource, Zookie};
-use quorate_core::model::{Error, ErrorCode, Revision, StoreId};
+use quorate_core::model::{Error, ErrorCode, Lineage, Revision, StoreId};
 pub use quorate_raft::with_author;
-use quorate_raft::{Applied, CommandBody, EnforcementPoints, FeatureLevel, Lineage, Propose};
+use quorate_raft::{EnforcementPoints, Propose};
 use quorate_runtime::telemetry::METRICS;
+use quorate_state_machine::{Applied, CommandBody, FeatureLevel};
 pub(crate) use read_context::{ReadContext, SchemaChoice};
 pub(crate) use stability::{PendingCheck, ReadPath, unknown_outcome};
 use tokio_util::sync::CancellationToken;
@@ -200,7 +201,7 @@ fn deleted_meanwhile() -> Error {
 mod tests {
     use std::collections::BTreeSet;
 
-    use quorate_raft::{CommandBody, RaiseLevel};
+    use quorate_state_machine::{CommandBody, RaiseLevel};
 
     use super::*;
     use crate::testing::{TestNode, call};

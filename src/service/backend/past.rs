@@ -4,7 +4,7 @@
 
 use quorate_consistency::Requirement;
 use quorate_core::model::{Error, ErrorCode, Revision, TimestampMs};
-use quorate_raft::FeatureLevel;
+use quorate_state_machine::FeatureLevel;
 
 use super::Backend;
 use crate::consistency::requirement;

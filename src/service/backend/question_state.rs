@@ -6,8 +6,8 @@ use std::sync::Arc;
 use quorate_consistency::{AnswerTypes, Requirement};
 use quorate_core::model::{Error, ErrorCode, RelationName, Revision, Tuple, TupleKey, TypeName};
 use quorate_core::schema::{Schema, SilentSources};
-use quorate_raft::FeatureLevel;
 use quorate_runtime::request_attributes::with_decisions;
+use quorate_state_machine::FeatureLevel;
 use quorate_storage::store::Overlay;
 
 use super::{Backend, ReadContext, ReadPath, SchemaChoice};

@@ -15,9 +15,10 @@ use quorate_core::model::{
     limits,
 };
 use quorate_core::schema::{PointLimits, Question};
-use quorate_raft::{ChangePoints, Enforcement, EnforcementPoints, PointChange, PointRecord, PointState};
+use quorate_raft::{Enforcement, EnforcementPoints, PointState};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::{EnforcementLabels, METRICS, seconds};
+use quorate_state_machine::{ChangePoints, PointChange, PointRecord};
 
 use super::EnforcementService;
 use super::relation_scope::{by_type, needed, page};

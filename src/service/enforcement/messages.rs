@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use quorate_core::enforcement::Predecessor;
 use quorate_core::model::{
-    EnforcementModes, Floors, Language, PointName, RelationName, Revision, Rollout, SilenceLimit, StoreId,
+    EnforcementModes, Floors, Language, Lineage, PointName, RelationName, Revision, Rollout, SilenceLimit, StoreId,
     SuspensionUpdate, TimestampMs, TupleUpdate, TypeName,
 };
 use quorate_core::schema::{PointLimits, Question};
-use quorate_raft::Lineage;
 use quorate_storage::store::TupleRow;
 
 /// What an enforcement point asks to follow.

@@ -10,11 +10,9 @@ use futures::{FutureExt as _, StreamExt as _};
 use quorate_consistency::{Requirement, ViewSource};
 use quorate_core::enforcement::{Predecessor, SafetyRule};
 use quorate_core::model::{Error, ErrorCode, Revision, StoreId, limits, millis};
-use quorate_raft::{
-    ChangePoints, EnforcementPoints, FeatureLevel, PointChange, PointConnection, PointRefusal, PointTable,
-    RegisterPoint, RenewalResult, SharedDeliveryState,
-};
+use quorate_raft::{EnforcementPoints, PointConnection, RenewalResult, SharedDeliveryState};
 use quorate_runtime::clock::monotonic;
+use quorate_state_machine::{ChangePoints, FeatureLevel, PointChange, PointRefusal, PointTable, RegisterPoint};
 use tokio::sync::watch;
 
 use super::messages::{Follow, NewPoint, PointEvent, PointMessage};

@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
 use quorate_core::model::{
-    ErrorCode, Language, ObjectRef, PointName, RelationName, Revision, SubjectRef, Tuple, TupleKey, TupleUpdate,
-    UpdateKind,
+    ErrorCode, Language, Lineage, ObjectRef, PointName, RelationName, Revision, SubjectRef, Tuple, TupleKey,
+    TupleUpdate, UpdateKind,
 };
 use quorate_core::schema::Question;
-use quorate_raft::Lineage;
 
 use super::*;
 use crate::testing::{LINEAGE, SCHEMA, TestNode, call, key, update};

@@ -10,7 +10,7 @@ use quorate_core::engine::{CheckItem, ResourceQuestion, SubjectQuestion};
 use quorate_core::model::{
     Error, ErrorCode, Floor, ObjectRef, RelationName, Revision, StoreId, TupleFilter, TypeName, UpdateKind, limits,
 };
-use quorate_raft::{CommandBody, SetFloors};
+use quorate_state_machine::{CommandBody, SetFloors};
 
 use crate::testing::{CEILING, LINEAGE, SCHEMA, TestNode, call, key, update};
 use crate::{

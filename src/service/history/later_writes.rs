@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use quorate_core::model::{Author, Revision, StoreId, TupleKey};
-use quorate_raft::{IntentSearch, TrailAction, TrailRecord};
 use quorate_runtime::mutants::Mutant;
+use quorate_state_machine::{IntentSearch, TrailAction, TrailRecord};
 use quorate_storage::store::intents::IntentKind;
 use quorate_storage::store::{KeyValues, StoreError, ViewMetadata};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use quorate_consistency::AnswerTypes;
 use quorate_core::model::{Error, Revision, Suspension, SuspensionScope, TupleFilter, WriteRecord};
-use quorate_raft::TrailRecord;
+use quorate_state_machine::TrailRecord;
 
 use super::HistoryService;
 use super::deletions::named_resource;

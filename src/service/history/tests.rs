@@ -11,8 +11,8 @@ use quorate_core::model::{
     Author, Decision, Error, ErrorCode, Floor, Revision, SourceName, StoreId, SuspensionTerms, TimestampMs,
     TupleFilter, TupleUpdate, TypeName, TypeRelation, UpdateKind,
 };
-use quorate_raft::{CommandBody, FeatureLevel, UndoTuples};
 use quorate_runtime::clock::wall_clock;
+use quorate_state_machine::{CommandBody, FeatureLevel, UndoTuples};
 
 use super::*;
 use crate::testing::{TestNode, call, key, update};
@@ -335,7 +335,7 @@ async fn a_change_between_plan_and_apply_is_not_overwritten() {
     let world = World::at(FeatureLevel::PROVENANCE).await;
     let wrong = world.write([touch("ada"), touch("bob")]).await;
     let schema_revision = Revision::new(wrong.revision.index() - 1);
-    let write = |updates| quorate_raft::WriteTuples {
+    let write = |updates| quorate_state_machine::WriteTuples {
         store: StoreId::DEFAULT,
         schema_revision,
         preconditions: Vec::new(),
@@ -425,7 +425,7 @@ async fn an_undo_replaces_no_value_that_an_attribute_got_meanwhile() {
     let amount = |kind, value: u32| update(kind, &format!("payment:5#amount@int:{value}"));
     world.write([amount(UpdateKind::Touch, 1)]).await;
     let wrong = world.write([amount(UpdateKind::Delete, 1)]).await;
-    let meanwhile = quorate_raft::WriteTuples {
+    let meanwhile = quorate_state_machine::WriteTuples {
         store: StoreId::DEFAULT,
         schema_revision,
         preconditions: Vec::new(),

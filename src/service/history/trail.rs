@@ -4,8 +4,8 @@ use futures::future::BoxFuture;
 use quorate_audit::{TrailEvent, TrailLine};
 use quorate_consistency::Requirement;
 use quorate_core::engine::CancelToken;
-use quorate_core::model::{Error, ErrorCode, Revision, StoreId, TimestampMs};
-use quorate_raft::{FeatureLevel, Lineage, TrailHead};
+use quorate_core::model::{Error, ErrorCode, Lineage, Revision, StoreId, TimestampMs};
+use quorate_state_machine::{FeatureLevel, TrailHead};
 use quorate_storage::store::StoreError;
 
 use super::HistoryService;

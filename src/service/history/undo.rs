@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode};
-use quorate_raft::{FeatureLevel, ProposalResult, UndoTuples};
+use quorate_state_machine::{FeatureLevel, ProposalResult, UndoTuples};
 
 use super::HistoryService;
 use super::later_writes::{UndoRange, previous};

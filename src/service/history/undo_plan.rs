@@ -11,8 +11,8 @@ use quorate_core::model::{
     Author, Error, ErrorCode, Revision, SourceName, Tuple, TupleKey, TupleUpdate, UpdateKind, limits,
 };
 use quorate_core::schema::Schema;
-use quorate_raft::{CommandBody, GuardedUndo, SourceState, UndoTuples, WriteTuples};
 use quorate_runtime::mutants::Mutant;
+use quorate_state_machine::{CommandBody, GuardedUndo, SourceState, UndoTuples, WriteTuples};
 use quorate_storage::store::intents::{self, IntentKind};
 use quorate_storage::store::{KeyValues, StoreError};
 
@@ -66,7 +66,7 @@ pub(super) fn plan(
         changes,
         later: LaterWrites::read(range, latest.store, latest.view.metadata(), key_values)?,
         effects: Effects::new(earlier, latest, [&*readers[0], &*readers[1]])?,
-        sources: quorate_raft::sources(key_values, latest.store)?,
+        sources: quorate_state_machine::sources(key_values, latest.store)?,
         schemas: [&active].into_iter().chain(&rolled_out).map(|ready| ready.schema()).collect(),
     };
     let mut next = from;

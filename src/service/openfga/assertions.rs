@@ -3,7 +3,7 @@
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, ModelUlid};
-use quorate_raft::OpenfgaChange;
+use quorate_state_machine::OpenfgaChange;
 
 use super::{CheckQuery, OpenfgaError, OpenfgaService, validation};
 use crate::Call;

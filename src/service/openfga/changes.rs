@@ -128,7 +128,8 @@ impl OpenfgaService {
                 limit,
                 begin: store.as_ref().map(|store| store.created_at).unwrap_or_default(),
                 created_at: store.map(|store| store.ulid.time()).unwrap_or_default(),
-                timed_since: quorate_raft::timed_since(self.backend.views()?.key_values()).map_err(Error::from)?,
+                timed_since: quorate_state_machine::timed_since(self.backend.views()?.key_values())
+                    .map_err(Error::from)?,
             };
             let next_batch = move |cancel_token: &CancelToken| log.next_batch(from, &read_context, cancel_token);
             let reported = self.backend.pool.evaluate(call.deadline, next_batch).await.map_err(expired)?;

@@ -4,7 +4,7 @@ use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
 use quorate_core::model::{Error, ErrorCode, IdempotencyKey, ModelUlid, Revision};
 use quorate_core::schema::SchemaError;
-use quorate_raft::{FeatureLevel, OpenfgaChange, OpenfgaRefusal, WriteModel};
+use quorate_state_machine::{FeatureLevel, OpenfgaChange, OpenfgaRefusal, WriteModel};
 use quorate_storage::store::StoredModel;
 use rand::random;
 

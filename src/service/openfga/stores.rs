@@ -10,7 +10,7 @@ use quorate_core::engine::CancelToken;
 use quorate_core::model::{
     Error, ErrorCode, Language, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid, TimestampMs,
 };
-use quorate_raft::{CreateStore, CreateStoreRefusal, OpenfgaChange};
+use quorate_state_machine::{CreateStore, CreateStoreRefusal, OpenfgaChange};
 use rand::random;
 
 use super::{ListPage, OpenfgaError, OpenfgaService};

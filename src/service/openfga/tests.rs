@@ -10,7 +10,7 @@ use quorate_core::model::{
     CaveatUse, IdempotencyKey, Language, ObjectRef, Qualifiers, RelationName, Revision, StoreUlid, SubjectRef,
     TimestampMs, TupleFilter, TupleUpdate, TypeName, UpdateKind,
 };
-use quorate_raft::{CommandBody, FeatureLevel};
+use quorate_state_machine::{CommandBody, FeatureLevel};
 
 use super::*;
 use crate::testing::{TestNode, call};
@@ -431,7 +431,7 @@ async fn changes_since_a_time_do_not_reach_across_a_repair_of_the_time() {
     *world.node.cluster_time.lock() = from;
     world.write(&["doc:1#viewer@user:a"]).await;
     *world.node.cluster_time.lock() = to;
-    world.node.apply(CommandBody::RepairTime(quorate_raft::RepairTime { from, to }));
+    world.node.apply(CommandBody::RepairTime(quorate_state_machine::RepairTime { from, to }));
     *world.node.cluster_time.lock() = TimestampMs(to.0 + 10);
     world.write(&["doc:1#viewer@user:b"]).await;
     assert_eq!(told(&since(to.0 + 1).await.unwrap()), ["+doc:1#viewer@user:b"]);

@@ -10,7 +10,7 @@ use quorate_core::caveat::CaveatContext;
 use quorate_core::model::{
     Error, ErrorCode, IdempotencyKey, ModelUlid, Revision, TimestampMs, Tuple, TupleKey, TupleUpdate, UpdateKind,
 };
-use quorate_raft::{FeatureLevel, OpenfgaChange, OpenfgaRefusal, OpenfgaWrite};
+use quorate_state_machine::{FeatureLevel, OpenfgaChange, OpenfgaRefusal, OpenfgaWrite};
 
 use super::error::{FAILED, shown};
 use super::{OpenfgaError, OpenfgaService, validation};

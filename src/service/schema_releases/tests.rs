@@ -94,7 +94,7 @@ async fn what_was_in_force_can_be_released_and_outlives_history() {
     let first = services.versions.schema_versions(call(), None, 1).await.expect("there").versions[0].id;
     services.releases.release_schema(call(), first).await.expect("in force");
     services.schemas.write_schema(call(), strict()).await.expect("valid");
-    node.apply(quorate_raft::CommandBody::AdvanceWatermark { oldest: node.applied() });
+    node.apply(quorate_state_machine::CommandBody::AdvanceWatermark { oldest: node.applied() });
     assert!(views(&services, naming(first), "document:a#view@user:b").await.expect("released"));
     assert!(!views(&services, call(), "document:a#view@user:b").await.expect("answers"));
     let listed = services.versions.schema_versions(call(), None, 0).await.expect("there");

@@ -21,7 +21,7 @@ use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
 use quorate_core::engine::CheckItem;
 use quorate_core::model::{Decision, Error, ErrorCode, Revision, RolloutShare, limits};
-use quorate_raft::{FeatureLevel, SetShadow, ShadowDefinition, ShadowRefusal};
+use quorate_state_machine::{FeatureLevel, SetShadow, ShadowDefinition, ShadowRefusal};
 pub use stats::DifferenceCount;
 use stats::ShadowStats;
 use worker::{ShadowJob, ShadowWorker};

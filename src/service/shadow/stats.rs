@@ -9,8 +9,8 @@ use quorate_consistency::ViewSource;
 use quorate_core::engine::CheckItem;
 use quorate_core::model::{Error, Language, RelationName, Revision, StoreId, StoreUlid, TypeName};
 use quorate_core::schema;
-use quorate_raft::Shadow;
 use quorate_runtime::telemetry::{METRICS, ShadowLabels};
+use quorate_state_machine::Shadow;
 
 use super::{DecisionChange, Difference, ShadowReport};
 use crate::backend::ReadContext;

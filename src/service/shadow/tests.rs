@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_core::caveat::CaveatContext;
 use quorate_core::model::{Language, StoreId, UpdateKind};
-use quorate_raft::Shadow;
+use quorate_state_machine::Shadow;
 
 use super::stats::ShadowStats;
 use super::*;

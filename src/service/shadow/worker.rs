@@ -17,8 +17,8 @@ use parking_lot::RwLock;
 use quorate_consistency::ViewSource;
 use quorate_core::engine::{Budget, CancelToken, CheckItem};
 use quorate_core::model::{Backoff, Decision, Error, ErrorCode, Revision, StoreId, limits};
-use quorate_raft::Shadow;
 use quorate_runtime::log_warn;
+use quorate_state_machine::Shadow;
 use quorate_storage::store::StorageTier;
 
 use super::stats::ShadowStats;

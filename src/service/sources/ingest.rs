@@ -8,11 +8,11 @@ use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, Revision, RowName, SourceName, Tuple, TypeRelation, limits};
 use quorate_core::schema::Schema;
-use quorate_raft::{
-    ChangeRefusal, FeatureLevel, Ingest, ProposalResult, ReconcileReason, SourceBound, SourceRefusal, SourceReport,
-};
 use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::METRICS;
+use quorate_state_machine::{
+    ChangeRefusal, FeatureLevel, Ingest, ProposalResult, ReconcileReason, SourceBound, SourceRefusal, SourceReport,
+};
 
 use super::marks::{MarkedAttributes, with_marks};
 use super::row_log::EntryRows;
@@ -195,7 +195,9 @@ impl SourceService {
             };
             let mut earlier: Vec<(RowName, Vec<Tuple>)> = Vec::new();
             for name in names {
-                if let Some(row) = quorate_raft::find_row(views.key_values(), call.store, source.number, &name)? {
+                if let Some(row) =
+                    quorate_state_machine::find_row(views.key_values(), call.store, source.number, &name)?
+                {
                     earlier.push((name, row.state.given().iter().filter(is_owned).cloned().collect()));
                 }
             }

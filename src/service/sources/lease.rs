@@ -6,7 +6,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
 use quorate_core::model::{Effect, Error, ErrorCode, SourceName, TypeRelation, limits};
-use quorate_raft::{OpenSource, Phase, ReconcileReason, SourceChange, SourceCounts, SourceRefusal, SourceState};
+use quorate_state_machine::{
+    OpenSource, Phase, ReconcileReason, SourceChange, SourceCounts, SourceRefusal, SourceState,
+};
 
 use super::{SourceLeaseToken, SourceService, not_owned, unexpected};
 use crate::Call;

@@ -146,15 +146,15 @@ pub(crate) fn unmarked_value(
         return Ok(None);
     }
     let max_rows = usize::try_from(limits::PARKED_ROWS + limits::DEAD_ROWS).unwrap_or(usize::MAX);
-    for (source, state) in quorate_raft::sources(key_values, store)? {
+    for (source, state) in quorate_state_machine::sources(key_values, store)? {
         let owned = state.relations.iter().map(|owned| &owned.relation);
         let owned: Vec<&TypeRelation> = owned.filter(|owned| attributes.contains_key(owned)).collect();
         if owned.is_empty() {
             continue;
         }
-        let rows = quorate_raft::SourceRows { key_values, store, number: state.number };
-        for name in quorate_raft::unapplied_rows(rows, None, max_rows)? {
-            let Some(row) = quorate_raft::find_row(key_values, store, state.number, &name)? else { continue };
+        let rows = quorate_state_machine::SourceRows { key_values, store, number: state.number };
+        for name in quorate_state_machine::unapplied_rows(rows, None, max_rows)? {
+            let Some(row) = quorate_state_machine::find_row(key_values, store, state.number, &name)? else { continue };
             if let Some(attribute) = owned.iter().find(|attribute| may_have_lost(&row.state, attribute)) {
                 return Ok(Some(format!(
                     "the row {name} of the source {source} is not applied, and may have a value of `{attribute}` that would \

@@ -26,10 +26,10 @@ pub use lease::{OpenRequest, OpenResult, SourceRegistration};
 pub(crate) use marks::unmarked_value;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, SilenceLimit, SourceName, StoreId, TypeRelation};
-use quorate_raft::{
+use quorate_state_machine::{
     ChangeRefusal, ChangeSource, FeatureLevel, ProposalResult, SourceChange, SourceRefusal, SourceReport,
 };
-pub use quorate_raft::{
+pub use quorate_state_machine::{
     Ingest, Phase, ReconcileReason, Row, RowChange, RowState, RowUpdate, SourceBound, SourceCounts, SourceHealth,
     SourceLeaseToken, SourceProgress, SourceState, SourceSummary,
 };
@@ -106,7 +106,7 @@ impl SourceService {
         self.backend.read_context(call, requirement).await?;
         let views = Arc::clone(self.backend.views()?);
         let name = source.clone();
-        let find = move || Ok(quorate_raft::find_source(views.key_values(), call.store, &name)?);
+        let find = move || Ok(quorate_state_machine::find_source(views.key_values(), call.store, &name)?);
         let found = self.backend.pool.run(call.deadline, find).await?;
         if requirement == Requirement::FullyConsistent {
             self.backend.await_stable_state(call.deadline).await?;
@@ -153,7 +153,7 @@ impl SourceService {
             self.require_sources(call).await?;
             self.backend.read_context(call, Requirement::FullyConsistent).await?;
             let views = Arc::clone(self.backend.views()?);
-            let list = move || Ok(quorate_raft::sources(views.key_values(), call.store)?);
+            let list = move || Ok(quorate_state_machine::sources(views.key_values(), call.store)?);
             let mut found = self.backend.pool.run(call.deadline, list).await?;
             self.backend.await_stable_state(call.deadline).await?;
             if let Some(only) = only {

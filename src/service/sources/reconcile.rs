@@ -10,7 +10,7 @@ use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
     Effect, Error, ErrorCode, RowName, SourceName, TupleFilter, TupleKey, TypeRelation, limits, may_remove_rows,
 };
-use quorate_raft::{SourceChange, SourceRefusal, SweepStep};
+use quorate_state_machine::{SourceChange, SourceRefusal, SweepStep};
 use quorate_storage::store::ReadView;
 use serde::{Deserialize, Serialize};
 
@@ -344,13 +344,14 @@ impl SourceService {
         let find = move || {
             let (from, after) = match next {
                 SweepPosition::Row { after, strays } if state.counts.unsent > 0 => {
-                    let source_rows = quorate_raft::SourceRows {
+                    let source_rows = quorate_state_machine::SourceRows {
                         key_values: views.key_values(),
                         store: call.store,
                         number: state.number,
                     };
                     let after = after.as_ref().map(RowName::as_str);
-                    let (rows, last) = quorate_raft::unsent_rows(source_rows, after, state.round, ROWS, MAX_ROWS_READ)?;
+                    let (rows, last) =
+                        quorate_state_machine::unsent_rows(source_rows, after, state.round, ROWS, MAX_ROWS_READ)?;
                     let then = if strays { Some(SweepPosition::Stray(0, None)) } else { None };
                     return Ok((
                         rows,
@@ -381,7 +382,7 @@ fn share_of_few(gone: u64, all: u64) -> u32 {
 }
 
 /// The relations that may have relationships written by others, with their positions.
-fn unsettled(state: &SourceState) -> impl Iterator<Item = (usize, &quorate_raft::OwnedRelation)> {
+fn unsettled(state: &SourceState) -> impl Iterator<Item = (usize, &quorate_state_machine::OwnedRelation)> {
     state.relations.iter().enumerate().filter(|(_, owned)| !owned.settled && !owned.leaving)
 }
 

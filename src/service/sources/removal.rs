@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Effect, Error, Revision, RowName, SourceName, limits};
-use quorate_raft::SourceChange;
 use quorate_runtime::clock::monotonic;
+use quorate_state_machine::SourceChange;
 
 use super::{SourceService, SourceState, unexpected};
 use crate::Call;
@@ -81,16 +81,18 @@ impl SourceService {
         let views = Arc::clone(self.backend.views()?);
         let number = *number;
         let find = move || {
-            let source_rows = quorate_raft::SourceRows { key_values: views.key_values(), store: call.store, number };
+            let source_rows =
+                quorate_state_machine::SourceRows { key_values: views.key_values(), store: call.store, number };
             let mut rows: Vec<RowName> = Vec::new();
             let mut relationships: usize = 0;
-            quorate_raft::rows(source_rows, None, &mut |name, row| {
+            quorate_state_machine::rows(source_rows, None, &mut |name, row| {
                 relationships += row.state.given().len();
                 rows.push(name);
                 let is_full = rows.len() >= ROWS || relationships >= limits::IMPORT_ENTRY_TUPLES;
                 if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             })?;
-            let others = if rows.is_empty() { quorate_raft::leftovers(source_rows, ROWS)? } else { Vec::new() };
+            let others =
+                if rows.is_empty() { quorate_state_machine::leftovers(source_rows, ROWS)? } else { Vec::new() };
             let last = rows.is_empty() && others.is_empty();
             Ok(SourceChange::RemoveStep { rows, others, last })
         };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, Revision, RowName, SourceName, TimestampMs, limits};
-use quorate_raft::{FeatureLevel, SourceChange};
+use quorate_state_machine::{FeatureLevel, SourceChange};
 
 use super::row_validation::ActiveSchemas;
 use super::{Row, RowState, SourceCounts, SourceService, SourceState, unexpected};
@@ -121,8 +121,8 @@ impl SourceService {
             let key_values = views.key_values();
             let max_allowed = usize::try_from(limits::PARKED_ROWS + limits::DEAD_ROWS).unwrap_or(usize::MAX);
             let mut relationships = 0;
-            for name in quorate_raft::unapplied_rows(
-                quorate_raft::SourceRows { key_values, store: call.store, number },
+            for name in quorate_state_machine::unapplied_rows(
+                quorate_state_machine::SourceRows { key_values, store: call.store, number },
                 None,
                 max_allowed,
             )? {
@@ -130,7 +130,7 @@ impl SourceService {
                     tried.all = false;
                     continue;
                 }
-                let row = quorate_raft::find_row(key_values, call.store, number, &name)?;
+                let row = quorate_state_machine::find_row(key_values, call.store, number, &name)?;
                 match row.map(|Row { state, .. }| state) {
                     Some(RowState::Unaccepted { tuples, .. }) if relationships + tuples.len() > AT_ONCE => {
                         tried.all = false;
@@ -163,19 +163,22 @@ impl SourceService {
         let by_age = views.level() < FeatureLevel::SETTLED_DELETIONS;
         let until = if by_age { views.log_time().0.saturating_sub(limits::DELETED_ROW_MS) } else { u64::MAX };
         let find = move || {
-            let Some(state) = quorate_raft::find_source(views.key_values(), call.store, &name)? else {
+            let Some(state) = quorate_state_machine::find_source(views.key_values(), call.store, &name)? else {
                 return Ok(Vec::new());
             };
-            let source_rows =
-                quorate_raft::SourceRows { key_values: views.key_values(), store: call.store, number: state.number };
+            let source_rows = quorate_state_machine::SourceRows {
+                key_values: views.key_values(),
+                store: call.store,
+                number: state.number,
+            };
             // The oldest deletions come first: if one may be repeated, later ones may be, too.
-            for name in quorate_raft::tombstones(source_rows, TimestampMs(until), 1)? {
-                let row = quorate_raft::find_row(views.key_values(), call.store, state.number, &name)?;
+            for name in quorate_state_machine::tombstones(source_rows, TimestampMs(until), 1)? {
+                let row = quorate_state_machine::find_row(views.key_values(), call.store, state.number, &name)?;
                 if !by_age && row.is_some_and(|row| !state.is_settled(&row)) {
                     return Ok(Vec::new());
                 }
             }
-            Ok(quorate_raft::tombstones(source_rows, TimestampMs(until), FORGOTTEN)?)
+            Ok(quorate_state_machine::tombstones(source_rows, TimestampMs(until), FORGOTTEN)?)
         };
         let rows = self.backend.pool.run(call.deadline, find).await?;
         if !rows.is_empty() {

@@ -9,8 +9,8 @@ use foldhash::HashMap;
 use quorate_audit::{ChangedRow, ChangedRows, LIST_BYTES, LIST_ITEMS, NameSet, RequestSummary, relationship_text};
 use quorate_consistency::Requirement;
 use quorate_core::model::{Error, Revision, RowName, SourceName, TupleKey, TupleUpdate, UpdateKind};
-use quorate_raft::SourceChange;
 use quorate_runtime::request_attributes::{note_parts, recording_policy};
+use quorate_state_machine::SourceChange;
 
 use super::{Ingest, RowChange, RowRemainder, RowRemainders, RowState, SourceService};
 use crate::Call;
@@ -118,8 +118,8 @@ impl SourceService {
             let read = move || {
                 let mut gave = HashMap::default();
                 for (index, name) in names.iter().enumerate() {
-                    let state =
-                        quorate_raft::find_row(views.key_values(), call.store, number, name)?.map(|row| row.state);
+                    let state = quorate_state_machine::find_row(views.key_values(), call.store, number, name)?
+                        .map(|row| row.state);
                     gave.extend(state.iter().flat_map(RowState::given).map(|tuple| (tuple.key.clone(), index)));
                     if let Some(RowState::Unaccepted { tuples, .. }) = state {
                         gave.extend(tuples.into_iter().map(|tuple| (tuple.key, index)));

@@ -11,8 +11,8 @@ use quorate_core::model::{
     CaveatUse, Error, ObjectRef, Qualifiers, Revision, RowName, TimestampMs, Tuple, TupleKey, limits,
 };
 use quorate_core::schema::{AccessEffect, AttributeType, DependencyGraph, Member};
-use quorate_raft::FeatureLevel;
 use quorate_runtime::mutants::Mutant;
+use quorate_state_machine::FeatureLevel;
 
 use super::RowUpdate;
 use crate::backend::ReadContext;

@@ -52,7 +52,7 @@ impl SourceService {
             let read = move || {
                 let SourceState { number, position, .. } = state;
                 let source_rows =
-                    quorate_raft::SourceRows { key_values: views.key_values(), store: call.store, number };
+                    quorate_state_machine::SourceRows { key_values: views.key_values(), store: call.store, number };
                 let (rows, more) = if !request.named.is_empty() {
                     (named(source_rows, &request.named)?, false)
                 } else if request.only_unapplied {
@@ -69,10 +69,10 @@ impl SourceService {
     }
 }
 
-fn named(source_rows: quorate_raft::SourceRows<'_>, names: &[RowName]) -> Result<Vec<(RowName, Row)>, Error> {
+fn named(source_rows: quorate_state_machine::SourceRows<'_>, names: &[RowName]) -> Result<Vec<(RowName, Row)>, Error> {
     let mut found = Vec::new();
     for name in names {
-        let row = quorate_raft::find_row(source_rows.key_values, source_rows.store, source_rows.number, name)?
+        let row = quorate_state_machine::find_row(source_rows.key_values, source_rows.store, source_rows.number, name)?
             .filter(|row| row.state.is_there());
         found.extend(row.map(|row| (name.clone(), row)));
     }
@@ -86,10 +86,13 @@ fn begin(request: &ReadRows) -> Option<String> {
     after.or_else(|| request.table.as_ref().map(|table| format!("{table}\0")).filter(|_| !request.only_unapplied))
 }
 
-fn all(source_rows: quorate_raft::SourceRows<'_>, request: &ReadRows) -> Result<(Vec<(RowName, Row)>, bool), Error> {
+fn all(
+    source_rows: quorate_state_machine::SourceRows<'_>,
+    request: &ReadRows,
+) -> Result<(Vec<(RowName, Row)>, bool), Error> {
     let mut found = Vec::new();
     let mut more = false;
-    quorate_raft::rows(source_rows, begin(request).as_deref(), &mut |name, row| {
+    quorate_state_machine::rows(source_rows, begin(request).as_deref(), &mut |name, row| {
         if request.table.as_ref().is_some_and(|table| name.table() != table) {
             return ControlFlow::Break(());
         }
@@ -106,11 +109,11 @@ fn all(source_rows: quorate_raft::SourceRows<'_>, request: &ReadRows) -> Result<
 }
 
 fn unapplied(
-    source_rows: quorate_raft::SourceRows<'_>,
+    source_rows: quorate_state_machine::SourceRows<'_>,
     request: &ReadRows,
 ) -> Result<(Vec<(RowName, Row)>, bool), Error> {
     let max_allowed = usize::try_from(limits::PARKED_ROWS + limits::DEAD_ROWS).unwrap_or(usize::MAX);
-    let mut names = quorate_raft::unapplied_rows(source_rows, begin(request).as_deref(), max_allowed)?;
+    let mut names = quorate_state_machine::unapplied_rows(source_rows, begin(request).as_deref(), max_allowed)?;
     names.retain(|name| request.table.as_ref().is_none_or(|table| name.table() == table));
     let more = names.len() > request.limit;
     names.truncate(request.limit);

@@ -3,7 +3,7 @@
 use futures::future::BoxFuture;
 use quorate_consistency::Requirement;
 use quorate_core::model::{Error, ErrorCode, SilenceLimit, SourceName, StoreId, TimestampMs, limits};
-use quorate_raft::{FeatureLevel, SourceChange};
+use quorate_state_machine::{FeatureLevel, SourceChange};
 
 use super::{SourceLeaseToken, SourceService, unexpected};
 use crate::Call;

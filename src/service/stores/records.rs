@@ -10,7 +10,7 @@ use quorate_core::model::{
     Counter, Error, ErrorCode, Language, ModelUlid, Revision, Rollout, SchemaVersionId, StoreRecord, TimestampMs,
     Tuple, TupleFilter, TupleKey,
 };
-use quorate_raft::codec;
+use quorate_state_machine::codec;
 use quorate_storage::store::{ReadView, StoredModel};
 use serde::{Deserialize, Serialize};
 

@@ -16,7 +16,7 @@ use quorate_core::model::{
     TupleUpdate, UpdateKind, limits,
 };
 use quorate_core::schema;
-use quorate_raft::{
+use quorate_state_machine::{
     ChangeCounter, ChangeReleases, CommandBody, DeletedCopy, DeletedStore, FeatureLevel, KeyedRequest, OpenfgaChange,
     OpenfgaWrite, Refusal, ReleaseChange, RestoredStore, StartRollout, StoreAlteration, WriteModel, WriteSchema,
     WriteTuples,

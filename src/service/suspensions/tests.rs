@@ -2,8 +2,7 @@
 
 use futures::{StreamExt as _, stream};
 use quorate_core::caveat::CaveatContext;
-use quorate_core::model::{Decision, Floor, SuspensionUpdateKind, TimestampMs, UpdateKind};
-use quorate_raft::Lineage;
+use quorate_core::model::{Decision, Floor, Lineage, SuspensionUpdateKind, TimestampMs, UpdateKind};
 
 use super::*;
 use crate::testing::{LINEAGE, SCHEMA, TestNode, call, key, update};

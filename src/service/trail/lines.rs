@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 
 use quorate_audit::{FilterSummary, NameSet, TRAIL_KIND, TrailEvent, TrailLine, relationship_text};
 use quorate_consistency::Zookie;
-use quorate_core::model::{Author, Revision, StoreName, SuspensionScope, TimestampMs, TupleUpdate, UpdateKind};
-use quorate_raft::{
-    ChangeReadLeases, ChangeSource, ChangeSuspensions, CommandBody, Founding, FoundingKind, Lineage, NodeId,
-    PointChange, ReleaseChange, SchemaDigest, SourceChange, SuspensionChange, TrailAction, TrailMembers, TrailRecord,
+use quorate_core::model::{
+    Author, Lineage, NodeId, Revision, StoreName, SuspensionScope, TimestampMs, TupleUpdate, UpdateKind,
+};
+use quorate_state_machine::{
+    ChangeReadLeases, ChangeSource, ChangeSuspensions, CommandBody, Founding, FoundingKind, PointChange, ReleaseChange,
+    SchemaDigest, SourceChange, SuspensionChange, TrailAction, TrailMembers, TrailRecord,
 };
 use serde_json::{Value, json};
 
@@ -149,7 +151,7 @@ fn digest(SchemaDigest { hash, bytes }: &SchemaDigest) -> Value {
 }
 
 fn members(TrailMembers { nodes, voters }: &TrailMembers) -> Value {
-    let member = |(id, address): (&NodeId, &quorate_raft::NodeAddress)| json!({ "node_id": id, "voter": voters.contains(id), "client": address.client, "peer": address.peer });
+    let member = |(id, address): (&NodeId, &quorate_state_machine::NodeAddress)| json!({ "node_id": id, "voter": voters.contains(id), "client": address.client, "peer": address.peer });
     nodes.iter().map(member).collect()
 }
 
@@ -213,20 +215,20 @@ fn describe_command(command: &CommandBody) -> Option<(TrailEvent, Value)> {
         CommandBody::CreateStore(create) => (Store, json!({ "action": "create", "language": create.language.name() })),
         CommandBody::DeleteStore(_) => (Store, json!({ "action": "delete" })),
         CommandBody::AlterStore(alter) => match &alter.change {
-            quorate_raft::StoreAlteration::Complete { name }
-            | quorate_raft::StoreAlteration::CompleteCopy { name, .. } => {
+            quorate_state_machine::StoreAlteration::Complete { name }
+            | quorate_state_machine::StoreAlteration::CompleteCopy { name, .. } => {
                 (Store, json!({ "action": "complete", "name": name.as_str() }))
             }
-            quorate_raft::StoreAlteration::SetLimit { relationships } => {
+            quorate_state_machine::StoreAlteration::SetLimit { relationships } => {
                 (Store, json!({ "action": "limit", "relationships": relationships }))
             }
             quorate_state_machine::StoreAlteration::MakeReadOnly { writer } => {
                 (Store, json!({ "action": "read_only", "writer": writer }))
             }
             quorate_state_machine::StoreAlteration::Promote => (Store, json!({ "action": "promote" })),
-            quorate_raft::StoreAlteration::Count { .. } => return None,
+            quorate_state_machine::StoreAlteration::Count { .. } => return None,
         },
-        CommandBody::ChangeBackups(quorate_raft::ChangeBackups::Forget { locality_name }) => {
+        CommandBody::ChangeBackups(quorate_state_machine::ChangeBackups::Forget { locality_name }) => {
             (Cluster, json!({ "action": "forget_backup", "place": locality_name }))
         }
         CommandBody::SetShadow(_) => (Schema, json!({ "action": "stop_shadow" })),

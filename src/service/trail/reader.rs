@@ -14,10 +14,10 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use quorate_audit::{HISTORY_REPLACED, TrailEvent, TrailLine};
-use quorate_core::model::{Revision, StoreId, TupleUpdate};
-use quorate_raft::{Founding, Lineage, TrailHead, TrailRecord};
+use quorate_core::model::{Lineage, Revision, StoreId, TupleUpdate};
 use quorate_runtime::clock::wall_clock;
 use quorate_runtime::mutants::Mutant;
+use quorate_state_machine::{Founding, TrailHead, TrailRecord};
 use quorate_storage::store::{StateStore, StoreError};
 use serde_json::json;
 

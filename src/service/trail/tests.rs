@@ -9,7 +9,7 @@ use quorate_core::model::{
     Author, CaveatUse, IdempotencyKey, LocalityName, ObjectRef, Revision, StoreId, SuspensionScope, SuspensionTerms,
     TimestampMs, TupleUpdate, UpdateKind,
 };
-use quorate_raft::{
+use quorate_state_machine::{
     AuthoredChange, ChangeReadLeases, ChangeSuspensions, CommandBody, FeatureLevel, KeyedRequest, Outcome, Refusal,
     SuspensionChange, WriteTuples,
 };

@@ -106,7 +106,7 @@ mod tests {
 
     use quorate_consistency::Requirement;
     use quorate_core::model::{Precondition, PreconditionKind, Revision, SubjectFilter, TupleFilter};
-    use quorate_raft::{CommandBody, FeatureLevel, Outcome, Refusal};
+    use quorate_state_machine::{CommandBody, FeatureLevel, Outcome, Refusal};
 
     use super::*;
     use crate::testing::{TestNode, call, key, schema_change, update};
@@ -225,7 +225,7 @@ mod tests {
         node.raise(FeatureLevel::WRITE_TIMES);
         let error = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect_err("too early");
         assert!(error.message.contains("`use attributes` needs feature level 9"), "{error}");
-        let write = quorate_raft::WriteTuples {
+        let write = quorate_state_machine::WriteTuples {
             store: call().store,
             schema_revision: Revision::ZERO,
             preconditions: Vec::new(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, IdempotencyKey, Precondition, TupleFilter, TupleKey, limits};
-use quorate_raft::{
+use quorate_state_machine::{
     DeleteRefusal, DeleteStep, Deletion, DeletionResult, FeatureLevel, KeyedRequest, Prescanned, ProposalResult,
 };
 
@@ -120,7 +120,7 @@ impl TupleService {
                 found => found?,
             };
             let delete = |()| {
-                let delete = quorate_raft::DeleteTuples {
+                let delete = quorate_state_machine::DeleteTuples {
                     store: call.store,
                     preconditions: request.preconditions.clone(),
                     filter: request.filter.clone(),

@@ -14,8 +14,8 @@ use quorate_core::model::{
     Effect, Error, ErrorCode, FilterIndex, Precondition, Revision, StoreId, TimestampMs, TupleFilter, TupleKey,
     UpdateKind,
 };
-use quorate_raft::{DeleteTuples, FeatureLevel, FilterMatches, PrescanResult};
 use quorate_runtime::clock::monotonic;
+use quorate_state_machine::{DeleteTuples, FeatureLevel, FilterMatches, PrescanResult};
 use quorate_storage::store::ReadView;
 
 use super::{TupleService, validation};
@@ -266,7 +266,7 @@ mod tests {
     use quorate_core::model::{
         IdempotencyKey, PreconditionKind, RelationName, Revision, StoreId, TupleFilter, TypeName, UpdateKind,
     };
-    use quorate_raft::CommandBody;
+    use quorate_state_machine::CommandBody;
 
     use super::*;
     use crate::testing::{SCHEMA, TestNode, call, limits, update};
@@ -284,7 +284,7 @@ mod tests {
 
     /// The write of another client, which is applied between the search and the change.
     fn meanwhile(schema_revision: Revision, kind: UpdateKind, texts: &[&str]) -> CommandBody {
-        CommandBody::WriteTuples(quorate_raft::WriteTuples {
+        CommandBody::WriteTuples(quorate_state_machine::WriteTuples {
             store: StoreId::DEFAULT,
             schema_revision,
             preconditions: Vec::new(),

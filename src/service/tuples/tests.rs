@@ -7,7 +7,8 @@ use quorate_core::model::{
     CaveatUse, Error, ErrorCode, ObjectId, Precondition, PreconditionKind, Qualifiers, RelationName, SubjectFilter,
     SubjectRelationFilter, TimestampMs, Tuple, TupleFilter, TupleUpdate, TypeName, UpdateKind, limits,
 };
-use quorate_raft::{FeatureLevel, ProposeError};
+use quorate_raft::ProposeError;
+use quorate_state_machine::FeatureLevel;
 
 use super::{DeleteTuples, ExportPage, ExportTuples, ReadTuples, TupleWithCursor, WriteTuples};
 use crate::testing::{SCHEMA, TestNode, call, schema_change, update};
@@ -192,7 +193,7 @@ async fn a_schema_that_never_rests_is_a_conflict() {
     for _ in 0..10 {
         // Each replaces the previous one: the refused write between them takes an index too.
         let mut change = schema_change(&node, SCHEMA);
-        if let quorate_raft::CommandBody::WriteSchema(change) = &mut change {
+        if let quorate_state_machine::CommandBody::WriteSchema(change) = &mut change {
             change.replaces = Some(quorate_core::model::Revision::new(latest));
         }
         latest = if latest == node.applied().index() { latest + 1 } else { latest + 2 };

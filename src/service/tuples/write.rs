@@ -14,8 +14,8 @@ use quorate_core::model::{
     limits,
 };
 use quorate_core::schema::Schema;
-use quorate_raft::{Prescanned, ProposalResult, WriteRefusal};
 use quorate_runtime::mutants::Mutant;
+use quorate_state_machine::{Prescanned, ProposalResult, WriteRefusal};
 use quorate_storage::store::metadata_of;
 
 use super::{TupleService, attributes, validation};
@@ -95,7 +95,7 @@ impl TupleService {
             };
             let write = |ValidatedWrite { schema_revision, ready }| {
                 let was_verified = Mutant::ValidatedAtPropose.is_on();
-                let change = quorate_raft::WriteTuples {
+                let change = quorate_state_machine::WriteTuples {
                     store: call.store,
                     schema_revision,
                     preconditions: if was_verified { Vec::new() } else { request.preconditions.clone() },

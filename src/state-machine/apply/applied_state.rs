@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use quorate_core::model::{Revision, TimestampMs};
+use quorate_core::model::{NodeId, Revision, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-use crate::NodeId;
 use crate::entry::{LogPosition, Members};
 
 /// The applied state, written in the same batch as the effects of the entries that it covers.

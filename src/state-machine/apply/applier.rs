@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use quorate_core::model::{Language, Revision, StoreId, SuspensionHistory, TimestampMs, TupleKey};
+use quorate_core::model::{Language, NodeId, Revision, StoreId, SuspensionHistory, TimestampMs, TupleKey};
 use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError, history_hashes};
 
@@ -22,8 +22,7 @@ use super::{
 };
 use crate::entry::{Entry, LogPosition, Payload};
 use crate::{
-    Applied, Command, CommandBody, FeatureLevel, NodeId, OpenfgaChange, Outcome, Refusal, SupportedLevels, TrailHead,
-    codec,
+    Applied, Command, CommandBody, FeatureLevel, OpenfgaChange, Outcome, Refusal, SupportedLevels, TrailHead, codec,
 };
 
 /// The only writer of the state.

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate_core::model::{Locality, LocalityName};
+use quorate_core::model::{Locality, LocalityName, NodeId};
 use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
 
-use crate::{FeatureLevel, NodeId, Outcome, RaiseLevel, Refusal, codec};
+use crate::{FeatureLevel, Outcome, RaiseLevel, Refusal, codec};
 
 /// The settings in force.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

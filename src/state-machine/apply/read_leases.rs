@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_core::enforcement::HolderRegistration;
-use quorate_core::model::{LocalityName, Revision, limits};
+use quorate_core::model::{LocalityName, NodeId, Revision, limits};
 use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::ClusterSettings;
 use super::command_context::CommandContext;
-use crate::{ChangeReadLeases, NodeId, Outcome, Refusal, codec};
+use crate::{ChangeReadLeases, Outcome, Refusal, codec};
 
 /// A process that may hold a read lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -24,9 +24,9 @@ use std::sync::Arc;
 use feature_level::{home, raise};
 use proptest::prelude::*;
 use quorate_core::model::{
-    Counter, CounterName, Floor, IdempotencyKey, Locality, LocalityName, ObjectRef, Precondition, PreconditionKind,
-    Qualifiers, RelationName, Revision, SchemaReleases, StoreId, StoreRecord, SubjectRef, TimestampMs, Tuple,
-    TupleFilter, TupleKey, TupleUpdate, TypeName, UpdateKind, limits,
+    Counter, CounterName, Floor, IdempotencyKey, Locality, LocalityName, NodeId, ObjectRef, Precondition,
+    PreconditionKind, Qualifiers, RelationName, Revision, SchemaReleases, StoreId, StoreRecord, SubjectRef,
+    TimestampMs, Tuple, TupleFilter, TupleKey, TupleUpdate, TypeName, UpdateKind, limits,
 };
 use quorate_storage::store::{
     ChangeRecord, Collector, MemoryStore, MetaKey, RequestRecord, RocksStore, StateBatch, StateStore, StoreOptions,
@@ -38,8 +38,7 @@ use super::{AppliedState, Applier, Apply, ApplyError, ClusterSettings, FloorTabl
 use crate::entry::{Entry, LogPosition, Members, Payload};
 use crate::{
     Applied, ChangeCounter, Command, CommandBody, DeleteStep, DeleteTuples, FeatureLevel, KeyedRequest, NodeAddress,
-    NodeId, OpenfgaChange, Outcome, RaiseLevel, Refusal, RemoveExpired, SetFloors, SupportedLevels, WriteSchema,
-    WriteTuples,
+    OpenfgaChange, Outcome, RaiseLevel, Refusal, RemoveExpired, SetFloors, SupportedLevels, WriteSchema, WriteTuples,
 };
 
 const STORE: StoreId = StoreId::DEFAULT;

@@ -6,16 +6,17 @@ use std::fmt;
 use std::sync::Arc;
 
 use quorate_core::model::{
-    CounterName, Floor, IdempotencyKey, Language, Locality, LocalityName, Precondition, Revision, SchemaVersionId,
-    SourceName, StoreId, StoreName, StoreUlid, TimestampMs, TupleFilter, TupleKey, TupleUpdate, TypeName, TypeRelation,
+    CounterName, Floor, IdempotencyKey, Language, Locality, LocalityName, NodeId, Precondition, Revision,
+    SchemaVersionId, SourceName, StoreId, StoreName, StoreUlid, TimestampMs, TupleFilter, TupleKey, TupleUpdate,
+    TypeName, TypeRelation,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::entry::KeptRecord;
 use crate::{
     AlterStore, AuthoredChange, ChangeBackups, ChangePoints, ChangeReadLeases, ChangeReleases, ChangeSource,
-    ChangeSuspensions, DeleteObject, FeatureLevel, GuardedUndo, Ingest, NodeId, OpenfgaChange, PointChange,
-    PrescannedChange, RepairTime, SetShadow, SourceChange, SourceRefusal, SourceReport, TupleChange, UndoTuples,
+    ChangeSuspensions, DeleteObject, FeatureLevel, GuardedUndo, Ingest, OpenfgaChange, PointChange, PrescannedChange,
+    RepairTime, SetShadow, SourceChange, SourceRefusal, SourceReport, TupleChange, UndoTuples,
 };
 
 /// One entry of the log.

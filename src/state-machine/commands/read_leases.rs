@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use quorate_core::model::{LocalityName, Revision};
+use quorate_core::model::{LocalityName, NodeId, Revision};
 use serde::{Deserialize, Serialize};
-
-use crate::NodeId;
 
 /// A change to the regions with local reads, or to the holders of read leases. Variants are appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

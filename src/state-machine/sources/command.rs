@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 
 use quorate_core::model::{
-    Revision, RowName, RowVersion, SourceName, StoreId, TimestampMs, Tuple, TupleKey, TypeRelation,
+    Lineage, Revision, RowName, RowVersion, SourceName, StoreId, TimestampMs, Tuple, TupleKey, TypeRelation,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{ReconcileReason, SourceCounts, SourceLeaseToken, SourceProgress};
-use crate::Lineage;
 use crate::commands::command::{Outcome, Refusal};
 use crate::commands::results::Proposal;
 

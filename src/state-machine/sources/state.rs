@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use quorate_core::model::{Revision, RowName, SourceFindings, SourceName, StoreId, TimestampMs, TypeRelation};
+use quorate_core::model::{Lineage, Revision, RowName, SourceFindings, SourceName, StoreId, TimestampMs, TypeRelation};
 use quorate_storage::store::{KeyValues, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
 
 use super::super::codec;
 use super::keys::SourceKey;
 use super::{Row, RowState, keys};
-use crate::{Lineage, SourceTable};
+use crate::SourceTable;
 
 /// A relation that a source owns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,10 +1,9 @@
 //! What the state knows of the trail as a whole: where it begins and ends, and which clusters made which part of it.
 
-use quorate_core::model::{Author, Revision, TimestampMs};
+use quorate_core::model::{Author, Lineage, Revision, TimestampMs};
 use quorate_storage::store::{KeyValues, StateBatch, StoreError, trail};
 use serde::{Deserialize, Serialize};
 
-use crate::Lineage;
 use crate::codec;
 
 /// The ends of the trail. It exists from the entry that raises the feature level.

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use quorate_core::model::{
-    Author, ModelUlid, Revision, RolloutShare, SourceName, StoreId, StoreName, StoreUlid, TimestampMs, TupleFilter,
-    text_hash,
+    Author, ModelUlid, NodeId, Revision, RolloutShare, SourceName, StoreId, StoreName, StoreUlid, TimestampMs,
+    TupleFilter, text_hash,
 };
 use quorate_storage::store::{KeyValues, StoreError, trail};
 use serde::{Deserialize, Serialize};
 
-use crate::{CommandBody, NodeAddress, NodeId, codec};
+use crate::{CommandBody, NodeAddress, codec};
 
 /// A change that took effect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 //! suspension ends by it.
 
 use quorate::raft::simulation::LoggedEntry;
-use quorate::raft::{CommandBody, SuspensionChange};
+use quorate::state_machine::{CommandBody, SuspensionChange};
 
 use crate::history::EPOCH;
 

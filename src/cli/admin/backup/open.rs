@@ -5,8 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures::future::LocalBoxFuture;
+use quorate::model::Lineage;
 use quorate::node::BackupServer;
-use quorate::raft::{BackupState, Lineage, Replay};
+use quorate::raft::{BackupState, Replay};
 use quorate_backup::{BackupError, ErrorKind, Location, Plan, Planner, Target, TemporaryFolder};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::{note, progress};

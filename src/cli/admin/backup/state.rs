@@ -4,8 +4,9 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
+use quorate::model::Lineage;
 use quorate::node::{Restoration, RestorationError};
-use quorate::raft::{BackupInfo, Lineage, Replay, RestoreError, RestorePoint};
+use quorate::raft::{BackupInfo, Replay, RestoreError, RestorePoint};
 use quorate::store::verify_table;
 use quorate_backup::{
     Access, BackupError, ClusterId, ErrorKind, Listing, Location, Manifest, Plan, Position, PrivateKeys, RestoredState,

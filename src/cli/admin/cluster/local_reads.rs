@@ -1,6 +1,6 @@
 //! `quorate cluster local-reads`: shows or sets the regions whose nodes hold read leases, and says what that costs.
 
-use quorate::raft::FeatureLevel;
+use quorate::state_machine::FeatureLevel;
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::{Exit, Failure};

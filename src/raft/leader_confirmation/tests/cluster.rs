@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_core::model::{Locality, LocalityName, Revision, TimestampMs};
+use quorate_core::model::{Lineage, Locality, LocalityName, NodeId, NodeIdentity, Revision, TimestampMs};
 use quorate_runtime::clock::{WallClock, monotonic};
+use quorate_state_machine::{CommandBody, NodeAddress, SupportedLevels};
 use quorate_storage::store::MemoryStore;
 use quorate_wire::quorate::peer::peer_service_server::PeerService;
 use quorate_wire::quorate::peer::{Envelope, Reply, SnapshotPart};
@@ -24,10 +25,7 @@ use crate::members::JoinRequest;
 use crate::network::{MessageKind, OrderedStream};
 use crate::simulation::ReplicaDependencies;
 use crate::testing::quick_replica;
-use crate::{
-    Announcement, CallError, CommandBody, Lineage, NodeAddress, NodeId, NodeIdentity, PeerServer, Propose as _,
-    Replica, ReplicaOptions, Rpc, SupportedLevels, Transport,
-};
+use crate::{Announcement, CallError, PeerServer, Propose as _, Replica, ReplicaOptions, Rpc, Transport};
 
 const LIMIT: Duration = Duration::from_secs(20);
 

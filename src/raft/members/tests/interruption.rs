@@ -10,6 +10,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::{ChangeMembers, EntryPayload, Membership};
 use parking_lot::Mutex;
+use quorate_core::model::{Lineage, NodeId, NodeIdentity};
+use quorate_state_machine::{NodeAddress, SupportedLevels};
 use quorate_wire::quorate::peer::peer_service_server::PeerService;
 use quorate_wire::quorate::peer::{Envelope, Reply, SnapshotPart};
 use tempfile::TempDir;
@@ -20,10 +22,7 @@ use tonic::Request;
 use crate::members::JoinRequest;
 use crate::state_machine::metrics_of;
 use crate::testing::quick_replica;
-use crate::{
-    CallError, Lineage, NodeAddress, NodeId, NodeIdentity, PeerServer, Replica, ReplicaOptions, Rpc, SupportedLevels,
-    Transport,
-};
+use crate::{CallError, PeerServer, Replica, ReplicaOptions, Rpc, Transport};
 
 const LIMIT: Duration = Duration::from_secs(30);
 

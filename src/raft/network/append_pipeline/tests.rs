@@ -7,8 +7,9 @@ use openraft::EntryPayload;
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::vote::RaftLeaderId as _;
 use parking_lot::Mutex;
-use quorate_core::model::TimestampMs;
+use quorate_core::model::{Lineage, NodeId, NodeIdentity, TimestampMs};
 use quorate_runtime::mutants::Mutant;
+use quorate_state_machine::{Command, CommandBody, NodeAddress};
 use quorate_wire::quorate::peer::{Envelope, Reply, SnapshotPart};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
@@ -18,7 +19,6 @@ use super::*;
 use crate::formats::decode_append;
 use crate::network::append_limits::MAX_APPEND_BYTES;
 use crate::network::{Announcement, Transport};
-use crate::{Command, CommandBody, Lineage, NodeAddress, NodeId, NodeIdentity};
 
 const NODE: NodeId = NodeId(2);
 const FAR: Duration = Duration::from_millis(60);

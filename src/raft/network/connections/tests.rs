@@ -5,11 +5,11 @@ mod stream;
 use std::collections::HashMap;
 
 use futures::FutureExt as _;
+use quorate_core::model::{Lineage, NodeId};
 use tonic::transport::Endpoint;
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 use super::*;
-use crate::{Lineage, NodeId};
 
 #[test]
 fn a_refusal_says_of_which_kind_it_is() {

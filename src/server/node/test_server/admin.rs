@@ -7,8 +7,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use quorate_consistency::ViewSource as _;
-use quorate_core::model::{Error, ErrorCode, LocalityName};
-use quorate_raft::NodeId;
+use quorate_core::model::{Error, ErrorCode, LocalityName, NodeId};
 use quorate_service::{
     BackupRequest, BackupStream, ClusterAdmin, JoinAs, MemberChange, MemberChangeResult, MemberReport, NodeGauges,
     NodePosition,

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use quorate_consistency::{ReplicaChanges, Requirement, ViewSource};
-use quorate_core::model::{Error, ErrorCode, Floors, Revision, StoreId, SuspensionHistory, TimestampMs};
-use quorate_raft::{AppliedMark, FeatureLevel, InMemoryLog, Lineage, Shadow};
+use quorate_core::model::{Error, ErrorCode, Floors, Lineage, Revision, StoreId, SuspensionHistory, TimestampMs};
+use quorate_raft::{AppliedMark, InMemoryLog};
 use quorate_runtime::clock::wall_clock;
 use quorate_service::Services;
+use quorate_state_machine::{FeatureLevel, Shadow};
 use quorate_storage::store::{KeyValues, MemoryStore, ReadView, StateStore as _, StoreCatalog};
 use tokio::sync::watch;
 

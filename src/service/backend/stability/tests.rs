@@ -9,8 +9,8 @@ use quorate_core::model::{
     Decision, Floor, IdempotencyKey, Language, ObjectRef, StoreName, StoreRef, SuspensionTerms, TupleFilter, TupleKey,
     UpdateKind,
 };
-use quorate_raft::{CommandBody, FeatureLevel};
 use quorate_runtime::mutants::Mutant;
+use quorate_state_machine::{CommandBody, FeatureLevel};
 
 use super::*;
 use crate::openfga::{CheckQuery, QueryOptions, Write};
@@ -99,9 +99,10 @@ async fn a_change_of_anything_but_relationships_concerns_every_check() {
     let (node, services) = with_plan().await;
     node.apply(CommandBody::AdvanceWatermark { oldest: Revision::new(2) });
     assert_eq!(check(&services, FULL, TOM).await, Ok(Decision::Allowed), "the release of history is no change");
-    let change = quorate_raft::PointChange::Forget { instance: 1, registered_at: Revision::new(1) };
+    let change = quorate_state_machine::PointChange::Forget { instance: 1, registered_at: Revision::new(1) };
     assert!(
-        !CommandBody::ChangePoints(quorate_raft::ChangePoints { store: call().store, change }).concerns_every_check()
+        !CommandBody::ChangePoints(quorate_state_machine::ChangePoints { store: call().store, change })
+            .concerns_every_check()
     );
 
     node.apply(schema_change(&node, &SCHEMA.replace("permission view", "permission read")));

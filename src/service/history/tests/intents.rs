@@ -83,7 +83,7 @@ impl World {
     /// A write that another node proposes just before the next one of this node.
     async fn write_meanwhile(&self, updates: Vec<TupleUpdate>) {
         let view = self.services.backend.read_context(call(), Requirement::FullyConsistent).await.expect("there").view;
-        let write = quorate_raft::WriteTuples {
+        let write = quorate_state_machine::WriteTuples {
             store: StoreId::DEFAULT,
             schema_revision: view.metadata().schema_revision().expect("reads").expect("there is one"),
             preconditions: Vec::new(),

@@ -1,7 +1,7 @@
 //! The two rules of undo, as stories: writes and undos in some order, and what stands and remains in the end.
 
 use quorate_core::model::{CaveatUse, Precondition, PreconditionKind};
-use quorate_raft::RemoveExpired;
+use quorate_state_machine::RemoveExpired;
 
 use super::intents::{deletion, updates};
 use super::*;

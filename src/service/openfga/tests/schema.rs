@@ -6,7 +6,7 @@ use quorate_core::model::{
     Decision, ErrorCode, IdempotencyKey, Language, ModelUlid, ObjectRef, RelationName, RolloutBy, RolloutShare,
     SubjectRef, TimestampMs, Tuple, TupleKey,
 };
-use quorate_raft::{FeatureLevel, OpenfgaChange, WriteModel};
+use quorate_state_machine::{FeatureLevel, OpenfgaChange, WriteModel};
 
 use crate::openfga::{OpenfgaService, QueryOptions, Write};
 use crate::testing::{TestNode, call};

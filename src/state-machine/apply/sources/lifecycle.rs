@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use quorate_core::model::{Revision, RowName, SourceName, StoreId, TimestampMs, Tuple, TypeRelation, limits};
+use quorate_core::model::{Lineage, Revision, RowName, SourceName, StoreId, TimestampMs, Tuple, TypeRelation, limits};
 use quorate_storage::store::{StateBatch, StoreError};
 
 use super::super::command_context::CommandContext;
@@ -16,7 +16,7 @@ use crate::sources::{
     ChangeSource, OpenSource, OwnedRelation, Phase, ReconcileReason, Row, RowState, SourceChange, SourceKey,
     SourceLeaseToken, SourceRefusal, SourceReport, SourceState, is_leftover,
 };
-use crate::{FeatureLevel, Lineage, Outcome};
+use crate::{FeatureLevel, Outcome};
 
 /// Changes a source.
 pub(in crate::apply) fn change<B: StateBatch>(

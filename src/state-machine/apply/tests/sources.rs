@@ -8,11 +8,11 @@ mod silence;
 use std::collections::BTreeSet;
 use std::slice::from_ref;
 
-use quorate_core::model::{RowName, RowVersion, SourceName, TypeRelation};
+use quorate_core::model::{Lineage, RowName, RowVersion, SourceName, TypeRelation};
 
 use super::*;
 use crate::{
-    ChangeSource, Ingest, Lineage, OpenSource, Phase, ReconcileReason, RowChange, RowUpdate, SourceBound, SourceChange,
+    ChangeSource, Ingest, OpenSource, Phase, ReconcileReason, RowChange, RowUpdate, SourceBound, SourceChange,
     SourceCounts, SourceLeaseToken, SourceRefusal, SourceReport, SourceState, SweepStep, find_row, find_source,
 };
 

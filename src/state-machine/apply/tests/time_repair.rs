@@ -1,9 +1,9 @@
 //! The repair of the log's time: from its level on, once, and nothing waits for the wrong time afterwards.
 
+use quorate_core::model::Lineage;
+
 use super::*;
-use crate::{
-    ChangeSource, Lineage, OpenSource, Phase, RepairTime, SourceChange, find_source, log_time_of, timed_since,
-};
+use crate::{ChangeSource, OpenSource, Phase, RepairTime, SourceChange, find_source, log_time_of, timed_since};
 
 const NOW: u64 = 5_000;
 const WRONG: u64 = 9_000_000_000;

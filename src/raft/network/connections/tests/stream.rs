@@ -8,7 +8,9 @@ use openraft::impls::leader_id_std::LeaderId;
 use openraft::raft::AppendEntriesRequest;
 use openraft::vote::RaftLeaderId as _;
 use openraft::{ChangeMembers, EntryPayload};
+use quorate_core::model::NodeId;
 use quorate_runtime::security::{ConnectionLimits, Listener, ListenerSettings, Protocol, TlsFiles};
+use quorate_state_machine::{NodeAddress, codec};
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -23,7 +25,7 @@ use crate::network::envelope::MessageKind;
 use crate::openraft_types::{Entry, LogId, TypeConfig, Vote, record_of};
 use crate::state_machine::metrics_of;
 use crate::testing::lone_member;
-use crate::{NodeAddress, NodeId, PeerServer, Replica, codec};
+use crate::{PeerServer, Replica};
 
 const LIMIT: Duration = Duration::from_secs(10);
 /// The calls of the service, by their names.
