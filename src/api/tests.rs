@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt as _, StreamExt as _};
 use quorate_consistency::Zookie;
-use quorate_core::model::{Error, ErrorCode, LocalityName, Revision, StoreId};
+use quorate_core::model::{Error, ErrorCode, Lineage, LocalityName, Revision, StoreId};
 use quorate_runtime::security::{ConnectionLimits, Keyring, Listener, ListenerSettings, Protocol, RateLimits};
 use quorate_service::testing::{LINEAGE, SCHEMA, TestNode, limits};
 use quorate_service::{
@@ -329,7 +329,8 @@ async fn errors_carry_the_reasons_that_clients_branch_on() {
         relationship.optional_expires_at = Some(prost_types::Timestamp { seconds: 1, nanos: 0 });
     }
     let foreign =
-        Zookie { lineage: LINEAGE + 1, shard: 0, revision: Revision::new(1), store: StoreId::DEFAULT }.encode();
+        Zookie { lineage: Lineage(LINEAGE + 1), shard: 0, revision: Revision::new(1), store: StoreId::DEFAULT }
+            .encode();
     let exactly = |token: String| {
         let mut request = check("document:1", "view", "user:a");
         request.consistency = consistency(Requirement::AtExactSnapshot(wire::ZedToken { token }));

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use crate::ClusterId;
+use quorate_core::model::Lineage;
 
 /// What callers must tell apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub struct BackupError {
     /// The cluster's code for programs, if the error is the cluster's.
     pub reason: Option<Box<str>>,
     /// The states that can be restored instead, each as cluster and index. They complete the hint.
-    pub alternatives: Vec<(ClusterId, u64)>,
+    pub alternatives: Vec<(Lineage, u64)>,
 }
 
 impl BackupError {

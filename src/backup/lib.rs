@@ -39,7 +39,7 @@ pub use listing::{Entry, Listing};
 pub use local_file::IncomingFile;
 pub use location::Location;
 pub use log::{Position, Segment};
-pub use manifest::{Ancestry, ClusterId, Content, Digest, Manifest, Predecessors, StateInfo, StoredFile};
+pub use manifest::{Ancestry, Content, Digest, Manifest, Predecessors, StateInfo, StoredFile};
 pub use plan::{Plan, Planner, Range, Target};
 pub use repository::{Access, Repository};
 pub use restore::{RestoredState, restore};

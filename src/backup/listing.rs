@@ -2,7 +2,9 @@
 //!
 //! Invariant: unreadable is never absent. A backup whose manifest cannot be read has an entry with the error.
 
-use crate::{Ancestry, BackupError, ClusterId, ErrorKind, Manifest, Position, Segment};
+use quorate_core::model::Lineage;
+
+use crate::{Ancestry, BackupError, ErrorKind, Manifest, Position, Segment};
 
 /// Why a full backup is of no use for a time that a restore is looking for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,7 +20,7 @@ pub(crate) enum Miss {
 pub struct Entry {
     pub name: String,
     /// The cluster in its name.
-    pub cluster: ClusterId,
+    pub cluster: Lineage,
     /// The index in its name.
     pub index: u64,
     /// `None` if it is unfinished, or has lost its manifest.
@@ -39,7 +41,7 @@ impl Entry {
         mut segments: Vec<Segment>,
     ) -> Self {
         let mut parts = name.split('-');
-        let cluster = parts.next().and_then(|part| part.parse().ok()).unwrap_or(ClusterId(0));
+        let cluster = parts.next().and_then(|part| part.parse().ok()).unwrap_or(Lineage(0));
         let index = parts.next().and_then(|part| part.parse().ok()).unwrap_or_default();
         let is_stale = matches!(&manifest, Ok(Some(manifest)) if manifest.state.stale);
         segments.sort_by_key(|segment| (segment.after, segment.until_ms, segment.end));
@@ -120,7 +122,7 @@ impl Listing {
     }
 
     /// Refuses a cluster that was not restored from all others in the location: an empty one must not bury the real one.
-    pub fn admit(&self, cluster: ClusterId, ancestry: &Ancestry) -> Result<(), BackupError> {
+    pub fn admit(&self, cluster: Lineage, ancestry: &Ancestry) -> Result<(), BackupError> {
         let mut clusters = self.entries.iter().filter(|entry| !entry.is_unfinished()).map(|entry| entry.cluster);
         let Some(other) = clusters.find(|other| *other != cluster && !ancestry.contains_key(other)) else {
             return Ok(());

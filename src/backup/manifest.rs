@@ -2,10 +2,8 @@
 //! format 1 in a repository. It is never encrypted, and names no object or subject of any store. Pure, and safe for any input.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::num::ParseIntError;
-use std::str::FromStr;
 
+use quorate_core::model::{Lineage, NodeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -15,39 +13,6 @@ use crate::Position;
 const HEADER: &str = "quorate backup 2 blake3 ";
 const SHARED_HEADER: &str = "quorate backup 1 blake3 ";
 const PREDECESSORS_HEADER: &str = "quorate predecessors 1 blake3 ";
-
-/// The lineage of a cluster. It is written in hexadecimal, since not every reader of JSON keeps 64 bits of a number.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct ClusterId(pub u64);
-
-impl fmt::Display for ClusterId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}", self.0)
-    }
-}
-
-impl FromStr for ClusterId {
-    type Err = ParseIntError;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        u64::from_str_radix(text, 16).map(Self)
-    }
-}
-
-impl TryFrom<String> for ClusterId {
-    type Error = ParseIntError;
-
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        text.parse()
-    }
-}
-
-impl From<ClusterId> for String {
-    fn from(cluster: ClusterId) -> Self {
-        cluster.to_string()
-    }
-}
 
 /// A BLAKE3 hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -108,14 +73,14 @@ impl StoredFile {
 /// The state in a backup, and where it came from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateInfo {
-    pub lineage: ClusterId,
+    pub lineage: Lineage,
     pub index: u64,
     /// The term of the entry at that index.
     pub term: u64,
     /// The hash chain at that index.
     pub state_hash: Digest,
     /// The node that sent it.
-    pub node_id: u64,
+    pub node_id: NodeId,
     /// The oldest index that can be read in it.
     pub oldest_index: u64,
     /// The version of that node.
@@ -149,7 +114,7 @@ impl StateInfo {
 
 /// The clusters that a cluster was restored or recovered from, each with the time when it was replaced. A node of version 1.0
 /// does not report that time.
-pub type Ancestry = BTreeMap<ClusterId, Option<u64>>;
+pub type Ancestry = BTreeMap<Lineage, Option<u64>>;
 
 /// What came before a backup, so that the planner needs no clock to put it in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -263,11 +228,11 @@ impl Manifest {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Shared {
-    lineage: ClusterId,
+    lineage: Lineage,
     index: u64,
     term: u64,
     state_hash: Digest,
-    node_id: u64,
+    node_id: NodeId,
     oldest_index: u64,
     version: String,
     created_ms: i64,

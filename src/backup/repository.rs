@@ -439,8 +439,10 @@ mod tests {
             keep(&repository, &file, text.as_bytes()).map(|()| file).unwrap()
         });
         let first = manifest(5, vec![old, shared.clone()]);
-        let predecessors =
-            Some(Predecessors { ancestry: Some([(crate::ClusterId(1), Some(7))].into()), supersedes: [].into() });
+        let predecessors = Some(Predecessors {
+            ancestry: Some([(quorate_core::model::Lineage(1), Some(7))].into()),
+            supersedes: [].into(),
+        });
         let second = Manifest { predecessors, ..manifest(6, vec![shared.clone(), new.clone()]) };
         [&first, &second].into_iter().try_for_each(|manifest| repository.add(manifest)).unwrap();
         assert_eq!(repository.remove(&first.name), Ok(1));

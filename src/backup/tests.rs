@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
 use age::secrecy::ExposeSecret as _;
+use quorate_core::model::{Lineage, NodeId};
 use tempfile::TempDir;
 
 use super::*;
@@ -67,11 +68,11 @@ impl Fixture {
 
 pub(crate) fn state() -> StateInfo {
     StateInfo {
-        lineage: ClusterId(0xab),
+        lineage: Lineage(0xab),
         index: 7,
         term: 3,
         state_hash: Digest([9; 32]),
-        node_id: 2,
+        node_id: NodeId(2),
         oldest_index: 1,
         version: "0.1.0".to_owned(),
         created_ms: 1_700_000_000_000,

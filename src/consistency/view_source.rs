@@ -112,7 +112,7 @@ pub trait ViewSource: Send + Sync {
 
     /// Determines the relation of a zookie to this cluster.
     fn zookie_origin(&self, zookie: Zookie) -> Result<ZookieOrigin, Error> {
-        Ok(if Lineage(zookie.lineage) == self.lineage() { ZookieOrigin::Shared } else { ZookieOrigin::Foreign })
+        Ok(if zookie.lineage == self.lineage() { ZookieOrigin::Shared } else { ZookieOrigin::Foreign })
     }
 
     /// [`ViewSource::clock_time`], but at least the largest leader time in the applied state, so that no slow clock lets a

@@ -360,7 +360,7 @@ impl ViewSource for ReplicaViews {
     }
 
     fn zookie_origin(&self, zookie: Zookie) -> Result<ZookieOrigin, Error> {
-        if Lineage(zookie.lineage) == self.lineage {
+        if zookie.lineage == self.lineage {
             return Ok(ZookieOrigin::Shared);
         }
         // The earlier lineages are part of the state: a node without state does not know them.
@@ -369,7 +369,7 @@ impl ViewSource for ReplicaViews {
             return Err(Error::new(ErrorCode::Unavailable, MESSAGE));
         }
         let previous =
-            previous_clusters(&*self.store)?.into_iter().rfind(|previous| previous.lineage == Lineage(zookie.lineage));
+            previous_clusters(&*self.store)?.into_iter().rfind(|previous| previous.lineage == zookie.lineage);
         Ok(match previous {
             None => ZookieOrigin::Foreign,
             Some(PreviousCluster { through, .. }) if zookie.revision <= through => ZookieOrigin::Shared,

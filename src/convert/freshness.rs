@@ -145,13 +145,13 @@ fn single<'m>(metadata: &'m MetadataMap, name: &'static str) -> Result<Option<&'
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::model::{Revision, StoreId};
+    use quorate_core::model::{Lineage, Revision, StoreId};
 
     use super::*;
     use crate::Zookie;
 
     fn token(lineage: u64, index: u64) -> String {
-        Zookie { lineage, shard: 0, revision: Revision::new(index), store: StoreId::DEFAULT }.encode()
+        Zookie { lineage: Lineage(lineage), shard: 0, revision: Revision::new(index), store: StoreId::DEFAULT }.encode()
     }
 
     #[test]

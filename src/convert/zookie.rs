@@ -15,7 +15,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use prost::Message;
-use quorate_core::model::{Error, ErrorCode, Revision, StoreId, limits};
+use quorate_core::model::{Error, ErrorCode, Lineage, Revision, StoreId, limits};
 
 const VERSION: u8 = 1;
 /// The version for stores other than the default one.
@@ -34,7 +34,7 @@ const _: () = assert!(BYTES.div_ceil(3) * 4 <= limits::ZOOKIE_BYTES);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Zookie {
     /// The cluster. Indexes of different lineages do not compare.
-    pub lineage: u64,
+    pub lineage: Lineage,
     /// Always 0: a token with another is refused.
     pub shard: u16,
     /// The index.
@@ -85,7 +85,7 @@ impl Zookie {
     pub fn encode(&self) -> String {
         let mut bytes = Vec::with_capacity(BYTES);
         bytes.push(self.version());
-        bytes.extend(self.lineage.to_be_bytes());
+        bytes.extend(self.lineage.0.to_be_bytes());
         bytes.extend(self.shard.to_be_bytes());
         bytes.extend(self.revision.index().to_be_bytes());
         if self.store != StoreId::DEFAULT {
@@ -122,7 +122,7 @@ impl Zookie {
         if crc32c::crc32c(body).to_be_bytes() != checksum {
             return Err(ZookieError::Damaged);
         }
-        let lineage = u64::from_be_bytes(array(body, 1));
+        let lineage = Lineage(u64::from_be_bytes(array(body, 1)));
         let shard = u16::from_be_bytes(array(body, 9));
         if shard != 0 {
             return Err(ZookieError::OfShard(shard));
@@ -226,7 +226,7 @@ mod tests {
     fn any_zookie() -> impl Strategy<Value = Zookie> {
         let store = prop_oneof![Just(1), any::<u32>()];
         (any::<u64>(), any::<u64>(), store).prop_map(|(lineage, index, store)| Zookie {
-            lineage,
+            lineage: Lineage(lineage),
             shard: 0,
             revision: Revision::new(index),
             store: StoreId::new(store),
@@ -236,7 +236,8 @@ mod tests {
     #[test]
     fn the_format_is_fixed() {
         let revision = Revision::new(0x0b0c_0d0e);
-        let zookie = Zookie { lineage: 0x0102_0304_0506_0708, shard: 0x090a, revision, store: StoreId::DEFAULT };
+        let zookie =
+            Zookie { lineage: Lineage(0x0102_0304_0506_0708), shard: 0x090a, revision, store: StoreId::DEFAULT };
         assert_eq!(zookie.encode(), "AQECAwQFBgcICQoAAAAACwwNDiuVmO0");
         let other = Zookie { store: StoreId::new(0x0f10_1112), ..zookie };
         assert_eq!(other.encode(), "AgECAwQFBgcICQoAAAAACwwNDg8QERIJObqD");
@@ -245,7 +246,8 @@ mod tests {
 
     #[test]
     fn what_is_not_a_zookie_is_told_apart() {
-        let good = Zookie { lineage: 7, shard: 0, revision: Revision::new(9), store: StoreId::DEFAULT }.encode();
+        let good =
+            Zookie { lineage: Lineage(7), shard: 0, revision: Revision::new(9), store: StoreId::DEFAULT }.encode();
         let cut = "GhUKEzE2OTM1NDA5NDAzNzMwNDU3Mjc";
         for text in ["", "not base64!", cut, "====", &good[..20], &format!("{good}A"), &"A".repeat(5000)] {
             assert_eq!(Zookie::decode(text), Err(ZookieError::NotAZookie), "{text}");
@@ -321,7 +323,7 @@ mod spicedb_token_tests {
     proptest! {
         #[test]
         fn a_damaged_zookie_is_never_taken_for_one(lineage: u64, index: u64, at in 0..31_usize, by in "[A-Za-z0-9+/=]{1,2}") {
-            let mut token = Zookie { lineage, shard: 0, revision: Revision::new(index), store: StoreId::DEFAULT }.encode();
+            let mut token = Zookie { lineage: Lineage(lineage), shard: 0, revision: Revision::new(index), store: StoreId::DEFAULT }.encode();
             token.replace_range(at..=at, &by);
             prop_assert_eq!(ZedToken::decode(&token), None);
             prop_assert!(!is_of_spicedb(&token));

@@ -97,14 +97,14 @@ impl fmt::Display for ZookieList {
 mod tests {
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
-    use quorate_core::model::{Revision, StoreId};
+    use quorate_core::model::{Lineage, Revision, StoreId};
 
     use super::*;
 
     const OF_SPICEDB: &str = "GhUKEzE2OTM1NDA5NDAzNzMwNDU3Mjc=";
 
     fn zookie((lineage, index, store): (u64, u64, u32)) -> Zookie {
-        Zookie { lineage, shard: 0, revision: Revision::new(index), store: StoreId::new(store) }
+        Zookie { lineage: Lineage(lineage), shard: 0, revision: Revision::new(index), store: StoreId::new(store) }
     }
 
     #[test]

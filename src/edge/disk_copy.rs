@@ -169,7 +169,7 @@ impl DiskCopy {
         let file = AtomicFile::create(&self.path.join(UNFINISHED), Access::OwnerOnly)?;
         let mut writer = Hashed { inner: BufWriter::with_capacity(1 << 20, file), hash: blake3::Hasher::new() };
         writer.put(head.text().as_bytes())?;
-        let lineage = state.zookie.lineage;
+        let lineage = state.zookie.lineage.0;
         let store = state.zookie.store.get();
         let index = state.revision().index();
         writer.message(Message::Following(Following { lineage, store, continues: false }))?;
@@ -361,7 +361,7 @@ pub(crate) async fn write_periodically(shared: Arc<Shared>, folder: Option<Arc<D
         // Read before the state: the age of a state is also an upper bound for later ones.
         let fresh = shared.staleness.latest();
         if let Some(state) = shared.state.load_full().filter(|_| !shared.is_discarded()) {
-            let lineage = state.zookie.lineage;
+            let lineage = state.zookie.lineage.0;
             let index = state.revision().index();
             let now = clock::now();
             let copy_age = shared.agreed_staleness().zip(fresh).map(|(max_staleness, fresh)| {

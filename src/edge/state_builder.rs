@@ -12,9 +12,9 @@ use quorate_convert::{Zookie, to_stored_tuple, to_suspension_update};
 use quorate_core::engine::Plan;
 use quorate_core::graph::{GraphFull, GraphRevision, GraphWriter, RelationSet};
 use quorate_core::model::{
-    ClockGuard, EnforcementMode, EnforcementModes, Error, Floor, Floors, Language, RelationName, Revision, Rollout,
-    RolloutBy, RolloutShare, SilenceLimit, SourceName, StoreId, SubjectMap, SuspensionStart, SuspensionUpdateKind,
-    TimestampMs, TypeEnforcementMode, TypeName, TypeRelation,
+    ClockGuard, EnforcementMode, EnforcementModes, Error, Floor, Floors, Language, Lineage, RelationName, Revision,
+    Rollout, RolloutBy, RolloutShare, SilenceLimit, SourceName, StoreId, SubjectMap, SuspensionStart,
+    SuspensionUpdateKind, TimestampMs, TypeEnforcementMode, TypeName, TypeRelation,
 };
 use quorate_core::schema;
 use quorate_core::schema::Schema;
@@ -297,7 +297,8 @@ impl StateBuilder {
         held.writer.publish(held.at);
         held.reached.advance(held.at);
         let view = held.writer.graph().view(held.at).expect("it was published just now");
-        let zookie = Zookie { lineage: self.lineage, shard: 0, revision: held.at, store: StoreId::new(self.store) };
+        let zookie =
+            Zookie { lineage: Lineage(self.lineage), shard: 0, revision: held.at, store: StoreId::new(self.store) };
         Some(State {
             zookie,
             history_hash: held.history_hash,

@@ -364,7 +364,7 @@ impl Upstream {
         match message.message {
             Some(Message::Following(following)) => {
                 let before =
-                    self.shared.state.load().as_ref().map(|state| (state.zookie.lineage, state.zookie.store.get()));
+                    self.shared.state.load().as_ref().map(|state| (state.zookie.lineage.0, state.zookie.store.get()));
                 if before.is_some_and(|before| before != (following.lineage, following.store)) {
                     self.start_over();
                     self.shared.state.store(None);
@@ -536,7 +536,7 @@ impl Upstream {
         let is_older = |held: Revision, lineage: u64| {
             let shown = shared.state.load();
             let shown = shown.as_ref().filter(|_| !shared.is_discarded());
-            shown.is_some_and(|shown| shown.zookie.lineage == lineage && shown.revision() > held)
+            shown.is_some_and(|shown| shown.zookie.lineage.0 == lineage && shown.revision() > held)
         };
         // The new source may be behind the previous one. Answers must never go back to an older state.
         if self.builder.held().is_none_or(|(lineage, held)| is_older(held, lineage)) {

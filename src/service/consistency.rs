@@ -74,24 +74,26 @@ pub(crate) fn lost(zookie: Zookie, through: Revision) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::model::StoreId;
+    use quorate_core::model::{Lineage, StoreId};
 
     use super::*;
 
     #[test]
     fn a_requirement_follows_the_mode_and_the_lineage() {
-        let token =
-            |lineage| Zookie { lineage, shard: 0, revision: Revision::new(5), store: StoreId::DEFAULT }.encode();
+        let token = |lineage| {
+            Zookie { lineage: Lineage(lineage), shard: 0, revision: Revision::new(5), store: StoreId::DEFAULT }.encode()
+        };
         let own = token(1);
         let foreign = token(2);
         let lost = token(3);
         let spicedb = "GhUKEzE2OTM1NDA5NDAzNzMwNDU3Mjc=".to_owned();
-        let zookie_origin = |zookie: Zookie| match zookie.lineage {
+        let zookie_origin = |zookie: Zookie| match zookie.lineage.0 {
             1 | 4 => Ok(ZookieOrigin::Shared),
             2 => Ok(ZookieOrigin::Foreign),
             _ => Ok(ZookieOrigin::Lost { through: Revision::new(4) }),
         };
-        let restored = Zookie { lineage: 4, shard: 0, revision: Revision::new(9), store: StoreId::DEFAULT }.encode();
+        let restored =
+            Zookie { lineage: Lineage(4), shard: 0, revision: Revision::new(9), store: StoreId::DEFAULT }.encode();
         let beside_own = |other: &str| Consistency::AtLeastAsFresh(format!("{other},{own}"));
         let cases = [
             (beside_own(&restored), Ok(Requirement::AtLeastAsFresh(Revision::new(9)))),

@@ -112,7 +112,7 @@ pub(crate) struct Cursor {
 impl Cursor {
     /// A cursor that continues after `after`, in the state that `zookie` names.
     pub(crate) fn after(zookie: Zookie, digest: Digest, after: StreamPosition) -> Self {
-        Self { lineage: Lineage(zookie.lineage), revision: zookie.revision, digest, after }
+        Self { lineage: zookie.lineage, revision: zookie.revision, digest, after }
     }
 
     pub(crate) fn encode(&self) -> String {
@@ -340,7 +340,7 @@ mod tests {
 
     #[test]
     fn the_cursors_of_a_lookup_are_those_that_are_encoded_one_by_one() {
-        let zookie = Zookie { lineage: 11, shard: 0, revision: Revision::new(12), store: StoreId::DEFAULT };
+        let zookie = Zookie { lineage: Lineage(11), shard: 0, revision: Revision::new(12), store: StoreId::DEFAULT };
         let digest = Digest::new(StoreId::DEFAULT, EVERYTHING);
         let walked_at = TimestampMs(1_700_000_000_000);
         let cursors = LookupCursors::new(zookie, digest, walked_at);
@@ -353,7 +353,7 @@ mod tests {
     #[test]
     fn a_cursor_and_a_zookie_are_not_taken_for_each_other() {
         assert_eq!(Zookie::decode(&cursor("member").encode()), Err(ZookieError::NotAZookie));
-        let zookie = Zookie { lineage: 11, shard: 0, revision: Revision::new(12), store: StoreId::DEFAULT };
+        let zookie = Zookie { lineage: Lineage(11), shard: 0, revision: Revision::new(12), store: StoreId::DEFAULT };
         assert_eq!(Cursor::decode(&zookie.encode()).expect_err("a zookie").code, ErrorCode::InvalidCursor);
     }
 

@@ -370,7 +370,7 @@ impl Watcher {
     }
 
     fn zookie(&self, revision: Revision) -> Zookie {
-        Zookie { lineage: self.lineage.0, shard: 0, revision, store: self.store }
+        Zookie { lineage: self.lineage, shard: 0, revision, store: self.store }
     }
 
     async fn send(&self, events: &Events, event: WatchEvent) -> Result<(), StreamError> {

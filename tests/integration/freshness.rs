@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate::consistency::Zookie;
-use quorate::model::Revision;
+use quorate::model::{Lineage, Revision};
 use serde_json::{Value, json};
 use tonic::{Code, Request, Status};
 
@@ -310,7 +310,7 @@ async fn no_read_drops_a_part_of_the_freshness_that_it_asks_for() {
     let future =
         Zookie::decode(&newer).map(|it| Zookie { revision: Revision::new(1 << 40), ..it }).expect("valid").encode();
     // Its index exists here, and the edge has reached it.
-    let foreign = Zookie { lineage: 7, ..Zookie::decode(&newer).expect("valid") };
+    let foreign = Zookie { lineage: Lineage(7), ..Zookie::decode(&newer).expect("valid") };
     let (foreign, of_spicedb) = (foreign.encode(), "GhUKEzE2OTM1NDA5NDAzNzMwNDU3Mjc=".to_owned());
     // `kept` is of the cluster that this one was restored from, and so not foreign.
     for (zookie, refusal) in [

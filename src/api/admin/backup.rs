@@ -133,7 +133,7 @@ fn deadline() -> Instant {
 fn to_lineage(text: &str) -> Result<Lineage, Error> {
     let invalid =
         |_| Error::new(ErrorCode::InvalidArgument, "`lineage` must be that of a cluster, as its status has it");
-    u64::from_str_radix(text, 16).map(Lineage).map_err(invalid)
+    text.parse().map_err(invalid)
 }
 
 fn to_place(text: String) -> Result<String, Error> {

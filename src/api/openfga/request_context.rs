@@ -170,7 +170,7 @@ pub(crate) fn with_model<M>(mut response: Response<M>, model: ModelUlid) -> Resp
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::model::{Revision, StoreId};
+    use quorate_core::model::{Lineage, Revision, StoreId};
 
     use super::*;
 
@@ -184,7 +184,8 @@ mod tests {
         ] {
             assert_eq!(consistency(&metadata, preference.into()), expected);
         }
-        let token = Zookie { lineage: 1, shard: 0, revision: Revision::new(5), store: StoreId::DEFAULT }.encode();
+        let token =
+            Zookie { lineage: Lineage(1), shard: 0, revision: Revision::new(5), store: StoreId::DEFAULT }.encode();
         metadata.insert(ZOOKIE, token.parse().expect("plain text"));
         let fresh = Consistency::AtLeastAsFresh(token);
         assert_eq!(consistency(&metadata, 0), fresh);

@@ -6,12 +6,13 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use quorate_core::model::Lineage;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::keeper::Keeper;
 use super::{Cluster, Complaints, LocationStatus, Overview, Progress, Report, Route, Schedule};
 use crate::mutant::Mutant;
-use crate::{Archive, BackupError, ClusterId, ErrorKind, PublicKeys};
+use crate::{Archive, BackupError, ErrorKind, PublicKeys};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// The active process counts as gone after this long without a report.
@@ -81,7 +82,7 @@ pub async fn run_continuously(
 #[derive(Default)]
 struct Standby {
     /// The cluster that may write to the location.
-    admitted: Option<ClusterId>,
+    admitted: Option<Lineage>,
     /// The last report of the active process, and when it was first seen.
     heard: Option<(LocationStatus, Instant)>,
     has_same_location: bool,
@@ -96,12 +97,12 @@ struct Process<'a, C> {
 }
 
 impl<C: Cluster> Process<'_, C> {
-    fn report(&self, cluster: ClusterId) -> Report {
+    fn report(&self, cluster: Lineage) -> Report {
         let (location, process) = (self.location.clone(), self.number);
         Report { location, cluster, process, replaces: 0, progress: None, full_backup: None, is_last: false }
     }
 
-    fn report_of(&self, cluster: ClusterId, keeper: &Keeper<'_, C>) -> Report {
+    fn report_of(&self, cluster: Lineage, keeper: &Keeper<'_, C>) -> Report {
         Report { progress: keeper.progress.get(), full_backup: keeper.full_backup.get(), ..self.report(cluster) }
     }
 
@@ -156,7 +157,7 @@ impl<C: Cluster> Process<'_, C> {
 
     /// Fails if what the active process has just shipped is not here: two machines have a directory of the same name, for
     /// example. Returns `false` if the location does not answer.
-    async fn confirm_location(&self, cluster: ClusterId) -> Result<bool, BackupError> {
+    async fn confirm_location(&self, cluster: Lineage) -> Result<bool, BackupError> {
         let Ok(Ok(names)) = timeout(REPORT_INTERVAL, self.archive.names()).await else { return Ok(false) };
         if names.iter().any(|name| name.starts_with(&cluster.to_string())) {
             return Ok(true);
@@ -167,7 +168,7 @@ impl<C: Cluster> Process<'_, C> {
     }
 
     /// Reports until this process is no longer the active one.
-    async fn keep_turn(&self, cluster: ClusterId, keeper: &Keeper<'_, C>) {
+    async fn keep_turn(&self, cluster: Lineage, keeper: &Keeper<'_, C>) {
         let mut complaints = Complaints::default();
         // What the cluster showed when this process fell silent.
         let mut left_at = None;

@@ -8,11 +8,12 @@ mod shipping;
 
 use std::time::Duration;
 
+use quorate_core::model::Lineage;
 use tokio::time::Instant;
 
 pub use self::lease::run_continuously;
 pub use self::retention::Schedule;
-use crate::{Ancestry, Archive, BackupError, BackupWriter, ClusterId, Position, PublicKeys, StateInfo};
+use crate::{Ancestry, Archive, BackupError, BackupWriter, Position, PublicKeys, StateInfo};
 
 /// A failure that lasts is mentioned again after this long.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
@@ -51,7 +52,7 @@ pub struct LocationStatus {
 /// What a backup must know about its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Overview {
-    pub cluster: ClusterId,
+    pub cluster: Lineage,
     pub ancestry: Ancestry,
     /// The time of the node that answered.
     pub now_ms: u64,
@@ -65,7 +66,7 @@ pub struct Report {
     /// The name of the location.
     pub location: String,
     /// The cluster that is backed up. Another one refuses.
-    pub cluster: ClusterId,
+    pub cluster: Lineage,
     /// The random number of the process.
     pub process: u64,
     /// To take over from another process: the index of its last report.
@@ -120,7 +121,7 @@ pub trait Cluster {
     async fn forget(&self, location: &str) -> Result<(), BackupError>;
 
     /// Reads the log after a position; without one, only has the node keep the log for `reader` from now on.
-    async fn read_log(&self, cluster: ClusterId, reader: u64, after: Option<Position>) -> Result<LogRead, BackupError>;
+    async fn read_log(&self, cluster: Lineage, reader: u64, after: Option<Position>) -> Result<LogRead, BackupError>;
 
     /// A state with everything that was committed before the call.
     async fn snapshot(&self) -> Result<(StateInfo, Self::Files), BackupError>;
@@ -138,7 +139,7 @@ pub trait Cluster {
 /// Where the data comes from, and where it goes.
 struct Route<'a, C> {
     cluster: &'a C,
-    id: ClusterId,
+    id: Lineage,
     archive: &'a Archive,
     keys: &'a PublicKeys,
 }

@@ -17,14 +17,14 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use quorate_core::model::TimestampMs;
+use quorate_core::model::{Lineage, TimestampMs};
 
 pub(crate) use self::order::Ranked;
 use self::order::{descends, rank};
 use crate::listing::Miss;
 use crate::log::link;
 use crate::mutant::Mutant;
-use crate::{BackupError, ClusterId, Entry, ErrorKind, Listing, Manifest, Position, Segment};
+use crate::{BackupError, Entry, ErrorKind, Listing, Manifest, Position, Segment};
 
 /// How far one of two logs that are shipped side by side can be ahead of the other.
 const MAX_LEAD_MS: u64 = 20_000;
@@ -35,7 +35,7 @@ pub enum Target<'a> {
     /// The latest state of the current cluster.
     Latest,
     /// The state of a cluster after this entry.
-    Index(ClusterId, u64),
+    Index(Lineage, u64),
     /// The state at this time by the cluster's log, in milliseconds since 1970.
     Time(u64),
     /// The backup with this name or index, without its log.
@@ -69,7 +69,7 @@ impl Plan {
         Some(plan)
     }
 
-    pub fn cluster(&self) -> ClusterId {
+    pub fn cluster(&self) -> Lineage {
         self.full.state.lineage
     }
 
@@ -189,26 +189,26 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn of(&self, cluster: ClusterId) -> impl DoubleEndedIterator<Item = &Ranked<'a>> + Clone {
+    fn of(&self, cluster: Lineage) -> impl DoubleEndedIterator<Item = &Ranked<'a>> + Clone {
         self.ranked.iter().filter(move |one| one.entry.cluster == cluster)
     }
 
     /// The backups that a restore can begin with, the best first: the latest of a continuous backup, then the single ones.
-    fn starts(&self, cluster: ClusterId) -> impl Iterator<Item = &Ranked<'a>> {
+    fn starts(&self, cluster: Lineage) -> impl Iterator<Item = &Ranked<'a>> {
         let of_kind =
             move |is_continuous| self.of(cluster).rev().filter(move |it| it.entry.is_continuous() == is_continuous);
         of_kind(true).chain(of_kind(false))
     }
 
     /// The plan that goes furthest in the current history of `cluster`, although something later may be lost.
-    pub(crate) fn best_effort(&self, cluster: ClusterId) -> Option<Plan> {
+    pub(crate) fn best_effort(&self, cluster: Lineage) -> Option<Plan> {
         let plans =
             self.starts(cluster).filter(|start| !start.is_abandoned).filter_map(|start| self.furthest_from(start));
         plans.reduce(|best, plan| if plan.end.index > best.end.index { plan } else { best })
     }
 
     /// The cluster that was restored from all others in the location.
-    pub fn current_cluster(&self) -> Result<ClusterId, BackupError> {
+    pub fn current_cluster(&self) -> Result<Lineage, BackupError> {
         self.listing.require_readable()?;
         let Some(last) = self.ranked.iter().rfind(|one| !one.entry.is_unfinished()) else {
             if self.listing.entries.iter().all(Entry::is_unfinished) {
@@ -283,7 +283,7 @@ impl<'a> Planner<'a> {
         Ok(plan)
     }
 
-    fn at_index(&self, cluster: ClusterId, index: u64) -> Result<Plan, BackupError> {
+    fn at_index(&self, cluster: Lineage, index: u64) -> Result<Plan, BackupError> {
         // After a rollback, an index that both histories have means the current one.
         let starts = [false, true].into_iter().flat_map(|is_abandoned| {
             self.starts(cluster).filter(move |start| start.is_abandoned == is_abandoned && start.entry.index <= index)
@@ -305,13 +305,13 @@ impl<'a> Planner<'a> {
     }
 
     /// When a restore or a recovery replaced `cluster`, if a backup says so. Later states of `cluster` do not count.
-    pub(crate) fn replaced_ms(&self, cluster: ClusterId) -> Option<u64> {
+    pub(crate) fn replaced_ms(&self, cluster: Lineage) -> Option<u64> {
         let ancestries = self.listing.manifests().filter_map(|it| it.predecessors.as_ref()?.ancestry.as_ref());
         let time = ancestries.filter_map(|ancestry| *ancestry.get(&cluster)?).min();
         time.filter(|_| !Mutant::ReplacedClusterCounts.is_on())
     }
 
-    fn is_replaced_at(&self, cluster: ClusterId, time: u64) -> bool {
+    fn is_replaced_at(&self, cluster: Lineage, time: u64) -> bool {
         self.replaced_ms(cluster).is_some_and(|replaced| replaced < time)
     }
 

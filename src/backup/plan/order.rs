@@ -7,8 +7,10 @@
 
 use std::collections::BTreeSet;
 
+use quorate_core::model::Lineage;
+
 use crate::mutant::Mutant;
-use crate::{Ancestry, ClusterId, Entry, Listing, Manifest, Position, Predecessors, StateInfo};
+use crate::{Ancestry, Entry, Listing, Manifest, Position, Predecessors, StateInfo};
 
 /// A backup that is not stale, with its standing among the others.
 #[derive(Debug, Clone, Copy)]
@@ -90,7 +92,7 @@ pub(super) fn rank(listing: &Listing) -> Vec<Ranked<'_>> {
 }
 
 /// Whether the cluster `later` was restored or recovered from the cluster `earlier`, directly or not.
-pub(super) fn descends(listing: &Listing, later: ClusterId, earlier: ClusterId) -> bool {
+pub(super) fn descends(listing: &Listing, later: Lineage, earlier: Lineage) -> bool {
     let of = |cluster| listing.manifests().filter(move |it| it.state.lineage == cluster && !it.state.stale);
     if Mutant::LastWriterWins.is_on() {
         let last = |cluster| of(cluster).map(|it| it.state.sequence).max();

@@ -13,7 +13,7 @@ fn old(cluster: u64, index: u64, sequence: u64, day: u64, ends: &[u64]) -> Entry
     let state_hash = Digest([index.to_be_bytes(); 4].concat().try_into().unwrap());
     let created_ms = i64::try_from(day * DAY).unwrap();
     let state =
-        StateInfo { lineage: ClusterId(cluster), index, sequence, created_ms, state_hash, ..crate::tests::state() };
+        StateInfo { lineage: Lineage(cluster), index, sequence, created_ms, state_hash, ..crate::tests::state() };
     let name = format!("{}-{day:08x}{sequence:08x}", state.name());
     let segments = std::iter::once(&index).chain(ends).zip(ends).map(|(after, end)| {
         let mut segment = segment(at(*after), at(*end));
@@ -32,7 +32,7 @@ fn listing(entries: &[Entry]) -> Listing {
 /// `entries`, and `new` as this version writes it after them.
 fn followed(entries: &[Entry], mut new: Entry, ancestors: &[u64]) -> Vec<Entry> {
     let manifest = new.manifest.as_mut().unwrap().as_mut().unwrap();
-    let ancestry = Some(ancestors.iter().map(|id| (ClusterId(*id), None)).collect());
+    let ancestry = Some(ancestors.iter().map(|id| (Lineage(*id), None)).collect());
     manifest.predecessors = Some(Predecessors::new(&listing(entries), &manifest.state, ancestry));
     [entries, &[new]].concat()
 }
@@ -57,10 +57,10 @@ fn a_restored_cluster_wins_or_both_are_named() {
     assert_eq!(latest(&entries), Ok((2, 20, 25)));
     entries.push(old(9, 90, 3, 3, &[99]));
     let refused = latest(&entries).unwrap_err();
-    assert_eq!(BTreeSet::from_iter(refused.alternatives), BTreeSet::from([(ClusterId(2), 25), (ClusterId(9), 99)]));
+    assert_eq!(BTreeSet::from_iter(refused.alternatives), BTreeSet::from([(Lineage(2), 25), (Lineage(9), 99)]));
     let entries = followed(&entries, old(2, 30, 4, 0, &[]), &[9]);
     assert_eq!(latest(&entries), Ok((2, 30, 30)), "whatever its clock says");
-    assert_eq!(planned(&entries, Target::Index(ClusterId(9), 95)), Ok((9, 90, 99)));
+    assert_eq!(planned(&entries, Target::Index(Lineage(9), 95)), Ok((9, 90, 99)));
     latest(&followed(&entries, old(3, 30, 5, 5, &[]), &[9])).expect_err("two were restored from the same cluster");
 }
 
@@ -69,14 +69,14 @@ fn a_replaced_cluster_has_no_state_after_the_restore() {
     let replaced = DAY + 30_000;
     let mut entries = followed(&[old(9, 10, 1, 1, &[20, 100])], old(2, 25, 2, 2, &[26]), &[9]);
     let predecessors = entries[1].manifest.as_mut().unwrap().as_mut().unwrap().predecessors.as_mut().unwrap();
-    predecessors.ancestry = Some([(ClusterId(9), Some(replaced))].into());
+    predecessors.ancestry = Some([(Lineage(9), Some(replaced))].into());
     assert_eq!(planned(&entries, Target::Time(replaced)), Ok((9, 10, 100)));
     assert_eq!(
         planned(&entries, Target::Time(replaced + 1)),
         Ok((2, 25, 26)),
         "its state shows whether it is too late"
     );
-    assert_eq!(planned(&entries, Target::Index(ClusterId(9), 100)), Ok((9, 10, 100)));
+    assert_eq!(planned(&entries, Target::Index(Lineage(9), 100)), Ok((9, 10, 100)));
     let ranges = Planner::new(&listing(&entries)).ranges();
     assert_eq!((ranges[0].until_ms, ranges[1].gap_after_ms), (replaced, Some(replaced)));
 }
@@ -102,9 +102,9 @@ fn the_previous_full_backup_and_both_logs_replace_a_damaged_one() {
     ] {
         let entries = [old(1, 100, 1, 1, &[160, 205]), broken.clone()];
         assert_eq!(latest(&entries), Ok((1, 100, 260)));
-        assert_eq!(planned(&entries, Target::Index(ClusterId(1), 210)), Ok((1, 100, 230)));
+        assert_eq!(planned(&entries, Target::Index(Lineage(1), 210)), Ok((1, 100, 230)));
         assert_eq!(Planner::new(&listing(&entries)).ranges().len(), 1);
-        assert_eq!(latest(&[old(1, 100, 1, 1, &[160]), broken]).unwrap_err().alternatives, [(ClusterId(1), 160)]);
+        assert_eq!(latest(&[old(1, 100, 1, 1, &[160]), broken]).unwrap_err().alternatives, [(Lineage(1), 160)]);
     }
     let unreadable = damage.of_kind(ErrorKind::Unavailable);
     assert_eq!(

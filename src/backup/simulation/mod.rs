@@ -24,6 +24,7 @@ use futures::TryStreamExt as _;
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt as _};
 use parking_lot::Mutex;
+use quorate_core::model::Lineage;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::{Instant, sleep};
 
@@ -31,8 +32,8 @@ use self::bucket::{Bucket, Connection, Removal, Weather, archive};
 use self::site::{Machine, Record, Site, Status, write_files};
 use crate::mutant::{CHOSEN, Mutant};
 use crate::{
-    Ancestry, BackupError, ClusterId, ErrorKind, Location, Plan, PrivateKeys, PublicKeys, Schedule, StateInfo, Target,
-    restore, run_continuously,
+    Ancestry, BackupError, ErrorKind, Location, Plan, PrivateKeys, PublicKeys, Schedule, StateInfo, Target, restore,
+    run_continuously,
 };
 
 const SEEDS: u64 = 12;
@@ -148,7 +149,7 @@ impl World {
     }
 
     fn found(&mut self, ancestry: Ancestry, ledger: Vec<Record>) {
-        let (id, purged, epoch) = (ClusterId(self.below(u64::MAX)), ledger.len() as u64 - 1, self.epoch);
+        let (id, purged, epoch) = (Lineage(self.below(u64::MAX)), ledger.len() as u64 - 1, self.epoch);
         let site =
             Site { id, ancestry, ledger, purged, status: Status::default(), is_up: true, skews_ms: [0; 2], epoch };
         let site = Rc::new(RefCell::new(site));

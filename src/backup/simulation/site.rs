@@ -4,13 +4,14 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorate_core::model::Lineage;
 use tokio::time::{Instant, sleep};
 
 use super::bucket::Connection;
 use super::say;
 use crate::{
-    Ancestry, BackupError, BackupWriter, Cluster, ClusterId, Digest, ErrorKind, LocationStatus, LogPiece, LogRead,
-    Overview, Position, Progress, Report, RestoredState, StateInfo, Target,
+    Ancestry, BackupError, BackupWriter, Cluster, Digest, ErrorKind, LocationStatus, LogPiece, LogRead, Overview,
+    Position, Progress, Report, RestoredState, StateInfo, Target,
 };
 
 const PIECE_ENTRIES: usize = 20;
@@ -78,7 +79,7 @@ pub(super) struct Status {
 }
 
 pub(super) struct Site {
-    pub(super) id: ClusterId,
+    pub(super) id: Lineage,
     pub(super) ancestry: Ancestry,
     /// By index.
     pub(super) ledger: Vec<Record>,
@@ -177,7 +178,7 @@ impl Cluster for Machine {
         unreachable!("the simulated location has only one name")
     }
 
-    async fn read_log(&self, cluster: ClusterId, _: u64, after: Option<Position>) -> Result<LogRead, BackupError> {
+    async fn read_log(&self, cluster: Lineage, _: u64, after: Option<Position>) -> Result<LogRead, BackupError> {
         self.call(|site| {
             let after = after.unwrap_or(site.last().position);
             let rest = site.ledger.get(after.index as usize..).filter(|rest| !rest.is_empty() && cluster == site.id);

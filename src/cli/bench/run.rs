@@ -96,7 +96,7 @@ async fn start_points(
         _ => None,
     };
     let held =
-        held.map(|state| HeldState { lineage: state.lineage, index: state.revision.index(), history_hash: None });
+        held.map(|state| HeldState { lineage: state.lineage.0, index: state.revision.index(), history_hash: None });
     SimulatedPoints::start(usize::from(count), nodes, metadata, held).await.map(Some)
 }
 

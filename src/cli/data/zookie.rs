@@ -66,7 +66,7 @@ pub(super) async fn inspect(connection: &ConnectionArgs, args: &InspectArgs) -> 
         output.json(&to_json(&decoded, compared.as_ref()))?;
     } else {
         output.line(format_args!("version  {}", decoded.version()))?;
-        output.line(format_args!("lineage  {:016x}", decoded.lineage))?;
+        output.line(format_args!("lineage  {}", decoded.lineage))?;
         output.line(format_args!("shard    {}", decoded.shard))?;
         output.line(format_args!("index    {}", decoded.revision))?;
         if decoded.store != StoreId::DEFAULT {
@@ -120,7 +120,7 @@ impl ZookieState {
         let index = zookie.revision.index();
         if status.lineage.is_empty() {
             Self::Waiting
-        } else if status.lineage != format!("{:016x}", zookie.lineage) {
+        } else if status.lineage != zookie.lineage.to_string() {
             Self::Foreign
         } else if index < status.oldest_index {
             Self::Expired
@@ -177,7 +177,7 @@ impl ZookieState {
 fn to_json(zookie: &Zookie, compared: Option<&(ZookieState, StatusResponse)>) -> Value {
     let mut value = json!({
         "version": zookie.version(),
-        "lineage": format!("{:016x}", zookie.lineage),
+        "lineage": zookie.lineage.to_string(),
         "shard": zookie.shard,
         "index": zookie.revision.index(),
     });
@@ -199,13 +199,13 @@ fn to_json(zookie: &Zookie, compared: Option<&(ZookieState, StatusResponse)>) ->
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::model::Revision;
+    use quorate_core::model::{Lineage, Revision};
 
     use super::*;
 
     #[test]
     fn a_nodes_state_stands_to_a_zookie_in_one_of_six_ways() {
-        let zookie = Zookie { lineage: 0xab, shard: 0, revision: Revision::new(10), store: StoreId::DEFAULT };
+        let zookie = Zookie { lineage: Lineage(0xab), shard: 0, revision: Revision::new(10), store: StoreId::DEFAULT };
         let status = |lineage: &str, applied_index, committed_index| StatusResponse {
             lineage: lineage.to_owned(),
             applied_index,
@@ -231,7 +231,8 @@ mod tests {
 
     #[test]
     fn what_does_not_decode_has_an_exit_code_for_each_reason() {
-        let good = Zookie { lineage: 7, shard: 0, revision: Revision::new(9), store: StoreId::DEFAULT }.encode();
+        let good =
+            Zookie { lineage: Lineage(7), shard: 0, revision: Revision::new(9), store: StoreId::DEFAULT }.encode();
         let damaged = format!("{}B{}", &good[..8], &good[9..]);
         for (token, exit) in [
             ("GhUKEzE2", Exit::NotAZookie),

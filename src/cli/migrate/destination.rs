@@ -88,7 +88,7 @@ impl Destination {
     pub(super) fn lineage(plan: &PlanSchemaResponse) -> Result<String, Failure> {
         let zookie =
             Zookie::decode(&plan.zookie).map_err(|_| Failure::new("the destination is not a node of Quorate"))?;
-        Ok(format!("{:016x}", zookie.lineage))
+        Ok(zookie.lineage.to_string())
     }
 
     /// Writes `schema`, which must have been planned before.

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use quorate_convert::{ZedToken, Zookie};
+use quorate_core::model::Lineage;
 
 /// The maximum number of decimals in a revision.
 const DECIMALS: usize = 10;
@@ -17,7 +18,7 @@ const NANOSECONDS_FROM: u128 = 1_000_000_000_000_000_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum TokenPosition {
     /// Of Quorate: the cluster's lineage, and the index.
-    Index(u64, u64),
+    Index(Lineage, u64),
     /// Of SpiceDB: the number of a transaction or a time, and its decimals.
     Number(u128, u64),
     /// Of SpiceDB with PostgreSQL, for example: can only be compared for equality.
@@ -86,7 +87,7 @@ mod tests {
     }
 
     fn zookie(lineage: u64, index: u64) -> String {
-        Zookie { lineage, shard: 0, revision: Revision::new(index), store: StoreId::DEFAULT }.encode()
+        Zookie { lineage: Lineage(lineage), shard: 0, revision: Revision::new(index), store: StoreId::DEFAULT }.encode()
     }
 
     #[test]

@@ -81,7 +81,7 @@ fn longest<'s>(all: impl Iterator<Item = &'s Suspension>) -> BTreeMap<(String, S
 /// What the reasons of the copies from one store end with. Whoever suspends the subject again replaces it, and so keeps a
 /// later run from ending the suspension.
 fn mark(zookie: &str) -> String {
-    let source = Zookie::decode(zookie).map(|it| format!("{:016x}/{}", it.lineage, it.store.get()));
+    let source = Zookie::decode(zookie).map(|it| format!("{}/{}", it.lineage, it.store.get()));
     format!("(moved from {})", source.unwrap_or_default())
 }
 

@@ -1,8 +1,10 @@
-//! The ids of clusters and of their nodes. Each is stored and sent as its bare number.
+//! The ids of clusters and of their nodes. Each is stored and sent as its bare number, except for a lineage in JSON.
 
 use std::fmt;
+use std::num::ParseIntError;
+use std::str::FromStr;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The id of a node in its cluster: never used before, and never again.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
@@ -41,8 +43,9 @@ impl fmt::Debug for NodeId {
 }
 
 /// The random number that a cluster gets when it is founded. Indexes of different lineages do not compare.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
+///
+/// As text it has 16 hexadecimal digits, also in JSON: not every reader of JSON keeps 64 bits of a number.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lineage(pub u64);
 
 impl Lineage {
@@ -50,7 +53,36 @@ impl Lineage {
     pub const NONE: Self = Self(0);
 }
 
-/// For people, a lineage has 16 hexadecimal digits: `{:016x}`.
+impl fmt::Display for Lineage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+impl FromStr for Lineage {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        u64::from_str_radix(text, 16).map(Self)
+    }
+}
+
+impl Serialize for Lineage {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if serializer.is_human_readable() { serializer.collect_str(self) } else { serializer.serialize_u64(self.0) }
+    }
+}
+
+impl<'de> Deserialize<'de> for Lineage {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        if deserializer.is_human_readable() {
+            String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+        } else {
+            u64::deserialize(deserializer).map(Self)
+        }
+    }
+}
+
 impl fmt::LowerHex for Lineage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)

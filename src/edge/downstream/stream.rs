@@ -111,7 +111,7 @@ impl StreamStart {
         if let Some(refusal) = refusal {
             return Err(refused(ErrorCode::PermissionDenied, format!("the edge above has no data, since {refusal}")));
         }
-        let lineage = shared.state.load().as_ref().ok_or_else(loading)?.zookie.lineage;
+        let lineage = shared.state.load().as_ref().ok_or_else(loading)?.zookie.lineage.0;
         let held = held.filter(|held| held.lineage == lineage && held.index > 0);
         let mut history = History::Unknown;
         if let Some(held) = held {
@@ -124,7 +124,8 @@ impl StreamStart {
             }
         }
         let backlog = shared.downstream.backlog();
-        let (state, position) = backlog.newest().filter(|(it, _)| it.zookie.lineage == lineage).ok_or_else(loading)?;
+        let (state, position) =
+            backlog.newest().filter(|(it, _)| it.zookie.lineage.0 == lineage).ok_or_else(loading)?;
         let held = held.filter(|_| history == History::Shared).and_then(|held| {
             backlog.since(held.index).map(|(schemas, at)| (held, schemas, backlog.suspended_at(held.index), at))
         });
@@ -272,7 +273,8 @@ impl StateSender {
     /// Sends the complete newest state, whatever the edge has.
     async fn reload(&mut self) -> Result<(), Status> {
         let newest = self.shared.downstream.backlog().newest();
-        let (state, position) = newest.filter(|(state, _)| state.zookie.lineage == self.lineage).ok_or_else(loading)?;
+        let (state, position) =
+            newest.filter(|(state, _)| state.zookie.lineage.0 == self.lineage).ok_or_else(loading)?;
         self.position = position;
         self.load(&state).await
     }

@@ -33,7 +33,7 @@ fn a_state_is_there_when_all_of_it_is_and_follows_the_log() {
     assert!(builder.state().is_none() && builder.held().is_none(), "half of a scope is none");
     take(&mut builder, [page(4, &["document:a#viewer@team:x#member"]), loaded(5)]).expect("in order");
     let first = builder.state().expect("it is whole");
-    assert_eq!((first.revision().index(), first.zookie.lineage, first.size.relationships), (5, LINEAGE, 2));
+    assert_eq!((first.revision().index(), first.zookie.lineage.0, first.size.relationships), (5, LINEAGE, 2));
     assert!(is_allowed(&first, "document:a#view@user:tom") && !is_allowed(&first, "document:a#view@user:amy"));
     assert!(builder.state().is_none(), "it is given once");
 

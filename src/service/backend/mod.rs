@@ -141,7 +141,7 @@ impl Backend {
 
     /// The zookie of a state of `store`.
     pub(crate) fn zookie(&self, store: StoreId, revision: Revision) -> Result<Zookie, Error> {
-        Ok(Zookie { lineage: self.lineage()?.0, shard: 0, revision, store })
+        Ok(Zookie { lineage: self.lineage()?, shard: 0, revision, store })
     }
 
     /// Refuses a command if the cluster is below the feature level that it needs. If only this node is, it may lack the

@@ -1,7 +1,7 @@
 //! Checks of single items and of many, as the APIs request them.
 
 use quorate_core::caveat::CaveatContext;
-use quorate_core::model::{CaveatUse, Decision, TimestampMs, UpdateKind};
+use quorate_core::model::{CaveatUse, Decision, Lineage, TimestampMs, UpdateKind};
 
 use super::*;
 use crate::testing::{LINEAGE, SCHEMA, TestNode, call, key, update};
@@ -32,7 +32,9 @@ async fn an_answer_is_about_the_state_that_it_names() {
     let (node, services) = with_tuples(&["document:a#viewer@user:b"]).await;
     let at = |index| {
         let revision = quorate_core::model::Revision::new(index);
-        Consistency::AtExactSnapshot(Zookie { lineage: LINEAGE, shard: 0, revision, store: StoreId::DEFAULT }.encode())
+        Consistency::AtExactSnapshot(
+            Zookie { lineage: Lineage(LINEAGE), shard: 0, revision, store: StoreId::DEFAULT }.encode(),
+        )
     };
     let granted = node.applied().index();
     for (index, expected) in [(granted, Decision::Allowed), (granted - 1, Decision::Denied)] {

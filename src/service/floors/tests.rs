@@ -8,7 +8,8 @@ use quorate_consistency::{Requirement, Zookie};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{CheckItem, ResourceQuestion, SubjectQuestion};
 use quorate_core::model::{
-    Error, ErrorCode, Floor, ObjectRef, RelationName, Revision, StoreId, TupleFilter, TypeName, UpdateKind, limits,
+    Error, ErrorCode, Floor, Lineage, ObjectRef, RelationName, Revision, StoreId, TupleFilter, TypeName, UpdateKind,
+    limits,
 };
 use quorate_state_machine::{CommandBody, SetFloors};
 
@@ -127,7 +128,8 @@ async fn every_read_is_raised_to_the_floor_of_its_type_and_says_so() {
         assert_eq!(ask(&services, read, Consistency::MinimizeLatency).await, Ok(None), "{read}");
     }
     set(&services, &[("document", Floor::FullyConsistent), ("user", within(1))]).await;
-    let zookie = Zookie { lineage: LINEAGE, shard: 0, revision: Revision::new(1), store: StoreId::DEFAULT }.encode();
+    let zookie =
+        Zookie { lineage: Lineage(LINEAGE), shard: 0, revision: Revision::new(1), store: StoreId::DEFAULT }.encode();
     for read in READS {
         node.asked.lock().clear();
         let raised = ask(&services, read, Consistency::MinimizeLatency).await.expect(read).expect(read);

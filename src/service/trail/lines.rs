@@ -27,11 +27,6 @@ pub(super) fn time_text(time: TimestampMs) -> String {
     format!("{:.6}", stamp.unwrap_or(jiff::Timestamp::MAX))
 }
 
-/// A lineage, as a status has it.
-pub(super) fn lineage_text(lineage: Lineage) -> String {
-    format!("{lineage:016x}")
-}
-
 /// A line with nothing but its place.
 pub(super) fn bare(
     event: TrailEvent,
@@ -43,7 +38,7 @@ pub(super) fn bare(
     TrailLine {
         time: time_text(time),
         kind: TRAIL_KIND.to_owned(),
-        lineage: lineage_text(lineage),
+        lineage: lineage.to_string(),
         index: at.index(),
         previous: previous.index(),
         part: 1,
@@ -59,7 +54,7 @@ pub(super) fn of_founding(founding: &Founding) -> TrailLine {
         FoundingKind::Restore => TrailEvent::Restore,
         FoundingKind::Recovery => TrailEvent::Recover,
     };
-    let details = fields(json!({ "from_lineage": lineage_text(founding.from) }));
+    let details = fields(json!({ "from_lineage": founding.from }));
     TrailLine { details, ..bare(event, founding.time, founding.lineage, founding.newest, founding.through) }
 }
 
@@ -92,7 +87,7 @@ pub(super) fn push_change(
         ..bare(event, time, lineage, previous, at)
     };
     if let Some(store) = store {
-        line.zookie = Some(Zookie { lineage: lineage.0, shard: 0, revision: at, store: store.id }.encode());
+        line.zookie = Some(Zookie { lineage, shard: 0, revision: at, store: store.id }.encode());
         line.store = store.names.as_ref().map(|(ulid, _)| ulid.to_string());
         line.store_name = Some(store.names.map_or_else(|| StoreName::DEFAULT.to_owned(), |(_, name)| name.to_string()));
     }

@@ -64,7 +64,7 @@ impl TrailReader {
     /// from changes nothing.
     pub fn resume_after(&mut self, line: &TrailLine) {
         let mut lineages = self.foundings.iter().map(|founding| founding.from).chain([self.lineage]);
-        let Some(foundings) = lineages.position(|lineage| lines::lineage_text(lineage) == line.lineage) else { return };
+        let Some(foundings) = lineages.position(|lineage| lineage.to_string() == line.lineage) else { return };
         let position = match line.part < line.parts {
             true => Position { foundings, after: Revision::new(line.previous), parts: line.part },
             false => Position { foundings, after: Revision::new(line.index), parts: 0 },
@@ -77,7 +77,7 @@ impl TrailReader {
     /// the state is too far behind to tell; a line about which it knows nothing any more counts as its own.
     pub fn has_history_of(&self, line: &TrailLine) -> Result<Option<bool>, StoreError> {
         let (at, applied) = (Revision::new(line.index), self.state.applied());
-        let is_change = line.lineage == lines::lineage_text(self.lineage)
+        let is_change = line.lineage == self.lineage.to_string()
             && line.event != TrailEvent::Gap
             && self.foundings.last().is_none_or(|founding| founding.through < at);
         if !is_change || at == Revision::ZERO {

@@ -29,7 +29,7 @@ async fn more_transactions_than_are_read_at_once_are_all_told_in_order() {
         let event = events.recv().await.expect("goes on").expect("no error");
         let WatchEvent::Tuples { updates, zookie, .. } = event else { panic!("not a transaction: {event:?}") };
         assert_eq!(updates, [update(UpdateKind::Touch, &format!("document:d{n}#viewer@user:b"))]);
-        assert!(zookie.revision > last && zookie.lineage == LINEAGE);
+        assert!(zookie.revision > last && zookie.lineage.0 == LINEAGE);
         last = zookie.revision;
     }
 }

@@ -87,12 +87,13 @@ pub(in crate::authzed) fn from_bulk_check(
 mod tests {
     use quorate_consistency::Zookie;
     use quorate_convert::ProofForm;
-    use quorate_core::model::{Decision, ErrorCode, KeyBinding, Revision, StoreId};
+    use quorate_core::model::{Decision, ErrorCode, KeyBinding, Lineage, Revision, StoreId};
     use quorate_wire::authzed::v1::check_permission_response::Permissionship;
 
     use super::*;
 
-    const ZOOKIE: Zookie = Zookie { lineage: 3, shard: 0, revision: Revision::new(4), store: StoreId::DEFAULT };
+    const ZOOKIE: Zookie =
+        Zookie { lineage: Lineage(3), shard: 0, revision: Revision::new(4), store: StoreId::DEFAULT };
 
     #[test]
     fn a_conditional_decision_says_what_it_lacks() {

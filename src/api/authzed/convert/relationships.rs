@@ -195,7 +195,8 @@ pub(in crate::authzed) fn from_read(zookie: Zookie, row: TupleWithCursor) -> wir
 mod tests {
     use prost_types::Timestamp;
     use quorate_core::model::{
-        CaveatUse, ObjectRef, Qualifiers, RelationName, Revision, StoreId, SubjectRef, TimestampMs, Tuple, TupleKey,
+        CaveatUse, Lineage, ObjectRef, Qualifiers, RelationName, Revision, StoreId, SubjectRef, TimestampMs, Tuple,
+        TupleKey,
     };
 
     use super::*;
@@ -253,7 +254,8 @@ mod tests {
         assert_eq!(to_export(SPICEDB, empty).expect("validated by the service").filter, Some(TupleFilter::default()));
     }
 
-    const ZOOKIE: Zookie = Zookie { lineage: 3, shard: 0, revision: Revision::new(4), store: StoreId::DEFAULT };
+    const ZOOKIE: Zookie =
+        Zookie { lineage: Lineage(3), shard: 0, revision: Revision::new(4), store: StoreId::DEFAULT };
 
     #[test]
     fn a_tuple_keeps_all_of_its_parts() {

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_backup::{
-    BackupError, BackupWriter, Cluster, ClusterId, ErrorKind, LocationStatus, LogPiece, LogRead, Manifest, Overview,
-    Position, Report, StateInfo, TemporaryFolder,
+    BackupError, BackupWriter, Cluster, ErrorKind, LocationStatus, LogPiece, LogRead, Manifest, Overview, Position,
+    Report, StateInfo, TemporaryFolder,
 };
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{Connection, ConnectionArgs};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::note;
-use quorate_core::model::millis;
+use quorate_core::model::{Lineage, millis};
 use quorate_wire::quorate::v1::read_log_response::Outcome;
 use quorate_wire::quorate::v1::{
     self as wire, ForgetBackupRequest, ListBackupsRequest, ReadLogRequest, ReportBackupRequest,
@@ -56,7 +56,7 @@ impl Cluster for Nodes {
             .read(async |node| node.backups().list_backups(ListBackupsRequest {}).await)
             .await
             .map_err(failed)?;
-        let cluster = |text: &String| text.parse::<ClusterId>().map_err(|_| unreadable());
+        let cluster = |text: &String| text.parse::<Lineage>().map_err(|_| unreadable());
         let ancestor = |(at, lineage)| Ok((cluster(lineage)?, response.replaced_ms.get(at).copied()));
         let status = |backup: wire::ContinuousBackup| LocationStatus {
             location: backup.place,
@@ -104,7 +104,7 @@ impl Cluster for Nodes {
             .map_err(failed)
     }
 
-    async fn read_log(&self, cluster: ClusterId, reader: u64, after: Option<Position>) -> Result<LogRead, BackupError> {
+    async fn read_log(&self, cluster: Lineage, reader: u64, after: Option<Position>) -> Result<LogRead, BackupError> {
         let after = after.map(|Position { index, hash }| wire::LogPosition { index, hash });
         let request = ReadLogRequest { lineage: cluster.to_string(), after, reader };
         let response =

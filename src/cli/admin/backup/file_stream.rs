@@ -9,6 +9,7 @@ use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{Connection, ConnectionArgs};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::note;
+use quorate_core::model::NodeId;
 use quorate_wire::quorate::v1::backup_part::Part;
 use quorate_wire::quorate::v1::{BackupManifest, BackupPart, CreateBackupRequest};
 use tonic::Streaming;
@@ -33,7 +34,7 @@ pub(super) struct BackupProgress {
     pub(super) wanted: usize,
 }
 
-pub(super) fn note_old_version(node_id: u64) {
+pub(super) fn note_old_version(node_id: NodeId) {
     note(format_args!("node {node_id} runs a version that does not confirm its state: the backup may be behind"));
 }
 
@@ -145,7 +146,7 @@ fn manifest(received: BackupManifest) -> Result<Manifest, Failure> {
         index: received.index,
         term: received.term,
         state_hash: Digest::try_from(received.state_hash).map_err(|_| odd("an invalid hash"))?,
-        node_id: received.node_id,
+        node_id: NodeId(received.node_id),
         oldest_index: received.oldest_index,
         version: received.version,
         created_ms: jiff::Timestamp::now().as_millisecond(),

@@ -154,7 +154,7 @@ impl OpenBackup {
                 note(format_args!("its last write is of {last}: if its node was behind, it lacks later ones"));
             }
         }
-        Ok(Self { server, lineage: Lineage(plan.cluster().0), files, _source: source })
+        Ok(Self { server, lineage: plan.cluster(), files, _source: source })
     }
 }
 

@@ -4,19 +4,18 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
-use quorate::model::Lineage;
 use quorate::node::{Restoration, RestorationError};
 use quorate::raft::{BackupInfo, Replay, RestoreError, RestorePoint};
 use quorate::store::verify_table;
 use quorate_backup::{
-    Access, BackupError, ClusterId, ErrorKind, Listing, Location, Manifest, Plan, Position, PrivateKeys, RestoredState,
+    Access, BackupError, ErrorKind, Listing, Location, Manifest, Plan, Position, PrivateKeys, RestoredState,
     StoredFile, Target,
 };
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::{note, progress};
 use quorate_cli_common::past::parse_past_time;
 use quorate_convert::Zookie;
-use quorate_core::model::{Revision, StoreId, TimestampMs};
+use quorate_core::model::{Lineage, Revision, StoreId, TimestampMs};
 
 use super::failure;
 
@@ -35,7 +34,7 @@ impl Moment {
 
     /// The state of a zookie.
     pub fn of(Zookie { lineage, revision, .. }: Zookie) -> Self {
-        Self(Target::Index(ClusterId(lineage), revision.index()))
+        Self(Target::Index(lineage, revision.index()))
     }
 
     /// Parses a time or a zookie. A number is neither.
@@ -66,13 +65,13 @@ pub(super) fn taken(manifest: &Manifest) -> String {
         .map_or_else(|_| "?".to_owned(), |at| format!("{at:.0}"))
 }
 
-pub(super) fn zookie(ClusterId(lineage): ClusterId, index: u64) -> String {
+pub(super) fn zookie(lineage: Lineage, index: u64) -> String {
     Zookie { lineage, shard: 0, revision: Revision::new(index), store: StoreId::DEFAULT }.encode()
 }
 
 /// The state that the files of a backup must contain.
 pub(super) fn expected(Manifest { state, .. }: &Manifest) -> BackupInfo {
-    let (lineage, revision) = (Lineage(state.lineage.0), Revision::new(state.index));
+    let (lineage, revision) = (state.lineage, Revision::new(state.index));
     BackupInfo { lineage, revision, term: state.term, chain: state.state_hash.0 }
 }
 
@@ -186,6 +185,6 @@ mod tests {
             assert!(Moment::parse(text).is_err(), "{text}");
         }
         assert_eq!(Moment::parse(" 1970-01-01T00:00:01Z\n"), Ok(Moment::at(TimestampMs(1_000))));
-        assert_eq!(Moment::parse(&zookie(ClusterId(7), 9)), Ok(Moment(Target::Index(ClusterId(7), 9))));
+        assert_eq!(Moment::parse(&zookie(Lineage(7), 9)), Ok(Moment(Target::Index(Lineage(7), 9))));
     }
 }

@@ -2,7 +2,7 @@
 //! up to the applied one.
 
 use quorate_consistency::Zookie;
-use quorate_core::model::{StoreId, SubjectFilter, SubjectRef};
+use quorate_core::model::{Lineage, StoreId, SubjectFilter, SubjectRef};
 use quorate_core::schema::spicedb;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -153,8 +153,12 @@ async fn run(seed: u64, counts: &mut Counts) -> Result<(), String> {
             counts.early += 1;
             assert!(early.is_ok(), "seed {seed}, {asked}: {early:?}");
             for index in stable..=node.applied().index() {
-                let zookie =
-                    Zookie { lineage: LINEAGE, shard: 0, revision: Revision::new(index), store: StoreId::DEFAULT };
+                let zookie = Zookie {
+                    lineage: Lineage(LINEAGE),
+                    shard: 0,
+                    revision: Revision::new(index),
+                    store: StoreId::DEFAULT,
+                };
                 let then = check(&services, &Consistency::AtExactSnapshot(zookie.encode()), &asked).await;
                 if then != early {
                     return Err(format!("seed {seed}: {asked} is {early:?} early, but {then:?} at index {index}"));
