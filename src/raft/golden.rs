@@ -360,8 +360,9 @@ fn history(golden: &mut Golden) {
         metadata_json: String::new(),
         request: None,
     };
-    let undo = super::UndoTuples { of: Revision::new(6), planned_at: Revision::new(7), write };
-    let guarded = super::GuardedUndo { undo: undo.clone(), deletions: [key()].into(), touches: BTreeSet::new() };
+    let undo = quorate_state_machine::UndoTuples { of: Revision::new(6), planned_at: Revision::new(7), write };
+    let guarded =
+        quorate_state_machine::GuardedUndo { undo: undo.clone(), deletions: [key()].into(), touches: BTreeSet::new() };
     golden.record("guarded_undo", &CommandBody::from(guarded));
     golden.record("trace_of_keys", &IntentRecord { operation: 9, intent: Intent::Keys(vec![key()]) });
     let intent = Intent::Filter { filter: Box::default(), after: Some(Box::new(key())) };
@@ -374,7 +375,7 @@ fn history(golden: &mut Golden) {
     golden.record("time_gap", &super::TimeGap { after: TimestampMs(5), before: TimestampMs(7) });
     let change = Box::new(undo.into());
     let author = quorate_core::model::Author { key: "hr".into(), reason: "why".into(), operation: 9 };
-    golden.record("authored_undo", &CommandBody::Authored(super::AuthoredChange { author, change }));
+    golden.record("authored_undo", &CommandBody::Authored(quorate_state_machine::AuthoredChange { author, change }));
 }
 
 fn backups_and_sizes(golden: &mut Golden) {

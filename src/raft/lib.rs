@@ -89,9 +89,6 @@ pub use network::{
 };
 pub use proposal::{Propose, ProposeError};
 pub use propose::Proposer;
-// What is proposed, and what becomes of it.
-pub use quorate_core::model::{Lineage, NodeId, NodeIdentity};
-pub use quorate_state_machine::*;
 pub use read_index::ReadIndex;
 pub use read_leases::{HolderProgress, HolderStatus, LocalReadStatus, ReadLeases};
 pub use recovery::{
