@@ -29,11 +29,14 @@ def slot(relationship: str) -> str:
 
 
 def matches(selector: dict[str, str], relationship: str) -> bool:
-    """Whether a filter, whose keys are the flags of `relationship delete`, selects the relationship."""
+    """Whether a filter, whose keys are the flags of `relationship delete`, selects the relationship. The key `object`
+    selects by either side."""
     relation, _, subject = unqualified(relationship).partition("@")
     resource, _, name = relation.partition("#")
     resource_type, _, resource_id = resource.partition(":")
     subject_type, _, subject_id = subject.partition("#")[0].partition(":")
+    if "object" in selector:
+        return selector["object"] in (resource, f"{subject_type}:{subject_id}")
     parts = {"resource-type": resource_type, "resource-id": resource_id, "relation": name}
     return selector.items() <= {**parts, "subject-type": subject_type, "subject-id": subject_id}.items()
 

@@ -10,6 +10,8 @@ from providers import CHANGES
 from schema import DOCUMENTS, GROUPS, PEOPLE, QUALIFIERS, REGIONS, ROLES, TEAMS, VIEWS
 
 Step = list[Any]
+# How the objects that can be deleted begin: no wildcard, and no value of an attribute.
+OBJECTS = ("document:", "group:", "team:", "role:", *(f"user:{person}" for person in PEOPLE))
 
 
 class Generator:
@@ -57,6 +59,16 @@ class Generator:
         subject_type, _, subject_id = subject.partition("#")[0].partition(":")
         narrowings = [{}, {"resource-id": resource_id}, {"subject-type": subject_type, "subject-id": subject_id}]
         return {"resource-type": resource_type, "relation": name, **self.random.choice(narrowings)}
+
+    def object_deletion(self) -> list[Step]:
+        """An object of a recent write is deleted. That is undone, or else a deletion before it, which must not bring it back."""
+        relationships = self.relationships(4)
+        resource, _, subject = unqualified(relationships[0]).partition("@")
+        names = [name.partition("#")[0] for name in [resource, subject]]
+        deletion: Step = ["delete_object", self.random.choice([name for name in names if name.startswith(OBJECTS)])]
+        if self.random.random() < 0.5:
+            return [["write", relationships, []], deletion, ["undo", 0]]
+        return [["write", relationships, []], ["write", [], relationships], deletion, ["undo", 1]]
 
     def row(self) -> dict[str, str | None]:
         choose = self.random.choice
@@ -136,6 +148,7 @@ class Generator:
             (3, self.in_turn),
             (4, self.outweighed),
             (2, self.uncovered),
+            (4, self.object_deletion),
             (2, lambda: [["lapse", f"document:{choose(DOCUMENTS)}#{choose(['viewer', 'banned'])}@user:{person}"]]),
             (1, lambda: [["toggle_floor", choose(["document", "group"])]]),
             (4, lambda: [["undo", number]]),

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from keys import ReaderKeys
-from model import FOREVER, QUESTIONS, Account, Model, Question, Row, slot, unqualified
+from model import FOREVER, QUESTIONS, Account, Model, Question, Row, matches, slot, unqualified
 from permission_tables import PermissionTables
 from providers import CHANGES, CORE, Subject, user_document
 from questions import (
@@ -179,6 +179,20 @@ class World:
         answers = self.cluster.run("relationship", "delete", "--yes", *(f"--{flag}={value}" for flag, value in selector.items()))
         self.model.write([], [], selector)
         self.undo_arguments.append(printed_undo(answers[-1]))
+
+    def delete_object(self, name: str) -> None:
+        """It is refused if a source has a relationship of the object, and must warn if somebody gains access."""
+        selector, before = {"object": name}, self.model.allowed()
+        is_owned = any(matches(selector, it) for it in self.model.relationships() - self.model.written)
+        ran = self.cluster.try_run("relationship", "delete-object", name, "--yes", "--json")
+        if ran.returncode != is_owned or ("RELATION_OWNED" in ran.stderr) != is_owned:
+            raise Violation("the deletion of an object", f"{ran}")
+        if not is_owned:
+            answer = json.loads(ran.stdout)
+            self.model.write([], [], selector)
+            self.undo_arguments.append(printed_undo(answer))
+            if self.model.allowed() - before and not answer["lifted_restrictions"]:
+                raise Violation("a ban is lifted without a warning", f"{answer}")
 
     def import_lines(self, lines: list[str]) -> None:
         if lines := list({unqualified(line): line for line in lines if self.model.accepts(line)}.values()):
