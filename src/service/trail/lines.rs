@@ -223,8 +223,8 @@ fn describe_command(command: &CommandBody) -> Option<(TrailEvent, Value)> {
             quorate_state_machine::StoreAlteration::Promote => (Store, json!({ "action": "promote" })),
             quorate_state_machine::StoreAlteration::Count { .. } => return None,
         },
-        CommandBody::ChangeBackups(quorate_state_machine::ChangeBackups::Forget { locality_name }) => {
-            (Cluster, json!({ "action": "forget_backup", "place": locality_name }))
+        CommandBody::ChangeBackups(quorate_state_machine::ChangeBackups::Forget { place: location }) => {
+            (Cluster, json!({ "action": "forget_backup", "place": location }))
         }
         CommandBody::SetShadow(_) => (Schema, json!({ "action": "stop_shadow" })),
         CommandBody::ChangeReleases(change) => (Schema, describe_release(&change.change)?),
