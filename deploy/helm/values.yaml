@@ -48,6 +48,15 @@ jobs: {}
 #   south: { replicas: 2, nodeSelector: { topology.kubernetes.io/region: south } }
 learners: {}
 
+# For one Quorate cluster that spans several Kubernetes clusters, with a release in each: see docs/operate/kubernetes.md.
+multiCluster:
+  # The pods of this release advertise POD.DOMAIN, which must resolve and be reachable in all Kubernetes clusters.
+  domain: ""
+  # The advertised names of all voters, in the same order in every release. Pods that are not listed join as learners.
+  peers: []
+  # The address ranges from which the other releases' nodes connect, for the NetworkPolicy.
+  peerCidrs: []
+
 # Settings of all nodes, by the names of docs/reference/configuration.md:
 #   history: { retain_ms: 604800000 }
 settings: {}

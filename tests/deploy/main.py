@@ -7,6 +7,7 @@ import traceback
 
 import chart
 import chart_api
+import chart_regions
 import deploy_files
 import dist_package
 import live
@@ -18,7 +19,8 @@ def main(stack):
     base = int(sys.argv[2])
     api = functools.cache(lambda: chart_api.Api(sys.argv[1], base + 100, stack))
     arguments = {deploy_files: lambda: (product,), dist_package: lambda: (product,), chart: lambda: (product,),
-                 live: lambda: (sys.argv[1], base), chart_api: lambda: (api(),)}
+                 live: lambda: (sys.argv[1], base), chart_regions: lambda: (sys.argv[1], base + 50),
+                 chart_api: lambda: (api(),)}
     checks = [(name, check, given) for module, given in arguments.items()
               for name, check in vars(module).items() if name.startswith("check_")]
     passed = failed = 0

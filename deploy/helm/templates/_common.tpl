@@ -70,14 +70,22 @@ instead of refused, so that whatever can be installed can also be restored.
 {{ include "quorate.name" . }}-peers.{{ .Release.Namespace }}.svc
 {{- end }}
 
-{{/* The addresses of the voters, with commas. Takes the root, a scheme and a port. */}}
-{{- define "quorate.addresses" -}}
-{{- $ := first . }}
-{{- $scheme := index . 1 }}
-{{- $port := index . 2 }}
-{{- range $at := until (int $.Values.voters.replicas) }}
-{{- if $at }},{{ end }}{{ $scheme }}{{ include "quorate.voters" $ }}-{{ $at }}.{{ include "quorate.domain" $ }}:{{ $port }}
+{{/* The domain of the names that nodes advertise. */}}
+{{- define "quorate.advertisedDomain" -}}
+{{ (.Values.multiCluster).domain | default (include "quorate.domain" .) }}
 {{- end }}
+
+{{/* The advertised names of the pods of `voters`, with commas. */}}
+{{- define "quorate.ownHosts" -}}
+{{- range $at := until (int .Values.voters.replicas) }}
+{{- if $at }},{{ end }}{{ include "quorate.voters" $ }}-{{ $at }}.{{ include "quorate.advertisedDomain" $ }}
+{{- end }}
+{{- end }}
+
+{{/* The endpoints for clients, with commas: this release's first, then the voters of other Kubernetes clusters. */}}
+{{- define "quorate.endpoints" -}}
+{{- $hosts := concat (include "quorate.ownHosts" . | splitList ",") ((.Values.multiCluster).peers | default list) | uniq -}}
+https://{{ join ":50051,https://" $hosts }}:50051
 {{- end }}
 
 {{/* Takes the root, a component, and perhaps a group of it. */}}
@@ -100,7 +108,7 @@ quorate-group: {{ index . 2 | quote }}
 
 {{/* The variables of a client of the cluster. Takes the root and the Secret of its key. */}}
 {{- define "quorate.client" -}}
-- { name: QUORATE_ENDPOINT, value: {{ include "quorate.addresses" (list (first .) "https://" 50051) | quote }} }
+- { name: QUORATE_ENDPOINT, value: {{ include "quorate.endpoints" (first .) | quote }} }
 - { name: QUORATE_CA, value: /etc/quorate/ca/ca.crt }
 - name: QUORATE_KEY
   valueFrom: { secretKeyRef: { name: {{ last . | quote }}, key: key } }
@@ -142,7 +150,11 @@ resources:
 {{- with (last .).region }}{{ $_ := set $settings "node.region" . }}{{ end }}
 {{- if $.Values.keys.fileSecret }}{{ $_ := set $settings "client.key_file" "/etc/quorate/keys/keys.toml" }}{{ end }}
 {{- if $.Values.membership.automatic }}
-{{- $_ := set $settings "cluster.peers" (include "quorate.addresses" (list $ "" 50151) | splitList ",") }}
+{{- $peers := list }}
+{{- range ($.Values.multiCluster).peers | default (include "quorate.ownHosts" $ | splitList ",") }}
+{{- $peers = append $peers (print . ":50151") }}
+{{- end }}
+{{- $_ := set $settings "cluster.peers" $peers }}
 {{- end }}
 {{- range $section, $own := $.Values.settings }}
 {{- if not (kindIs "map" $own) }}{{ fail (printf "settings.%s must be a section with settings in it" $section) }}{{ end }}

@@ -1,6 +1,6 @@
 {{- $name := include "quorate.name" . }}
 {{- $voters := include "quorate.voters" . }}
-{{- $domain := include "quorate.domain" . }}
+{{- $domain := include "quorate.advertisedDomain" . }}
 {{- /*
 A removed node is not ready, but neither is a voter that is down. So the operator confirms the removal by deleting the claim.
 After `kubectl delete statefulset --cascade=orphan`, only the pods tell how many voters there are.
@@ -26,6 +26,24 @@ After `kubectl delete statefulset --cascade=orphan`, only the pods tell how many
 {{- end }}
 {{- if not (or .Values.keys.operator .Values.keys.fileSecret) }}
 {{- fail "nodes need a key: set keys.fileSecret, or keys.operator" }}
+{{- end }}
+{{- $multiCluster := .Values.multiCluster | default dict }}
+{{- if $multiCluster.peers }}
+{{- if not $multiCluster.domain }}
+{{- fail "multiCluster.peers needs multiCluster.domain: other Kubernetes clusters cannot resolve the names of this one" }}
+{{- end }}
+{{- if or (not (or .Values.tls.secret .Values.tls.issuer)) (and .Values.keys.operator (not .Values.keys.operatorSecret)) }}
+{{- fail "all releases of multiCluster.peers need the same CA and keys: set tls.secret or tls.issuer, and keys.operatorSecret" }}
+{{- end }}
+{{- if and .Values.networkPolicy (not $multiCluster.peerCidrs) }}
+{{- fail "the NetworkPolicy would keep the other releases' nodes out: set multiCluster.peerCidrs, or networkPolicy: false" }}
+{{- end }}
+{{- $own := include "quorate.ownHosts" . }}
+{{- range $multiCluster.peers }}
+{{- if and (eq (splitn "." 2 .)._1 $domain) (not (has . (splitList "," $own))) }}
+{{- fail (printf "multiCluster.peers lists %s, but the voters in that domain are %s" . $own) }}
+{{- end }}
+{{- end }}
 {{- end }}
 # Names for the single nodes. Those that wait are not ready, and have to find each other all the same.
 apiVersion: v1
@@ -208,4 +226,7 @@ spec:
       from:
         - podSelector:
             matchLabels: {{- include "quorate.labels" (list $ "node") | nindent 14 }}
+        {{- range $multiCluster.peerCidrs }}
+        - ipBlock: { cidr: {{ quote . }} }
+        {{- end }}
 {{- end }}

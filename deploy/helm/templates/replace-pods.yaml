@@ -50,7 +50,13 @@ spec:
       serviceAccountName: {{ $name }}
       containers:
         - {{- include "quorate.container" (list $ $own) | nindent 10 }}
-          args: [cluster, replace-pods, {{ $voters }}, --timeout, {{ .Values.podReplacement.timeout | quote }}]
+          {{- $args := list "cluster" "replace-pods" $voters "--timeout" (toString .Values.podReplacement.timeout) }}
+          {{- with $peers := (.Values.multiCluster).peers }}
+          {{- $listed := 0 }}
+          {{- range include "quorate.ownHosts" $ | splitList "," }}{{ if has . $peers }}{{ $listed = add1 $listed }}{{ end }}{{ end }}
+          {{- $args = concat $args (list "--voters" (toString $listed)) }}
+          {{- end }}
+          args: {{ toJson $args }}
           # A variable and not a flag, so that an image of 1.0.0 still runs.
           env: [{ name: QUORATE_FORMED_CONFIGMAP, value: {{ $voters }}-formed }]
 ---
@@ -77,7 +83,7 @@ spec:
       containers:
         - {{- include "quorate.container" (list $ $own) | nindent 10 }}
           env:
-            - { name: QUORATE_ENDPOINT, value: {{ include "quorate.addresses" (list $ "https://" 50051) | quote }} }
+            - { name: QUORATE_ENDPOINT, value: {{ include "quorate.endpoints" $ | quote }} }
             - { name: QUORATE_CA, value: /etc/quorate/ca/ca.crt }
             - name: QUORATE_KEY
               valueFrom: { secretKeyRef: { name: {{ include "quorate.operatorSecret" $ | quote }}, key: key, optional: true } }
@@ -88,7 +94,7 @@ spec:
             - |
               status=$(quorate cluster status --json) || status=
               for pod; do
-                  host=$pod.{{ include "quorate.domain" . }}
+                  host=$pod.{{ include "quorate.advertisedDomain" . }}
                   case $status in
                       *"\"peer_address\":\"$host:"*) echo "$pod would lose its pod and stay a voter, which can cost the quorum" ;;
                       "") getent hosts "$host" || continue; echo "the membership cannot be read, so $pod may still be a voter" ;;

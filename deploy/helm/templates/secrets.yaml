@@ -2,6 +2,7 @@
 {{- $namespace := .Release.Namespace }}
 {{- $domain := include "quorate.domain" . }}
 {{- $names := list $domain (printf "*.%s" $domain) $name (printf "%s.%s" $name $namespace) }}
+{{- with (.Values.multiCluster).domain }}{{ $names = append $names (printf "*.%s" .) }}{{ end }}
 {{- $addresses := list }}
 {{- range compact (.Values.tls.names | default list) }}
 {{- if regexMatch "^[0-9]+(\\.[0-9]+){3}$|:" . }}{{ $addresses = append $addresses . }}{{ else }}{{ $names = append $names . }}{{ end }}
