@@ -58,7 +58,7 @@ pub use cluster::{ClusterAdmin, JoinAs, NodeGauges, NodePosition};
 pub use counters::{Count, CounterService};
 pub use enforcement::{
     EnforcementService, Follow, FollowedSchema, FollowedSilences, NewPoint, PointEvent, PointLimits, PointList,
-    PointMessage, PointPosition, PointStatus, PointStream,
+    PointMessage, PointPosition, PointStream,
 };
 pub use evaluation::{Explained, ItemAnswer};
 pub use floors::{FloorService, FloorsAnswer};
@@ -87,9 +87,7 @@ pub use quorate_state_machine::{
     BackupProgress, BackupRecord, BackupTable, ChangeBackups, FeatureLevel, FullBackup, StoreSize,
 };
 pub use quorate_storage::store::Footprint;
-pub use schema::{
-    ComputableQuestion, Obstacle, ReflectionAnswer, SchemaAnswer, SchemaPlan, SchemaService, WriteSchema,
-};
+pub use schema::{ComputableQuestion, ReflectionAnswer, SchemaAnswer, SchemaService, WriteSchema};
 pub use schema_releases::{ReleaseService, ReleasedSchema};
 pub use schema_versions::{SchemaVersion, SchemaVersions, VersionService};
 pub use services::Services;
@@ -100,7 +98,7 @@ pub use sources::{
     Ingest, IngestResult, ListedSource, OpenRequest, OpenResult, Phase, ReadRows, ReconcileReason, RemovalProgress,
     RetryResult, Row, RowChange, RowPage, RowRemainder, RowRemainders, RowState, RowUpdate, SourceBound, SourceCounts,
     SourceHealth, SourceLeaseToken, SourceProgress, SourceRegistration, SourceService, SourceState, SourceSummary,
-    SweepAnswer, SweepConfirmation, SweepRequest, SweepResult, WaitForSource,
+    SweepAnswer, SweepRequest, WaitForSource,
 };
 pub use stores::{
     CompletedStore, CreatedStore, MissingSuspensions, OriginalStore, StoreList, StoreReader, StoreRecords, StoreService,

@@ -8,7 +8,6 @@ mod reflection;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-pub use plan::{Obstacle, SchemaPlan};
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{
     Error, ErrorCode, FilterIndex, IdempotencyKey, Language, ModelUlid, Revision, SchemaVersionId, TimestampMs,

@@ -16,7 +16,7 @@ use quorate_core::model::{
 use quorate_runtime::request_attributes::note_what;
 use quorate_service::{
     Follow, FollowedSchema, FollowedSilences, Lineage, NewPoint, PointEvent, PointLimits, PointMessage, PointPosition,
-    PointStatus, Services,
+    Services,
 };
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::edge_service_server::EdgeService;
@@ -86,9 +86,8 @@ impl EdgeService for Edge {
     ) -> Result<Response<wire::ListPointsResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let list = self.services.enforcement.list_points(call).await.map_err(to_status)?;
-        let points = list.points.into_iter().map(from_status).collect();
         let modes = from_modes(&list.modes).modes;
-        Ok(Response::new(wire::ListPointsResponse { points, index: list.index.index(), modes }))
+        Ok(Response::new(wire::ListPointsResponse { points: list.points, index: list.index.index(), modes }))
     }
 
     async fn set_point_mode(
@@ -315,27 +314,6 @@ fn from_schema(history_hash: u64, schema: FollowedSchema) -> wire::FollowedSchem
         reloads: schema.reloads,
         relations: relations.collect(),
         history_hash,
-    }
-}
-
-fn from_status(point: PointStatus) -> wire::PointStatus {
-    let question = |text: String| {
-        let (resource_type, permission) = text.split_once('#').unwrap_or((&text, ""));
-        wire::PointQuestion { resource_type: resource_type.to_owned(), permission: permission.to_owned() }
-    };
-    wire::PointStatus {
-        name: point.name.to_string(),
-        instance: point.instance,
-        version: point.version,
-        questions: point.questions.into_iter().map(question).collect(),
-        registered_at: point.registered_at.index(),
-        confirmed: point.state.confirmed,
-        lease_left_ms: u32::try_from(point.state.lease_left.as_millis()).unwrap_or(u32::MAX),
-        fenced: point.fenced,
-        max_staleness_ms: point.max_staleness.map_or(0, millis),
-        node: point.state.node.0,
-        shadow: point.is_shadow,
-        clock_jump_ms: point.clock_jump_ms,
     }
 }
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use quorate_convert::from_planned;
-use quorate_core::model::{Language, SchemaVersionId};
-use quorate_service::{Obstacle, SchemaPlan, SchemaVersion, SchemaVersions, Services};
+use quorate_core::model::SchemaVersionId;
+use quorate_service::{SchemaVersion, SchemaVersions, Services};
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::schema_plan_service_server::SchemaPlanService;
 use quorate_wire::quorate::v1::schema_version_service_server::SchemaVersionService;
@@ -34,7 +34,7 @@ impl SchemaPlanService for SchemaPlanning {
     ) -> Result<Response<wire::PlanSchemaResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let plan = self.services.schemas.plan_schema(call, request.into_inner().schema).await.map_err(to_status)?;
-        Ok(Response::new(from_plan(plan, call.language)))
+        Ok(Response::new(plan))
     }
 
     async fn validate_files(
@@ -169,22 +169,4 @@ fn from_version(version: SchemaVersion) -> wire::SchemaVersion {
     let write = record.map(from_record);
     let model = model.map(|id| id.to_string()).unwrap_or_default();
     wire::SchemaVersion { id: id.to_string(), written_at: written_at.index(), bytes, released, candidate, model, write }
-}
-
-fn from_plan(plan: SchemaPlan, language: Language) -> wire::PlanSchemaResponse {
-    wire::PlanSchemaResponse {
-        changes: plan.changes.into_iter().map(|change| from_planned(change, language)).collect(),
-        obstacles: plan.obstacles.into_iter().map(from_obstacle).collect(),
-        without_effect: plan.without_effect.into_iter().map(from_obstacle).collect(),
-        incomplete: plan.incomplete,
-        zookie: plan.zookie.encode(),
-    }
-}
-
-fn from_obstacle(obstacle: Obstacle) -> wire::SchemaObstacle {
-    wire::SchemaObstacle {
-        reason: obstacle.reason,
-        relationships: obstacle.relationships,
-        examples: obstacle.examples.iter().map(ToString::to_string).collect(),
-    }
 }

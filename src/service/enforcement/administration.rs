@@ -11,14 +11,15 @@ use quorate_consistency::{Requirement, Zookie, ZookieOrigin, await_stable};
 use quorate_convert::RelationshipDigest;
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{
-    EnforcementModes, Error, ErrorCode, PointName, Revision, StoreId, SuspensionScope, TypeEnforcementMode, TypeName,
-    limits,
+    EnforcementModes, Error, ErrorCode, Revision, StoreId, SuspensionScope, TypeEnforcementMode, TypeName, limits,
+    millis,
 };
 use quorate_core::schema::{PointLimits, Question};
 use quorate_raft::{Enforcement, EnforcementPoints, PointState};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::{EnforcementLabels, METRICS, seconds};
 use quorate_state_machine::{ChangePoints, PointChange, PointRecord};
+use quorate_wire::quorate::v1 as wire;
 
 use super::EnforcementService;
 use super::relation_scope::{by_type, needed, page};
@@ -33,39 +34,14 @@ const MAX_EXTRA_WAIT: Duration = Duration::from_secs(60);
 const MAX_POLL: Duration = Duration::from_secs(1);
 
 /// The points of a store.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct PointList {
     /// The points, sorted by name.
-    pub points: Vec<PointStatus>,
+    pub points: Vec<wire::PointStatus>,
     /// The last index that this node has applied.
     pub index: Revision,
     /// The mode of their decisions for each type. Without one, the decisions are enforced.
     pub modes: Arc<EnforcementModes>,
-}
-
-/// An enforcement point.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PointStatus {
-    /// Its name, for people.
-    pub name: PointName,
-    /// The id that its process chose.
-    pub instance: u64,
-    /// The version of its program.
-    pub version: String,
-    /// The questions that it answers.
-    pub questions: Vec<String>,
-    /// The entry that registered it.
-    pub registered_at: Revision,
-    /// Whether it is fenced: it can allow nothing.
-    pub fenced: bool,
-    /// The greatest age of the state that it decides by without the cluster, if it does: then no write waits for it.
-    pub max_staleness: Option<Duration>,
-    /// Whether it is in shadow by itself, as far as its node says.
-    pub is_shadow: bool,
-    /// The jump of its clock that it doubts, as far as its node says; 0 for none.
-    pub clock_jump_ms: i64,
-    /// What the leader knows about it.
-    pub state: PointState,
 }
 
 impl EnforcementService {
@@ -169,19 +145,28 @@ impl EnforcementService {
                 points.survey(call.store, call.deadline).await?.into_iter().collect();
             let nodes = states.values().map(|state| state.node).collect();
             let (shadows, clock_jumps) = join(points.shadows(&nodes), points.clock_jumps(&nodes)).await;
-            let status = |(instance, point): (u64, &Arc<PointRecord>)| PointStatus {
-                name: point.name.clone(),
-                instance,
-                version: point.version.clone(),
-                questions: point.questions.clone(),
-                registered_at: point.registered_at,
-                fenced: point.given_up_at.is_some(),
-                max_staleness: table.max_staleness(instance),
-                is_shadow: shadows.contains(&instance),
-                clock_jump_ms: clock_jumps.get(&instance).copied().unwrap_or(0),
-                state: states.get(&instance).copied().unwrap_or_default(),
+            let question = |text: &String| {
+                let (resource_type, permission) = text.split_once('#').unwrap_or((text.as_str(), ""));
+                wire::PointQuestion { resource_type: resource_type.to_owned(), permission: permission.to_owned() }
             };
-            let mut points: Vec<PointStatus> = registered.into_iter().map(status).collect();
+            let status = |(instance, point): (u64, &Arc<PointRecord>)| {
+                let state = states.get(&instance).copied().unwrap_or_default();
+                wire::PointStatus {
+                    name: point.name.to_string(),
+                    instance,
+                    version: point.version.clone(),
+                    questions: point.questions.iter().map(question).collect(),
+                    registered_at: point.registered_at.index(),
+                    confirmed: state.confirmed,
+                    lease_left_ms: u32::try_from(state.lease_left.as_millis()).unwrap_or(u32::MAX),
+                    fenced: point.given_up_at.is_some(),
+                    max_staleness_ms: table.max_staleness(instance).map_or(0, millis),
+                    node: state.node.0,
+                    shadow: shadows.contains(&instance),
+                    clock_jump_ms: clock_jumps.get(&instance).copied().unwrap_or(0),
+                }
+            };
+            let mut points: Vec<wire::PointStatus> = registered.into_iter().map(status).collect();
             points.sort_by(|a, b| (&a.name, a.instance).cmp(&(&b.name, b.instance)));
             Ok(PointList { points, index, modes })
         })

@@ -14,7 +14,7 @@ mod tests;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-pub use administration::{PointList, PointStatus};
+pub use administration::PointList;
 pub use feed::PointStream;
 pub use messages::{Follow, FollowedSchema, FollowedSilences, NewPoint, PointEvent, PointMessage, PointPosition};
 pub use quorate_core::schema::PointLimits;

@@ -6,8 +6,7 @@ use std::ops::ControlFlow;
 use quorate_core::model::{Error, ObjectRef, TupleFilter, limits};
 use quorate_core::schema::{Member, Schema};
 use quorate_storage::store::ReadView;
-
-use super::Obstacle;
+use quorate_wire::quorate::v1::SchemaObstacle;
 
 /// Examples that are kept for each attribute.
 const EXAMPLES: usize = 3;
@@ -16,7 +15,7 @@ const EXAMPLES: usize = 3;
 #[derive(Debug, Default)]
 pub(super) struct ExcessValues {
     /// One for each attribute, with the values beyond its limit.
-    pub(super) found: Vec<Obstacle>,
+    pub(super) found: Vec<SchemaObstacle>,
     /// Whether there are more relationships than were read.
     pub(super) incomplete: bool,
 }
@@ -40,7 +39,7 @@ pub(super) fn search(view: &dyn ReadView, old: &Schema, new: &Schema) -> Result<
                  {max_values}",
                 definition.name
             );
-            let mut found = Obstacle { reason, relationships: 0, examples: Vec::new() };
+            let mut found = SchemaObstacle { reason, relationships: 0, examples: Vec::new() };
             let resource_type = Some(definition.name.clone());
             let filter = TupleFilter { resource_type, relation: Some(name.clone()), ..TupleFilter::default() };
             let mut holder: Option<ObjectRef> = None;
@@ -56,7 +55,7 @@ pub(super) fn search(view: &dyn ReadView, old: &Schema, new: &Schema) -> Result<
                 holder = Some(key.resource.clone());
                 found.relationships += u64::from(values > max_values);
                 if values == max_values + 1 && found.examples.len() < EXAMPLES {
-                    found.examples.push(key);
+                    found.examples.push(key.to_string());
                 }
                 ControlFlow::Continue(())
             })?;

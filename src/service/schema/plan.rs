@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use quorate_consistency::{Requirement, Zookie};
-use quorate_core::model::{Error, Language, TupleKey, limits};
+use quorate_consistency::Requirement;
+use quorate_convert::from_planned;
+use quorate_core::model::{Error, Language, limits};
 use quorate_core::schema::compatibility::{never_allowed, orphaning};
-use quorate_core::schema::{SchemaChange, diff};
+use quorate_core::schema::diff;
+use quorate_wire::quorate::v1::{PlanSchemaResponse, SchemaObstacle};
 
 use super::orphans::{GuardMatches, SearchBounds, search};
 use super::{SchemaService, excess_values, under_way};
@@ -15,42 +17,15 @@ use crate::backend::ReadContext;
 use crate::schema_text::{read_written, to_stored, unreadable_at};
 use crate::sources::unmarked_value;
 
-/// The effects of a schema change.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SchemaPlan {
-    pub changes: Vec<SchemaChange>,
-    /// What prevents it from being written.
-    pub obstacles: Vec<Obstacle>,
-    /// What stays, but has no effect any more: what a new model does not accept, and more values than an attribute takes.
-    pub without_effect: Vec<Obstacle>,
-    /// Whether there is more data than was searched.
-    pub incomplete: bool,
-    /// The state that was searched.
-    pub zookie: Zookie,
-}
-
 /// Something that prevents a schema from being written, or relationships from counting.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Obstacle {
-    /// The reason, for people.
-    pub reason: String,
-    /// The number of relationships that cause it; 0 if they were not counted, since the change is refused whatever is
-    /// stored, or since it concerns values of conditions.
-    pub relationships: u64,
-    /// Some of them.
-    pub examples: Vec<TupleKey>,
-}
-
-impl Obstacle {
-    fn new(reason: String, GuardMatches { count, examples }: GuardMatches) -> Self {
-        Self { reason, relationships: count, examples }
-    }
+fn obstacle(reason: String, GuardMatches { count, examples }: GuardMatches) -> SchemaObstacle {
+    SchemaObstacle { reason, relationships: count, examples: examples.iter().map(ToString::to_string).collect() }
 }
 
 impl SchemaService {
     /// The changes if `text` became the schema, and what prevents that. Searches at most [`limits::PLAN_ROWS`]
     /// relationships.
-    pub fn plan_schema(&self, call: Call, text: String) -> BoxFuture<'_, Result<SchemaPlan, Error>> {
+    pub fn plan_schema(&self, call: Call, text: String) -> BoxFuture<'_, Result<PlanSchemaResponse, Error>> {
         Box::pin(async move {
             let read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;
             let views = Arc::clone(self.backend.views()?);
@@ -65,7 +40,8 @@ impl SchemaService {
                 let rollout = read_context.rollout().map(|(rollout, _)| under_way(rollout.version).message);
                 let ReadContext { view, zookie, now, .. } = read_context;
                 let old = current.schema();
-                let changes = diff(old, &new)?;
+                let changes = diff(old, &new)?.into_iter().map(|change| from_planned(change, call.language)).collect();
+                let zookie = zookie.encode();
                 let guards = orphaning(old, &new);
                 let bounds = SearchBounds { rows: limits::PLAN_ROWS, until: call.deadline };
                 let orphans = search(view.as_ref(), &guards, now, bounds)?;
@@ -73,10 +49,16 @@ impl SchemaService {
                 let found = guards.into_iter().zip(orphans.by_guard).filter(|(_, found)| found.count > 0);
                 if call.language == Language::Openfga {
                     let changed = never_allowed(old, &new).into_iter();
-                    let changed = changed.map(|it| Obstacle::new(unfitting(&it.details), GuardMatches::default()));
-                    let found = found.map(|(guard, found)| Obstacle::new(unaccepted(&guard.details), found));
+                    let changed = changed.map(|it| obstacle(unfitting(&it.details), GuardMatches::default()));
+                    let found = found.map(|(guard, found)| obstacle(unaccepted(&guard.details), found));
                     let without_effect = found.chain(changed).collect();
-                    return Ok(SchemaPlan { changes, obstacles: Vec::new(), without_effect, incomplete, zookie });
+                    return Ok(PlanSchemaResponse {
+                        changes,
+                        obstacles: Vec::new(),
+                        without_effect,
+                        incomplete,
+                        zookie,
+                    });
                 }
                 let refused = never_allowed(old, &new)
                     .into_iter()
@@ -84,11 +66,11 @@ impl SchemaService {
                     .chain(unreadable_at(level, &new))
                     .chain(unmarked_value(views.key_values(), call.store, old, &new)?)
                     .chain(rollout);
-                let refused = refused.map(|reason| Obstacle::new(reason, GuardMatches::default()));
-                let obstacles = refused.chain(found.map(|(guard, found)| Obstacle::new(guard.what, found))).collect();
+                let refused = refused.map(|reason| obstacle(reason, GuardMatches::default()));
+                let obstacles = refused.chain(found.map(|(guard, found)| obstacle(guard.what, found))).collect();
                 let excess = excess_values::search(view.as_ref(), old, &new)?;
                 let incomplete = incomplete || excess.incomplete;
-                Ok(SchemaPlan { changes, obstacles, without_effect: excess.found, incomplete, zookie })
+                Ok(PlanSchemaResponse { changes, obstacles, without_effect: excess.found, incomplete, zookie })
             };
             self.backend.pool.run(call.deadline, plan).await
         })
@@ -197,6 +179,6 @@ mod tests {
         let new = text.replace(" | user with expiration", "");
         let plan = services.schemas.plan_schema(call(), new).await.expect("valid");
         let found: Vec<_> = plan.obstacles.iter().map(|it| (it.relationships, it.examples.clone())).collect();
-        assert_eq!(found, [(1, vec![update(UpdateKind::Touch, "doc:a#own@user:there").tuple.key])]);
+        assert_eq!(found, [(1, vec!["doc:a#own@user:there".to_owned()])]);
     }
 }

@@ -33,7 +33,7 @@ pub use quorate_state_machine::{
     Ingest, Phase, ReconcileReason, Row, RowChange, RowState, RowUpdate, SourceBound, SourceCounts, SourceHealth,
     SourceLeaseToken, SourceProgress, SourceState, SourceSummary,
 };
-pub use reconcile::{SweepAnswer, SweepConfirmation, SweepRequest, SweepResult};
+pub use reconcile::{SweepAnswer, SweepRequest};
 pub use removal::RemovalProgress;
 pub use retry::RetryResult;
 pub use row_validation::{RowRemainder, RowRemainders};

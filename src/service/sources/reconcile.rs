@@ -6,12 +6,13 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use quorate_consistency::{Requirement, Zookie};
+use quorate_consistency::Requirement;
 use quorate_core::model::{
     Effect, Error, ErrorCode, RowName, SourceName, TupleFilter, TupleKey, TypeRelation, limits, may_remove_rows,
 };
 use quorate_state_machine::{SourceChange, SourceRefusal, SweepStep};
 use quorate_storage::store::ReadView;
+use quorate_wire::quorate::v1 as wire;
 use serde::{Deserialize, Serialize};
 
 use super::{Ingest, IngestResult, Phase, SourceLeaseToken, SourceService, SourceState, unexpected};
@@ -46,44 +47,14 @@ pub struct SweepRequest {
 }
 
 /// The result of a request for a part of a sweep.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub enum SweepAnswer {
     /// Some of it was removed, or all that was left.
-    Swept(SweepResult),
+    Swept(wire::Swept),
     /// Another connector holds the source.
     Lost(SourceLeaseToken),
     /// A person should look at it first.
-    Asks(SweepConfirmation),
-}
-
-/// What was removed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SweepResult {
-    /// Whether the reconcile has ended.
-    pub done: bool,
-    /// The cursor to continue with, if not.
-    pub cursor: Vec<u8>,
-    /// Rows that were removed.
-    pub rows: u64,
-    /// Relationships that no row gives, and that were removed.
-    pub relationships: u64,
-    /// The first state without them.
-    pub zookie: Zookie,
-}
-
-/// What would be removed.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct SweepConfirmation {
-    /// Rows that would be removed.
-    pub rows: u64,
-    /// The number of all rows.
-    pub of_rows: u64,
-    /// Relationships that no row gives.
-    pub relationships: u64,
-    /// The number of relationships that were searched in the source's relations.
-    pub of_relationships: u64,
-    /// Examples of both.
-    pub examples: Vec<String>,
+    Asks(wire::SweepAsks),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -180,8 +151,8 @@ impl SourceService {
             let mut next = SweepPosition::from_cursor(&request.cursor)?;
             let state = self.find_source(call, Requirement::FullyConsistent, &request.source).await?;
             let swept = |done, cursor| -> Result<SweepAnswer, Error> {
-                let zookie = self.backend.zookie(call.store, state.stored_at)?;
-                Ok(SweepAnswer::Swept(SweepResult { done, cursor, rows: 0, relationships: 0, zookie }))
+                let zookie = self.backend.zookie(call.store, state.stored_at)?.encode();
+                Ok(SweepAnswer::Swept(wire::Swept { done, cursor, zookie, ..Default::default() }))
             };
             match state.phase {
                 // The answer to the last part was lost.
@@ -265,12 +236,12 @@ impl SourceService {
         };
         // Rows that are left at the end came while the sweep was elsewhere.
         let next = next.unwrap_or(SweepPosition::Row { after: None, strays: false });
-        Ok(SweepAnswer::Swept(SweepResult {
+        Ok(SweepAnswer::Swept(wire::Swept {
             done: report.finished,
             cursor: if report.finished { Vec::new() } else { next.cursor() },
-            rows: report.rows,
-            relationships: report.strays,
-            zookie: self.changed(call.store, &done)?,
+            removed_rows: report.rows,
+            removed_relationships: report.strays,
+            zookie: self.changed(call.store, &done)?.encode(),
         }))
     }
 
@@ -287,7 +258,7 @@ impl SourceService {
         let share = if request.share == 0 { SHARE } else { request.share.min(WHOLE) };
         let share = if request.confirmed || state.confirmed { WHOLE } else { share };
         if u128::from(strays) * u128::from(WHOLE) > u128::from(all) * u128::from(share) {
-            let asks = SweepConfirmation { rows, of_rows, relationships: strays, of_relationships: all, examples };
+            let asks = wire::SweepAsks { rows, of_rows, relationships: strays, of_relationships: all, examples };
             return Ok(Some(SweepAnswer::Asks(asks)));
         }
         let share = if request.share == 0 { share.max(share_of_few(rows, of_rows)) } else { share };
@@ -299,7 +270,7 @@ impl SourceService {
                 let (unsent, _, _) =
                     self.find_unsent(call, state, SweepPosition::Row { after: None, strays: false }).await?;
                 examples.extend(unsent.iter().take(EXAMPLES).map(ToString::to_string));
-                let asks = SweepConfirmation { rows, of_rows, relationships: strays, of_relationships: all, examples };
+                let asks = wire::SweepAsks { rows, of_rows, relationships: strays, of_relationships: all, examples };
                 Ok(Some(SweepAnswer::Asks(asks)))
             }
             Err(refusal) => Err(unexpected(&request.source, &refusal)),

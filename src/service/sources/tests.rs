@@ -156,7 +156,7 @@ async fn a_wait_includes_what_a_commit_took_away() {
     let all = || (0..20).map(|at| row(&at.to_string(), 1, &[&format!("group:g#member@user:u{at}")]));
     stored(services.sources.ingest(call(), rows(epoch, b"0", b"1", all().collect())).await.expect("in order"));
     let swept = async |cursor| services.sources.sweep(call(), sweep(epoch, cursor)).await.expect("an answer");
-    assert!(matches!(swept(vec![]).await, SweepAnswer::Swept(SweepResult { done: true, .. })));
+    assert!(matches!(swept(vec![]).await, SweepAnswer::Swept(swept) if swept.done));
     services.sources.wait_for_source(call(), wait(7)).await.expect("it is complete");
 
     // All rows come again, but for a half that the source does not have any more.
@@ -182,7 +182,7 @@ async fn a_wait_includes_what_a_commit_took_away() {
     let last = loop {
         let SweepAnswer::Swept(swept) = swept(cursor).await else { panic!("it was confirmed") };
         if swept.done {
-            break swept.zookie;
+            break Zookie::decode(&swept.zookie).expect("valid");
         }
         cursor = swept.cursor;
     };
@@ -254,7 +254,7 @@ async fn a_reconcile_removes_what_no_row_gives_and_asks_before_it_removes_much()
     loop {
         let swept = services.sources.sweep(call(), sweep(epoch, cursor)).await.expect("an answer");
         let SweepAnswer::Swept(swept) = swept else { panic!("{swept:?}") };
-        relationships += swept.relationships;
+        relationships += swept.removed_relationships;
         if swept.done {
             break;
         }

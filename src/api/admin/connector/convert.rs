@@ -316,21 +316,9 @@ pub(super) fn to_sweep(source: SourceName, request: wire::SweepRequest) -> Sweep
 pub(super) fn from_sweep(answer: SweepAnswer) -> wire::SweepResponse {
     use wire::sweep_response::Result as Answer;
     let result = match answer {
-        SweepAnswer::Swept(swept) => Answer::Swept(wire::Swept {
-            done: swept.done,
-            cursor: swept.cursor,
-            removed_rows: swept.rows,
-            removed_relationships: swept.relationships,
-            zookie: swept.zookie.encode(),
-        }),
+        SweepAnswer::Swept(swept) => Answer::Swept(swept),
         SweepAnswer::Lost(session) => Answer::Lost(from_session(session)),
-        SweepAnswer::Asks(asks) => Answer::Asks(wire::SweepAsks {
-            rows: asks.rows,
-            of_rows: asks.of_rows,
-            relationships: asks.relationships,
-            of_relationships: asks.of_relationships,
-            examples: asks.examples,
-        }),
+        SweepAnswer::Asks(asks) => Answer::Asks(asks),
     };
     wire::SweepResponse { result: Some(result) }
 }

@@ -216,8 +216,8 @@ impl ConnectorService for Connectors {
         let answer = self.services.sources.sweep(call, sweep).await.map_err(to_status)?;
         if let SweepAnswer::Swept(swept) = &answer {
             note_answer(|| AnswerSummary::Swept {
-                rows: swept.rows,
-                relationships: swept.relationships,
+                rows: swept.removed_rows,
+                relationships: swept.removed_relationships,
                 done: swept.done,
             });
         }
