@@ -1,4 +1,6 @@
 //! SCRAM-SHA-256 as PostgreSQL uses it (RFC 5802 and 7677): proves a password without sending it.
+//!
+//! The crate `postgres-protocol` is not used, since it refuses a server whose `scram_iterations` is above 100,000.
 
 use std::borrow::Cow;
 use std::num::NonZeroU32;
@@ -116,6 +118,11 @@ mod tests {
         ] {
             assert_eq!(prepared(typed), expected, "{typed:?}");
         }
+    }
+
+    #[test]
+    fn a_server_may_ask_for_many_more_rounds_than_the_default() {
+        assert!(Scram::with_nonce("abc".to_owned()).answer("p", "r=abcd,s=QQ==,i=600000").is_ok());
     }
 
     #[test]
