@@ -9,7 +9,6 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from keys import ReaderKeys
 from model import FOREVER, QUESTIONS, Account, Model, Question, Row, matches, slot, unqualified
 from permission_tables import PermissionTables
 from providers import CHANGES, CORE, Subject, user_document
@@ -25,6 +24,7 @@ from questions import (
     relationship_message,
     stored_relationships,
 )
+from reader_keys import ReaderKeys
 from schema import OPEN_SCHEMA, PEOPLE, PERMISSIONS, ROWS_MAPPING, TABLES, TEAMS, schema_text, scim_mapping
 from sequences import Step
 from servers import KEY, SCIM_TOKEN, Cluster, Json, Postgres, Violation, eventually, request
