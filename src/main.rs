@@ -11,7 +11,6 @@ use quorate_cli::cli::Invocation;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Fewest threads of the runtime.
 const MIN_THREADS: usize = 4;
 /// Of their stacks. Checks that nest deeply are evaluated on threads of their own; what is tried on these is bounded to a small
 /// part of this. Untouched stack costs no memory.

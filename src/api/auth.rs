@@ -41,7 +41,6 @@ impl std::fmt::Debug for RequireKey {
     }
 }
 
-/// An admitted request.
 #[derive(Debug)]
 pub(crate) struct Admission {
     pub(crate) called: CallInfo,
@@ -186,7 +185,6 @@ impl RequireKey {
         Some(StreamEnd { at_s, is_admitted: Arc::new(is_admitted) })
     }
 
-    /// The keys that it accepts.
     pub(crate) fn keyring(&self) -> &Arc<Keyring> {
         &self.keyring
     }

@@ -12,7 +12,6 @@ use quorate_runtime::security::{PointQuota, TokenIdentity};
 use crate::methods::Method;
 use crate::quotas::StoreRates;
 
-/// An admitted call.
 #[derive(Debug, Clone)]
 pub(crate) struct CallInfo {
     /// The called method; `None` if it is not served.

@@ -27,7 +27,6 @@ pub(crate) fn binding<T>(request: &Request<T>) -> Result<KeyBinding, Status> {
 pub struct ServedCall {
     /// Such as `authzed.api.v1.PermissionsService/CheckPermission`.
     pub full_name: &'static str,
-    /// The scope that it needs.
     pub scope: Scope,
     /// Whether a key that is bound to types can make it.
     pub admits_types: bool,

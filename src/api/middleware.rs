@@ -46,7 +46,6 @@ impl<T: Clone, S> Layer<S> for MiddlewareLayer<T> {
     }
 }
 
-/// A service behind middleware.
 #[derive(Debug, Clone)]
 pub struct WithMiddleware<T, S> {
     middleware: T,

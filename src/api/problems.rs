@@ -38,11 +38,9 @@ pub enum ProblemKind {
     NoMajority,
     /// The loss of one more voter would stop writes.
     NoReserve,
-    /// No leader answers.
     NoLeader,
     /// The leader reaches no majority.
     LeaderUnheard,
-    /// A member does not answer.
     NoAnswer,
     /// A member has lost its data.
     NodeEmpty,

@@ -62,7 +62,6 @@ impl HttpBody for CompleteBody {
     }
 }
 
-/// A body of one message.
 pub(crate) struct RequestBody<B> {
     body: B,
     admitted: RequestPermit,

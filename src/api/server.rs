@@ -91,11 +91,8 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for running requests to end after the node is told to stop.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// The services to serve.
 pub struct ApiServices {
-    /// The use cases.
     pub services: Arc<Services>,
-    /// Administration of the node.
     pub cluster: Arc<dyn ClusterAdmin>,
     pub audit: Option<Arc<AuditLog>>,
 }
@@ -104,7 +101,6 @@ pub struct ApiServices {
 pub(crate) type Guarded<S> = WithMiddleware<ServiceMiddleware, S>;
 /// The service of relationships and checks.
 pub(crate) type PermissionsServer = PermissionsServiceServer<Permissions>;
-/// The service of OpenFGA's clients.
 pub(crate) type OpenfgaServer = OpenFgaServiceServer<Openfga>;
 
 /// The routes of a server, the way to find the languages of its stores, and the shortcut for the busiest routes.
@@ -120,7 +116,6 @@ pub enum ServeError {
     /// The descriptors built into the program are invalid.
     #[error("server reflection: {0}")]
     Reflection(#[from] tonic_reflection::server::Error),
-    /// The listener failed.
     #[error("the public API stopped: {0}")]
     Transport(#[from] tonic::transport::Error),
     /// The listener of the gateway failed.
@@ -134,7 +129,6 @@ pub enum ServeError {
     Metrics(std::io::Error),
 }
 
-/// The listeners for clients.
 pub struct Listeners {
     pub grpc: Listener,
     /// For JSON over HTTP.

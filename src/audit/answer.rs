@@ -92,12 +92,10 @@ impl CheckAnswer {
     /// No decision about the gateway's request was possible.
     pub const UNAVAILABLE: Self = Self(Cow::Borrowed("unavailable"));
 
-    /// The name in the line.
     pub fn name(&self) -> &str {
         &self.0
     }
 
-    /// Whether the answer gives access.
     pub fn is_allowed(&self) -> bool {
         [Self::ALLOWED, Self::OPEN, Self::OFF].contains(self)
     }

@@ -22,7 +22,6 @@ pub(crate) struct Backlog {
     pub(crate) is_open: bool,
 }
 
-/// The file of one output.
 #[derive(Debug)]
 pub(crate) struct BacklogFile {
     file: File,

@@ -23,7 +23,6 @@ use crate::summary::{LIST_BYTES, LIST_ITEMS, ListSize, TruncatedList, question_t
 /// The limit for the explanation that a path is taken from.
 pub const PATH_LIMITS: ExplanationLimits = ExplanationLimits { nodes: 400, bytes: LIST_BYTES };
 
-/// The decisions of one call.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Decisions {
     policy: Arc<AuditPolicy>,
@@ -152,7 +151,6 @@ impl Decisions {
         }
     }
 
-    /// Whether nothing was noted.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }

@@ -19,7 +19,6 @@ const ROTATION_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The suffix of the oldest file while the others move.
 const EXPIRED: &str = "expired";
 
-/// The target of audit lines.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AuditTarget {
     /// The standard output of the process.
@@ -33,7 +32,6 @@ pub enum AuditTarget {
     },
 }
 
-/// An open target.
 #[derive(Debug)]
 pub(crate) enum FileSink {
     Stdout(Chain),

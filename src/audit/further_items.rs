@@ -18,7 +18,6 @@ pub struct FurtherItems {
 }
 
 impl FurtherItems {
-    /// No items.
     pub const NONE: Self = Self { parts: Vec::new(), bytes: 0, is_cut: false };
 
     /// Whether it takes no more items.

@@ -21,13 +21,10 @@ const REQUEST_ID_BYTES: usize = 128;
 /// The maximum length of a line. A longer line is written without the details of the request, and says so.
 const MAX_LINE_BYTES: usize = 64 << 10;
 
-/// What a line is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
-    /// A call that changes something.
     Change,
-    /// A call that reads.
     Read,
     /// A call that was refused before it ran.
     Refused,
@@ -36,7 +33,6 @@ pub enum Kind {
 impl Kind {
     pub(crate) const ALL: [Self; 3] = [Self::Change, Self::Read, Self::Refused];
 
-    /// The name in the line.
     pub fn name(self) -> &'static str {
         match self {
             Self::Change => "change",
@@ -46,13 +42,11 @@ impl Kind {
     }
 }
 
-/// The result of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
     /// It was accepted, and a later line has the result.
     Begun,
-    /// It had the requested effect.
     Done,
     /// A part of it took effect.
     Partly,
@@ -70,7 +64,6 @@ pub enum Outcome {
 pub enum Selection {
     /// Its call is in the sample of all reads.
     Sample,
-    /// It was not allowed.
     Denied,
     /// All checks of its resource's type are recorded.
     Type,
@@ -86,7 +79,6 @@ pub struct PathStep {
     /// Whether it came with the question, and is not stored.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub brought: bool,
-    /// The name of its caveat.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub caveat: Option<String>,
     /// The values that the caveat was evaluated with, as far as they may appear.
@@ -128,7 +120,6 @@ pub fn code_name(code: Code) -> &'static str {
     }
 }
 
-/// Who called, and how.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Caller {
     /// `x-request-id`.
@@ -152,7 +143,6 @@ pub struct Caller {
     pub past: bool,
 }
 
-/// Who holds a token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenHolder {
     /// The value of `iss`.
@@ -209,11 +199,9 @@ pub struct Line {
     /// The reason that the caller gave for a change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub write_reason: Option<String>,
-    /// The result of the call.
     pub outcome: Outcome,
     /// The code, as gRPC writes it.
     pub code: &'static str,
-    /// The reason of an error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The index of the first log entry, if the call caused several.
@@ -249,7 +237,6 @@ pub(crate) const GAP: &str = "gap";
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Gap {
-    /// The name of the process.
     pub instance: String,
     /// The number of lines that were lost.
     pub lost: u64,

@@ -34,9 +34,7 @@ pub struct AuditOptions {
     pub instance: String,
     /// Whether changes are refused if their line cannot be written.
     pub required: bool,
-    /// Which reads are recorded.
     pub policy: AuditPolicy,
-    /// Where lines are counted.
     pub metrics: AuditMetrics,
 }
 
@@ -130,7 +128,6 @@ impl AuditLog {
         }
     }
 
-    /// Which reads are recorded.
     pub fn policy(&self) -> &Arc<AuditPolicy> {
         &self.policy
     }

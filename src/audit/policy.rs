@@ -14,7 +14,6 @@ impl From<NotAName> for String {
     }
 }
 
-/// Some names, or all.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NameSet(BTreeSet<String>);
 
@@ -31,7 +30,6 @@ impl NameSet {
         }
     }
 
-    /// Whether it has no name.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -9,7 +9,6 @@ use serde_json::Value;
 use crate::line::rfc3339;
 use crate::summary::LIST_BYTES;
 
-/// The kind of these lines.
 pub(crate) const PROCESS: &str = "process";
 
 /// Something that decides who may call a process, or whom it takes for its peer.

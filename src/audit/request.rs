@@ -34,7 +34,6 @@ pub enum RequestSummary {
     },
     /// A request of a gateway that stands for no question.
     Gateway(GatewayRequest),
-    /// A lookup or an expansion.
     Lookup {
         #[serde(flatten)]
         question: Lookup,
@@ -51,7 +50,6 @@ pub enum RequestSummary {
         #[serde(skip_serializing_if = "Option::is_none")]
         idempotency_key: Option<String>,
     },
-    /// A deletion by filter.
     Delete {
         delete: FilterSummary,
         #[serde(default, skip_serializing_if = "is_default")]
@@ -69,7 +67,6 @@ pub enum RequestSummary {
         #[serde(skip_serializing_if = "Option::is_none")]
         idempotency_key: Option<String>,
     },
-    /// A read of relationships.
     Read {
         read: FilterSummary,
     },
@@ -185,7 +182,6 @@ struct TraitFilterSummary {
     expires: bool,
 }
 
-/// What an export selects.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ExportScope {
@@ -384,7 +380,6 @@ impl RequestSummary {
         Self::PartsLeftOut { left_out: "the call changed more than its lines can hold".to_owned() }
     }
 
-    /// A call about this source.
     pub fn source(source: &str, request: impl Into<Option<SourceRequest>>) -> Self {
         Self::Source { source: source.to_owned(), request: request.into(), rows: None }
     }

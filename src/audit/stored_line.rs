@@ -36,7 +36,6 @@ impl<'a> LineHead<'a> {
     }
 }
 
-/// A line that was read.
 #[derive(Debug)]
 pub enum StoredLine {
     Call(Box<StoredCall>),
@@ -71,7 +70,6 @@ pub struct StoredCall {
     pub first_index: Option<u64>,
     pub index: Option<u64>,
     pub zookie: Option<String>,
-    /// The whole line.
     #[serde(skip)]
     pub json: Value,
 }

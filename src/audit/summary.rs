@@ -52,7 +52,6 @@ impl TruncatedList {
         list
     }
 
-    /// The items that are included.
     pub fn shown(&self) -> &[String] {
         &self.shown
     }

@@ -23,7 +23,6 @@ pub enum TrailEvent {
     Delete,
     /// A write was taken back.
     Undo,
-    /// Expired relationships were removed.
     Expire,
     /// A source, or rows of it, changed.
     Source,
@@ -35,7 +34,6 @@ pub enum TrailEvent {
     Counter,
     /// A store was created or deleted.
     Store,
-    /// Subjects were suspended.
     Suspend,
     /// Suspensions were ended by a caller.
     Resume,
@@ -89,7 +87,6 @@ pub struct TrailLine {
     pub part: u32,
     /// The number of lines of the entry.
     pub parts: u32,
-    /// What happened.
     pub event: TrailEvent,
     /// The id of the store; `None` for the default store, and for what concerns no single store.
     #[serde(skip_serializing_if = "Option::is_none")]

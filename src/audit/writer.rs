@@ -47,7 +47,6 @@ pub(crate) enum Entry {
     Flush(oneshot::Sender<bool>),
 }
 
-/// Where a writer writes to.
 pub(crate) enum Sink {
     File(FileSink),
     Collector(Box<Collector>),
@@ -85,12 +84,10 @@ impl Sink {
     }
 }
 
-/// The state of the writer.
 #[derive(Debug, Default)]
 pub(crate) struct WriterStatus {
     output: &'static str,
     metrics: OutputMetrics,
-    /// Whether writing fails at present.
     pub(crate) failing: AtomicBool,
     /// Whether the writer must open the file again.
     pub(crate) reopen: AtomicBool,
@@ -180,7 +177,6 @@ impl WriterStatus {
     }
 }
 
-/// The writer of one output.
 pub(crate) struct Writer {
     pub(crate) sink: Sink,
     pub(crate) queue: mpsc::Receiver<Entry>,

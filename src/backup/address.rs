@@ -29,7 +29,6 @@ impl Cloud {
     }
 }
 
-/// A path in a bucket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bucket {
     pub(crate) cloud: Cloud,
@@ -38,12 +37,9 @@ pub struct Bucket {
     pub(crate) path: object_store::path::Path,
 }
 
-/// A backup location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Address {
-    /// A folder of this machine.
     Folder(PathBuf),
-    /// A path in a bucket.
     Bucket(Bucket),
 }
 

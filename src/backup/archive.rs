@@ -71,7 +71,6 @@ impl Archive {
         }
     }
 
-    /// Opens an existing archive.
     pub async fn open(address: &Address) -> Result<Self, BackupError> {
         let archive = Self::connect(address)?;
         if archive.has_marker().await? || !archive.names().await?.is_empty() {

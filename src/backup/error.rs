@@ -19,7 +19,6 @@ pub enum ErrorKind {
     OtherCluster,
     /// The command line is wrong.
     Usage,
-    /// Anything else.
     Other,
 }
 
@@ -28,7 +27,6 @@ pub enum ErrorKind {
 #[error("{message}")]
 pub struct BackupError {
     pub kind: ErrorKind,
-    /// What is wrong, and where.
     pub message: String,
     pub hint: Option<String>,
     /// The cluster's code for programs, if the error is the cluster's.
@@ -53,12 +51,10 @@ impl BackupError {
         )
     }
 
-    /// Says what to do.
     pub fn hint(self, hint: impl Into<String>) -> Self {
         Self { hint: Some(hint.into()), ..self }
     }
 
-    /// Changes the kind.
     pub fn of_kind(self, kind: ErrorKind) -> Self {
         Self { kind, ..self }
     }

@@ -36,7 +36,6 @@ impl PublicKeys {
         Ok(keys)
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -80,7 +79,6 @@ impl PrivateKeys {
         if keys.is_empty() { Err(failed("it has none".to_owned())) } else { Ok(Self(Arc::new(keys))) }
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

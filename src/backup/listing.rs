@@ -83,14 +83,12 @@ impl Entry {
 /// The content of a backup location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listing {
-    /// The address, for messages.
     pub location: String,
     /// In order of cluster, index and sequence number.
     pub entries: Vec<Entry>,
 }
 
 impl Listing {
-    /// The intact manifests.
     pub fn manifests(&self) -> impl Iterator<Item = &Manifest> {
         self.entries.iter().filter_map(Entry::intact_manifest)
     }

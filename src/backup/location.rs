@@ -4,7 +4,6 @@ use std::path::Path;
 
 use crate::{Access, Address, Archive, BackupError, Listing, Manifest, PrivateKeys, Repository, TemporaryFolder};
 
-/// An open backup location.
 pub enum Location {
     /// A directory whose backups share files.
     Repository(Repository),

@@ -19,7 +19,6 @@ use crate::{Archive, BackupError, PrivateKeys, PublicKeys};
 /// A position in one history of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
-    /// The last entry.
     pub index: u64,
     /// The beginning of the hash chain after it.
     pub hash: u64,
@@ -30,13 +29,11 @@ pub struct Position {
 pub struct Segment {
     /// The name of the backup whose log it is part of.
     pub backup: Arc<str>,
-    /// The position before its entries.
     pub after: Position,
     /// The position after them. A segment without entries only says until when there were none.
     pub end: Position,
     /// All writes that were acknowledged before this time are at or before `end`. In milliseconds since 1970.
     pub until_ms: u64,
-    /// The size of its object.
     pub bytes: u64,
     pub(crate) is_encrypted: bool,
     /// Whether its entries are known to be unusable. Its name still shows how far the log went.

@@ -36,9 +36,7 @@ impl From<Digest> for String {
 /// The length and the hash of some bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Content {
-    /// Their length.
     pub bytes: u64,
-    /// Their hash.
     pub blake3: Digest,
 }
 

@@ -75,7 +75,6 @@ impl Repository {
         Ok(repository)
     }
 
-    /// Opens an existing repository.
     pub fn open(path: &Path, access: Access) -> Result<Self, BackupError> {
         let marker = path.join(MARKER);
         // A tool that removes old files takes the marker first. A reader may be unable to write it again.
@@ -159,7 +158,6 @@ impl Repository {
         Ok(found)
     }
 
-    /// Begins to receive an object.
     pub fn receive(&self, expected: StoredFile) -> Result<IncomingFile, BackupError> {
         IncomingFile::begin(self.path.join(TEMPORARY).join("object"), expected)
     }

@@ -33,7 +33,6 @@ pub enum State {
         table: Arc<BoundTable>,
         values: Vec<ColumnValue>,
     },
-    /// The row was deleted.
     Gone,
 }
 
@@ -99,7 +98,6 @@ impl PendingChanges {
         }
     }
 
-    /// Adds later changes.
     pub fn append(&mut self, later: Self) {
         if self.rows.is_empty() {
             *self = later;
@@ -110,7 +108,6 @@ impl PendingChanges {
         }
     }
 
-    /// How many rows changed.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
@@ -125,7 +122,6 @@ impl PendingChanges {
         self.memory
     }
 
-    /// Whether no row changed.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }

@@ -8,7 +8,6 @@ use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::{FollowScope, Source};
 
-/// Why a call failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ClusterError {
@@ -20,7 +19,6 @@ pub struct ClusterError {
     pub is_denied: bool,
 }
 
-/// The result of a call.
 pub type ClusterResult<T> = Result<T, ClusterError>;
 
 /// Makes the calls. Each is sent to any node that answers.
@@ -72,7 +70,6 @@ pub enum ChangeStreamError {
     /// The changes after the state are not available any more, so everything must be sent again. The text says why.
     #[error("{0}")]
     Lost(String),
-    /// Another failure.
     #[error(transparent)]
     Failed(#[from] ClusterError),
 }
@@ -83,7 +80,6 @@ pub trait MessageStream<M>: Send {
     fn next(&mut self) -> impl Future<Output = Result<M, ChangeStreamError>> + Send;
 }
 
-/// A store of the cluster.
 pub trait StoreApi: Sync {
     type Changes: MessageStream<WatchResponse>;
     /// A stream of the relationships that some questions depend on.

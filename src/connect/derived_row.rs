@@ -16,7 +16,6 @@ pub(crate) struct UnusableAttribute {
     pub(crate) of: AttributeType,
 }
 
-/// The relationships of one row.
 #[derive(Debug, Default)]
 pub(crate) struct DerivedRow {
     /// Those that could be made.
@@ -29,7 +28,6 @@ pub(crate) struct DerivedRow {
     pub(crate) is_unread: bool,
     unusable: Vec<UnusableAttribute>,
     lacks_relationship: bool,
-    /// The first error.
     error: Option<RowError>,
 }
 

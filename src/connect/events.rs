@@ -12,21 +12,15 @@ pub enum ConnectorEvent {
     /// All rows are being read, since the cluster has none, or different ones.
     Reading { reason: String },
     /// Rows of a table were read.
-    Read {
-        table: String,
-        /// Its rows so far.
-        rows: u64,
-    },
+    Read { table: String, rows: u64 },
     /// All rows were read. Changes follow.
     Following {
         /// The position where it starts, in the source's notation.
         from: String,
     },
-    /// Changes were stored.
     Stored {
         /// The new position, in the source's notation.
         position: String,
-        /// Rows that changed.
         rows: usize,
         /// How far the stored position is behind the source, in bytes of its log.
         behind: u64,
@@ -38,7 +32,6 @@ pub enum ConnectorEvent {
         rows: (u64, u64),
         /// The number of relationships to remove that never came from a row, and of all relationships.
         relationships: (u64, u64),
-        /// Some of them.
         examples: Vec<String>,
     },
     /// Rows wait or failed.

@@ -27,7 +27,6 @@ const UNAPPLIED_REPORT_INTERVAL: Duration = Duration::from_secs(600);
 /// The pause between two attempts to derive rows again.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// A position in a source.
 pub(crate) trait Position: Clone + Send + Sync {
     /// The position after a part of changes that belong together, before the source's own next position.
     fn next_step(self) -> Self;

@@ -10,7 +10,6 @@ use crate::row::RowKey;
 pub struct Preview {
     /// What may cause problems later.
     pub notes: Vec<String>,
-    /// The tables, by name.
     pub tables: Vec<TablePreview>,
 }
 

@@ -22,7 +22,6 @@ const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// An attempt that lasts this long counts as a success.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(10);
 
-/// What an attempt achieved.
 #[derive(Default)]
 pub(crate) struct AttemptProgress {
     /// The cluster knows the source, by this attempt or an earlier one of this process.
@@ -35,7 +34,6 @@ pub(crate) struct AttemptProgress {
 
 /// A connector for one source, which can try to follow it repeatedly.
 pub(crate) trait Connector {
-    /// Which process claims which source.
     fn claim(&mut self) -> &mut SourceClaim;
 
     /// Follows the source until `stop` or a failure. `reload_reason` is the reason to read all rows, if there is one already.

@@ -28,7 +28,6 @@ pub enum ColumnKind {
     Caseless,
     /// An array as PostgreSQL writes it, whose elements have this kind.
     List(ElementKind),
-    /// Everything else.
     Text,
     /// The source did not name the type, and no row had a value there yet.
     Unknown,
@@ -40,7 +39,6 @@ pub enum ColumnKind {
 pub enum ElementKind {
     /// `t` or `f`.
     Bool,
-    /// A whole number.
     Int,
     /// Any other number.
     Double,
@@ -48,11 +46,9 @@ pub enum ElementKind {
     Padded,
     /// Text whose case does not count.
     Caseless,
-    /// Everything else.
     Text,
 }
 
-/// A column of a table.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Column {
     pub name: String,
@@ -70,7 +66,6 @@ impl Column {
 /// The value of a row in one column.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ColumnValue {
-    /// No value.
     Null,
     /// The value as the source writes it.
     Text(String),

@@ -24,7 +24,6 @@ const MAX_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 pub struct SourceClaim {
     /// What the cluster calls the source.
     pub source: String,
-    /// Identifies this process.
     pub holder: String,
     /// The lease lapses after this time without a call from this process.
     pub lapses_after: Duration,
@@ -58,7 +57,6 @@ impl ClusterTime {
     }
 }
 
-/// A source that was opened.
 pub struct SourceLease<'c, C> {
     cluster: &'c C,
     source: String,

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 
 use percent_encoding::percent_decode_str;
 
-/// How a connection is protected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum TlsMode {
     /// No TLS: for the same machine, or where the address disables it explicitly.

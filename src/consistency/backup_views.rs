@@ -65,7 +65,6 @@ impl BackupViews {
         Ok((store, view))
     }
 
-    /// The newest state.
     pub fn applied(&self) -> AppliedMark {
         self.state.applied
     }

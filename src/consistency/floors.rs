@@ -15,11 +15,9 @@ use crate::Requirement;
 /// The objects that an answer is about.
 #[derive(Debug, Clone)]
 pub enum AnswerTypes<'a> {
-    /// Objects of one type.
     Type(&'a TypeName),
     /// Objects of several types: one answer, so the strictest of their floors counts.
     Types(Vec<&'a TypeName>),
-    /// All objects.
     Everything,
 }
 
@@ -55,11 +53,7 @@ pub enum BelowFloor {
         "objects of type `{by}` have the floor {floor}, which at_exact_snapshot cannot guarantee; use at_least_as_fresh \
          with the same token, or, for an audit, quorate-past with a key of the scope audit"
     )]
-    ExactSnapshot {
-        /// What the floor demands.
-        floor: Floor,
-        by: TypeName,
-    },
+    ExactSnapshot { floor: Floor, by: TypeName },
     /// The leader must be asked, and the request forbids that.
     #[error(
         "objects of type `{by}` have the floor fully_consistent, which needs the leader; leave quorate-local-only out"

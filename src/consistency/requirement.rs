@@ -9,13 +9,10 @@ use quorate_core::model::Revision;
 pub enum Requirement {
     /// Linearizable: every write acknowledged before the request began is seen, and every later such read sees as much.
     FullyConsistent,
-    /// At this revision or later.
     AtLeastAsFresh(Revision),
-    /// At exactly this revision.
     AtExactSnapshot(Revision),
     /// No older than this when the view is taken, by this node's own clock.
     MaxStaleness {
-        /// The maximum age.
         bound: Duration,
         /// Whether an older state is an error, instead of a reason to ask the leader.
         local_only: bool,

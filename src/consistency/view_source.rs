@@ -104,7 +104,6 @@ pub trait ViewSource: Send + Sync {
     /// The maximum possible age of the state that this node has applied; `None` while it is unknown.
     fn age(&self) -> Option<Duration>;
 
-    /// The cluster's lineage.
     fn lineage(&self) -> Lineage;
 
     /// The feature level of the state that this node has applied. The cluster never loses it.

@@ -25,7 +25,6 @@ pub enum Consistency {
     FullyConsistent,
     /// Everything up to this token, or up to each of several with commas between them.
     AtLeastAsFresh(String),
-    /// The state at this token.
     AtExactSnapshot(String),
 }
 

@@ -109,7 +109,6 @@ fn permission(it: PermissionShape) -> wire::ReflectionPermission {
     wire::ReflectionPermission { name: it.name, comment: it.comment, parent_definition_name: it.definition }
 }
 
-/// A caveat, with its parameters.
 pub fn from_caveat(it: CaveatShape) -> wire::ReflectionCaveat {
     wire::ReflectionCaveat {
         name: it.name,

@@ -156,12 +156,10 @@ pub fn to_timestamp(timestamp: Timestamp) -> Result<TimestampMs, Error> {
     }
 }
 
-/// The message of an object.
 pub fn from_object(object: &ObjectRef) -> wire::ObjectReference {
     wire::ObjectReference { object_type: object.object_type.to_string(), object_id: object.object_id.to_string() }
 }
 
-/// The message of a subject.
 pub fn from_subject(subject: &SubjectRef) -> wire::SubjectReference {
     wire::SubjectReference {
         object: Some(from_object(&subject.object)),
@@ -187,7 +185,6 @@ pub fn from_timestamp(TimestampMs(millis): TimestampMs) -> Timestamp {
     }
 }
 
-/// The message of a relationship.
 pub fn from_tuple(tuple: &Tuple) -> wire::Relationship {
     wire::Relationship {
         resource: Some(from_object(&tuple.key.resource)),

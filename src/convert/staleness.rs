@@ -13,7 +13,6 @@ const MAX_LAG: &str = "quorate-max-lag";
 /// If `true`, a request that would need the leader fails instead.
 const LOCAL_ONLY: &str = "quorate-local-only";
 
-/// The names of all limits.
 static STALENESS_HEADERS: [HeaderName; 3] =
     [HeaderName::from_static(MAX_STALENESS), HeaderName::from_static(MAX_LAG), HeaderName::from_static(LOCAL_ONLY)];
 
@@ -25,7 +24,6 @@ pub enum StalenessBound {
     None,
     /// No older than this.
     Within {
-        /// The maximum age.
         bound: Duration,
         /// Whether the node must not ask the leader.
         local_only: bool,

@@ -9,7 +9,6 @@ use quorate_wire::quorate::v1::{PointSuspensions, SuspendedSubject};
 
 use crate::from_object;
 
-/// The message of an update.
 pub fn from_suspension_update(update: &SuspensionUpdate) -> PointSuspensions {
     let kind = match update.kind {
         SuspensionUpdateKind::Change => Kind::Change,
@@ -30,7 +29,6 @@ pub fn from_suspension_update(update: &SuspensionUpdate) -> PointSuspensions {
     PointSuspensions { index: update.index.index(), kind: kind.into(), suspended, resumed, history_hash: 0 }
 }
 
-/// Reads an update.
 pub fn to_suspension_update(message: &PointSuspensions) -> Result<SuspensionUpdate, Error> {
     let kind = match message.kind() {
         Kind::Change => SuspensionUpdateKind::Change,

@@ -76,12 +76,10 @@ impl From<ZookieError> for Error {
 }
 
 impl Zookie {
-    /// The version of its token.
     pub fn version(&self) -> u8 {
         if self.store == StoreId::DEFAULT { VERSION } else { VERSION_WITH_STORE }
     }
 
-    /// The token for a client.
     pub fn encode(&self) -> String {
         let mut bytes = Vec::with_capacity(BYTES);
         bytes.push(self.version());

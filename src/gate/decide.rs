@@ -147,7 +147,6 @@ impl<D: Decide> Decide for Arc<D> {
     }
 }
 
-/// The context of a check.
 #[derive(Debug, Clone)]
 pub struct QuestionContext<'a> {
     /// The required freshness of the answer.
@@ -212,7 +211,6 @@ pub struct Page {
     pub token: Option<String>,
 }
 
-/// Objects that were found.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FoundObjects {
     /// Their ids. Does not include objects whose permission depends on a condition without values.

@@ -46,7 +46,6 @@ impl<D: Decide> Gate<D> {
         &self.decider
     }
 
-    /// Decides about a request.
     pub async fn decide(&self, original: &OriginalRequest<'_>) -> GateDecision {
         let original = &OriginalRequest { host: original.host.filter(|host| !host.is_empty()), ..*original };
         let decision = self.apply_rules(original).await;

@@ -15,7 +15,6 @@ pub struct OriginalRequest<'a> {
     pub headers: &'a HeaderMap,
 }
 
-/// The decision about a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GateDecision {
     /// The request may pass.

@@ -19,11 +19,9 @@ use crate::decide::{FoundObjects, Page};
 /// The default and maximum number of results on a page.
 const MAX_PAGE_RESULTS: usize = 1000;
 
-/// The request for one page.
 #[derive(Debug, Clone)]
 pub struct PagedLookup<Q> {
     pub question: Q,
-    /// Parameters of caveats.
     pub context: CaveatContext,
     pub page: Page,
     /// The consistency of the first page.

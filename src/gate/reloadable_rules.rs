@@ -26,7 +26,6 @@ pub struct ReloadableRules {
     folder: OnceLock<PathBuf>,
 }
 
-/// The current rules and keys.
 #[derive(Debug)]
 pub(crate) struct LoadedRules {
     /// The text of the file; empty if there is none.
@@ -91,7 +90,6 @@ impl ReloadableRules {
         Credential::new("rules", current.rules.file(), details)
     }
 
-    /// The rules in force.
     pub fn rules(&self) -> Arc<Rules> {
         Arc::clone(&self.current.load().rules)
     }

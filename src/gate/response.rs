@@ -51,7 +51,6 @@ pub(crate) fn granted(grant: &Grant) -> impl Iterator<Item = (HeaderName, Header
     GRANTED.into_iter().zip(values)
 }
 
-/// The response to a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DeniedResponse {
     pub(crate) code: StatusCode,

@@ -15,7 +15,6 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 
-/// The files of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
     /// The certificate and the intermediate ones up to its authority, in PEM.
@@ -93,7 +92,6 @@ impl fmt::Debug for Pem {
 
 /// The result of one valid reading of the files.
 pub struct LoadedCertificate {
-    /// The contents of the files.
     pub pem: Arc<Pem>,
     /// The certificates that are presented; never empty.
     pub chain: Vec<CertificateDer<'static>>,
@@ -139,7 +137,6 @@ impl Certificate {
         Ok(true)
     }
 
-    /// What is in force.
     pub fn current(&self) -> Arc<LoadedCertificate> {
         self.current.load_full()
     }

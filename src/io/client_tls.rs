@@ -16,11 +16,7 @@ use rustls::{
 pub enum ClientTlsError {
     /// A file cannot be read, or its content cannot be used.
     #[error("cannot read {}: {problem}", path.display())]
-    Unreadable {
-        /// The file.
-        path: PathBuf,
-        problem: String,
-    },
+    Unreadable { path: PathBuf, problem: String },
     /// Neither the file nor the system has an authority.
     #[error("there is no authority to trust: install the system's certificates, or {ca_hint}")]
     NoAuthority {

@@ -49,7 +49,6 @@ pub trait HttpService:
     + Send
     + 'static
 {
-    /// The body of its responses.
     type Body: HttpBody<Data = Bytes, Error: Into<BoxError> + Send> + Send + 'static;
 }
 
@@ -64,7 +63,6 @@ where
     type Body = B;
 }
 
-/// An open port.
 pub struct HttpListener {
     listener: TlsListener,
     advertised: Option<PublicAddress>,
@@ -98,7 +96,6 @@ impl HttpListener {
         self.advertised.clone().or_else(listening)
     }
 
-    /// The address of the port.
     pub fn address(&self) -> io::Result<SocketAddr> {
         self.listener.address()
     }

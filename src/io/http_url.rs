@@ -14,7 +14,6 @@ pub struct HttpUrl(Uri);
 /// Why a text is not an [`HttpUrl`]. No message repeats the text, which may contain a secret.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpUrlError {
-    /// The text is no URI.
     #[error("this is not an address: {0}")]
     Syntax(InvalidUri),
     /// The host is missing, or the scheme is not that of HTTP.

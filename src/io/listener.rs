@@ -32,7 +32,6 @@ pub struct TlsListener {
     certificate: Option<Arc<Certificate>>,
 }
 
-/// A connection before its handshake.
 pub struct AcceptedConnection {
     /// The address that the connection comes from.
     pub peer: SocketAddr,

@@ -8,7 +8,6 @@ use hyper_util::client::proxy::matcher::Matcher;
 
 use crate::http_url::{HttpUrl, HttpUrlError};
 
-/// Which proxy a client uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Proxy {
     /// The one that `HTTPS_PROXY`, `HTTP_PROXY` or `ALL_PROXY` names, except for the hosts in `NO_PROXY`.
@@ -31,7 +30,6 @@ pub enum ProxyError {
     Environment,
 }
 
-/// The proxy for one destination.
 #[derive(Debug, Clone)]
 pub(crate) struct ProxyServer {
     pub(crate) url: HttpUrl,

@@ -22,7 +22,6 @@ pub enum StreamTimeout {
     Stalled,
 }
 
-/// A connection with time limits.
 #[derive(Debug)]
 pub struct TimedStream {
     io: ServerStream,

@@ -294,7 +294,6 @@ fn parse_all(text: &str) -> Result<Content, String> {
     Ok((known, file.issuer))
 }
 
-/// Checks what an entry allows.
 pub(super) fn check_rights(entry: &KeyEntry) -> Result<(), String> {
     let name = &entry.name;
     if entry.scopes.is_empty() {

@@ -50,7 +50,6 @@ impl KeyHolder {
 /// Who holds a token, and for how long.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenIdentity {
-    /// Its issuer and its subject.
     pub holder: TokenHolder,
     /// From when on the token is refused, in seconds since 1970.
     pub ends_at_s: u64,
@@ -73,21 +72,9 @@ pub enum Denied {
     /// The presented key is unknown.
     Wrong,
     /// The key is known, but lacks a scope.
-    Scope {
-        /// The name of the key.
-        name: Arc<str>,
-        /// The missing scope.
-        needs: Scope,
-    },
+    Scope { name: Arc<str>, needs: Scope },
     /// The token is invalid, or cannot be verified now.
     Token(Error),
     /// The token is valid, but no grant gives it a scope.
-    TokenScope {
-        /// The name of its holder.
-        name: Arc<str>,
-        /// Who holds it.
-        token: Arc<TokenIdentity>,
-        /// The missing scope.
-        needs: Scope,
-    },
+    TokenScope { name: Arc<str>, token: Arc<TokenIdentity>, needs: Scope },
 }

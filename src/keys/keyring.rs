@@ -47,7 +47,6 @@ struct HashedKey {
 }
 
 impl HashedKey {
-    /// A key with all rights.
     fn fixed(name: &str, hash: blake3::Hash, rate_limits: RateLimits) -> Self {
         let holder = KeyHolder::unbound(name, rate_limits);
         let holders = Scope::ALL.map(|scope| (scope, holder.clone())).to_vec();
@@ -113,7 +112,6 @@ pub enum KeyringError {
     /// A key of the file is also a fixed key, so its scopes would be ambiguous.
     #[error("client.key_file gives {0} a key that is also in client.keys; remove it from one of them")]
     Twice(String),
-    /// The key file is invalid.
     #[error("client.key_file: {0}")]
     File(#[from] KeyFileError),
 }

@@ -18,7 +18,6 @@ pub struct RateLimits {
     pub rate: Option<NonZeroU32>,
     /// Requests that may come at once after a pause; if not set, as many as in one second.
     pub burst: Option<NonZeroU32>,
-    /// Concurrent requests.
     pub concurrent: Option<NonZeroU32>,
 }
 

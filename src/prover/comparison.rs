@@ -18,7 +18,6 @@ use crate::vocabulary::Side;
 pub struct Comparison {
     /// Each relation and permission of either schema, by type and name. Attributes are left out.
     pub members: Vec<MemberComparison>,
-    /// The steps that it took.
     pub steps: u64,
 }
 

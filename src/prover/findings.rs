@@ -33,7 +33,6 @@ pub struct Finding {
     pub permission: RelationName,
     /// Where the part begins, as an index into `Rewrite::leaves`; `None` for the whole permission.
     pub leaf: Option<usize>,
-    /// What is odd.
     pub kind: FindingKind,
 }
 

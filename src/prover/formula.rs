@@ -64,7 +64,6 @@ impl Node {
     }
 }
 
-/// A store of formulas.
 #[derive(Debug)]
 pub(crate) struct Formulas(Interner<Node>);
 

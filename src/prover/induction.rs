@@ -77,7 +77,6 @@ pub(crate) struct Lemmas {
     open: HashSet<Goal>,
 }
 
-/// One attempt at a proof.
 pub(crate) struct Induction<'a> {
     system: &'a System,
     vocabulary: &'a Vocabulary,

@@ -17,7 +17,6 @@ use crate::vocabulary::Tier;
 pub struct InvariantVerdicts {
     /// One for each invariant, in their order.
     pub verdicts: Vec<ProofResult>,
-    /// The steps that it took.
     pub steps: u64,
 }
 
@@ -51,7 +50,6 @@ pub struct Vacuity {
     pub claim: usize,
     /// The part of it that is the cause.
     pub part: Rewrite,
-    /// What is odd about that.
     pub kind: VacuityKind,
 }
 

@@ -23,7 +23,6 @@ pub enum ProofResult {
     Undecided(Reason),
 }
 
-/// Why a question is undecided.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reason {
     /// The answer depends on this member, which can stand on the right side of one of its own exclusions.

@@ -249,7 +249,6 @@ impl<'a> Prover<'a> {
     }
 }
 
-/// The work on one question.
 struct Reasoner<'p> {
     question: &'p Question,
     translation: &'p Translation<'p>,

@@ -63,7 +63,6 @@ impl Search<'_> {
     }
 }
 
-/// The search for one subject.
 struct Attempt<'a> {
     search: &'a Search<'a>,
     world: World<'a>,

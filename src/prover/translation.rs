@@ -47,7 +47,6 @@ impl Reading {
     }
 }
 
-/// What a variable stands for.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Meaning {
     Member(Reading),

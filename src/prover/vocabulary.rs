@@ -55,7 +55,6 @@ pub(crate) struct Attribute {
 pub(crate) struct DefaultValue {
     /// What tells it from every other value of its type.
     pub(crate) ids: Vec<ObjectId>,
-    /// As JSON text.
     pub(crate) json: String,
 }
 

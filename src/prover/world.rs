@@ -30,7 +30,6 @@ pub(crate) type StoredContexts = HashMap<(CaveatName, bool), Option<String>>;
 /// An object: its type, and its number among those of the type.
 pub(crate) type Object = (TypeName, usize);
 
-/// The subject of a relationship.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Target {
     Object(Object, Option<RelationName>),
@@ -57,7 +56,6 @@ pub(crate) struct Row {
     unknown: Option<usize>,
 }
 
-/// What needs a value.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Unknown {
     /// The attribute of the object with this number.

@@ -41,7 +41,6 @@ const SEARCH_TIME_BOUNDS: (Duration, Duration) = (Duration::from_millis(5), Dura
 /// this task; and expired tuples must be removed eventually.
 const MAX_PAUSE: Duration = Duration::from_millis(50);
 
-/// The pace of the removal.
 #[derive(Debug)]
 pub(crate) struct RemovalThrottle {
     per_command: usize,
@@ -91,7 +90,6 @@ const MAX_COUNTED: usize = 100_000;
 /// The number of tuples that are read to find the oldest waiting one.
 const OLDEST_PROBE_TUPLES: usize = 16;
 
-/// The dependencies of the task.
 pub(crate) struct ExpirationTask {
     pub(crate) options: HistoryOptions,
     pub(crate) store: Arc<dyn StateStore>,

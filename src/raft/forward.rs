@@ -49,11 +49,9 @@ const UNBATCHED_PERIOD: Duration = Duration::from_secs(60);
 /// One of the proposals in a message. The answer has one [`Attempt`] for each, in order.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ForwardedProposal {
-    /// The id of the operation.
     pub(crate) op_id: u128,
     /// The context of its trace (W3C Trace Context); empty if it is in none.
     pub(crate) traceparent: String,
-    /// The change.
     pub(crate) body: Arc<CommandBody>,
 }
 
@@ -61,7 +59,6 @@ pub(crate) struct ForwardedProposal {
 struct QueuedProposal {
     op_id: u128,
     body: Arc<CommandBody>,
-    /// The size of the body.
     bytes: usize,
     deadline: Instant,
     /// The span that it belongs to.
@@ -88,10 +85,8 @@ impl Drop for WithdrawGuard {
     }
 }
 
-/// A leader and its address.
 type Leader = (NodeId, String);
 
-/// The proposals for one leader.
 #[derive(Default)]
 struct LeaderQueue {
     /// Bounded by the proposers: each has a permit.

@@ -26,7 +26,6 @@ use crate::propose::Proposer;
 /// Time limit for one proposal before the next: a leader without a majority must not accumulate them.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The dependencies of the task.
 pub(crate) struct WatermarkTask {
     pub(crate) options: HistoryOptions,
     pub(crate) node_id: NodeId,

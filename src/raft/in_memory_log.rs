@@ -48,12 +48,10 @@ impl<S: StateStore> InMemoryLog<S> {
         Ok(log)
     }
 
-    /// Follows what is applied.
     pub fn applied(&self) -> watch::Receiver<AppliedMark> {
         self.applied.subscribe()
     }
 
-    /// The floors in force.
     pub fn floors(&self) -> Arc<FloorTable> {
         Arc::clone(&self.floors.borrow())
     }

@@ -72,7 +72,6 @@ impl LeaderWatch {
         self.changes.changed().await.is_ok()
     }
 
-    /// Whether this node leads.
     pub(crate) fn leads(&self) -> bool {
         self.metrics.borrow_watched().state == ServerState::Leader
     }

@@ -69,10 +69,8 @@ const RESERVE_DELAY: Duration = Duration::from_millis(2);
 /// After this time, a round asks all voters at once again, to find the quickest.
 const RACE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A voter's answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VoteReport {
-    /// The vote that it holds.
     pub(crate) vote: Vote,
     /// Whether its disk is prompt enough for an election.
     pub(crate) disk_is_prompt: bool,

@@ -97,7 +97,6 @@ pub(crate) struct LogRetention {
     pub(crate) transfers: Arc<SnapshotTransfers>,
     /// The disk budget of the log, in bytes, while more than usual is kept.
     pub(crate) budget: u64,
-    /// The folder of the log.
     pub(crate) dir: PathBuf,
     /// The member for which more is kept than usual.
     pub(crate) kept: watch::Sender<Option<CatchUpRetention>>,

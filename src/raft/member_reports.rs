@@ -10,7 +10,6 @@ use quorate_core::model::NodeId;
 use crate::network::CallError;
 use crate::replica::Replica;
 
-/// The answer of another member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberReport {
     pub node_id: NodeId,

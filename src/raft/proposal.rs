@@ -26,11 +26,7 @@ pub enum ProposeError {
         "nothing was written: the request needs {bytes} bytes in the log, but the limit is {limit}; split it (for a \
          schema, remove fewer definitions and relations at once)"
     )]
-    TooLarge {
-        /// Its size.
-        bytes: usize,
-        limit: usize,
-    },
+    TooLarge { bytes: usize, limit: usize },
 }
 
 impl From<ProposeError> for Error {

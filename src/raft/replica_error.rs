@@ -11,13 +11,11 @@ use crate::log::LogError;
 /// Why a replica could not be opened or made, or stopped by itself.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplicaError {
-    /// The log database failed.
     #[error(transparent)]
     Log(#[from] LogError),
     /// The state database failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The snapshot folder failed.
     #[error("snapshots: {0}")]
     Snapshots(io::Error),
     /// The data belongs to another node.
@@ -26,7 +24,6 @@ pub enum ReplicaError {
          the whole data folder away, and join as a new node with an empty one"
     )]
     Foreign {
-        /// The part of the data.
         what: &'static str,
         /// Its owner.
         found: String,
@@ -39,7 +36,6 @@ pub enum ReplicaError {
          previous version, or a newer one"
     )]
     Level {
-        /// The cluster's level.
         level: FeatureLevel,
         /// The levels that this program supports.
         supported: SupportedLevels,
@@ -47,7 +43,6 @@ pub enum ReplicaError {
     /// The Raft settings do not fit together.
     #[error("raft settings: {0}")]
     Settings(String),
-    /// openraft refused to start.
     #[error("the replica could not start: {0}")]
     Start(Cause),
     /// openraft stopped, after a disk fault or a bug.

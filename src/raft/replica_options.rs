@@ -13,13 +13,11 @@ use crate::network::Announcement;
 /// What a replica needs to know of its node.
 #[derive(Debug, Clone)]
 pub struct ReplicaOptions {
-    /// The data folder.
     pub dir: PathBuf,
     /// The cluster and node that the data belongs to.
     pub membership: NodeIdentity,
     /// The address that this process advertises to the other nodes; with `None`, it never takes itself for a copy.
     pub peer_address: Option<String>,
-    /// Interval of the leader's heartbeats.
     pub heartbeat: Duration,
     /// Shortest and longest silence of the leader before a follower stands for election.
     pub election_timeout: (Duration, Duration),
@@ -31,14 +29,10 @@ pub struct ReplicaOptions {
     pub keep_log_bytes: u64,
     /// The maximum number of concurrent writes.
     pub waiting_writes: usize,
-    /// How much history is kept.
     pub history: HistoryOptions,
-    /// The state store's options.
     pub store: StoreOptions,
-    /// The care of the disk.
     pub disk: DiskOptions,
     /// Memory for the graph in front of the store; 0 for none.
     pub graph_bytes: usize,
-    /// The announcement of this node.
     pub announcement: Announcement,
 }

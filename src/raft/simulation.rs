@@ -24,9 +24,7 @@ use crate::replica_error::ReplicaError;
 use crate::replica_options::ReplicaOptions;
 
 pub struct ReplicaDependencies<S> {
-    /// The device under the log.
     pub log: Arc<dyn LogDevice>,
-    /// The state store.
     pub state: Arc<S>,
     /// The connections to the other nodes.
     pub transport: Arc<dyn Transport>,
@@ -61,7 +59,6 @@ pub fn delegates_snapshot(envelope: &Envelope) -> bool {
     MessageKind::of(envelope).is_ok_and(|kind| kind == MessageKind::DelegateSnapshot)
 }
 
-/// An entry of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoggedEntry {
     pub index: u64,

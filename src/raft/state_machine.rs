@@ -45,7 +45,6 @@ const MAX_INLINE_TIME: Duration = Duration::from_millis(1);
 /// The position up to which this node has applied. Published only after the effects are visible to readers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AppliedMark {
-    /// The last applied index.
     pub revision: Revision,
     /// The hash chain at that index.
     pub chain: [u8; 32],
@@ -64,7 +63,6 @@ impl AppliedMark {
 pub struct AppliedTables {
     /// The position.
     pub applied: watch::Receiver<AppliedMark>,
-    /// The floors in force.
     pub floors: watch::Receiver<Arc<FloorTable>>,
     pub shadows: Arc<RunningShadows>,
     pub suspensions: watch::Receiver<Arc<SuspensionHistory>>,
@@ -182,7 +180,6 @@ impl StateMachine {
         Ok(Self { applier: Box::new(Applier::open(store)?.supporting(self.levels).allowing_gaps()), ..self })
     }
 
-    /// Follows what is applied.
     pub(crate) fn watch(&self) -> AppliedTables {
         AppliedTables {
             applied: self.applied.subscribe(),

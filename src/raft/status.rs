@@ -16,31 +16,23 @@ use crate::network::RoundTrips;
 use crate::openraft_types::TypeConfig;
 use crate::state_machine::AppliedMark;
 
-/// The role of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// Replicates and has no vote.
     Learner,
-    /// Replicates and votes.
     Follower,
-    /// Stands for election.
     Candidate,
-    /// Leads.
     Leader,
     Stopped,
-    /// Was removed from the cluster.
     Removed,
     /// Neither votes nor answers.
     Fenced,
 }
 
-/// A member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberStatus {
     pub node_id: NodeId,
-    /// Its addresses.
     pub address: NodeAddress,
-    /// Whether it votes.
     pub voter: bool,
     /// Its locality, as far as that is replicated.
     pub locality: Locality,
@@ -53,12 +45,10 @@ pub struct MemberStatus {
 /// A replica's view of itself and the cluster at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicaStatus {
-    /// The cluster's lineage.
     pub lineage: Lineage,
     pub node_id: NodeId,
     pub role: Role,
     pub term: u64,
-    /// The leader that it follows.
     pub leader: Option<NodeId>,
     /// If this node leads others: the time since it sent the last request that a majority of the voters has answered.
     pub confirmed: Option<Duration>,
@@ -74,13 +64,11 @@ pub struct ReplicaStatus {
     pub snapshot: u64,
     /// The last index it purged.
     pub purged: u64,
-    /// All members.
     pub members: Vec<MemberStatus>,
     /// Entries appended to its log since it started.
     pub log_entries_appended: u64,
     /// Fsyncs of its log since it started.
     pub log_fsyncs: u64,
-    /// Bytes of its store.
     pub store: Footprint,
     /// The cluster's settings that it has applied.
     pub settings: Arc<ClusterSettings>,

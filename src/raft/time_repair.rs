@@ -70,7 +70,6 @@ impl ClockSurvey {
 /// A relationship that has expired only by the log's wrong time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RevivedTuple {
-    /// The name of its store.
     pub store: String,
     pub key: TupleKey,
     pub expires_at: TimestampMs,

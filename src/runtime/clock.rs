@@ -17,7 +17,6 @@ pub trait WallClock: Send + Sync + 'static {
     }
 }
 
-/// The machine's clock.
 #[derive(Debug, Clone, Copy)]
 pub struct SystemClock;
 
@@ -47,7 +46,6 @@ pub struct BootInstant {
 }
 
 impl BootInstant {
-    /// The current moment.
     pub fn now() -> Self {
         let slept = slept();
         Self { at: monotonic(), slept }

@@ -11,7 +11,6 @@ use futures::FutureExt as _;
 use quorate_audit::{AnswerSummary, AuditPolicy, Decisions, FurtherItems, MAX_PARTS, RequestSummary};
 use quorate_core::model::{StoreName, StoreUlid};
 
-/// The notes about a call.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RequestAttributes {
     /// The consistency in effect; `none` for a call that reads no state.
@@ -158,7 +157,6 @@ fn note(write: impl FnOnce(&mut RequestAttributes)) {
     let _ = NOTES.try_with(|notes| write(&mut notes.borrow_mut()));
 }
 
-/// Notes the consistency in effect.
 pub fn note_consistency(name: &'static str) {
     note(|notes| notes.consistency = name);
 }

@@ -19,7 +19,6 @@ pub struct BackupRequest {
 
 /// A backup that is streamed to the client. Dropping it cancels the backup.
 pub struct BackupStream {
-    /// The content of the backup.
     pub manifest: wire::BackupManifest,
     /// The bytes of the requested files, one after another. Ends after the last one, or after an error.
     pub chunks: BoxStream<'static, Result<Vec<u8>, Error>>,
@@ -28,7 +27,6 @@ pub struct BackupStream {
 /// How far the continuous backup to a location is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContinuousBackup {
-    /// The name of the location.
     pub place: String,
     /// The last entry that can be restored from it; `None` while it has no usable full backup.
     pub through: Option<Revision>,

@@ -80,7 +80,6 @@ impl CheckService {
         Self { backend: Arc::clone(backend), shadows: shadows.clone() }
     }
 
-    /// Answers one question.
     pub fn check<'a>(
         &'a self,
         call: Call,

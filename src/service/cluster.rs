@@ -14,7 +14,6 @@ use crate::{
     MemberChangeResult, MemberReport, NodeId, SourceSummary, StoreSize, TimeRepairPlan,
 };
 
-/// What a node joins as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JoinAs {
     /// It gets a vote once it has caught up.

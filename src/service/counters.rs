@@ -24,17 +24,12 @@ use crate::{Call, WriteReceipt};
 /// Rows that are read at once, whether they match or not.
 const PIECE_ROWS: usize = 50_000;
 
-/// The result of a count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Count {
     /// Counting did not finish within the time of the request.
     StillCounting,
     /// This many relationships match.
-    Counted {
-        tuples: u64,
-        /// The state that was counted.
-        zookie: Zookie,
-    },
+    Counted { tuples: u64, zookie: Zookie },
 }
 
 /// Registers counters, and counts their tuples.
@@ -61,7 +56,6 @@ impl CounterService {
         })
     }
 
-    /// Removes a counter.
     pub fn unregister_counter(
         &self,
         call: Call,

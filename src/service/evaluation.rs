@@ -33,7 +33,6 @@ pub struct Explained {
     pub explanation: Explanation,
     /// How long decision and explanation took.
     pub took: Duration,
-    /// The text of the schema.
     pub schema: Arc<str>,
 }
 

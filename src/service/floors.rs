@@ -12,7 +12,6 @@ use quorate_state_machine::{FloorRefusal, SetFloors};
 use crate::Call;
 use crate::backend::{Backend, proposal_result};
 
-/// The floors in force.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FloorsAnswer {
     pub floors: Arc<Floors>,
@@ -24,7 +23,6 @@ pub struct FloorsAnswer {
     pub ceiling: Duration,
 }
 
-/// Reads and replaces floors.
 pub struct FloorService {
     backend: Arc<Backend>,
 }
@@ -34,7 +32,6 @@ impl FloorService {
         Self { backend: Arc::clone(backend) }
     }
 
-    /// The latest floors.
     pub fn read_floors(&self, call: Call) -> BoxFuture<'_, Result<FloorsAnswer, Error>> {
         Box::pin(async move {
             let read_context = self.backend.read_context(call, Requirement::FullyConsistent).await?;

@@ -70,7 +70,6 @@ impl LoadShedder {
         Error::new(ErrorCode::ResourceExhausted, TOO_MANY).retry_after(self.shortest())
     }
 
-    /// Adds work to the queue.
     pub(crate) fn enter(self: &Arc<Self>, now: Instant) -> QueuedJob {
         let mut queue = self.queue.lock();
         if queue.waiting == 0 {

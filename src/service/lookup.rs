@@ -38,7 +38,6 @@ pub struct LookupResources {
     /// The required freshness. Ignored if there is a cursor.
     pub consistency: Consistency,
     pub question: ResourceQuestion,
-    /// Parameters of caveats.
     pub context: CaveatContext,
     /// The most results to return; 0 for all.
     pub limit: usize,
@@ -80,10 +79,8 @@ impl ResourceStream {
 /// Which subjects of a kind have a permission on an object?
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LookupSubjects {
-    /// The required freshness.
     pub consistency: Consistency,
     pub question: SubjectQuestion,
-    /// Parameters of caveats.
     pub context: CaveatContext,
     /// Whether the results include `*`, which stands for every subject of its type, if it has the permission.
     pub wildcards: bool,
@@ -100,11 +97,9 @@ pub struct SubjectStream {
     pub raised: Option<RaisedFloor>,
     /// Each subject once. It ends after the last batch, or after an error. Dropping it ends the lookup.
     pub batches: mpsc::Receiver<Result<Vec<FoundSubject>, Error>>,
-    /// The cursors of the results.
     pub cursors: SubjectCursors,
 }
 
-/// The answer to an expansion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExpandAnswer {
     pub tree: ExpandedTree,
@@ -143,7 +138,6 @@ impl LookupService {
         Self { backend: Arc::clone(backend) }
     }
 
-    /// Looks up resources.
     pub fn lookup_resources(
         &self,
         call: Call,

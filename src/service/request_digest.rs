@@ -14,8 +14,11 @@ use crate::Consistency;
 /// A write that its client may send again.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum RepeatableWrite<'a> {
-    /// Changes to relationships.
-    Tuples { updates: &'a [model::TupleUpdate], preconditions: &'a [model::Precondition], metadata_json: &'a str },
+    Tuples {
+        updates: &'a [model::TupleUpdate],
+        preconditions: &'a [model::Precondition],
+        metadata_json: &'a str,
+    },
     /// Deletion by filter. With a cursor, it continues an earlier one.
     Deletion {
         filter: &'a TupleFilter,
@@ -26,13 +29,21 @@ pub(crate) enum RepeatableWrite<'a> {
         cursor: Option<&'a str>,
     },
     /// Deletion of an object, written as `type:id`.
-    ObjectDeletion { object: &'a str },
-    /// A new schema.
-    Schema { text: &'a str },
+    ObjectDeletion {
+        object: &'a str,
+    },
+    Schema {
+        text: &'a str,
+    },
     /// A schema that is kept beside the active one.
-    Candidate { text: &'a str },
+    Candidate {
+        text: &'a str,
+    },
     /// A counter of the relationships that match the filter; `None` removes it.
-    Counter { name: &'a str, filter: Option<&'a TupleFilter> },
+    Counter {
+        name: &'a str,
+        filter: Option<&'a TupleFilter>,
+    },
 }
 
 /// The parts of a read that must stay the same from page to page.

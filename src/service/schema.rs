@@ -31,7 +31,6 @@ use crate::{Call, Consistency, WriteReceipt, openfga};
 /// How often a change is validated at most, if others keep coming first.
 const ATTEMPTS: usize = 5;
 
-/// The active schema.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SchemaAnswer {
     /// The text as it was written; a model in its text form, whatever it was written in.
@@ -40,10 +39,8 @@ pub struct SchemaAnswer {
     pub zookie: Zookie,
 }
 
-/// A new schema.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteSchema {
-    /// The whole text.
     pub text: String,
     /// The idempotency key, if the change may be repeated.
     pub key: Option<IdempotencyKey>,
@@ -291,7 +288,6 @@ pub(crate) struct ValidSchemaChange {
     pub(crate) replaces: Option<Revision>,
     /// The guards, which no relationship may match.
     pub(crate) guards: Vec<OrphanFilter>,
-    /// The state that was searched.
     pub(crate) at: Revision,
     /// The time by which all matching relationships have expired.
     pub(crate) expired_by: TimestampMs,

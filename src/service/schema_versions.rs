@@ -24,7 +24,6 @@ pub struct SchemaVersion {
     pub id: SchemaVersionId,
     /// The entry of the log that wrote it.
     pub written_at: Revision,
-    /// The length of its text.
     pub bytes: u64,
     /// Whether clients may name it.
     pub released: bool,
@@ -36,7 +35,6 @@ pub struct SchemaVersion {
     pub record: Option<WriteRecord>,
 }
 
-/// Some versions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SchemaVersions {
     /// Those that were in force, the newest first.
@@ -45,7 +43,6 @@ pub struct SchemaVersions {
     pub kept: Vec<SchemaVersion>,
     /// The version that is being rolled out.
     pub rollout: Option<Rollout>,
-    /// The latest state.
     pub zookie: Zookie,
 }
 

@@ -42,7 +42,6 @@ pub struct Services {
     pub sources: SourceService,
     /// Suspends and resumes subjects.
     pub suspensions: SuspensionService,
-    /// Reads and replaces floors.
     pub floors: FloorService,
     /// Feeds enforcement points, administers them, and waits for them after a write.
     pub enforcement: EnforcementService,

@@ -27,7 +27,6 @@ pub struct CreatedStore {
     pub zookie: Zookie,
 }
 
-/// Some stores.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreList {
     /// The stores, sorted by name, including the default one.
@@ -110,7 +109,6 @@ impl StoreService {
         })
     }
 
-    /// Creates an empty store.
     pub fn create_store(
         &self,
         call: Call,

@@ -108,7 +108,6 @@ impl<T> Drop for StreamSender<T> {
     }
 }
 
-/// Room for one item.
 pub(crate) struct SendPermit<'a, T>(mpsc::Permit<'a, Result<T, Error>>);
 
 impl<T> SendPermit<'_, T> {

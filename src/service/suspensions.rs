@@ -19,7 +19,6 @@ use quorate_state_machine::{ChangeSuspensions, FeatureLevel, SuspensionChange, T
 use crate::Call;
 use crate::backend::{Backend, proposal_result};
 
-/// The result of suspending subjects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SuspendAnswer {
     /// The first state in which they are suspended on these terms.
@@ -30,7 +29,6 @@ pub struct SuspendAnswer {
     pub longer: Vec<ObjectRef>,
 }
 
-/// The result of resuming subjects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResumeAnswer {
     /// The first state without the suspensions.
@@ -41,7 +39,6 @@ pub struct ResumeAnswer {
     pub remaining: Vec<ListedSuspension>,
 }
 
-/// A suspension in force.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedSuspension {
     pub suspension: Arc<Suspension>,

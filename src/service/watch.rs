@@ -42,10 +42,8 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// After this long without changes, the last checkpoint is repeated, since proxies end silent streams.
 const LONGEST_SILENCE: Duration = if cfg!(test) { Duration::from_millis(200) } else { Duration::from_secs(20) };
 
-/// A request to watch changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Watch {
-    /// Where to begin.
     pub start: WatchStart,
     /// Only tuples of these resource types; empty for all.
     pub object_types: Vec<TypeName>,
@@ -55,7 +53,6 @@ pub struct Watch {
     pub kinds: WatchKinds,
 }
 
-/// Where a watch begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WatchStart {
     /// With what is written from now on.
@@ -69,12 +66,10 @@ pub enum WatchStart {
 /// The kinds of event that are wanted besides the changes of tuples, which every watch gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct WatchKinds {
-    /// Changes of the schema.
     pub schema: bool,
     pub checkpoints: bool,
 }
 
-/// One message of a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WatchEvent {
     /// A part of the snapshot. It has no token: an interrupted snapshot must begin again.
@@ -93,7 +88,6 @@ pub enum WatchEvent {
         /// The state after the transaction.
         zookie: Zookie,
     },
-    /// The schema was replaced.
     Schema {
         /// The time, key and reason of the write, if it has a record.
         record: Option<WriteRecord>,
@@ -101,10 +95,7 @@ pub enum WatchEvent {
         zookie: Zookie,
     },
     /// Everything up to this state was sent.
-    Checkpoint {
-        /// The state.
-        zookie: Zookie,
-    },
+    Checkpoint { zookie: Zookie },
 }
 
 /// The messages of a watch. Ends only with an error, or when it is dropped.

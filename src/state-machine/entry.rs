@@ -26,7 +26,6 @@ impl LogPosition {
     }
 }
 
-/// The members of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Members {
     /// Those that vote; two sets while one is replacing the other.
@@ -35,15 +34,12 @@ pub struct Members {
     pub nodes: BTreeMap<NodeId, NodeAddress>,
 }
 
-/// An entry of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     pub position: LogPosition,
-    /// What it carries.
     pub payload: Payload,
 }
 
-/// What an entry carries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Payload {
     /// Nothing: the first entry of a leader.

@@ -32,7 +32,6 @@ pub enum IssuerAddressError {
     /// The port is out of range.
     #[error("{0:?} has a port that is not a number from 1 to 65535")]
     Port(String),
-    /// The address needs TLS.
     #[error("{0:?} needs https: whoever can change the answer could sign tokens")]
     Plaintext(String),
     /// The address has a query, or is that of the issuer's description.

@@ -39,7 +39,6 @@ pub const ISSUER_KEYS_FOLDER: &str = "issuer-keys";
 pub struct IssuerKeys {
     address: IssuerAddress,
     fetched: ArcSwapOption<Fetched>,
-    /// Whether a fetch is running.
     is_fetching: watch::Sender<bool>,
     /// When a token last caused a fetch.
     asked_by_token: Mutex<Option<Instant>>,
@@ -52,7 +51,6 @@ struct Fetched {
     at_s: u64,
 }
 
-/// The content of the file.
 #[derive(Serialize, Deserialize)]
 struct Saved {
     issuer: String,

@@ -194,7 +194,6 @@ fn key_from_jwk(key: &Value) -> Option<Key> {
     Some(Key { id: text("kid").map(str::to_owned), algorithm: text("alg").map(str::to_owned), material })
 }
 
-/// The key of a SubjectPublicKeyInfo.
 fn key_from_der(mut der: &[u8]) -> Option<Key> {
     const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01];
     const EC: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01];

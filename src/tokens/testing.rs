@@ -27,7 +27,6 @@ impl Signer {
         self.token_with(&json!({ "alg": "EdDSA", "typ": "JWT" }), claims)
     }
 
-    /// The same with another header.
     pub fn token_with(&self, header: &Value, claims: &Value) -> String {
         let mut claims = claims.clone();
         claims["exp"] = json!(4_000_000_000_u64);

@@ -17,7 +17,6 @@ pub(crate) const LEEWAY_S: u64 = 30;
 /// The longest accepted token, in bytes.
 const MAX_TOKEN_BYTES: usize = 16 << 10;
 
-/// Why a token is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TokenFault {
     /// It is not three parts of Base64 with JSON.

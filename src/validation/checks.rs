@@ -17,11 +17,8 @@ const SHOWN_RELATIONSHIPS: usize = 20;
 /// A check with its answer, and the reasons for that.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExplainedCheck {
-    /// Who asked.
     pub subject: SubjectRef,
-    /// The answer.
     pub decision: Decision,
-    /// The reasons.
     pub explanation: Explanation,
     /// How long both took.
     pub duration: Duration,

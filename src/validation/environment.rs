@@ -10,7 +10,6 @@ use crate::{Files, ValidationProblem};
 /// The time limit for one question, if there is none for all of them.
 pub(crate) const QUESTION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The surroundings of a validation.
 pub struct Environment<'a> {
     /// The files that a text may name.
     pub files: &'a dyn Files,

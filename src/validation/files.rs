@@ -8,7 +8,6 @@ use quorate_core::text_encoding::{EncodingError, TextReader};
 /// The maximum size of a validation file or a file of tuples, which is read whole.
 pub const FILE_BYTES: usize = 16 << 20;
 
-/// Text files by their paths.
 pub trait Files {
     /// Reads the file at `path`, of at most `max_bytes` bytes.
     fn read(&self, path: &Path, max_bytes: usize) -> Result<String, TextFileError>;
@@ -26,7 +25,6 @@ pub enum TextFileError {
     /// It has more than this number of bytes.
     #[error("it is longer than the limit of {}", in_units(*.0))]
     TooLong(usize),
-    /// Anything else.
     #[error("{0}")]
     Other(String),
 }

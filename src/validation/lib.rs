@@ -77,7 +77,6 @@ pub struct Questions {
 }
 
 impl Questions {
-    /// The length of the texts.
     pub fn bytes(&self) -> usize {
         self.check.iter().chain(&self.compare_with).map(String::len).sum()
     }
@@ -86,12 +85,10 @@ impl Questions {
 /// The kind of a file, and how much of it was checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Counts {
-    /// A schema or a model.
     Schema {
         /// Its types.
         definitions: usize,
     },
-    /// A validation file.
     Validation {
         /// The checks under `assertions`.
         assertions: usize,

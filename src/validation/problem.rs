@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use crate::TextFileError;
 
-/// A single problem or warning.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValidationProblem {
     /// The line in the file, counted from 1; `None` for the file as a whole.

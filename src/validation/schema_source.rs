@@ -17,7 +17,6 @@ pub enum SchemaFileError {
     /// One of several files is invalid.
     #[error(transparent)]
     Import(#[from] ImportError),
-    /// The files cannot be used.
     #[error("{0}")]
     Unusable(String),
 }

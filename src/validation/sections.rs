@@ -10,7 +10,6 @@ use crate::{OpenfgaFileKind, ValidationProblem, openfga};
 /// The parts of a file. Nothing in them was validated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sections {
-    /// The language of the file.
     pub language: Language,
     /// The schema or the model, if it is in the file.
     pub schema: String,

@@ -34,7 +34,6 @@ pub struct StoreData {
 pub struct StoreFile {
     pub store: Option<StoreName>,
     pub path: PathBuf,
-    /// Its content.
     pub text: String,
 }
 
@@ -143,7 +142,6 @@ impl<'a> StoreParts<'a> {
         Ok(StoreData { openfga_store: None, spicedb_store: None, schema: text, tuples })
     }
 
-    /// Joins and compiles the schemas.
     fn schema(&self, warnings: &mut Vec<ValidationProblem>) -> Result<(String, Schema), ValidationProblem> {
         let source =
             |name: &str| name.strip_suffix(".zed").and_then(|index| self.schemas.get(index.parse::<usize>().ok()?));

@@ -57,7 +57,6 @@ pub(crate) enum ExpectedAnswer {
 #[derive(Debug)]
 pub(crate) struct Assertion {
     pub(crate) line: usize,
-    /// The text as written.
     pub(crate) text: String,
     pub(crate) item: CheckItem,
     pub(crate) verdict: ExpectedAnswer,
@@ -249,7 +248,6 @@ pub(crate) struct ExpectedSubject {
 const FORM: &str = "write it as [subject] is <object#relation>, for example [user:emil] is <document:1#viewer>";
 const CONDITIONAL: &str = "[...]";
 
-/// Parses one line.
 pub(crate) fn parse_expected(text: &str) -> Result<ExpectedSubject, String> {
     let bad_form = || format!("{text:?} is not an expected subject; {FORM}");
     let (before, rest) = text.split_once('[').ok_or_else(bad_form)?;

@@ -14,7 +14,6 @@ pub(crate) struct Text {
     pub(crate) text: String,
 }
 
-/// A value in a document.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Node<'a> {
     yaml: &'a yaml_tree::Value,

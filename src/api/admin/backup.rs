@@ -23,7 +23,6 @@ use crate::to_status;
 /// Short: a backup that waits for one node could ask another.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Serves backups.
 pub(crate) struct Backup {
     admin: Arc<dyn ClusterAdmin>,
 }

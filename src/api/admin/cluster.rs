@@ -35,7 +35,6 @@ const CHANGE: Duration = Duration::from_secs(30);
 /// Time limit for the report of each other member in an overview.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Serves administration.
 pub(crate) struct Cluster {
     admin: Arc<dyn ClusterAdmin>,
     readiness: watch::Receiver<bool>,

@@ -30,7 +30,6 @@ use crate::headers::{contextual_tuples, respond};
 use crate::key_binding::{binding, redact_error};
 use crate::to_status;
 
-/// Serves filters.
 pub(crate) struct Filters {
     services: Arc<Services>,
 }

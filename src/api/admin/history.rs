@@ -20,7 +20,6 @@ use crate::headers::{awaits, parse_operation, respond};
 use crate::key_binding::{binding, redact_error, require_checks};
 use crate::to_status;
 
-/// Serves the history of relationships.
 pub(crate) struct History {
     services: Arc<Services>,
 }

@@ -22,7 +22,6 @@ const DISPLAY_NAME_BYTES: usize = 256;
 /// The longest name of a migration's key.
 const WRITER_BYTES: usize = 512;
 
-/// Serves the calls for stores.
 pub(crate) struct Stores {
     services: Arc<Services>,
 }

@@ -22,7 +22,6 @@ use crate::to_status;
 
 const RESUME: &str = "quorate.v1.SuspensionService/Resume";
 
-/// Serves suspensions.
 pub(crate) struct Suspensions {
     services: Arc<Services>,
 }

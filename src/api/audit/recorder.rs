@@ -77,7 +77,6 @@ impl Recorder {
         (method.is_unsampled() || is_about_past(headers) || inner.audit_log.takes_this_read()).then_some(Kind::Read)
     }
 
-    /// Records a refused caller.
     pub(crate) fn refuse(&self, caller: impl FnOnce() -> Caller, status: &Status) {
         let Some(inner) = &self.0 else { return };
         inner.audit_log.write_refused(|| {
@@ -294,7 +293,6 @@ impl Drop for OpenRecord {
 
 // The result of a call, read from its answer, so that the audit log matches what the client received.
 
-/// The result of a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CallOutcome {
     pub(super) outcome: Outcome,

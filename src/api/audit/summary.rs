@@ -18,7 +18,6 @@ use quorate_service::{CheckItem, DeleteTuples, Watch, WriteTuples};
 /// The maximum length of the address of a peer, which the client chose.
 const MAX_PEER_CHARACTERS: usize = 256;
 
-/// A relationship, with its qualifiers.
 pub(crate) fn tuple(tuple: &Tuple) -> String {
     let policy = recording_policy();
     relationship_text(tuple, policy.as_ref().map_or(&NameSet::default(), |policy| &policy.caveat_values))
@@ -37,7 +36,6 @@ pub(crate) fn changed<T: Copy>(items: impl IntoIterator<Item = T>, text: impl Fn
     list
 }
 
-/// A question with contextual relationships.
 pub(crate) fn with_contextual(question: RequestSummary, tuples: &[Tuple]) -> RequestSummary {
     question.with_contextual(&TruncatedList::from_items(tuples, tuple))
 }
@@ -64,7 +62,6 @@ pub(crate) fn write(request: &WriteTuples) -> RequestSummary {
     }
 }
 
-/// A deletion by filter.
 pub(crate) fn delete(request: &DeleteTuples) -> RequestSummary {
     RequestSummary::Delete {
         delete: FilterSummary::from(&request.filter),
@@ -74,7 +71,6 @@ pub(crate) fn delete(request: &DeleteTuples) -> RequestSummary {
     }
 }
 
-/// A schema, by its digest.
 pub(crate) fn schema(text: &str, key: Option<&IdempotencyKey>) -> AdminRequest {
     let schema = SchemaDigest { blake3: blake3::hash(text.as_bytes()).to_hex().to_string(), bytes: text.len() };
     AdminRequest::Schema { schema, idempotency_key: key_text(key) }
@@ -106,12 +102,10 @@ pub(crate) fn check(item: &CheckItem) -> RequestSummary {
     RequestSummary::check(question_text(item))
 }
 
-/// Many checks.
 pub(crate) fn checks(items: &[CheckItem]) -> RequestSummary {
     RequestSummary::checks(&TruncatedList::from_items(items, question_text))
 }
 
-/// An expansion.
 pub(crate) fn expand(resource: &impl Display, permission: &impl Display) -> RequestSummary {
     Lookup::Expand { expand: format!("{resource}#{permission}") }.into()
 }

@@ -103,18 +103,21 @@ enum HeaderState {
     Field,
     /// The rest of a number, with its value and number of bits so far.
     Number(Number, usize, u32),
-    /// The length of a text.
     Length(Part),
     /// The rest of a name: the bytes left, and whether it can still be `:authority`.
-    Name { left: usize, same: bool },
+    Name {
+        left: usize,
+        same: bool,
+    },
     /// The rest of a value: the bytes left, and the kind of field.
-    Value { left: usize, of: FieldKind },
+    Value {
+        left: usize,
+        of: FieldKind,
+    },
 }
 
-/// The meaning of a number.
 #[derive(Debug, Clone, Copy)]
 enum Number {
-    /// Nothing of interest.
     Other,
     /// The index of a field's name in the tables, or 0 if the name follows.
     Name,

@@ -21,7 +21,6 @@ use crate::headers::{answer, awaits, idempotency_key};
 use crate::openfga::with_model;
 use crate::to_status;
 
-/// Serves the schema.
 pub(crate) struct Schema {
     services: Arc<Services>,
 }

@@ -29,7 +29,6 @@ const RECORDS: &str = "x-quorate-watch-records";
 /// token, or empty.
 const HISTORY_HASH: &str = "x-quorate-watch-history-hash";
 
-/// Serves watches.
 pub(crate) struct Watch {
     services: Arc<Services>,
 }

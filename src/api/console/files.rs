@@ -2,7 +2,6 @@
 
 use std::sync::LazyLock;
 
-/// One file.
 #[derive(Debug)]
 pub(super) struct Asset {
     /// The path at which the file is served.
@@ -20,7 +19,6 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
 const IMAGE: &str = "image/svg+xml";
 
-/// All files.
 pub(super) static ASSETS: LazyLock<Vec<Asset>> = LazyLock::new(|| {
     let all: &[(&'static str, &'static str, &'static [u8])] = &[
         ("/", HTML, include_bytes!("assets/index.html")),

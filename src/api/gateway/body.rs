@@ -91,7 +91,6 @@ async fn run_blocking_if_long<T: Send + 'static>(
     done.unwrap_or_else(|_| Err(Status::internal("the body of a request was interrupted")))
 }
 
-/// A partly received body.
 struct PartialBody {
     body: BodyDataStream,
     memory: MemoryBudget,

@@ -58,7 +58,6 @@ impl Gateway {
         Self { services, key, memory: MemoryBudget::default() }
     }
 
-    /// Answers one request.
     pub(super) async fn pass(self, method: GatewayCall, request: Request<Body>) -> Response<Body> {
         let (mut parts, body) = request.into_parts();
         add_request_id_and_peer(&mut parts);
@@ -283,7 +282,6 @@ pub(super) fn answer_headers(metadata: &MetadataMap) -> HeaderMap {
     headers
 }
 
-/// An answer in JSON.
 pub(super) fn respond(code: StatusCode, headers: HeaderMap, body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     *response.status_mut() = code;

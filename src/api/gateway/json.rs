@@ -11,7 +11,6 @@ use tonic::{Code, Status};
 use super::json_limits::{not_json, scan_limits};
 use crate::quotas::MemoryShare;
 
-/// The message of an error.
 pub(super) fn status_descriptor() -> MessageDescriptor {
     descriptors().get_message_by_name("google.rpc.Status").expect("responses of the protocol hold it")
 }

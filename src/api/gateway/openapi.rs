@@ -9,7 +9,6 @@ use super::json::status_descriptor;
 use super::openapi_headers;
 use super::routes::GatewayCall;
 
-/// The document for these calls.
 pub(super) fn describe(methods: &[GatewayCall]) -> Value {
     let paths = methods.iter().map(|method| (method.path.to_owned(), json!({ "post": operation(method) })));
     let mut paths: Map<String, Value> = paths.collect();

@@ -44,7 +44,6 @@ const OWN: [Header; 16] = [
 
 type Applies = fn(&Method) -> bool;
 
-/// The other headers of requests.
 const OTHERS: [(Header, Applies); 5] = [
     (("grpc-timeout", &[], "The deadline of the call, such as `500m` for milliseconds or `5S` for seconds."), |_| true),
     (("x-request-id", &[], "An id for the logs. The answer repeats it."), |_| true),

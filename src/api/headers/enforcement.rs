@@ -71,7 +71,6 @@ impl AwaitEnforcement {
         self.answer_with(services, call, zookie, response, to_status).await
     }
 
-    /// The same in OpenFGA's protocol.
     pub(crate) async fn answer_in_openfga<T>(
         self,
         services: &Services,

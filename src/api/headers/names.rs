@@ -25,7 +25,6 @@ pub(crate) enum Treatment {
 /// A name without the prefix, and what a call does with it.
 type Name = (&'static str, fn(&Method) -> Treatment);
 
-/// All names.
 pub(crate) const NAMES: [Name; 20] = [
     ("actor", |_| Treatment::Obeyed),
     // For edges, and clients may send it to both.

@@ -18,7 +18,6 @@ static METHODS: LazyLock<HashMap<String, Method>> = LazyLock::new(|| {
     methods.map(|method| (format!("/{}", method.full_name), method)).collect()
 });
 
-/// A served call.
 #[derive(Debug)]
 pub(crate) struct Method {
     /// `authzed.api.v1.PermissionsService/CheckPermission`.
@@ -84,7 +83,6 @@ impl Method {
         method
     }
 
-    /// All served calls.
     pub(crate) fn all() -> impl Iterator<Item = &'static Self> {
         METHODS.values()
     }
@@ -145,7 +143,6 @@ impl Method {
         self.properties.contains(&Property::Unsampled)
     }
 
-    /// Whether the call changes something.
     pub(crate) fn changes(&self) -> bool {
         ![Scope::Read, Scope::Edge].contains(&self.scope) && !self.properties.contains(&Property::ReadOnly)
     }

@@ -96,10 +96,8 @@ pub(crate) enum CallKind {
     Reports,
 }
 
-/// The service for operators.
 pub(super) const ADMINISTRATION: &str = "quorate.v1.ClusterService";
 
-/// The rows, by service.
 #[rustfmt::skip]
 pub(super) const TABLE: &[(&str, &[Row])] = &[
     ("authzed.api.v1.PermissionsService", &[

@@ -53,7 +53,6 @@ pub(super) fn to_request_context(context: Option<&Struct>) -> Result<CaveatConte
     to_context(context).map_err(|error| invalid(format!("invalid context: {error}")))
 }
 
-/// The question of a check.
 pub(super) fn to_question(object: &str, relation: &str, user: &str) -> Result<TupleKey, Status> {
     names::key(object, relation, user).map_err(|error| invalid(format!("invalid relation: {error}")))
 }

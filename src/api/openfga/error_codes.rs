@@ -23,7 +23,6 @@ static NUMBER_HEADER: HeaderName = HeaderName::from_static(NUMBER);
 const HTTP_NUMBER: &str = "openfga-code";
 static HTTP_NUMBER_HEADER: HeaderName = HeaderName::from_static(HTTP_NUMBER);
 const DETAILS: &str = "grpc-status-details-bin";
-/// The domain of OpenFGA's reasons.
 const DOMAIN: &str = "openfga.dev";
 
 /// Replaces the gRPC code of an error by its number. Also removes the details: they would contain another code, which
@@ -93,7 +92,6 @@ pub(super) enum RequestKind {
     /// A list, which has its own type and relation.
     List,
     Tree,
-    /// A change to tuples.
     Write,
 }
 

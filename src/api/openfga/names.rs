@@ -6,7 +6,6 @@ use std::fmt;
 
 use quorate_core::model::{NameError, ObjectId, ObjectRef, RelationName, SubjectRef, TupleKey, TypeName};
 
-/// The error in a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum InvalidName {
     User,
@@ -77,7 +76,6 @@ pub(super) fn user(text: &str) -> Result<SubjectRef, InvalidName> {
     }
 }
 
-/// The parts of an object.
 fn divide(text: &str) -> Option<(&str, &str)> {
     let (of, id) = text.split_once(':')?;
     (is_word(of) && is_word(id)).then_some((of, id))

@@ -268,7 +268,6 @@ fn map<M: Validate, V: Validate>(
     }
 }
 
-/// The conditions of a model.
 fn conditions<M: Validate>(fields: &FieldValidator<M>, all: &BTreeMap<String, Condition>) {
     fields.pairs("Conditions", all.len(), CONDITIONS);
     map(fields, "Conditions", all, Some(Pattern::Relation));

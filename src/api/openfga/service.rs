@@ -11,7 +11,6 @@ use tonic::{Request, Response, Status};
 use super::request_context::StoreHeader;
 use super::{models, queries, stores, tuples};
 
-/// Serves the protocol of OpenFGA.
 pub(crate) struct Openfga {
     services: Arc<Services>,
 }

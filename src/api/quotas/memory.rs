@@ -14,7 +14,6 @@ use super::refusals;
 /// The number of bytes in one unit of memory.
 const MEMORY_UNIT_BYTES: usize = 4 << 10;
 
-/// The available memory.
 #[derive(Debug, Clone)]
 pub(crate) struct MemoryBudget {
     pieces: Arc<Semaphore>,
@@ -31,7 +30,6 @@ impl MemoryBudget {
         Self::new(buffer_size(bytes).max(2 * limits::MESSAGE_BYTES))
     }
 
-    /// Creates an empty share.
     pub(crate) fn share(&self) -> MemoryShare {
         MemoryShare { memory: self.clone(), reserved: None, left: 0 }
     }
@@ -53,7 +51,6 @@ pub(crate) struct MemoryShare {
 }
 
 impl MemoryShare {
-    /// Reserves this many more bytes.
     pub(crate) fn reserve(&mut self, bytes: usize) -> Result<(), Status> {
         if let Some(left) = self.left.checked_sub(bytes) {
             self.left = left;

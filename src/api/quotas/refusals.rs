@@ -4,7 +4,6 @@ use quorate_core::model::{Error, ErrorCode};
 use quorate_runtime::security::LimitExceeded;
 use quorate_runtime::telemetry::{METRICS, RefusalLabels};
 
-/// Whom a limit applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum QuotaOwner<'a> {
     Key(&'a str),

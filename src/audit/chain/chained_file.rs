@@ -13,7 +13,6 @@ use super::link::Chain;
 /// Only the owner and its group can read the file.
 const MODE: u32 = 0o640;
 
-/// A file of chained lines.
 #[derive(Debug)]
 pub(crate) struct ChainedFile {
     file: File,

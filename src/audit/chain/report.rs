@@ -7,7 +7,6 @@ use jiff::Timestamp;
 
 use super::link::{ChainId, LineHash};
 
-/// Where a line stands.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LineLocation {
     /// The name that the verifier was given for the file.
@@ -86,7 +85,6 @@ impl FindingKind {
 /// A fault, or a limit of what the files prove. It displays as a sentence that begins with its place.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// What is the matter.
     pub kind: FindingKind,
     /// The first line that it is about; for absent lines, the one after them.
     pub location: LineLocation,
@@ -122,10 +120,8 @@ impl fmt::Display for Finding {
     }
 }
 
-/// The lines of one writer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChainSummary {
-    /// The name of the chain.
     pub id: ChainId,
     /// The number of the first line that was given.
     pub first_number: u64,
@@ -139,7 +135,6 @@ pub struct ChainSummary {
     pub last_hash: LineHash,
 }
 
-/// The result of a verification.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ChainReport {
     /// The number of lines that were read.
@@ -158,7 +153,6 @@ impl ChainReport {
         self.findings.iter().filter(|finding| finding.kind.is_fault())
     }
 
-    /// The other findings.
     pub fn notes(&self) -> impl Iterator<Item = &Finding> {
         self.findings.iter().filter(|finding| !finding.kind.is_fault())
     }

@@ -51,7 +51,6 @@ enum Finding {
 /// The hashes and sizes of segments that were downloaded and found intact.
 type VerifiedSegments = BTreeSet<([u8; 32], u64)>;
 
-/// The active process.
 pub(super) struct Keeper<'a, C> {
     route: Route<'a, C>,
     ancestry: Ancestry,

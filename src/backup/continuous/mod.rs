@@ -21,7 +21,6 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// What can be restored from a backup location. Index 0 means nothing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// The last entry.
     pub index: u64,
     /// All writes that were acknowledged before this time are among the entries.
     pub until_ms: u64,
@@ -30,7 +29,6 @@ pub struct Progress {
 /// The last full backup in a location.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FullBackupStatus {
-    /// Its time.
     pub taken_ms: u64,
     /// The time between two, by the schedule.
     pub interval: Duration,
@@ -39,7 +37,6 @@ pub struct FullBackupStatus {
 /// What the cluster knows about a backup location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocationStatus {
-    /// Its name.
     pub location: String,
     /// The last entry that can be restored from it.
     pub index: u64,
@@ -56,14 +53,12 @@ pub struct Overview {
     pub ancestry: Ancestry,
     /// The time of the node that answered.
     pub now_ms: u64,
-    /// Its continuous backups.
     pub locations: Vec<LocationStatus>,
 }
 
 /// Makes a process the active one of a location, or keeps it so.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// The name of the location.
     pub location: String,
     /// The cluster that is backed up. Another one refuses.
     pub cluster: Lineage,
@@ -79,12 +74,9 @@ pub struct Report {
     pub is_last: bool,
 }
 
-/// Consecutive entries of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogPiece {
-    /// The entries.
     pub records: Vec<u8>,
-    /// The position after them.
     pub end: Position,
     /// All writes that were acknowledged before this time are at or before `end`.
     pub until_ms: u64,
@@ -132,7 +124,6 @@ pub trait Cluster {
     /// Tells the operator something.
     fn note(&self, line: &str);
 
-    /// A random number.
     fn random(&self) -> u64;
 }
 

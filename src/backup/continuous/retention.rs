@@ -14,7 +14,6 @@ use crate::mutant::Mutant;
 use crate::plan::Ranked;
 use crate::{BackupError, ErrorKind, Listing, Plan, Planner, Target};
 
-/// What the operator wants.
 #[derive(Debug, Clone, Copy)]
 pub struct Schedule {
     /// How far back a restore must be possible.

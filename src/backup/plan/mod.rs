@@ -44,10 +44,8 @@ pub enum Target<'a> {
     BackupWithLog(&'a str),
 }
 
-/// What a restore reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// The full backup.
     pub full: Manifest,
     /// The segments, in order. The first entries of one may repeat the last entries of the one before.
     pub segments: Vec<Segment>,
@@ -112,11 +110,8 @@ impl Plan {
 pub struct Range {
     /// The full backup that it begins with.
     pub first: String,
-    /// Its beginning.
     pub from_ms: u64,
-    /// Its end.
     pub until_ms: u64,
-    /// Its last entry.
     pub index: u64,
     /// The end of the ranges before it, if that leaves a gap.
     pub gap_after_ms: Option<u64>,

@@ -254,7 +254,6 @@ impl World {
         Ok(restored)
     }
 
-    /// The same for a time.
     async fn audit_time(&self, time: u64) -> Result<Result<Record, BackupError>, String> {
         let restored = restore_from(self.bucket.objects.fork(), Target::Time(time)).await;
         if let Ok((plan, _)) = &restored {

@@ -33,7 +33,6 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Items of the check of what was written.
 const BULK: usize = 1000;
 
-/// How loading went.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ImportResult {
     pub(super) relationships: u64,

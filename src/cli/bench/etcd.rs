@@ -41,7 +41,6 @@ pub(super) async fn load(lane: &NodeConnection, dataset: &Dataset) -> Result<(),
         .map_err(|status| Failure::new(format!("loading: {}", status.message())))
 }
 
-/// Reads of what was loaded.
 pub(super) fn reads(dataset: &Dataset, serializable: bool, seed: u64) -> Arc<[Operation]> {
     let mut random = StdRng::seed_from_u64(seed);
     let picker = DistributionSampler::new(Distribution::Uniform, dataset.flat.documents());

@@ -142,7 +142,6 @@ impl LoadSetup {
         Ok(((!self.pids.is_empty()).then_some(used), own_later.processor.saturating_sub(own.processor)))
     }
 
-    /// One thread.
     fn work(
         &self,
         number: usize,
@@ -214,7 +213,6 @@ const MAX_CONCURRENT: usize = 512;
 /// A sweep begins at this rate, and never goes beyond the other.
 const SWEEP: (f64, f64) = (100.0, 1e6);
 
-/// Levels of load.
 pub(super) enum Levels {
     Listed(std::vec::IntoIter<LoadLevel>),
     /// Doubles until it is too much.

@@ -127,7 +127,6 @@ impl Measurements {
         }
     }
 
-    /// All of it together.
     pub(super) fn merge(&mut self, other: Self) {
         for (mine, other) in [
             (&mut self.latencies, &other.latencies),
@@ -155,7 +154,6 @@ impl Measurements {
         Duration::from_micros(self.latencies.value_at_quantile(part))
     }
 
-    /// The longest latency.
     pub(super) fn longest(&self) -> Duration {
         Duration::from_micros(self.latencies.max())
     }

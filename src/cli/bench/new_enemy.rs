@@ -80,7 +80,6 @@ struct Counts {
 }
 
 impl Server {
-    /// Counts a call that failed.
     fn record<T>(&self, result: Result<T, CallError>) -> Option<T> {
         self.is_responsive.store(result.is_ok(), Relaxed);
         let error = match result {
@@ -98,7 +97,6 @@ impl Server {
     }
 }
 
-/// The evidence of a violation.
 struct StaleAllow {
     guarantee: Guarantee,
     /// What happened, in order.

@@ -44,7 +44,6 @@ impl fmt::Display for Protocol {
     }
 }
 
-/// The consistency of a check.
 pub(super) enum Freshness {
     Any,
     AtLeast(String),
@@ -66,7 +65,6 @@ pub(super) struct CheckAnswer {
     pub(super) zookie: String,
 }
 
-/// An acknowledged revocation.
 pub(super) struct Revocation {
     pub(super) zookie: String,
     pub(super) is_enforced: bool,

@@ -25,7 +25,6 @@ use super::prepared_workload::{PreparedWorkload, WorkloadSpec};
 use super::workload::{Workload, empty};
 use super::{BenchArgs, ReadConsistency};
 
-/// What the store is called.
 const STORE: &str = "quorate-benchmark";
 /// What `schema.zed` says, in the other language, and as a node writes it.
 const MODEL: &str = include_str!("model.fga");

@@ -31,7 +31,6 @@ pub(super) enum Call {
 }
 
 impl Call {
-    /// Where the call is found.
     pub(super) fn path(self) -> &'static str {
         match self {
             Self::Health => "/grpc.health.v1.Health/Check",
@@ -49,7 +48,6 @@ impl Call {
     }
 }
 
-/// The right answer.
 #[derive(Debug, Clone)]
 pub(super) enum Expected {
     /// That the server serves.
@@ -166,7 +164,6 @@ impl<'a> Listing<'a> {
         Ok(Self { prefix, seen: vec![false; count], found: 0 })
     }
 
-    /// One more result.
     pub(super) fn add(&mut self, found: &LookupResponse) -> Result<(), String> {
         let id = found.subject.as_ref().map_or(found.resource.as_str(), |subject| subject.id.as_str());
         let number = id.strip_prefix(self.prefix).and_then(|number| number.parse::<usize>().ok());
@@ -181,7 +178,6 @@ impl<'a> Listing<'a> {
         }
     }
 
-    /// At the end.
     pub(super) fn finish(self) -> Result<(), String> {
         let all = self.seen.len() as u64;
         if self.found == all { Ok(()) } else { Err(format!("found {} of {all}", self.found)) }

@@ -96,12 +96,9 @@ impl OperationCycle {
     }
 }
 
-/// How relationships are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WriteMethod {
-    /// An ordinary write.
     Write,
-    /// A bulk import.
     Import,
     EtcdPut,
 }

@@ -14,7 +14,6 @@ use super::operation_sequence::{NewRelationships, OperationCycle, OperationSeque
 use super::workload::{Workload, WorkloadArgs};
 use super::{BenchArgs, ReadConsistency};
 
-/// What is to be prepared.
 pub(super) struct WorkloadSpec<'a> {
     pub(super) dataset: &'a Dataset,
     pub(super) workload: Workload,
@@ -35,7 +34,6 @@ pub(super) struct PreparedWorkload {
 }
 
 impl PreparedWorkload {
-    /// What each client does.
     pub(super) fn scripts(&self, args: &BenchArgs, load: LoadLevel, run: &str) -> Vec<OperationSequence> {
         let clients = load.clients();
         let items = args.what.items(args.workload);

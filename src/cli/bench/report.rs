@@ -94,7 +94,6 @@ fn quantiles(times: &Histogram<u64>) -> Value {
     Value::Object(parts.chain(ends).collect())
 }
 
-/// Everything, as one document.
 pub(super) fn document(setting: &RunSettings, levels: &[LoadResult]) -> Value {
     json!({
         "workload": setting.workload,

@@ -15,14 +15,12 @@ use super::load_generator::{LoadResult, LoadSetup};
 use super::prepared_workload::PreparedWorkload;
 use super::report::time;
 
-/// What the shadow came to.
 #[derive(Debug, Default)]
 struct ShadowTotals {
     compared: u64,
     dropped: u64,
 }
 
-/// The cluster, and its shadow.
 struct Shadow {
     any: Connection,
     each: Vec<Connection>,

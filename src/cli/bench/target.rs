@@ -17,7 +17,6 @@ use super::prepared_workload::{PreparedWorkload, WorkloadSpec};
 use super::workload::Workload;
 use super::{BenchArgs, ReadConsistency, dataset_import, etcd, openfga, workload};
 
-/// What is measured.
 pub(super) enum Target {
     Cluster { any: Connection, each: Vec<Connection> },
     Openfga { any: Connection, lane: Box<NodeConnection> },

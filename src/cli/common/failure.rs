@@ -34,7 +34,6 @@ pub enum Exit {
 }
 
 impl Exit {
-    /// The exit code for shells.
     pub fn code(self) -> u8 {
         match self {
             Self::Done => 0,
@@ -67,7 +66,6 @@ pub struct Failure {
     hint: Option<Box<str>>,
     /// The code for programs: the server's reason, if there is one.
     reason: Option<Box<str>>,
-    /// Further fields of the JSON.
     fields: Vec<(&'static str, Value)>,
     /// The name that the schema lacks, until a hint explains the failure better.
     pub(crate) unknown_name: Option<Box<UnknownName>>,
@@ -83,7 +81,6 @@ pub(crate) struct UnknownName {
 }
 
 impl Failure {
-    /// The operation failed.
     pub fn new(message: impl Into<String>) -> Self {
         Self {
             exit: Exit::Failed,
@@ -144,7 +141,6 @@ impl Failure {
         self
     }
 
-    /// Changes the exit code.
     pub fn exiting(self, exit: Exit) -> Self {
         Self { exit, ..self }
     }
@@ -168,7 +164,6 @@ impl Failure {
         self
     }
 
-    /// The exit code.
     pub fn exit(&self) -> Exit {
         self.exit
     }
@@ -178,7 +173,6 @@ impl Failure {
         self.reason.as_deref()
     }
 
-    /// What went wrong.
     pub fn message(&self) -> &str {
         &self.message
     }

@@ -59,7 +59,6 @@ pub struct Output<W: Write = Stdout> {
 }
 
 impl Output {
-    /// Standard output.
     pub fn new() -> Self {
         Self::to(io::stdout())
     }
@@ -111,7 +110,6 @@ impl<W: Write> Output<W> {
         self.text(escaped.trim_fmt())
     }
 
-    /// Writes everything that is buffered.
     pub fn flush(&mut self) -> Result<(), Failure> {
         if self.abandoned {
             return Ok(());
@@ -138,7 +136,6 @@ impl<W: Write> Output<W> {
     }
 }
 
-/// Prints a line, or several.
 pub fn print_line(line: impl Display) -> Result<(), Failure> {
     let mut output = Output::new();
     output.text(line)?;

@@ -10,7 +10,6 @@ pub use quorate_validation::{TextFileError, read_text as read_from};
 
 use crate::failure::Failure;
 
-/// The files on this machine.
 pub struct Disk;
 
 impl Files for Disk {

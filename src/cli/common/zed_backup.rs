@@ -207,7 +207,6 @@ const MAX_BLOCK_BYTES: usize = 128 << 20;
 /// The maximum number of types in a union, and of fields in a record. Backups have two and nine.
 const MAX_PARTS: usize = 32;
 
-/// Why reading a backup failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The file is not an Avro container, or is damaged.
@@ -216,7 +215,6 @@ pub enum BackupError {
     /// The file is an Avro container with other data.
     #[error("it is not a backup of SpiceDB: {0}")]
     Other(&'static str),
-    /// A record is invalid.
     #[error("record {0}: {1}")]
     Record(u64, RecordError),
     /// More relationships were to be skipped than the file has.

@@ -16,7 +16,6 @@ use tokio_stream::wrappers::ReceiverStream;
 pub(super) struct Batch<T> {
     /// The records, in order.
     pub(super) items: Vec<T>,
-    /// The line of each record.
     pub(super) lines: Vec<u64>,
     /// The number of records that replaced an earlier one of the same relationship in this batch.
     pub(super) repeated: u64,
@@ -31,14 +30,12 @@ pub(super) struct Batch<T> {
 /// Whether one batch may contain a relationship twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Duplicates {
-    /// Keeps all records.
     Keep,
     /// Keeps only the last one: a write must not name a relationship twice, and in separate writes the last one would
     /// win.
     Drop,
 }
 
-/// The batches of a file.
 pub(super) struct Batches<S, T> {
     item: PhantomData<fn() -> T>,
     records: S,

@@ -14,7 +14,6 @@ use quorate_validation::FILE_BYTES;
 use quorate_validation::text_format::fields::FieldRules;
 use quorate_validation::text_format::subject_list::{self, ALL_STORES, ListedSubject, NO_ORIGIN};
 
-/// Where a suspension holds.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Stores {
     /// In this store; without a name, in the store of the key.

@@ -24,7 +24,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time limit for a stream.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// The destination cluster.
 pub(super) struct Destination {
     cluster: Arc<Connection>,
     reader: Source,

@@ -19,7 +19,6 @@ use super::source::Source;
 /// The attributes that are read from the source at the same time.
 const MAX_CONCURRENT_READS: usize = 16;
 
-/// An attribute of one object.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Attribute {
     object_type: String,

@@ -36,11 +36,9 @@ pub(super) struct MigrationProgress {
     /// The position after the last written page; absent before the first one.
     #[serde(rename = "place")]
     pub(super) position: Option<ExportPosition>,
-    /// The number of copied relationships.
     pub(super) copied: u64,
     /// Changes up to this token are written; absent until the copy is complete.
     pub(super) through: Option<String>,
-    /// The number of followed transactions.
     pub(super) transactions: u64,
     /// The number of changes in them.
     pub(super) changes: u64,

@@ -28,7 +28,6 @@ impl StoreWriter {
         Ok(Self { cluster: marked_as_move(cluster).open(CALL_TIMEOUT)?, store: copy.id.clone() })
     }
 
-    /// Writes encoded records.
     pub async fn write(&self, records: Vec<u8>) -> Result<(), Failure> {
         let request = FillStoreRequest { store: self.store.clone(), records };
         let mut budget = RetryBudget::new(PATIENCE);

@@ -46,7 +46,6 @@ impl SuspensionDifferences {
         differences
     }
 
-    /// A line for each difference.
     pub(super) fn to_lines(&self) -> Vec<String> {
         let kinds = [
             (&self.missing, "is suspended there, and here not or not as long"),

@@ -12,7 +12,6 @@ pub(super) async fn text(connection: &ConnectionArgs, id: &str) -> Result<String
     Ok(cluster.read(async |node| node.schema_versions().read_schema_version(request.clone()).await).await?.schema)
 }
 
-/// The schema of a version.
 pub(super) async fn compiled(connection: &ConnectionArgs, id: &str) -> Result<Schema, Failure> {
     let parsed = store_schema::parse(&text(connection, id).await?);
     Ok(parsed.map_err(|error| Failure::new(format!("version {id} cannot be read: {error}")))?.1)

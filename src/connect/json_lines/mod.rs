@@ -38,7 +38,6 @@ pub type Parse = fn(&str) -> Result<Tuple, String>;
 /// The relations that lines may give.
 type Relations = BTreeSet<(TypeName, RelationName)>;
 
-/// What to read, and how.
 #[derive(Debug, Clone)]
 pub struct JsonLinesConnector {
     /// The file; `-` is standard input.

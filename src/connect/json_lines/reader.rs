@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use tokio::fs::File;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncSeekExt as _, BufReader};
 
-/// The longest line.
 const MAX_LINE_BYTES: usize = 1 << 20;
 /// The size of the read buffer.
 const BUFFER_BYTES: usize = 1 << 20;

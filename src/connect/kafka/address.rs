@@ -46,7 +46,6 @@ impl Address {
         text.starts_with("kafka://")
     }
 
-    /// Reads an address.
     pub fn parse(text: &str) -> Result<Self, AddressError> {
         let error = |message: &str| AddressError(message.to_owned());
         let rest = text.strip_prefix("kafka://").ok_or_else(|| error(FORM))?;

@@ -30,7 +30,6 @@ const DEFAULT_DELETE_RETENTION: Duration = Duration::from_secs(24 * 3600);
 /// Offsets by topic and partition.
 pub(super) type Offsets = BTreeMap<(String, usize), i64>;
 
-/// A connection to brokers.
 pub(super) struct Broker {
     kafka: Kafka,
     admin: AdminClient,

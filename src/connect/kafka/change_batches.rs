@@ -13,7 +13,6 @@ use crate::mapping::{BoundTable, TableName};
 use crate::row::RowKey;
 use crate::row_relationships::{MAX_CALL_BYTES, MAX_CALL_ROWS};
 
-/// A message of a broker.
 #[derive(Debug, Clone)]
 pub(super) struct Message {
     pub(super) topic: String,
@@ -35,15 +34,12 @@ pub(super) struct Batch {
     pub(super) renewed: Vec<(TableName, RowVersion)>,
     /// When the database committed the last change, in milliseconds since 1970.
     pub(super) committed: Option<i64>,
-    /// The number of messages read.
     pub(super) messages: usize,
-    /// The position after them.
     pub(super) position: TopicsPosition,
     /// Tables whose columns became known or changed.
     pub(super) bound: Vec<(String, Arc<BoundTable>)>,
 }
 
-/// Converts messages to batches.
 pub(super) struct BatchBuilder {
     pub(super) tables: Tables,
     /// The position after all messages that were read.

@@ -34,7 +34,6 @@ pub(super) struct ConnectSchema {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ValueFormat {
-    /// Plain JSON.
     Plain(ColumnKind),
     /// A timestamp, as a count since 1970.
     Moment(Count),
@@ -48,7 +47,6 @@ pub(super) enum ValueFormat {
     Unknown,
 }
 
-/// The unit of a count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Count {
     Days,

@@ -29,12 +29,9 @@ const COMPARISON_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// How many existing topics an error lists.
 const MAX_LISTED_TOPICS: usize = 20;
 
-/// What to follow, and how.
 #[derive(Debug, Clone)]
 pub struct KafkaConnector {
-    /// The brokers.
     pub address: Address,
-    /// The mapping of the rows.
     pub mapping: Arc<Mapping>,
     /// The claim of the process that follows them.
     pub claim: SourceClaim,

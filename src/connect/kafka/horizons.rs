@@ -42,7 +42,6 @@ pub(super) fn milliseconds(time: Option<i64>) -> u64 {
 }
 
 impl Horizons {
-    /// Notes a change.
     pub(super) fn note(&mut self, commit: Option<u64>, origin: &Origin) {
         let time = milliseconds(origin.time);
         if let Some(commit) = commit {

@@ -21,7 +21,6 @@ use crate::source_lease::PositionUpdate;
 /// The only writer of a topic's changes.
 pub(super) type TopicIngester<'c, C> = ingest::Ingester<'c, C, Topics>;
 
-/// Topics that are followed.
 pub(super) struct Topics {
     name: String,
     linked: Vec<TableName>,

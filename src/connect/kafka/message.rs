@@ -20,7 +20,6 @@ pub(super) struct Row {
     pub(super) is_loose: bool,
 }
 
-/// A field of a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Field {
     pub(super) name: String,
@@ -37,13 +36,11 @@ pub(super) struct DecodedMessage {
 /// What a message reports about a row.
 #[derive(Debug)]
 pub(super) enum RowEvent {
-    /// The row has these values.
     Row(Row),
     /// It was deleted.
     Gone,
     /// The table was truncated.
     Emptied,
-    /// Nothing relevant.
     Nothing,
 }
 

@@ -38,7 +38,6 @@ struct Part {
     is_held: bool,
 }
 
-/// The next message.
 enum Next {
     Message(String, usize),
     /// It may be in a partition whose messages have not arrived, or its transaction is incomplete.
@@ -76,7 +75,6 @@ impl<'b> PartitionMerge<'b> {
         Ok(Self { broker, topics, log, parts, time: 0, has_more: false, transactions })
     }
 
-    /// The topics that are read.
     pub(super) fn topics(&self) -> &BTreeMap<String, Topic> {
         &self.topics
     }

@@ -25,9 +25,7 @@ pub(super) struct Tables {
     tables: BTreeMap<String, Table>,
 }
 
-/// A mapped table.
 struct Table {
-    /// Its index in the mapping.
     at: usize,
     name: TableName,
     columns: Vec<Column>,

@@ -17,7 +17,6 @@ const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// The transactions of the last seconds.
 pub(super) struct Transactions {
     prefix: String,
-    /// The topics that are read.
     topics: BTreeSet<String>,
     known: HashMap<String, Transaction>,
 }

@@ -19,7 +19,6 @@ use super::horizons::{Horizons, is_zero, milliseconds};
 use super::message::{CommitOrder, Origin, SnapshotMarker};
 use crate::change::RowVersion;
 
-/// Orders the states of rows.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct VersionOrder {
     generation: u64,

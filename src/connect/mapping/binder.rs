@@ -576,7 +576,6 @@ impl BoundTable {
     }
 }
 
-/// When a relationship ends.
 enum Expiration {
     Never,
     At(TimestampMs),

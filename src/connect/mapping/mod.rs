@@ -31,7 +31,6 @@ mod template;
 #[cfg(test)]
 mod tests;
 
-/// A mapping file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mapping {
     source: String,
@@ -143,7 +142,6 @@ impl Mapping {
         self.scim.as_ref()
     }
 
-    /// The tables, by name.
     pub fn tables(&self) -> &[TableMapping] {
         &self.tables
     }

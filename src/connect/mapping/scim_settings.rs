@@ -23,7 +23,6 @@ const KEYS: [&str; 9] = [
 /// The settings. Paths are as written: relative ones are below the folder of the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScimSettings {
-    /// Where the connector listens.
     pub listen: SocketAddr,
     /// The address that the provider calls, if it is another one.
     pub url: Option<String>,

@@ -7,7 +7,6 @@ use std::fmt;
 pub struct TableName {
     /// The schema of the database: `public`, unless another one is given.
     pub schema: String,
-    /// The name within the schema.
     pub name: String,
 }
 

@@ -8,12 +8,9 @@ use quorate_core::model::{NameError, ObjectId, RelationName, TypeName, escape_id
 use super::problem::{Fault, Quoted};
 use crate::mapping::TableName;
 
-/// A part of an id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Part {
-    /// A fixed text.
     Text(String),
-    /// The value of a column.
     Column {
         name: String,
         /// The lookup, if the value is the key of another row, of which a column is used instead.
@@ -78,7 +75,6 @@ pub(super) struct ColumnLookup {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Template {
     pub(super) parts: Vec<Part>,
-    /// Its offset in the string.
     pub(super) offset: usize,
 }
 

@@ -15,14 +15,12 @@ const MAX_NAMES: usize = 100;
 /// The most rows of a permission's table, unless the file sets another limit.
 const MAX_ROWS: u64 = 10_000_000;
 
-/// The definition of an output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutputConfig {
     name: String,
     what: OutputContent,
 }
 
-/// What an output writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OutputContent {
     Changes(RelationshipSelection),
@@ -35,7 +33,6 @@ pub enum OutputContent {
     },
 }
 
-/// The relationships to write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RelationshipSelection {
     relations: Vec<Question>,
@@ -95,7 +92,6 @@ impl OutputConfig {
         &self.name
     }
 
-    /// What it writes.
     pub fn what(&self) -> &OutputContent {
         &self.what
     }

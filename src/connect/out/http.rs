@@ -15,7 +15,6 @@ const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The rest of a longer response is not read.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
-/// The address of a webhook.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Url(HttpUrl);
 
@@ -45,7 +44,6 @@ impl Url {
         text.starts_with("https://") || text.starts_with("http://")
     }
 
-    /// Reads an address.
     pub fn parse(text: &str) -> Result<Self, UrlError> {
         const FORM: &str = "write it as https://host/path";
         text.parse::<HttpUrl>().map(Self).map_err(|error| {

@@ -13,7 +13,6 @@ use serde_json::{Value, json};
 
 use super::change_stream::{TargetEvent, Transaction};
 
-/// Converts a relationship to JSON.
 pub type RelationshipFormat = fn(Relationship) -> Value;
 
 /// Lines are buffered up to this size before they are written.
@@ -26,7 +25,6 @@ pub(super) struct JournalPosition {
     pub(super) length: u64,
 }
 
-/// The file.
 pub(super) struct Journal {
     path: PathBuf,
     /// The permission bits, before the process's umask.

@@ -52,29 +52,21 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone)]
 pub enum OutputTarget {
-    /// Rows of a database.
     Postgres(Address),
-    /// Deliveries to a webhook.
     Hook {
-        /// Its address.
         url: Url,
-        /// The proxy for the deliveries.
         proxy: Option<Proxy>,
         /// Signs the deliveries.
         secret: Secret,
-        /// The file with the position.
         position: PathBuf,
     },
-    /// Lines of JSON.
     Lines(PathBuf),
 }
 
 #[derive(Debug)]
 pub struct OutputConnector {
-    /// What is written.
     pub outline: OutputConfig,
     pub to: OutputTarget,
-    /// Converts a relationship to JSON.
     pub show: RelationshipFormat,
     /// Stop when the target has everything that the cluster has at the start.
     pub once: bool,

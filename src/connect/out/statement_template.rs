@@ -13,7 +13,6 @@ pub(crate) struct StatementTemplate {
     fields: Vec<Field>,
 }
 
-/// A field of a relationship.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Field {
     ResourceType,
@@ -27,7 +26,6 @@ pub(crate) enum Field {
     ExpiresAt,
 }
 
-/// The names of the placeholders.
 pub(crate) const FIELDS: [(&str, Field); 9] = [
     ("resource_type", Field::ResourceType),
     ("resource_id", Field::ResourceId),

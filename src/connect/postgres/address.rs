@@ -37,7 +37,6 @@ impl Address {
         scheme(text).is_some()
     }
 
-    /// Reads an address.
     pub fn parse(text: &str) -> Result<Self, AddressError> {
         let error = |message: &str| AddressError(message.to_owned());
         let rest = scheme(text).ok_or_else(|| error(FORM))?;

@@ -41,7 +41,6 @@ fn text(row: &Row, at: usize) -> &str {
     row.get(at).and_then(Option::as_deref).unwrap_or_default()
 }
 
-/// A setting of the server.
 pub(super) async fn setting(connection: &mut Connection, name: &str) -> Result<String, PostgresError> {
     let rows = connection.query(&format!("SHOW {name}")).await?;
     Ok(rows.first().map(|row| text(row, 0).to_owned()).unwrap_or_default())

@@ -32,10 +32,8 @@ pub(super) struct FollowedTables {
     pub(super) kinds: HashMap<u32, ColumnKind>,
 }
 
-/// A mapped table.
 #[derive(Debug, Clone)]
 pub(super) struct FollowedTable {
-    /// Its name in the mapping.
     pub(super) name: TableName,
     /// The columns that identify its rows, in the order of the table.
     pub(super) key: Vec<String>,
@@ -130,7 +128,6 @@ impl BatchBuilder {
         self.ready.front().is_some_and(|batch| batch.emptied.is_some())
     }
 
-    /// The next complete batch.
     pub(super) fn take(&mut self) -> Option<Batch> {
         self.ready.pop_front()
     }

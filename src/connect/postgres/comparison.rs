@@ -46,7 +46,6 @@ const LOG_END_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a page is read again that lacks a transaction, and the pause before.
 const PAGE_ATTEMPTS: usize = 3;
 const PAGE_RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// The pause after an error.
 const ERROR_PAUSE: Duration = Duration::from_secs(5);
 
 /// Why a page could not be compared. It is tried again.
@@ -81,7 +80,6 @@ pub(super) struct RowComparison<'c, C> {
     pub(super) listener: EventListener<'c>,
 }
 
-/// The way through one table.
 struct TableScan<'t> {
     table: &'t Table,
     side: ScanSide,
@@ -121,7 +119,6 @@ enum ScanSide {
     Database(Option<Vec<String>>),
 }
 
-/// The state of a pass.
 #[derive(Default)]
 struct Pass {
     rows: u64,

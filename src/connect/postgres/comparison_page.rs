@@ -25,7 +25,6 @@ struct KeyColumn {
     index: usize,
 }
 
-/// Reads pages of a table.
 pub(super) struct PageReader<'t> {
     table: &'t Table,
     /// What the table is called now, and the same as a query names it.
@@ -35,7 +34,6 @@ pub(super) struct PageReader<'t> {
     key: Vec<KeyColumn>,
 }
 
-/// Rows as of one moment.
 pub(super) struct Page {
     pub(super) rows: Vec<Row>,
     pub(super) visible: VisibleTransactions,

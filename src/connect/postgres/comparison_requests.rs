@@ -23,7 +23,6 @@ struct Tables {
     taken: usize,
 }
 
-/// A table to compare.
 #[derive(Debug)]
 pub(super) struct ComparisonRequest {
     pub(super) table: TableName,
@@ -49,7 +48,6 @@ impl ComparisonRequests {
         Some(ComparisonRequest { table, reason, requests: Some(self.clone()) })
     }
 
-    /// Whether all requests are finished.
     pub(super) fn is_idle(&self) -> bool {
         self.change(|open| open.waiting.is_empty() && open.taken == 0)
     }

@@ -35,7 +35,6 @@ pub(super) struct Connection {
     taken: usize,
 }
 
-/// A message of the server.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Message {
     pub(super) tag: u8,
@@ -191,7 +190,6 @@ impl Connection {
         written.await.map_err(|error| self.broken(error))
     }
 
-    /// Sends a message.
     pub(super) async fn send(&mut self, tag: u8, body: &[u8]) -> Result<(), PostgresError> {
         let mut message = vec![tag];
         message.extend_from_slice(&length(body.len() + 4));

@@ -144,12 +144,9 @@ async fn read(load: Option<InitialLoad>, tables: &Tables, listener: EventListene
 
 // What a connector for PostgreSQL is to do.
 
-/// What to follow, and how.
 #[derive(Debug, Clone)]
 pub struct PostgresConnector {
-    /// The database.
     pub address: Address,
-    /// The mapping of its tables.
     pub mapping: Arc<Mapping>,
     /// The claim of the process that follows it.
     pub claim: SourceClaim,
@@ -180,7 +177,6 @@ pub(super) struct PreparedDatabase {
     known: Option<wire::Source>,
 }
 
-/// How to continue a source.
 pub(super) enum StartPosition {
     /// With the changes after this position.
     Continue { position: DatabasePosition, is_sweeping: bool },

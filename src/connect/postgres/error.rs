@@ -5,14 +5,11 @@ use std::io;
 /// Why a request to a server failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PostgresError {
-    /// The server refused it.
     #[error("{message}{} (SQLSTATE {code})", if hint.is_empty() { String::new() } else { format!("; {hint}") })]
     Refused {
         /// The SQLSTATE: five characters that identify the reason.
         code: String,
-        /// The reason in words.
         message: String,
-        /// What the server advises.
         hint: String,
     },
     /// There is no connection, or it was lost.

@@ -29,9 +29,7 @@ const EPOCH_SECONDS: i64 = 946_684_800;
 /// The only writer of a database's changes.
 pub(super) type DatabaseIngester<'c, C> = ingest::Ingester<'c, C, Database<'c>>;
 
-/// What to store next.
 pub(super) enum IngestStep {
-    /// Changes of the source.
     Batch(Batch),
     Rows(SnapshotRows),
     /// No relevant changes up to this position.
@@ -46,7 +44,6 @@ pub(super) enum IngestStep {
     Current(u64),
 }
 
-/// A database that is followed.
 pub(super) struct Database<'c> {
     tables: &'c Tables,
     followed: &'c DdlDetector,

@@ -54,7 +54,6 @@ impl InitialLoad {
         Ok((Self { reader, start, rows }, receiver))
     }
 
-    /// Reads all rows.
     pub(super) async fn read(mut self, tables: &Tables, listener: EventListener<'_>) -> Result<(), PostgresError> {
         for table in tables.iter() {
             self.reader.ask(&table.select()).await?;

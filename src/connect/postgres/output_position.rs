@@ -17,7 +17,6 @@ use crate::error::ConnectorError;
 /// The position of an output: everything up to this state was written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutputPosition {
-    /// The zookie of the state.
     pub zookie: String,
     /// The hash of the cluster's history up to that state; empty if it is unknown.
     pub history_hash: String,
@@ -81,7 +80,6 @@ impl PositionTable {
         )))
     }
 
-    /// The name of the schema.
     pub(crate) fn schema(&self) -> &str {
         &self.schema
     }

@@ -18,7 +18,6 @@ pub(super) enum Message {
         /// The time of the commit, in microseconds since 2000.
         time: i64,
     },
-    /// The transaction ends.
     Commit {
         /// The position after its last record.
         end: Lsn,
@@ -54,7 +53,6 @@ pub(super) enum Message {
     Other,
 }
 
-/// A row before a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum OldRow {
     /// Only the columns of the replica identity have values.

@@ -13,7 +13,6 @@ use crate::preview::{Preview, TablePreview};
 /// How many rows of each table are read.
 const SAMPLE_ROWS: usize = 10;
 
-/// Why a preview failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PreviewError {
     #[error("the mapping does not fit the database")]

@@ -23,7 +23,6 @@ const MIN_ADVANCE_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest interval between confirmations to the server.
 const MAX_CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A running replication.
 pub(super) struct Replication {
     connection: Connection,
     builder: BatchBuilder,
@@ -37,7 +36,6 @@ pub(super) struct Replication {
     /// The next of them, and whether the last work was for them: the rows and their changes take turns.
     read: Option<SnapshotRows>,
     was_read: bool,
-    /// Where to stop.
     until: Option<Lsn>,
     /// The position that the cluster has stored.
     stored: Lsn,
@@ -140,7 +138,6 @@ impl Replication {
         self.until.is_some_and(|until| ingester.position.lsn >= until) && is_complete()
     }
 
-    /// What to store now.
     fn next<C: ConnectorApi>(&mut self, ingester: &DatabaseIngester<'_, C>) -> Option<IngestStep> {
         if let Some(rows) = self.journal.take(ingester.position.lsn) {
             return Some(IngestStep::Repair(rows));

@@ -13,7 +13,6 @@ const POPULATION: usize = 100;
 /// More characters than any id has.
 const MAX_CELL_CHARACTERS: usize = 2_000;
 
-/// Which rows to sample.
 #[derive(Debug)]
 pub struct SampleQuery<'a> {
     /// `table` or `schema.table`.

@@ -9,7 +9,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::{digest, hmac, pbkdf2};
 
-/// PostgreSQL's name for the mechanism.
 pub(super) const MECHANISM: &str = "SCRAM-SHA-256";
 
 /// The most rounds that a server may ask for; PostgreSQL's default is 4,096.
@@ -18,7 +17,6 @@ const MAX_ROUNDS: u32 = 1_000_000;
 const HEADER: &str = "n,,";
 const BYTES: usize = digest::SHA256_OUTPUT_LEN;
 
-/// One attempt to log in.
 pub(super) struct Scram {
     nonce: String,
 }

@@ -22,7 +22,6 @@ pub struct ServerLog {
 }
 
 impl ServerLog {
-    /// Asks the server.
     pub async fn read(address: &Address) -> Result<Self, PostgresError> {
         let reading = async {
             let mut connection = Connection::open(address, true).await?;

@@ -195,7 +195,6 @@ impl StreamJournal {
         rows.retain(|(key, _)| !is_lost && !journal.changed.contains(&journal.digests.hash_one((table, key))));
     }
 
-    /// Hands rows to the writer.
     pub(super) fn submit(&self, page: SuspectRows) {
         self.open().page = Some(page);
     }

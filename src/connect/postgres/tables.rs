@@ -18,13 +18,11 @@ use crate::mapping::{BoundLookup, BoundTable, Mapping, Problem, RowError, TableN
 use crate::row::{Column, ColumnKind, ColumnValue, RowKey};
 use crate::row_relationships::stored;
 
-/// All mapped tables.
 pub(super) struct Tables {
     mapping: Arc<Mapping>,
     tables: Vec<Table>,
 }
 
-/// A mapped table.
 pub(super) struct Table {
     source: SourceTable,
     bound: Arc<BoundTable>,

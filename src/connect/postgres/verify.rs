@@ -27,23 +27,18 @@ const MAX_DIFFERENCES: usize = 10_000;
 /// How many rows the cluster returns per call.
 const PAGE_ROWS: u32 = 5_000;
 
-/// The result of a comparison.
 #[derive(Debug, Default)]
 pub struct Comparison {
     /// The number of rows in the database.
     pub rows: u64,
     /// Rows whose relationships differ from those in the cluster, by table and key.
     pub differences: Vec<Difference>,
-    /// Whether there are more differences.
     pub has_more: bool,
 }
 
-/// A row that differs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Difference {
-    /// The name of the table.
     pub table: String,
-    /// The key of the row.
     pub key: String,
     /// The relationships of the row; `None` if the database has no such row.
     pub source: Option<String>,

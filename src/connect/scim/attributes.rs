@@ -32,7 +32,6 @@ impl ResourceKind {
         }
     }
 
-    /// The name of its schema.
     pub(super) fn urn(self) -> &'static str {
         match self {
             Self::User => "urn:ietf:params:scim:schemas:core:2.0:User",

@@ -41,15 +41,12 @@ const MAX_QUEUED_REQUESTS: usize = 256;
 /// The time between two looks whether somebody has confirmed.
 const CONFIRMATION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What to serve, and where.
 pub struct ScimConnector {
     /// The mapping, with its settings for SCIM.
     pub mapping: Arc<Mapping>,
     /// The mapping, bound to the tables.
     pub tables: ScimTables,
-    /// The claim of this process.
     pub claim: SourceClaim,
-    /// The port for the provider.
     pub endpoint: ScimEndpoint,
     /// Let the provider send everything again, even if nothing seems to be missing.
     pub reconcile: bool,

@@ -46,7 +46,6 @@ impl Resource {
         (self.has(subject) && self.is_successor) || self.former_subjects.get(subject) == Some(&true)
     }
 
-    /// Its keys in the index.
     fn keys(&self) -> Vec<String> {
         let kind = self.kind();
         let mut keys: Vec<String> = self.subjects().map(|subject| subject_key(subject)).collect();
@@ -95,7 +94,6 @@ pub(super) enum SubjectState {
     Undecided,
 }
 
-/// A row of the source.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RowId {
     User(String),
@@ -206,7 +204,6 @@ impl Directory {
         self.groups.get(member).into_iter().flatten().map(String::as_str)
     }
 
-    /// Adds or replaces a resource.
     pub(super) fn put(&mut self, id: &str, resource: Resource) {
         if self.unlist(id).is_none() {
             let ids = self.ids.entry(resource.kind()).or_default();

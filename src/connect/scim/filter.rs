@@ -50,7 +50,6 @@ pub(super) enum Filter {
     Any(Vec<Filter>),
 }
 
-/// How a value is compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Operator {
     Equal,

@@ -29,7 +29,6 @@ pub trait RevocationApi: Send + Sync + 'static {
     fn await_enforced(&self, zookie: &str) -> impl Future<Output = ClusterResult<()>> + Send;
 }
 
-/// The suspensions of one source.
 pub(super) struct Leavers<'l, R> {
     cluster: &'l R,
     source: &'l str,

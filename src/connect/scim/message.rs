@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 /// The most resources in a page.
 pub(super) const MAX_PAGE_RESOURCES: usize = 1_000;
 
-/// A request of the provider.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ScimRequest {
     pub(super) method: Method,
@@ -55,7 +54,6 @@ impl ScimResponse {
     }
 }
 
-/// Why a request is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ScimError {
     pub(super) status: StatusCode,

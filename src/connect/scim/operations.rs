@@ -18,7 +18,6 @@ use super::{discovery, is_mutant};
 /// successor.
 const SPARE_BYTES: usize = 64;
 
-/// Performs one request.
 pub(super) struct Operations<'o> {
     pub(super) directory: &'o mut Directory,
     tables: &'o ScimTables,
@@ -204,7 +203,6 @@ impl<'o> Operations<'o> {
         Some((*other).to_owned())
     }
 
-    /// Creates or changes a resource.
     fn write(&mut self, kind: ResourceKind, id: &str, draft: Draft) -> Result<(), ScimError> {
         let before = self.directory.get(id);
         let mut resource = self.next_state(kind, id, Value::Object(draft.attributes));

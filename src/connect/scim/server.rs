@@ -72,7 +72,6 @@ pub struct TokenFileError {
 }
 
 impl BearerTokens {
-    /// Reads the file.
     pub fn load(file: &Path) -> Result<Self, TokenFileError> {
         let tokens = Self { file: file.to_owned(), hashes: Mutex::default() };
         tokens.reload().map(|()| tokens)
@@ -104,7 +103,6 @@ impl BearerTokens {
     }
 }
 
-/// The port for a provider.
 #[derive(Debug)]
 pub struct ScimEndpoint {
     pub listen: std::net::SocketAddr,
@@ -112,7 +110,6 @@ pub struct ScimEndpoint {
     pub advertise: String,
     /// Its certificate; `None` to serve without TLS.
     pub certificate: Option<Arc<Certificate>>,
-    /// Who may call.
     pub tokens: BearerTokens,
 }
 

@@ -24,7 +24,6 @@ pub struct ProofOutline<'a> {
     pub below: Vec<ProofOutline<'a>>,
 }
 
-/// One remark on a proof.
 #[derive(Debug, Clone, Copy)]
 pub enum Note<'a> {
     Suspended(&'a SubjectReference, SuspensionStart),

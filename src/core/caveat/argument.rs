@@ -24,7 +24,6 @@ pub enum EqualitySide {
 }
 
 impl ArgumentValue {
-    /// True or false.
     pub fn from_bool(flag: bool) -> Self {
         Self(Value::Bool(flag))
     }

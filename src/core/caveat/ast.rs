@@ -9,7 +9,6 @@ use super::value::Value;
 /// How deep a tree, or the nesting of brackets in its text, may be.
 pub(super) const MAX_DEPTH: u16 = 100;
 
-/// An expression.
 #[derive(Debug, Clone)]
 pub(super) struct Expr {
     pub(super) kind: Kind,

@@ -25,7 +25,6 @@ const EMPTY_TEXT: &str = "=";
 /// The type of a single value. Its name is the type of the subjects that stand for such values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ValueType {
-    /// True or false.
     Bool,
     /// A whole number of 64 bits.
     Int,
@@ -33,11 +32,9 @@ pub enum ValueType {
     Uint,
     /// A finite floating point number of 64 bits.
     Double,
-    /// Text.
     String,
     /// A moment in the years 1 to 9999.
     Timestamp,
-    /// A length of time.
     Duration,
     /// An IPv4 or IPv6 address without a zone.
     IpAddress,

@@ -90,7 +90,6 @@ impl Caveat {
         &self.parameters
     }
 
-    /// The text of the expression.
     pub fn expression(&self) -> &str {
         &self.expression
     }

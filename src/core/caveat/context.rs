@@ -36,7 +36,6 @@ impl CaveatContext {
     /// How deep lists and objects may be nested in each other.
     pub const MAX_DEPTH: usize = 32;
 
-    /// A context without values.
     pub fn new() -> Self {
         Self::default()
     }
@@ -71,7 +70,6 @@ impl CaveatContext {
         self.values.iter().map(|(name, value)| (name.as_str(), value))
     }
 
-    /// The value of a name.
     pub fn get(&self, name: &str) -> Option<&Json> {
         self.values.get(name)
     }

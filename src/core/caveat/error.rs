@@ -80,7 +80,6 @@ pub enum EvaluationError {
         /// What its language calls a caveat.
         kind: &'static str,
         caveat: String,
-        /// The budget.
         steps: u64,
     },
 }

@@ -68,7 +68,6 @@ impl MissingParameters {
     }
 }
 
-/// One evaluation.
 pub(super) struct Evaluator<'a> {
     /// The values of the parameters, by index.
     parameters: &'a [Option<Value>],
@@ -84,7 +83,6 @@ impl<'a> Evaluator<'a> {
         Self { parameters, locals: Vec::new(), hides_values: false, steps }
     }
 
-    /// The rest of the budget.
     pub(super) fn steps_left(&self) -> u64 {
         self.steps
     }

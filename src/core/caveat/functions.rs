@@ -178,7 +178,6 @@ fn conversion(function: Function, value: &Value) -> Result<Option<Value>, String
     }))
 }
 
-/// The text of a scalar.
 fn as_text(value: &Value) -> Option<String> {
     Some(match value {
         Value::String(text) => text.to_string(),

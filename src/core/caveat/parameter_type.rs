@@ -5,11 +5,8 @@ use std::fmt;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ParameterType {
-    /// Any JSON value.
     Any,
-    /// True or false.
     Bool,
-    /// Text.
     String,
     /// A whole number of 64 bits.
     Int,

@@ -9,7 +9,6 @@ use super::lexer::{PositionedToken, Token, tokens};
 use super::literal;
 use super::value::Value;
 
-/// Reserved words of the language.
 const RESERVED: [&str; 17] = [
     "as",
     "break",

@@ -434,7 +434,6 @@ fn too_often() -> String {
 // Compiled patterns. Like RE2, the `regex` crate guarantees that the time of a match is linear in the text for every
 // pattern. The factor depends on the pattern, and so does the cost of a match.
 
-/// The longest pattern.
 const MAX_PATTERN_BYTES: usize = 4096;
 /// The most memory for the lazily built automaton of one match.
 const MATCHER_BYTES: usize = 1 << 20;
@@ -442,7 +441,6 @@ const MATCHER_BYTES: usize = 1 << 20;
 const SMALLEST_PROGRAM_BYTES: usize = 1 << 16;
 const PROGRAM_GROWTH: usize = 4;
 
-/// A compiled pattern.
 #[derive(Debug)]
 pub(super) struct Pattern {
     regex: Regex,

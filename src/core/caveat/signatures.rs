@@ -54,7 +54,6 @@ impl Function {
         )
     }
 
-    /// The function's name in expressions.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Size => "size",

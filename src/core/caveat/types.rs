@@ -6,7 +6,6 @@ use std::sync::Arc;
 use super::dialect::Dialect;
 use super::parameter_type::ParameterType;
 
-/// The type of an expression.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Type {
     /// Known only when the expression is evaluated.

@@ -26,7 +26,6 @@ pub(super) enum Value {
     /// An address; with the zone that it was written with, if any, since an address in a zone is in no network.
     Ip(IpAddr, Option<Arc<str>>),
     Optional(Option<Arc<Weighted<Value>>>),
-    /// A type, by its name.
     Type(&'static str),
 }
 

@@ -14,7 +14,6 @@ pub struct PointRegistration {
     pub instance: u64,
     /// The entry that registered the point. The point answers from no state before that entry.
     pub at: u64,
-    /// How long its leases last.
     pub lease: Duration,
 }
 

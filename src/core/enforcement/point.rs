@@ -44,7 +44,6 @@ struct StateReaders {
 
 #[derive(Debug, Default)]
 struct RenewalState {
-    /// How long a lease lasts.
     lease: Duration,
     /// Renewals that were sent, each with its time.
     renewals: VecDeque<(u64, Duration)>,

@@ -6,7 +6,6 @@ use super::SafetyRule;
 /// The instance that a point found in its folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Predecessor {
-    /// Its instance number.
     pub instance: u64,
     /// Whether the point holds the very lock that this instance held, and not that of a copy.
     pub is_verified: bool,

@@ -31,7 +31,6 @@ impl CancelToken {
         }))
     }
 
-    /// Stops waiting.
     pub fn leave(&self) {
         if let Some(wait) = &self.0 {
             wait.gone.store(true, Ordering::Relaxed);

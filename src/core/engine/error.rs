@@ -24,7 +24,6 @@ pub enum CheckError {
         /// Whether the schema is a model of OpenFGA.
         is_model: bool,
         definition: TypeName,
-        /// The missing relation or permission.
         name: RelationName,
     },
     /// The question names an attribute, and a subject that is not a value of it.
@@ -51,22 +50,13 @@ pub enum CheckError {
     #[error(
         "the check is nested more than {max_depth} levels deep; flatten the relationships, or the recursive permission"
     )]
-    DepthExceeded {
-        /// The budget.
-        max_depth: u32,
-    },
+    DepthExceeded { max_depth: u32 },
     /// The check needs more tuples than the budget allows.
     #[error("the check would read more than {max_steps} relationships; narrow the permission, or split large groups")]
-    StepsExceeded {
-        /// The budget.
-        max_steps: u64,
-    },
+    StepsExceeded { max_steps: u64 },
     /// The caveats that the check meets take more work than the budget allows.
     #[error("evaluating the conditions would take more than {max_steps} steps; simplify them, or shorten the context")]
-    CaveatStepsExceeded {
-        /// The budget.
-        max_steps: u64,
-    },
+    CaveatStepsExceeded { max_steps: u64 },
     /// Nobody waits for the answer any more.
     #[error(
         "the evaluation stopped because its deadline passed or its caller disconnected; try again with a longer \
@@ -92,7 +82,6 @@ pub enum CheckError {
     /// The context stored with a tuple is invalid.
     #[error("the answer depends on a relationship whose context for caveat `{caveat}` cannot be read: {source}")]
     StoredContext { caveat: String, source: ContextParseError },
-    /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -156,33 +145,19 @@ pub enum LookupError {
     WildcardSubject { subject: ObjectRef },
     /// The lookup needs more tuples than it may read.
     #[error("the lookup would read more than {max_reads} relationships; ask for a narrower permission")]
-    ReadsExceeded {
-        /// The bound.
-        max_reads: u64,
-    },
+    ReadsExceeded { max_reads: u64 },
     /// The lookup meets more objects than it may remember.
     #[error("the lookup passes more than {max_seen} objects; ask for a narrower permission")]
-    SeenExceeded {
-        /// The bound.
-        max_seen: usize,
-    },
+    SeenExceeded { max_seen: usize },
     /// Everyone has the permission, except for too many subjects to name.
     #[error(
         "everyone has the permission except for more than {max_excluded} subjects, which is too many to name; check the \
          subjects in question one by one"
     )]
-    ExcludedExceeded {
-        /// The bound.
-        max_excluded: usize,
-    },
+    ExcludedExceeded { max_excluded: usize },
     /// Whether something belongs to the results depends on missing parameters, and the caller needs a definite answer.
     #[error("whether `{found}` belongs to the list depends on missing context parameters: {}", missing.join(", "))]
-    Undecided {
-        found: ObjectId,
-        /// The names of the parameters.
-        missing: Vec<String>,
-    },
-    /// The store failed.
+    Undecided { found: ObjectId, missing: Vec<String> },
     #[error(transparent)]
     Store(#[from] StoreError),
 }

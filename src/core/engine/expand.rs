@@ -21,13 +21,11 @@ const PARTS_PER_CANCEL_CHECK: usize = 1024;
 /// The most nodes and subjects of one tree.
 const MAX_PARTS: usize = 100_000;
 
-/// Why there is no tree.
 #[derive(Debug, thiserror::Error)]
 pub enum ExpandError {
     /// A name is not in the schema, the resource is a wildcard, or nobody waits for the tree any more.
     #[error(transparent)]
     Question(#[from] CheckError),
-    /// The tree would contain itself.
     #[error(
         "`{object}#{relation}` leads back to itself, which a tree cannot show; remove the relationship that closes the \
          cycle, or check single subjects instead"
@@ -38,24 +36,15 @@ pub enum ExpandError {
         /// The relation or permission that repeats.
         relation: RelationName,
     },
-    /// Too many levels.
     #[error(
         "the tree has more than {max_levels} levels, which is more than clients can decode; expand the lower parts \
          in separate requests"
     )]
-    TooDeep {
-        /// The bound.
-        max_levels: usize,
-    },
-    /// Too many nodes or subjects.
+    TooDeep { max_levels: usize },
     #[error(
         "the tree has more than {max_parts} nodes and subjects; expand a smaller part, or use a lookup of subjects"
     )]
-    TooLarge {
-        /// The bound.
-        max_parts: usize,
-    },
-    /// The store failed.
+    TooLarge { max_parts: usize },
     #[error(transparent)]
     Store(#[from] StoreError),
 }

@@ -6,13 +6,10 @@ use crate::model::{ObjectRef, RelationName, SubjectRef};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExpandedTree {
     pub object: ObjectRef,
-    /// The relation or permission.
     pub relation: RelationName,
-    /// The content.
     pub body: ExpandedBody,
 }
 
-/// The content of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExpandedBody {
     /// Any of these.

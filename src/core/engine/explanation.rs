@@ -9,9 +9,7 @@ use crate::model::{ObjectRef, RelationName, Revision, SuspensionStart, Timestamp
 /// Whether something is the case: a tuple counts, a subject has a permission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Yes.
     True,
-    /// No.
     False,
     /// The verdict depends on caveats that cannot be evaluated: parameters are missing, or they failed.
     Open,
@@ -37,7 +35,6 @@ pub struct ExplanationLimits {
     pub bytes: usize,
 }
 
-/// The explanation of one check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     pub root: Proof,
@@ -53,13 +50,11 @@ pub struct Proof {
     pub resource: ObjectRef,
     pub permission: RelationName,
     pub is_relation: bool,
-    /// Whether the subject has it.
     pub verdict: Verdict,
     /// The caveats that influenced the verdict; `None` if none did. An open verdict always has one.
     pub condition: Option<Condition>,
     /// Whether the same was explained before, or is being explained further up: relationships form a cycle.
     pub shown_before: bool,
-    /// The reasons.
     pub steps: Vec<Step>,
 }
 
@@ -83,7 +78,6 @@ impl Step {
     }
 }
 
-/// A call that was evaluated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CallProof {
     /// As the schema has it.
@@ -112,7 +106,6 @@ impl fmt::Display for CallProof {
     }
 }
 
-/// A relationship that was examined.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TupleProof {
     pub key: TupleKey,
@@ -122,7 +115,6 @@ pub struct TupleProof {
     /// Whether it has expired, and so does not count.
     pub expired: bool,
     pub caveat: Option<CaveatProof>,
-    /// Whether it counts.
     pub verdict: Verdict,
 }
 
@@ -139,9 +131,7 @@ pub struct CaveatProof {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CaveatResult {
-    /// It holds.
     True,
-    /// It does not.
     False,
     /// These parameters are missing.
     Missing(Vec<String>),

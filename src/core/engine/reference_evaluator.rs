@@ -25,10 +25,8 @@ pub type ObjectMember = (ObjectRef, RelationName);
 /// A spot, and whether its set is used for excluding.
 type Role = (ObjectMember, bool);
 
-/// Whether a tuple counts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TupleVerdict {
-    /// It counts.
     Yes,
     /// It exists, but its caveat is false.
     No,
@@ -58,7 +56,6 @@ type Names = BTreeMap<(Role, SubjectRef), BTreeSet<String>>;
 pub enum Truth {
     /// The subject has the member.
     True,
-    /// It does not.
     False,
     /// It depends on these names.
     Open(BTreeSet<String>),

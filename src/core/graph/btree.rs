@@ -485,7 +485,6 @@ pub(super) fn owned<T>(node: &mut Arc<T>) -> &mut T {
 
 // The order of relationships in a tree.
 
-/// Compares entries.
 #[derive(Clone, Copy)]
 pub(super) struct EntryOrder<'a> {
     pub(super) order: ScanOrder,

@@ -13,7 +13,6 @@ use foldhash::fast::RandomState;
 use super::entry::{GraphFull, Id};
 use crate::model::ObjectId;
 
-/// Ids in a piece.
 const IDS_PER_CHUNK: usize = 256;
 /// Pieces in the first row; each row has twice as many as the one before.
 const FIRST_ROW: usize = 16;

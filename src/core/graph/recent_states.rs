@@ -103,9 +103,7 @@ impl Graph {
 pub struct GraphSize {
     /// Relationships, each counted once.
     pub relationships: usize,
-    /// Ids of objects.
     pub ids: usize,
-    /// Its memory in total.
     pub bytes: usize,
     /// The part of `bytes` for relationships, without ids and their texts.
     pub relationship_bytes: usize,

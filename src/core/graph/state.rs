@@ -225,7 +225,6 @@ pub enum RelationSet {
 }
 
 impl RelationSet {
-    /// Everything.
     pub fn all() -> Self {
         Self::AllBut(BTreeSet::new())
     }
@@ -241,12 +240,10 @@ impl RelationSet {
         }
     }
 
-    /// Whether all relations are held.
     pub fn is_all(&self) -> bool {
         matches!(self, Self::AllBut(relations) if relations.is_empty())
     }
 
-    /// This scope without one relation.
     pub(super) fn without(&self, resource_type: &TypeName, relation: &RelationName) -> Self {
         let gone = (resource_type.clone(), relation.clone());
         match self.clone() {

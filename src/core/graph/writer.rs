@@ -31,7 +31,6 @@ impl GraphWriter {
         Self { graph, next: State::new(scope), published: false, changes: None }
     }
 
-    /// The graph for readers.
     pub fn graph(&self) -> Arc<Graph> {
         Arc::clone(&self.graph)
     }
@@ -131,7 +130,6 @@ impl GraphWriter {
         self.changed(at, 1);
     }
 
-    /// Which relations are held.
     pub fn scope(&self) -> &RelationSet {
         &self.next.scope
     }

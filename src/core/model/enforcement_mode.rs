@@ -17,12 +17,10 @@ pub enum EnforcementMode {
     Off,
     /// Another system decides, and its decision is compared with the one of this system.
     Shadow,
-    /// The decision is enforced.
     Enforce,
 }
 
 impl EnforcementMode {
-    /// All modes with their names.
     pub const ALL: [(Self, &str); 3] = [(Self::Off, "off"), (Self::Shadow, "shadow"), (Self::Enforce, "enforce")];
 
     /// The previous mode in a migration from another system.
@@ -58,7 +56,6 @@ pub struct TypeEnforcementMode {
     pub share: RolloutShare,
 }
 
-/// The modes of a store.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct EnforcementModes {
     /// The entry that changed the modes last; zero where none did.

@@ -7,7 +7,6 @@ use std::time::Duration;
 /// What went wrong, as a closed set: front ends match it without a wildcard arm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ErrorCode {
-    /// A malformed field.
     InvalidArgument,
     /// The schema text does not parse.
     SchemaParse,
@@ -41,7 +40,6 @@ pub enum ErrorCode {
     InvalidCursor,
     /// A zookie that is damaged or was not made by this product.
     InvalidZookie,
-    /// A zookie of another cluster.
     ForeignZookie,
     /// A zookie beyond the end of the log.
     ZookieFromFuture,
@@ -71,7 +69,6 @@ pub enum ErrorCode {
     RelationshipContextTooLarge,
     /// A counter of this name exists.
     CounterExists,
-    /// No counter has this name.
     UnknownCounter,
     /// A precondition did not hold; nothing was written.
     PreconditionFailed,
@@ -124,11 +121,9 @@ pub enum ErrorCode {
     /// The store was deleted after the request had found it. Another store may have its name now, so a retry can
     /// succeed.
     StoreGone,
-    /// A store has the name.
     StoreExists,
     /// A source owns the relation, so nobody else can write or own it. Nothing was changed.
     RelationOwned,
-    /// No source has the name.
     UnknownSource,
 }
 
@@ -178,7 +173,6 @@ pub struct Error {
 }
 
 impl Error {
-    /// An error without details.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), details: Vec::new(), retry_after: None }
     }
@@ -189,7 +183,6 @@ impl Error {
         self
     }
 
-    /// Adds a detail.
     pub fn with(mut self, name: &'static str, value: impl fmt::Display) -> Self {
         self.details.push((name, value.to_string()));
         self

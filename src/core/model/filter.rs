@@ -23,13 +23,11 @@ pub struct TupleFilter {
 /// not matter.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct TraitFilter {
-    /// The caveat's name.
     pub caveat: Option<String>,
     /// Whether there is an expiration, past or not.
     pub expires: bool,
 }
 
-/// Selects subjects.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SubjectFilter {
     pub subject_type: TypeName,
@@ -38,15 +36,12 @@ pub struct SubjectFilter {
     pub relation: SubjectRelationFilter,
 }
 
-/// Selects subject relations.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub enum SubjectRelationFilter {
-    /// With or without a relation.
     #[default]
     Any,
     /// Only subjects that are objects themselves, or the wildcard of all of them.
     Direct,
-    /// Only subjects with this relation.
     Relation(RelationName),
     /// Only subjects that are objects themselves, without the wildcard.
     Concrete,
@@ -126,7 +121,6 @@ impl SubjectFilter {
 pub struct Counter {
     /// Unique within a store.
     pub name: CounterName,
-    /// The tuples to count.
     pub filter: TupleFilter,
 }
 

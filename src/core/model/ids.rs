@@ -49,7 +49,6 @@ impl fmt::Debug for NodeId {
 pub struct Lineage(pub u64);
 
 impl Lineage {
-    /// No cluster.
     pub const NONE: Self = Self(0);
 }
 
@@ -98,7 +97,6 @@ impl fmt::Debug for Lineage {
 /// A node's cluster, and its id there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeIdentity {
-    /// The cluster's lineage.
     pub lineage: Lineage,
     pub node_id: NodeId,
 }

@@ -36,7 +36,6 @@ impl KeyBinding {
         Self(Some(limits).filter(|limits| limits.types.is_some() || limits.calls.is_some()).map(Arc::new))
     }
 
-    /// Whether it limits anything.
     pub fn is_bound(&self) -> bool {
         self.0.is_some()
     }
@@ -51,7 +50,6 @@ impl KeyBinding {
         self.types().is_none_or(|types| types.iter().any(|own| own.as_str() == resource_type))
     }
 
-    /// Refuses resources of another type.
     pub fn require(&self, resource_type: &TypeName) -> Result<(), Error> {
         if self.covers(resource_type.as_str()) {
             return Ok(());
@@ -60,7 +58,6 @@ impl KeyBinding {
         refused.map_err(|error| error.with("resource_type", resource_type))
     }
 
-    /// Refuses resources of other types.
     pub fn require_all<'t>(&self, resource_types: impl IntoIterator<Item = &'t TypeName>) -> Result<(), Error> {
         match self.types() {
             None => Ok(()),

@@ -26,7 +26,6 @@ pub const CONTEXTUAL_RELATIONSHIPS: usize = 200;
 pub const REQUEST_HEADER_BYTES: usize = 128 << 10;
 /// Preconditions in one write or delete.
 pub const PRECONDITIONS_PER_WRITE: usize = 1000;
-/// Items in one bulk check.
 pub const CHECKS_PER_BULK: usize = 10_000;
 /// Largest context that a check may bring for its caveats, in bytes of its message.
 pub const REQUEST_CONTEXT_BYTES: usize = 4096;
@@ -63,13 +62,11 @@ pub const DIFF_PARTS: usize = 200_000;
 pub const PLAN_ROWS: usize = 1_000_000;
 /// Bytes of all files in one request to validate them, names included.
 pub const VALIDATION_BYTES: usize = 1 << 20;
-/// Files in one such request.
 pub const VALIDATION_FILES: usize = 100;
 /// Longest name of one of them, in bytes.
 pub const VALIDATION_NAME_BYTES: usize = 255;
 /// Time that one such request may take, in milliseconds.
 pub const VALIDATION_MS: u64 = 1_000;
-/// Problems in its answer.
 pub const VALIDATION_PROBLEMS: usize = 100;
 /// Versions of the schema in one list.
 pub const SCHEMA_VERSIONS: usize = 100;
@@ -155,7 +152,6 @@ pub const SUSPENSION_REASON_BYTES: usize = 500;
 pub const SOURCE_NAME_BYTES: usize = 63;
 /// Sources in all stores together. One record lists what all of them own.
 pub const SOURCES: usize = 1000;
-/// Relations that one source owns.
 pub const RELATIONS_PER_SOURCE: usize = 100;
 /// The maximum silence of a source, in milliseconds. A connector learns of a new limit with a heartbeat, within three seconds.
 pub const MAX_SILENCE_MS: std::ops::RangeInclusive<u64> = 5_000..=86_400_000;

@@ -17,7 +17,6 @@ impl Revision {
         Self(index)
     }
 
-    /// The log index.
     pub const fn index(self) -> u64 {
         self.0
     }
@@ -42,7 +41,6 @@ impl StoreId {
         Self(id)
     }
 
-    /// The number.
     pub const fn get(self) -> u32 {
         self.0
     }

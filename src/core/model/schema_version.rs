@@ -25,7 +25,6 @@ impl SchemaVersionId {
         Self { written_at, digest: [a, b, c, d] }
     }
 
-    /// The entry that added it.
     pub fn written_at(self) -> Revision {
         self.written_at
     }
@@ -81,7 +80,6 @@ pub struct KeptSchema {
     pub kept_at: Revision,
     /// The hash of its text: see [`text_hash`].
     pub hash: [u8; 32],
-    /// The length of its text.
     pub bytes: u64,
     /// Whether clients may name it.
     pub released: bool,
@@ -91,7 +89,6 @@ pub struct KeptSchema {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetiredSchema {
     pub id: SchemaVersionId,
-    /// The entry that retired it.
     pub retired_at: Revision,
     /// The entry that had kept its text.
     pub kept_at: Revision,
@@ -112,13 +109,11 @@ impl SchemaReleases {
 /// The rollout of a version: until it is in force, it decides only a share of the checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollout {
-    /// The new version.
     pub version: SchemaVersionId,
     /// What decides whether a check belongs to the share.
     pub by: RolloutBy,
     /// The share of the new version.
     pub share: RolloutShare,
-    /// The entry that began it.
     pub started_at: Revision,
 }
 

@@ -11,7 +11,6 @@ use super::{Error, ErrorCode, RelationName, Revision, SourceName, TimestampMs, T
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TypeRelation {
     pub object_type: TypeName,
-    /// The relation on its objects.
     pub relation: RelationName,
 }
 
@@ -111,7 +110,6 @@ impl fmt::Display for RowName {
 pub struct SourceFindings {
     /// When the last comparison of all rows ended, in milliseconds since 1970; 0 if there was none.
     pub compared_at: u64,
-    /// How many rows it compared.
     pub compared_rows: u64,
     /// How many of them were not as in the source, and were repaired.
     pub differences: u64,

@@ -13,7 +13,6 @@ const INCOMPLETE: &str = "incomplete-";
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum StoreRef {
-    /// By its id.
     Ulid(StoreUlid),
     Name(StoreName),
 }
@@ -70,7 +69,6 @@ pub struct StoreRecord {
     pub name: StoreName,
     /// Its name for people, if that differs from `name`; need not be unique.
     pub label: String,
-    /// The language of its schemas.
     pub language: Language,
     /// The entry that created it; zero for the default one.
     pub created_at: Revision,

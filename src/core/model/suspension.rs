@@ -10,10 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{ObjectRef, Revision, TimestampMs, limits};
 
-/// When a suspension began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SuspensionStart {
-    /// The entry that began it.
     pub index: Revision,
     /// The cluster's time then.
     pub time: TimestampMs,
@@ -56,7 +54,6 @@ pub trait SuspensionLookup: fmt::Debug + Send + Sync {
 pub struct SuspendedSubjects(Option<Arc<dyn SuspensionLookup>>);
 
 impl SuspendedSubjects {
-    /// Nobody is suspended.
     pub const NONE: Self = Self(None);
 
     pub fn new(lookup: impl SuspensionLookup + 'static) -> Self {

@@ -14,7 +14,6 @@ use super::{
     SuspensionStatus, SuspensionUpdate, SuspensionUpdateKind, TimestampMs,
 };
 
-/// Where a suspension holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SuspensionScope {
     /// In every store, also in later ones.
@@ -53,7 +52,6 @@ impl SuspensionTerms {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suspension {
     pub subject: ObjectRef,
-    /// Where it holds.
     pub scope: SuspensionScope,
     pub terms: Arc<SuspensionTerms>,
     /// When the suspension began; if it replaces a suspension with other terms, when the replaced one began.
@@ -80,7 +78,6 @@ struct ScopeSuspensions {
     in_force: usize,
 }
 
-/// The suspensions of all stores.
 #[derive(Debug, Clone, Default)]
 pub struct SuspensionHistory {
     by_scope: RedBlackTreeMapSync<SuspensionScope, ScopeSuspensions>,

@@ -23,7 +23,6 @@ impl TimeBounds {
         Self { earliest: self.earliest.max(other.earliest), latest: self.latest.max(other.latest) }
     }
 
-    /// Whether the time is known.
     pub fn is_exact(self) -> bool {
         self.earliest == self.latest
     }

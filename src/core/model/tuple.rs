@@ -12,7 +12,6 @@ use super::{ObjectRef, RelationName, SubjectRef};
 pub struct TupleKey {
     pub resource: ObjectRef,
     pub relation: RelationName,
-    /// Who has the relation.
     pub subject: SubjectRef,
 }
 
@@ -69,7 +68,6 @@ impl Qualifiers {
     }
 }
 
-/// A stored relationship.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Tuple {
     /// Identity.

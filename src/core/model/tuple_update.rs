@@ -47,17 +47,13 @@ pub struct TupleUpdate {
 /// How a precondition uses its filter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum PreconditionKind {
-    /// At least one tuple matches.
     MustMatch,
-    /// No tuple matches.
     MustNotMatch,
 }
 
 /// A condition on the state before the updates of the same request, checked when the log is applied.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Precondition {
-    /// What must hold.
     pub kind: PreconditionKind,
-    /// Which tuples to look for.
     pub filter: TupleFilter,
 }

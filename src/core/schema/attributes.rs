@@ -72,7 +72,6 @@ impl Call {
     /// The name of [`Call::Has`], in a schema that has no caveat of this name.
     pub(super) const HAS: &str = "has";
 
-    /// The attributes that it reads.
     pub fn attributes(&self) -> impl Iterator<Item = &AttributeRef> {
         let (flag, arguments) = match self {
             Self::Flag(flag) | Self::Has(flag) => (Some(flag), &[][..]),

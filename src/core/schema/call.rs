@@ -30,11 +30,9 @@ pub enum Call {
 /// What a parameter gets in a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Argument {
-    /// A stored value.
     Attribute(AttributeRef),
     /// `context.name`: a value of the request.
     Context(String),
-    /// A value in the text.
     Constant(Json),
 }
 
@@ -45,7 +43,6 @@ pub struct AttributeRef {
     pub name: RelationName,
 }
 
-/// Whose attribute a permission reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AttributeHolder {
     /// The object whose definition has the permission.

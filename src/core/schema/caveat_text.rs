@@ -5,7 +5,6 @@ use std::ops::Range;
 
 use crate::caveat::Dialect;
 
-/// An expression without an end.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct UnclosedExpression {
     /// The byte at which the unclosed part begins.
@@ -30,7 +29,6 @@ impl UnclosedExpression {
     }
 }
 
-/// The position of an expression.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Extent {
     /// From its first character to its last, without the space and the comments around it.

@@ -64,7 +64,6 @@ struct Edge {
 /// A member that depends on the start of a walk.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Dependent {
-    /// The relation or permission.
     pub member: TypeMember,
     /// Its object; `None` for any object of the type.
     pub id: Option<ObjectId>,

@@ -16,14 +16,11 @@ use crate::model::{Error, ErrorCode, RelationName, limits};
 /// One change. A removed part is shown in its old state, everything else in its new state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SchemaChange {
-    /// A new definition.
     DefinitionAdded(DefinitionShape),
-    /// A definition that is gone.
     DefinitionRemoved(DefinitionShape),
     DefinitionCommentChanged(DefinitionShape),
     /// A new relation of a definition that stays.
     RelationAdded(RelationShape),
-    /// A relation that is gone.
     RelationRemoved(RelationShape),
     RelationCommentChanged(RelationShape),
     /// A subject type that a relation allows now.
@@ -32,36 +29,26 @@ pub enum SchemaChange {
     SubjectTypeRemoved(RelationShape, TypeRestriction),
     /// A new permission of a definition that stays.
     PermissionAdded(PermissionShape),
-    /// A permission that is gone.
     PermissionRemoved(PermissionShape),
     PermissionCommentChanged(PermissionShape),
-    /// How a permission is computed.
     PermissionExpressionChanged {
         permission: PermissionShape,
-        /// Its expression before.
         previous: Rewrite,
-        /// Its expression now.
         current: Rewrite,
     },
-    /// A new caveat.
     CaveatAdded(CaveatShape),
-    /// A caveat that is gone.
     CaveatRemoved(CaveatShape),
     CaveatCommentChanged(CaveatShape),
-    /// The condition of a caveat.
     CaveatExpressionChanged {
         /// The caveat, with its condition now.
         caveat: CaveatShape,
-        /// Its condition before.
         previous: String,
     },
     /// A new parameter of a caveat that stays.
     ParameterAdded(ParameterShape),
-    /// A parameter that is gone.
     ParameterRemoved(ParameterShape),
     ParameterTypeChanged {
         parameter: ParameterShape,
-        /// Its type before.
         previous_type: String,
     },
 }

@@ -16,7 +16,6 @@ use crate::model::{Error, ErrorCode, RelationName, TypeName, limits};
 /// relations and permissions. The text does not say which store is meant, so it can have the names of any language.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Question {
-    /// The type of the objects.
     pub definition: TypeName,
     /// Which relation or permission; `None` for all of them.
     pub member: Option<RelationName>,
@@ -83,7 +82,6 @@ pub fn stored_for_known(schema: &Schema, questions: &[Question]) -> BTreeSet<(Ty
 /// The limits that a key sets for enforcement points.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PointLimits {
-    /// The name of the key.
     pub key: Arc<str>,
     /// The types that the questions of a point may be about; `None` for all.
     pub types: Option<Arc<[TypeName]>>,

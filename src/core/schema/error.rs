@@ -21,7 +21,6 @@ pub enum SchemaErrorKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
     pub line: usize,
-    /// The character.
     pub column: usize,
 }
 
@@ -29,7 +28,6 @@ pub struct Position {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("schema error at line {}, column {}: {message}", start.line, start.column)]
 pub struct SchemaError {
-    /// Which check failed.
     pub kind: SchemaErrorKind,
     /// The first character of the faulty text.
     pub start: Position,

@@ -13,7 +13,6 @@ use super::{AttributeDefault, AttributeType, Call};
 use crate::caveat::Caveat;
 use crate::model::{CaveatName, Language, ObjectId, Qualifiers, RelationName, SubjectRef, TypeName};
 
-/// A whole schema.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Schema {
     pub definitions: BTreeMap<TypeName, Definition>,
@@ -63,7 +62,6 @@ pub enum ExclusionCycle {
 /// What the text of a schema has beside its rules: comments, the order in which members are written, and features.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SchemaLayout {
-    /// The outlines of definitions.
     pub definitions: BTreeMap<TypeName, DefinitionLayout>,
     /// The comment before each caveat; empty for none.
     pub caveats: BTreeMap<CaveatName, String>,
@@ -90,7 +88,6 @@ pub struct DefinitionLayout {
     pub members: Vec<(RelationName, String)>,
 }
 
-/// One type of object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Definition {
     pub name: TypeName,
@@ -122,7 +119,6 @@ pub struct Relation {
 /// no fewer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TypeRestriction {
-    /// The kind.
     pub subject: AllowedSubject,
     /// The caveat that a tuple must name.
     pub caveat: Option<CaveatName>,
@@ -143,13 +139,11 @@ pub enum AllowedSubject {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Permission {
-    /// How it is computed.
     pub rewrite: Rewrite,
     /// The subjects that its own tuples may name; `None` if it cannot have tuples. [`Rewrite::Written`] refers to them.
     pub written: Option<Relation>,
 }
 
-/// A userset rewrite rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rewrite {
     /// `nil`: nobody.

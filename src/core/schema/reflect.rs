@@ -46,7 +46,6 @@ pub struct CaveatShape {
     pub expression: String,
 }
 
-/// A parameter of a caveat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ParameterShape {
     pub name: String,
@@ -167,7 +166,6 @@ pub(super) fn definition_shape(schema: &Schema, definition: &Definition) -> Defi
     DefinitionShape { name: definition.name.to_string(), comment: comment.to_owned(), relations, permissions }
 }
 
-/// A relation or a permission.
 pub(super) enum MemberShape {
     Relation(RelationShape),
     Permission(PermissionShape),

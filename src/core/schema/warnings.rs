@@ -17,7 +17,6 @@ const SHOWN_CHARS: usize = 400;
 /// A part of a valid schema that is probably a mistake.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SchemaWarning {
-    /// Where the part begins.
     pub start: Position,
     /// What is odd, and what to do about it.
     pub message: String,
@@ -27,7 +26,6 @@ pub struct SchemaWarning {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SchemaPart<'a> {
     pub definition: &'a TypeName,
-    /// The relation or permission.
     pub member: &'a RelationName,
     /// An index into [`Rewrite::leaves`]; `None` for the member as a whole.
     pub leaf: Option<usize>,

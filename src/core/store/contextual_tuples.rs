@@ -42,7 +42,6 @@ impl ReadView for Overlay {
     }
 }
 
-/// A reader with additional relationships.
 pub struct OverlayReader<'a> {
     base: Box<dyn TupleReader + 'a>,
     /// By which the additional relationships count as written.

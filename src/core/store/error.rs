@@ -20,20 +20,10 @@ pub enum StoreError {
     NotInMemory,
     /// The revision is above what this store has applied.
     #[error("revision {asked} is above the applied revision {applied}")]
-    NotApplied {
-        /// The requested revision.
-        asked: Revision,
-        /// The newest readable revision.
-        applied: Revision,
-    },
+    NotApplied { asked: Revision, applied: Revision },
     /// The revision is below the retained history.
     #[error("revision {asked} is older than the retained history, which begins at {oldest}")]
-    Expired {
-        /// The requested revision.
-        asked: Revision,
-        /// The oldest readable revision.
-        oldest: Revision,
-    },
+    Expired { asked: Revision, oldest: Revision },
 }
 
 impl From<StoreError> for Error {

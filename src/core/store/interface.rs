@@ -34,7 +34,6 @@ pub struct SubjectRow<'a> {
     pub known_id: Option<&'a ObjectId>,
     /// The subject's relation; `None` for the object itself.
     pub subject_relation: Option<&'a str>,
-    /// The tuple's qualifiers.
     pub qualifiers: &'a Qualifiers,
 }
 
@@ -227,7 +226,6 @@ pub trait ViewMetadata: Send + Sync {
         Ok(DeletedTuples::default())
     }
 
-    /// The active schema.
     fn schema(&self) -> Result<Option<StoredSchema>, StoreError>;
 
     /// The revision that wrote the active schema. Does not copy its text.
@@ -257,7 +255,6 @@ pub struct ChangeRecord {
     pub op_id: u128,
     /// The tuples that really changed: a touch that changed nothing and a delete of what was absent leave no trace.
     pub updates: Vec<TupleUpdate>,
-    /// Whether the schema was replaced.
     pub schema_changed: bool,
     /// The caller's metadata as JSON text; empty for none.
     pub metadata_json: String,
@@ -433,11 +430,8 @@ pub struct CommittedChange {
 /// What a [`CommittedChange`] is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreChange {
-    /// A tuple was written.
     Put(Tuple),
-    /// A tuple was removed.
     Delete(TupleKey),
-    /// These tuples were removed.
     DeleteAll(Arc<Vec<TupleKey>>),
     /// The store was deleted, with all of its tuples.
     DeleteStore,
@@ -501,10 +495,8 @@ pub trait StateBatch: ModelBatch {
         from: Revision,
     ) -> Result<Option<(StoreId, IdempotencyKey, RequestRecord)>, StoreError>;
 
-    /// Adds a store.
     fn put_store(&mut self, store: &StoreRecord) -> Result<(), StoreError>;
 
-    /// Gives a store another name.
     fn rename_store(&mut self, store: &StoreRecord, name: &StoreName) -> Result<(), StoreError>;
 
     /// Deletes a store at `at`. It can no longer be written or found. Its data is removed gradually, once no revision
@@ -595,7 +587,6 @@ pub trait StoreCatalog: Send + Sync {
     /// Whether there is a store of this number.
     fn has_store(&self, store: StoreId) -> Result<bool, StoreError>;
 
-    /// The store of this number.
     fn store(&self, store: StoreId) -> Result<Option<StoreRecord>, StoreError>;
 
     /// The store with this name or id.
@@ -620,7 +611,6 @@ pub trait StoreCatalog: Send + Sync {
 pub struct Footprint {
     /// Writes that are in memory only, beside the log.
     pub memtables: u64,
-    /// Blocks kept in memory.
     pub block_cache: u64,
     /// Files with tuples, history and all else.
     pub files: u64,

@@ -72,7 +72,6 @@ impl MemoryState {
         self.oldest
     }
 
-    /// A single record.
     pub fn meta(&self, key: MetaKey) -> Option<&[u8]> {
         self.meta.get(&key).map(Vec::as_slice)
     }

@@ -9,7 +9,6 @@ pub struct Probe<'a> {
     pub resource_type: &'a TypeName,
     pub resource_id: &'a ObjectId,
     pub relation: &'a RelationName,
-    /// Who has the relation.
     pub subject: &'a SubjectRef,
 }
 

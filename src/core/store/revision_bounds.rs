@@ -7,7 +7,6 @@ use crate::model::Revision;
 #[derive(Debug, Clone, Copy)]
 pub struct ReadableRevisions {
     pub oldest: Revision,
-    /// The newest readable revision.
     pub applied: Revision,
 }
 

@@ -24,7 +24,6 @@ impl StoredSchema {
     }
 }
 
-/// A model and its schema.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredModel {
     pub id: ModelUlid,
@@ -44,7 +43,6 @@ pub trait Models: Send + Sync {
     fn assertions(&self, id: ModelUlid) -> Result<Vec<u8>, StoreError>;
 }
 
-/// Writes models.
 pub trait ModelBatch {
     /// Whether the store has a model of this id, this batch's writes included.
     fn has_model(&mut self, store: StoreId, id: ModelUlid) -> Result<bool, StoreError>;

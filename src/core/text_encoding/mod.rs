@@ -44,7 +44,6 @@ pub fn bytes_from_file(path: &Path) -> io::Result<Vec<u8>> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EncodingError {
     pub line: u64,
-    /// The character in it.
     pub column: u64,
     /// What is wrong there.
     pub odd: EncodingErrorKind,
@@ -128,7 +127,6 @@ const TEXT_BYTES: usize = 3 * RAW_BYTES + 16;
 /// The bytes that are needed to tell encodings apart.
 const SIGN_BYTES: usize = 4;
 
-/// An input as text.
 pub struct TextReader<R> {
     input: R,
     /// `None` until the first bytes are read.

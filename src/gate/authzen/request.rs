@@ -17,7 +17,6 @@ pub(super) struct Fields {
     fields: Map<String, Value>,
 }
 
-/// A subject or a resource.
 #[derive(Debug, Clone)]
 pub(super) struct Entity {
     pub(super) kind: String,
@@ -67,7 +66,6 @@ impl Fields {
         self
     }
 
-    /// The objects of a list.
     pub(super) fn list(&self, name: &str) -> Result<Vec<Result<Self, Refusal>>, Refusal> {
         let item = |(at, item): (usize, &Value)| match item {
             Value::Object(fields) => Ok(Self { fields: fields.clone() }),
@@ -95,7 +93,6 @@ impl Fields {
         self.object("properties").map(|properties| properties.fields).map_err(wrong)
     }
 
-    /// An optional text.
     pub(super) fn text(&self, path: &str, name: &str) -> Result<Option<String>, Refusal> {
         match self.get(name) {
             None => Ok(None),
@@ -124,7 +121,6 @@ impl Fields {
         Ok(Action { name, properties: action.properties("action")? })
     }
 
-    /// Further values for conditions.
     pub(super) fn context(&self) -> Result<Map<String, Value>, Refusal> {
         Ok(self.object("context")?.fields)
     }

@@ -35,7 +35,6 @@ pub(super) struct HttpRequest {
     /// Replaces `headers` if Envoy uses `encode_raw_headers`.
     #[prost(message, optional, tag = "13")]
     pub(super) header_map: Option<HeaderMap>,
-    /// The path with the query.
     #[prost(string, tag = "4")]
     pub(super) path: String,
     #[prost(string, tag = "5")]

@@ -19,7 +19,6 @@ enum Part {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Rest {
-    /// Nothing.
     Nothing,
     /// Anything, including nothing.
     Anything,

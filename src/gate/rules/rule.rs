@@ -43,7 +43,6 @@ pub(super) enum RuleMatch {
 
 #[derive(Debug, Clone)]
 pub(crate) struct Rule {
-    /// The offset of its beginning.
     pub(super) at: usize,
     /// The path as it was written.
     pub(crate) path: String,
@@ -334,7 +333,6 @@ fn method(text: &Placed<String>) -> Result<String, SpannedError> {
     is_method.then(|| text.value.clone()).ok_or_else(wrong)
 }
 
-/// Parses a relation or permission.
 pub(super) fn relation(text: &Placed<String>) -> Result<RelationName, SpannedError> {
     fixed_name(&text.value, RelationName::of_any).map_err(|message| SpannedError::new(text.at, message))
 }

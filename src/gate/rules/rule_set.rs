@@ -42,7 +42,6 @@ pub struct Rules {
 /// Something in a mapping file that works, but hardly as its author wants.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RuleWarning {
-    /// The file with the rules.
     pub file: String,
     /// The line that it is about.
     pub line: usize,
@@ -72,7 +71,6 @@ pub enum RuleWarningKind {
 impl RuleWarningKind {
     pub const ALL: [Self; 3] = [Self::UntrustedHeader, Self::NoAudience, Self::MissingInSchema];
 
-    /// The name in metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::UntrustedHeader => "untrusted_header",
@@ -236,7 +234,6 @@ impl Rules {
         self.discovery_proxy.as_ref()
     }
 
-    /// The file with the rules.
     pub fn file(&self) -> &str {
         &self.file
     }

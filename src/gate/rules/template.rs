@@ -42,7 +42,6 @@ pub(super) struct RequestValues<'a> {
     pub(super) claims: &'a Claims<'a>,
 }
 
-/// A text with variables.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Template {
     pieces: Vec<Piece>,
@@ -89,7 +88,6 @@ impl Template {
         self.pieces.iter().any(|piece| matches!(piece, Piece::Claim(_)))
     }
 
-    /// The headers that it reads.
     pub(super) fn headers(&self) -> impl Iterator<Item = &HeaderName> {
         self.pieces.iter().filter_map(|piece| match piece {
             Piece::Header(name) => Some(name),

@@ -16,12 +16,10 @@ use toml::de::{DeTable, DeValue};
 /// A table whose keys are removed as they are read.
 #[derive(Debug)]
 pub(super) struct Table<'i> {
-    /// The offset of its beginning.
     pub(super) at: usize,
     entries: DeTable<'i>,
 }
 
-/// A value and its offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Placed<T> {
     pub(super) at: usize,

@@ -56,7 +56,6 @@ pub struct IssuerEntry {
     pub burst: Option<NonZeroU32>,
     /// Concurrent requests of each subject on each node; if not set, the limit for all keys.
     pub concurrent: Option<NonZeroU32>,
-    /// What its tokens can do.
     #[serde(default, rename = "grant")]
     pub grants: Vec<Grant>,
 }

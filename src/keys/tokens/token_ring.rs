@@ -119,7 +119,6 @@ impl TokenRing {
         Ok((!is_same).then(|| Self { issuers, ..Self::default() }))
     }
 
-    /// Whether no token is accepted.
     pub(crate) fn is_empty(&self) -> bool {
         self.issuers.is_empty()
     }

@@ -37,7 +37,6 @@ impl fmt::Display for Damage {
 pub(crate) struct DamageStatus(watch::Sender<Option<Damage>>);
 
 impl DamageStatus {
-    /// The known damage.
     pub(crate) fn get(&self) -> Option<Damage> {
         self.0.borrow().clone()
     }

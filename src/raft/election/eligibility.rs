@@ -24,7 +24,6 @@ use crate::network::RoundTrips;
 const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval of the first measurements, some of which open connections.
 const INITIAL_MEASUREMENT_INTERVAL: Duration = Duration::from_secs(1);
-/// The number of first measurements.
 const INITIAL_MEASUREMENTS: u32 = 6;
 /// Time limit for a member to answer.
 const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(5);

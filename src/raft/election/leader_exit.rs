@@ -29,7 +29,6 @@ const LEADER_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of probes that follow quickly: a connection that has just ended may still accept a probe, and then fail.
 const QUICK_PROBES: u32 = 5;
-/// The pause between quick probes.
 const QUICK_PROBE_INTERVAL: Duration = Duration::from_millis(2);
 /// The number of attempts of a voter in its turn: the others may notice a little later that the leader is gone.
 const ATTEMPTS: u32 = 4;

@@ -20,7 +20,6 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(100);
 /// The last revision for whose enforcement a write waits, by store.
 pub type AwaitedRevisions = BTreeMap<StoreId, Revision>;
 
-/// The points of this node.
 pub(super) struct LocalPoints {
     points: Mutex<BTreeMap<u64, LocalPoint>>,
     /// Notified whenever a point decides by a later state, connects or disconnects.

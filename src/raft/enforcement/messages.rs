@@ -16,7 +16,6 @@ pub(crate) enum PointRequest {
     /// is [`MissingPoints`].
     Await {
         store: StoreId,
-        /// The entry of the write.
         at: Revision,
         /// The time limit for the answer.
         timeout: Duration,
@@ -36,18 +35,13 @@ pub(crate) enum PointRequest {
     /// To any node, from [`FeatureLevel::SUSPENSIONS`](quorate_state_machine::FeatureLevel::SUSPENSIONS) on: wait until it has
     /// applied an entry. The answer says whether it has.
     Applied {
-        /// The entry.
         at: Revision,
         /// The time limit for the answer.
         timeout: Duration,
     },
     /// To the leader, if it supports [`FeatureLevel::POINT_REPORTS`](quorate_state_machine::FeatureLevel::POINT_REPORTS): report for how
     /// long a node has been given no read index before an entry. The answer is [`NodeSilence`].
-    Silence {
-        node_id: NodeId,
-        /// The entry.
-        at: Revision,
-    },
+    Silence { node_id: NodeId, at: Revision },
     /// To any node that supports the same level: report which of its points are in shadow by themselves. The answer is a
     /// list of instance numbers.
     Shadows,
@@ -77,7 +71,6 @@ pub enum RenewalResult {
     NotNow,
 }
 
-/// One result for each renewal.
 pub(crate) type RenewalResults = Result<Vec<RenewalResult>, Rejection>;
 /// The points that may still allow something without the write.
 pub(crate) type MissingPoints = Result<Vec<u64>, Rejection>;

@@ -42,11 +42,7 @@ pub enum Fence {
          folder: it may be the only one with some acknowledged writes. Compare its relationships with the cluster's \
          before you replace the node"
     )]
-    HashDiffers {
-        node_id: NodeId,
-        /// The index of the comparison.
-        index: u64,
-    },
+    HashDiffers { node_id: NodeId, index: u64 },
 }
 
 impl Fence {

@@ -17,28 +17,21 @@ pub type Completion = Box<dyn FnOnce(io::Result<()>) + Send>;
 /// Receives the key and the value of an entry.
 pub type EntryVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
-/// The keyspaces of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogSpace {
-    /// The entries, by index.
     Entries,
-    /// The single records.
     Records,
 }
 
-/// One change to a device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LogChange {
-    /// Writes a value.
     Put {
-        /// The keyspace.
         space: LogSpace,
         key: Vec<u8>,
         value: Vec<u8>,
     },
     /// Removes the entries with keys in `from..end`.
     RemoveEntries {
-        /// The first key.
         from: Vec<u8>,
         /// The key after the last one.
         end: Vec<u8>,
@@ -56,7 +49,6 @@ pub trait LogDevice: Send + Sync + 'static {
     /// Calls `done` after a sync that covers everything written so far. Callbacks run in the order of the calls.
     fn sync(&self, done: Completion);
 
-    /// The value of a key.
     fn get(&self, space: LogSpace, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
 
     /// Frees the space of the entries below `end`, which were all removed and are no longer needed, when there is time.
@@ -96,19 +88,12 @@ pub trait LogDevice: Send + Sync + 'static {
 /// Why the log could not be opened or read.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// RocksDB failed.
     #[error("{}", engine_problem(.0))]
     Engine(#[from] rocksdb::Error),
-    /// The device failed.
     #[error("log database: {0}")]
     Device(#[from] io::Error),
-    /// A record does not decode.
     #[error("the log is damaged: {what}: {source}")]
-    Record {
-        /// The name of the record.
-        what: &'static str,
-        source: CodecError,
-    },
+    Record { what: &'static str, source: CodecError },
     /// The end of the log is missing.
     #[error(
         "the log is damaged: it ends at write {found}, but the disk had reported everything up to {synced} as written. This \

@@ -24,13 +24,10 @@ use crate::disk_health::DiskTimer;
 /// Counters of the log since it was opened.
 #[derive(Debug, Default)]
 pub struct LogCounters {
-    /// Entries appended.
     pub entries: AtomicU64,
-    /// Fsyncs done.
     pub fsyncs: AtomicU64,
     /// Times the waits for an fsync.
     pub(crate) syncs: DiskTimer,
-    /// Times the writes.
     pub(crate) writes: DiskTimer,
 }
 

@@ -8,12 +8,10 @@
 /// The only group so far.
 pub(super) const GROUP: u32 = 1;
 
-/// Column family of the entries.
 pub(super) const ENTRIES: &str = "entries";
 /// Column family of the single records.
 pub(super) const META: &str = "meta";
 
-/// Width of an entry's key.
 pub(super) const ENTRY_KEY_BYTES: usize = 12;
 const _: () = assert!(ENTRY_KEY_BYTES == size_of::<u32>() + size_of::<u64>());
 
@@ -54,7 +52,6 @@ pub(super) fn index_of(key: &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(index))
 }
 
-/// Key of a single record.
 pub(super) fn record(record: Record) -> [u8; 5] {
     let mut key = [0; 5];
     key[..4].copy_from_slice(&GROUP.to_be_bytes());

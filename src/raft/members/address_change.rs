@@ -20,7 +20,6 @@ use super::MemberChanges;
 use super::change::MemberChangeError;
 use super::join::JoinRequest;
 
-/// Time limit for one attempt.
 const ATTEMPT: Duration = Duration::from_secs(5);
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);

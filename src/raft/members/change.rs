@@ -11,10 +11,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberChange {
     /// Make another voter the leader: the given one, or the one with the most of the log.
-    TransferLeader {
-        /// The next leader.
-        to: Option<NodeId>,
-    },
+    TransferLeader { to: Option<NodeId> },
     /// Give a learner a vote, once it has caught up.
     Promote { node_id: NodeId },
     /// Make a voter a learner that keeps all its data.
@@ -22,16 +19,12 @@ pub enum MemberChange {
     /// Remove a member. Its id is never used again.
     Remove { node_id: NodeId },
     /// Raise the feature level, for good.
-    RaiseLevel {
-        /// The new level.
-        to: FeatureLevel,
-    },
+    RaiseLevel { to: FeatureLevel },
 }
 
 /// The requested state is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberChangeResult {
-    /// The current leader.
     pub leader: NodeId,
     pub term: u64,
     /// Whether anything had to be changed for it.
@@ -49,7 +42,6 @@ pub enum MemberChangeError {
     },
     #[error("nothing was changed: another change to the members is under way; wait until it is done")]
     Busy,
-    /// No member has this id.
     #[error(
         "nothing was changed: node {node_id} is not a member of this cluster; `quorate cluster status` lists the members"
     )]
@@ -79,17 +71,10 @@ pub enum MemberChangeError {
     },
     /// The pending writes did not finish, so the leader stayed the leader.
     #[error("nothing was changed: open writes did not finish within {waited:?}; is a majority of the voters up?")]
-    NotDrained {
-        /// The time waited.
-        waited: Duration,
-    },
+    NotDrained { waited: Duration },
     /// Leadership moved to another node than the requested one.
     #[error("node {leader} leads now, not the requested node {node_id}; repeat the request if that matters")]
-    AnotherLeads {
-        /// The requested node.
-        node_id: NodeId,
-        leader: NodeId,
-    },
+    AnotherLeads { node_id: NodeId, leader: NodeId },
     /// The change would leave voters without a majority that answers, and nothing could be committed any more.
     #[error(
         "nothing was changed: of the voters {voters:?} only {answering:?} answer, which is no majority; start the others, or \
@@ -98,13 +83,11 @@ pub enum MemberChangeError {
     QuorumAtRisk {
         /// The voters before the change, or after it.
         voters: BTreeSet<NodeId>,
-        /// The voters that answer.
         answering: BTreeSet<NodeId>,
     },
     /// A cluster needs at least one voter.
     #[error("nothing was changed: it is the only voter; join or promote another node first")]
     LastVoter,
-    /// The node was removed before.
     #[error(
         "nothing was changed: node {node_id} was removed, and ids are never used again; move its data folder away, and \
          join it as a new node with an empty one"
@@ -131,20 +114,13 @@ pub enum MemberChangeError {
     },
     /// The cluster is above the requested level.
     #[error("nothing was changed: the cluster is at feature level {level}, which cannot be lowered")]
-    LevelPassed {
-        /// The cluster's level.
-        level: FeatureLevel,
-    },
+    LevelPassed { level: FeatureLevel },
     /// A member reports an address at which it does not answer.
     #[error(
         "nothing was changed: node {node_id} reports a new address, but does not answer there ({why}); see \
          `peer.advertise`"
     )]
-    NotThere {
-        node_id: NodeId,
-        /// The error at that address.
-        why: String,
-    },
+    NotThere { node_id: NodeId, why: String },
     /// The leader runs a version that does not know this change. Reported by the node that asked the leader.
     #[error(
         "nothing was changed: the leader, node {leader}, runs a version that does not support this change; upgrade it, \
@@ -160,21 +136,13 @@ pub enum MemberChangeError {
     },
     /// A member reports a new address, but another process of it answers at the old one.
     #[error("nothing was changed: node {node_id} still answers at {address}, so the node at the new address is a copy")]
-    OriginalAnswers {
-        node_id: NodeId,
-        /// Its old peer address.
-        address: String,
-    },
+    OriginalAnswers { node_id: NodeId, address: String },
     /// A voter reports a new address, but its original may run behind a partition, with a majority.
     #[error(
         "nothing was changed: node {node_id} is silent at {address}, and so are most voters, so the node at the new address \
          may be a copy; its status says what to do"
     )]
-    MoveUnconfirmed {
-        node_id: NodeId,
-        /// Its old peer address.
-        address: String,
-    },
+    MoveUnconfirmed { node_id: NodeId, address: String },
 }
 
 impl MemberChangeError {

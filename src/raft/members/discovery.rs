@@ -184,7 +184,6 @@ impl Discovery {
         silence.is_none_or(|silence| silence > election_timeout(&self.raft))
     }
 
-    /// One round.
     async fn discover(&self, own: &str) -> Moves {
         let Some(Roster { mut members, voters }) = self.roster().await else { return Moves::default() };
         let me = self.peers.node_id();

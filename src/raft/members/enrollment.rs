@@ -38,9 +38,7 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// What an empty node can do now.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Opening {
-    /// Form a new cluster.
     Form,
-    /// Join the one that exists.
     Join(FoundCluster),
 }
 

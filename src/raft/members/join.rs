@@ -35,7 +35,6 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) struct JoinRequest {
     /// The id reserved for it.
     pub(crate) node_id: NodeId,
-    /// Its addresses.
     pub(crate) address: NodeAddress,
     /// Whether it wants a vote.
     pub(crate) voter: bool,

@@ -20,7 +20,6 @@ use crate::authors::authored;
 
 /// A voter in the home region must have been able to lead for this long before it gets leadership.
 const MIN_BACKOFF: Duration = Duration::from_secs(2);
-/// The longest wait.
 const MAX_BACKOFF: Duration = Duration::from_secs(600);
 /// How long a hand-over is remembered.
 const HANDOVER_LIFETIME: Duration = Duration::from_secs(1800);

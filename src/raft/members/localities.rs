@@ -19,7 +19,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for one proposal before the next check.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The task that replicates them.
 pub(crate) struct LocalityTask {
     pub(crate) peers: Arc<Peers>,
     pub(crate) leader: LeaderWatch,

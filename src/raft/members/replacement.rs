@@ -19,7 +19,6 @@ use super::safety_rules::{self, MembershipView};
 use crate::network::{EmptyNode, Introduction, MessageKind, Peers, Rejection, Rpc, ask_introduction};
 use crate::state_machine::metrics_of;
 
-/// Time limit for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The request of an empty node that no member has its address any more.

@@ -23,7 +23,6 @@ struct Stall {
     last_log: u64,
 }
 
-/// The task that hands over.
 pub(crate) struct StallTask {
     pub(crate) raft: Raft,
     pub(crate) peers: Arc<Peers>,

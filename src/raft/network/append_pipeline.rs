@@ -118,7 +118,6 @@ struct SentAppend<'a> {
     /// The last index that the node had acknowledged before this append was sent.
     acknowledged: Option<u64>,
     sent: Instant,
-    /// The size of its records.
     bytes: usize,
     /// The bytes on their way when it was sent, its own included, and their limit at that time.
     backlog: usize,

@@ -49,7 +49,6 @@ const LATE_HEARTBEAT: Duration = Duration::from_secs(5);
 /// A younger connection is not replaced on request. A fenced node refuses every call, and so does a wrong one while DNS lags.
 const MIN_CONNECTION_AGE: Duration = Duration::from_secs(1);
 
-/// All connections of one node.
 #[derive(Default)]
 pub struct Connections {
     tls: Option<Arc<Tls>>,
@@ -356,7 +355,6 @@ const MAX_SILENCE: Duration = Duration::from_secs(3);
 /// replaces the connection, and the next call begins after all answers or a timeout.
 const LONG_SILENCE: Duration = Duration::from_secs(5);
 
-/// The purpose of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TrafficClass {
     /// Short messages that must not be delayed: heartbeats, votes, read indexes, and questions.
@@ -423,7 +421,6 @@ pub(super) struct PeerConnection {
 /// How long a node that did not know streams gets single calls instead: it runs an older version, and will be upgraded.
 const WITHOUT_STREAM: Duration = Duration::from_secs(60);
 
-/// The stream of a connection.
 #[derive(Default)]
 enum StreamState {
     /// The next message opens it.
@@ -583,7 +580,6 @@ impl Sockets {
     }
 }
 
-/// An open socket.
 pub(super) struct Socket<T> {
     io: T,
     sockets: Sockets,

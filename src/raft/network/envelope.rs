@@ -137,7 +137,6 @@ impl NodeRemoval {
         self.0 == identity
     }
 
-    /// Encodes it as a status.
     pub(super) fn to_status(self) -> Status {
         let NodeIdentity { lineage, node_id } = self.0;
         let who =

@@ -215,7 +215,6 @@ impl PeerServer {
         })
     }
 
-    /// The tonic service.
     pub fn into_service(self) -> PeerServiceServer<impl PeerService> {
         PeerServiceServer::new(self)
             .max_decoding_message_size(PEER_MESSAGE_BYTES)

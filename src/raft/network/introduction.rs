@@ -28,7 +28,6 @@ pub(crate) enum Introduction {
 pub struct EmptyNode {
     /// A random number of its process.
     pub(crate) process: u64,
-    /// Its peer address.
     pub(crate) address: String,
     /// The peer addresses of the voters, as it was given them.
     pub(crate) listed: Vec<String>,

@@ -35,7 +35,6 @@ pub(super) const REQUESTS_IN_FLIGHT: usize = 1_024;
 /// The sending side of a stream. The stream ends once this is dropped and all requests have their replies.
 pub struct MessageStream(Arc<Requests>);
 
-/// The requests of one stream.
 struct Requests {
     /// The address of the other node, for errors.
     address: String,

@@ -62,7 +62,6 @@ pub(crate) struct Peers {
     standing: Standing,
     acknowledgements: Arc<Acknowledgements>,
     foreign_calls: ForeignCalls,
-    /// The announcement of this node.
     announcement: Announcement,
     clocks: PeerClocks,
     disks: MemberDisks,
@@ -134,7 +133,6 @@ impl Peers {
         obstacle.map_or(Ok(()), |reason| Err(CallError::NotSent { address: address.into(), reason: reason.into() }))
     }
 
-    /// The announcement of this node.
     pub(crate) fn announcement(&self) -> &Announcement {
         &self.announcement
     }
@@ -237,7 +235,6 @@ impl Peers {
         self.measured.lock().values().filter_map(|measured| measured.clock_ahead).collect()
     }
 
-    /// The same for one member.
     pub(crate) fn clock_ahead_of(&self, node_id: NodeId) -> Option<i64> {
         self.measured.lock().get(&node_id)?.clock_ahead
     }
@@ -568,7 +565,6 @@ const FAILURES: u32 = 3;
 /// Round-trip times to other members, by id; unknown ones are absent.
 pub(crate) type RoundTrips = BTreeMap<NodeId, Duration>;
 
-/// The measurements of one member.
 #[derive(Debug, Default)]
 pub(super) struct PeerMeasurements {
     took: VecDeque<Duration>,
@@ -610,7 +606,6 @@ impl PeerMeasurements {
         }
     }
 
-    /// The round-trip time.
     pub(super) fn round_trip(&self) -> Option<Duration> {
         self.took.iter().min().copied().filter(|_| self.took.len() >= MIN_ROUND_TRIP_SAMPLES)
     }

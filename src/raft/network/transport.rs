@@ -46,11 +46,7 @@ pub enum CallError {
     /// The machine at the address is up, but no process accepts connections: the other node has stopped, or not
     /// started.
     #[error("{address} cannot be reached: {reason}")]
-    NobodyListens {
-        address: String,
-        /// The error from the machine.
-        reason: String,
-    },
+    NobodyListens { address: String, reason: String },
     /// The other node refused before it did anything.
     #[error("{address} refused: {reason}")]
     Refused { address: String, reason: String },
@@ -60,17 +56,10 @@ pub enum CallError {
         "{address} does not know this call: either it is the client address of a node instead of its peer address, or the \
          node runs a version that does not support the call: {reason}"
     )]
-    NotUnderstood {
-        address: String,
-        /// Its answer.
-        reason: String,
-    },
+    NotUnderstood { address: String, reason: String },
     /// A joining node has the address of a member. Every member would refuse it.
     #[error("{reason}")]
-    AddressTaken {
-        /// The member's explanation.
-        reason: String,
-    },
+    AddressTaken { reason: String },
     /// The other node knows that this one was removed from the cluster, and did nothing.
     #[error("{address} reports that this node was removed from the cluster")]
     Removed {

@@ -84,7 +84,6 @@ pub struct ReadLeases {
 pub struct LocalReadStatus {
     /// The regions whose nodes hold leases.
     pub regions: BTreeSet<LocalityName>,
-    /// The stable index.
     pub stable: Revision,
     /// For how long this node has had no usable lease, although it is in one of the regions and does not lead.
     pub lease_missing: Option<Duration>,
@@ -98,7 +97,6 @@ pub struct LocalReadStatus {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HolderStatus {
     pub node_id: NodeId,
-    /// The entry that registered it.
     pub registered_at: Revision,
     /// What only the leader knows.
     pub progress: Option<HolderProgress>,

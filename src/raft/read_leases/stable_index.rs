@@ -16,7 +16,6 @@ use crate::state_machine::AppliedMark;
 
 /// The stable index on one node.
 pub(crate) struct StableIndex {
-    /// The number of this process.
     process: u64,
     applied: watch::Receiver<AppliedMark>,
     /// Never behind `applied`.

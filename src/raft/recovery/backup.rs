@@ -38,9 +38,7 @@ pub enum RestoreError {
 /// The description that the files of a backup contain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BackupInfo {
-    /// The lineage of the cluster.
     pub lineage: Lineage,
-    /// The index of the state.
     pub revision: Revision,
     /// The term of the entry at that index.
     pub term: u64,
@@ -70,14 +68,11 @@ impl BackupInfo {
 /// The state in the files of a backup, opened only to read it.
 pub struct BackupState {
     pub store: Arc<RocksStore>,
-    /// The lineage of the cluster.
     pub lineage: Lineage,
-    /// Its last entry.
     pub applied: AppliedMark,
     pub level: FeatureLevel,
     /// Who was suspended in the states that the backup has.
     pub suspensions: Arc<SuspensionHistory>,
-    /// The floors of its stores.
     pub floors: FloorTable,
     /// The deleted stores whose data it still has, in order of their deletions.
     pub deleted: Vec<DeletedStore>,
@@ -126,11 +121,8 @@ pub fn inspect_backup(dir: &Path, progress: &dyn Fn(u64, u64)) -> Result<(Backup
 
 /// A state as files. They are removed when this is dropped.
 pub struct BackupFiles {
-    /// The lineage of the cluster.
     pub lineage: Lineage,
-    /// The node that made them.
     pub node_id: NodeId,
-    /// The index of the state.
     pub revision: Revision,
     /// The term of the entry at that index.
     pub term: u64,

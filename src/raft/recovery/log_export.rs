@@ -35,7 +35,6 @@ const PIECE_BYTES: usize = 8 << 20;
 /// A place in one history of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HistoryPosition {
-    /// The last entry.
     pub index: Revision,
     /// The beginning of the hash chain after it.
     pub hash: u64,
@@ -48,12 +47,10 @@ impl HistoryPosition {
     }
 }
 
-/// Consecutive entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogPiece {
     /// The entries; see the module's documentation.
     pub records: Vec<u8>,
-    /// The position after them.
     pub end: HistoryPosition,
     /// All writes that were acknowledged before this time are at or before `end`. It is the log's time there, and not this node's
     /// clock, which may be wrong. The reports of a backup advance it every few seconds.
@@ -78,15 +75,12 @@ pub enum LogRead {
 /// What a continuous backup must know of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupOverview {
-    /// The cluster.
     pub lineage: Lineage,
     /// The restores and recoveries that led to the cluster.
     pub foundings: Vec<Founding>,
     /// The node's time, without jumps that it doubts.
     pub now: TimestampMs,
-    /// The continuous backups.
     pub places: BackupTable,
-    /// Their last full backups.
     pub full_backups: BTreeMap<String, FullBackup>,
 }
 
@@ -105,7 +99,6 @@ pub struct LogExport {
 }
 
 impl LogExport {
-    /// The cluster.
     pub fn lineage(&self) -> Lineage {
         self.lineage
     }

@@ -38,7 +38,6 @@ pub(super) struct NewCluster {
     pub(super) previous_clusters: Vec<u8>,
     /// When the state was taken from the old cluster, if that is known.
     pub(super) taken: Option<TimestampMs>,
-    /// Where the state comes from.
     pub(super) kind: FoundingKind,
     /// The lineage of the old cluster.
     pub(super) from: Lineage,

@@ -79,7 +79,6 @@ impl SurvivorError {
 pub struct LostMember {
     /// Its id, which is never assigned again.
     pub node_id: NodeId,
-    /// Its addresses.
     pub address: NodeAddress,
     /// Whether it voted.
     pub voter: bool,
@@ -88,7 +87,6 @@ pub struct LostMember {
 /// The data that a stopped node holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SurvivalReport {
-    /// Its cluster and its id.
     pub membership: NodeIdentity,
     /// The end of its log, or of its state if that is later.
     pub last: Revision,
@@ -101,7 +99,6 @@ pub struct SurvivalReport {
     pub applied: Revision,
     /// The number of entries that contradict a later snapshot, and so were never committed; they are left out.
     pub contradicted: u64,
-    /// The other members, by id.
     pub lost: Vec<LostMember>,
     /// Why the node is fenced, if it is. The new cluster has no fence.
     pub fence: Option<Fence>,

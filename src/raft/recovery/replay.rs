@@ -79,7 +79,6 @@ impl Replay {
         self.last_deletion = Some(store);
     }
 
-    /// Where the state is.
     pub fn position(&self) -> HistoryPosition {
         HistoryPosition::new(self.applier.state().revision(), &self.applier.state().chain)
     }
@@ -145,7 +144,6 @@ impl Replay {
         Err(damaged(format!("at entry {index}, it gives another state than the cluster had")))
     }
 
-    /// The state, for questions.
     pub fn into_state(self) -> Result<BackupState, StoreError> {
         BackupState::of(self.state)
     }

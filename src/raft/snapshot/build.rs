@@ -55,7 +55,6 @@ impl BuildStatus {
         self.0.borrow().as_ref().is_some_and(|failed| failed.again <= now)
     }
 
-    /// Records a success.
     pub(crate) fn succeeded(&self) {
         METRICS.snapshot_failing.set(0);
         if self.0.send_replace(None).is_some() {
@@ -63,7 +62,6 @@ impl BuildStatus {
         }
     }
 
-    /// Records a failure.
     pub(crate) fn failed(&self, error: &io::Error) {
         METRICS.snapshot_failing.set(1);
         let why = error.to_string();
@@ -114,7 +112,6 @@ const MAX_STEADY_LAG: Duration = Duration::from_secs(1);
 /// Why a requested snapshot was not made, or the log not purged behind it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// The state is empty.
     #[error("nothing is applied yet, so there is nothing to snapshot")]
     NothingApplied,
     /// The attempt failed, for example for lack of disk space.

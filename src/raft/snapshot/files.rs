@@ -44,7 +44,6 @@ impl SnapshotFiles {
         Self { folder: Arc::new(folder), files: files.into(), damage }
     }
 
-    /// No files at all.
     pub(crate) fn none() -> Self {
         let files = Self::new(PathBuf::new(), Vec::new(), Arc::default());
         files.keep();
@@ -56,12 +55,10 @@ impl SnapshotFiles {
         self.folder.obsolete.store(false, Ordering::Release);
     }
 
-    /// The folder of the files.
     pub(crate) fn path(&self) -> &Path {
         &self.folder.path
     }
 
-    /// The files, in sending order.
     pub(crate) fn list(&self) -> &[FileEntry] {
         &self.files
     }

@@ -30,7 +30,6 @@ use crate::openraft_types::{Snapshot, SnapshotMeta, meta_of};
 
 const INCOMING: &str = "incoming";
 
-/// The snapshots of one node.
 pub(crate) struct SnapshotFolder {
     root: PathBuf,
     incoming: IncomingFolder,
@@ -91,7 +90,6 @@ impl SnapshotFolder {
         Ok(Self { root: root.to_owned(), incoming, build_status: BuildStatus::default(), damage, state })
     }
 
-    /// Whether snapshots can be made.
     pub(crate) fn build_status(&self) -> &BuildStatus {
         &self.build_status
     }
@@ -101,7 +99,6 @@ impl SnapshotFolder {
         &self.damage
     }
 
-    /// The newest snapshot.
     pub(crate) fn current(&self) -> Option<Snapshot> {
         let state = self.state.lock();
         state.current.as_ref().map(|kept| RaftSnapshot { meta: kept.meta.clone(), snapshot: kept.files.clone() })

@@ -23,13 +23,11 @@ use crate::disk::DamageStatus;
 pub struct SnapshotProgress {
     /// The node that sends it; 0 if unknown.
     pub from: NodeId,
-    /// The number of received bytes.
     pub bytes: u64,
     /// The number of all bytes.
     pub total: u64,
 }
 
-/// The folder for received files.
 #[derive(Clone)]
 pub(super) struct IncomingFolder {
     folder: PathBuf,
@@ -146,7 +144,6 @@ impl Drop for ProgressPublisher {
     }
 }
 
-/// One transfer.
 pub(crate) struct SnapshotReceiver {
     incoming: IncomingFolder,
     turn: u64,
@@ -161,7 +158,6 @@ pub(crate) struct SnapshotReceiver {
 }
 
 impl SnapshotReceiver {
-    /// Sets the sender.
     pub(crate) fn sent_by(mut self, node_id: NodeId) -> Self {
         self.told.now.from = node_id;
         self.told.publish_progress();
@@ -194,7 +190,6 @@ impl SnapshotReceiver {
         Ok(())
     }
 
-    /// Opens the next incomplete file.
     fn open_next(&mut self) -> io::Result<(File, u64)> {
         self.skip_whole();
         let (Some(file), Some(have)) = (self.files.get(self.next), self.have.get(self.next)) else {

@@ -65,7 +65,6 @@ pub struct CertificateExpiry {
     pub own: Option<Validity>,
     /// Among those between, which a short-lived certificate would hide until its last hours.
     pub intermediate: Option<Validity>,
-    /// Among the trusted authorities.
     pub authority: Option<Validity>,
 }
 

@@ -60,7 +60,6 @@ impl CloseReason {
     }
 }
 
-/// The connections of one listener.
 #[derive(Debug)]
 pub(super) struct Admission {
     listener: &'static str,

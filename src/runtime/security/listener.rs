@@ -24,14 +24,12 @@ const ACCEPT_QUEUE: usize = 256;
 pub struct ListenerSettings {
     /// The name in the log and the metrics.
     pub name: &'static str,
-    /// The protocol of the connections.
     pub protocol: Protocol,
     pub limits: ConnectionLimits,
     /// The certificate for TLS; `None` for no TLS.
     pub tls: Option<Arc<Tls>>,
 }
 
-/// A listener for connections.
 #[derive(Debug)]
 pub struct Listener {
     address: SocketAddr,

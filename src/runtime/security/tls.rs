@@ -13,7 +13,6 @@ use super::certificate_expiry::{CertificateExpiry, CertificateProblem, first_exp
 /// The protocol of a connection, negotiated with ALPN (RFC 7301).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
-    /// HTTP/2, for gRPC.
     Http2,
     Http1,
 }
@@ -21,27 +20,14 @@ pub enum Protocol {
 /// An error in the TLS files.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A file cannot be read.
     #[error("cannot read {}: {source}", path.display())]
-    Unreadable {
-        /// The file.
-        path: PathBuf,
-        source: io::Error,
-    },
+    Unreadable { path: PathBuf, source: io::Error },
     /// The content of a file is invalid.
     #[error("{} {problem}", path.display())]
-    Malformed {
-        /// The file.
-        path: PathBuf,
-        problem: String,
-    },
+    Malformed { path: PathBuf, problem: String },
     /// The certificate, key and authorities do not match.
     #[error("the certificate {} cannot be used: {problem}", certificate.display())]
-    Unusable {
-        /// The file of the certificate.
-        certificate: PathBuf,
-        problem: String,
-    },
+    Unusable { certificate: PathBuf, problem: String },
 }
 
 impl TlsError {
@@ -115,7 +101,6 @@ impl Tls {
         self.files().ca.is_some()
     }
 
-    /// The files of the certificate.
     pub fn files(&self) -> &TlsFiles {
         self.certificate.files()
     }

@@ -17,7 +17,6 @@ use crate::clock::wall_clock;
 /// The number of samples that are kept.
 const MINUTES: u64 = 60;
 const MINUTE_MS: u64 = 60_000;
-/// The interval of readings.
 const READ_INTERVAL: Duration = Duration::from_secs(5);
 
 /// One minute of a node.
@@ -40,7 +39,6 @@ pub struct Sample {
 /// How long the calls of one minute took. Times are rounded up, by a quarter at most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Latency {
-    /// The number of calls.
     pub calls: u64,
     /// Half of them took at most this long.
     pub median: Duration,
@@ -48,12 +46,10 @@ pub struct Latency {
     pub p99: Duration,
 }
 
-/// The room on a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskSpace {
     /// The bytes that this process could still write.
     pub free_bytes: u64,
-    /// The size of the disk.
     pub total_bytes: u64,
 }
 

@@ -23,7 +23,6 @@ impl<'writer> FormatFields<'writer> for TextFields {
     }
 }
 
-/// The fields written so far.
 struct FieldWriter<'writer> {
     writer: Writer<'writer>,
     is_empty: bool,

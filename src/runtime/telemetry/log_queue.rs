@@ -29,7 +29,6 @@ pub(super) struct LineQueue {
 #[derive(Debug)]
 struct State {
     lines: VecDeque<Box<[u8]>>,
-    /// The size of these lines.
     bytes: usize,
     /// The number of lines dropped since the queue was full. Unless it is 0, the writer has work.
     dropped: u64,

@@ -20,26 +20,17 @@ use crate::log_warn;
 /// The lines of this process on their way to standard error.
 static LINES: LineQueue = LineQueue::new();
 
-/// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LineFormat {
-    /// Text for humans.
     Text,
-    /// One JSON object per line.
     Json,
 }
 
 /// An error at the start of logging.
 #[derive(Debug, thiserror::Error)]
 pub enum LoggingError {
-    /// The filter is invalid.
     #[error("the log filter {filter:?} is not valid: {problem}")]
-    Filter {
-        /// The text of the filter.
-        filter: String,
-        /// The problem.
-        problem: String,
-    },
+    Filter { filter: String, problem: String },
     /// Logging has already been started in this process.
     #[error("logging was already started")]
     AlreadyStarted,

@@ -6,7 +6,6 @@ use std::time::Duration;
 /// The unit of processor time in `/proc`, on every supported Linux.
 const TICK: Duration = Duration::from_millis(10);
 
-/// The values at one moment.
 #[derive(Debug, Default)]
 pub(super) struct ProcessStats {
     pub(super) resident_bytes: i64,

@@ -2,7 +2,6 @@
 
 use std::fmt::Display;
 
-/// The kind of a warning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WarningKind {
     /// The node was removed from its cluster.
@@ -46,7 +45,6 @@ pub enum WarningKind {
 }
 
 impl WarningKind {
-    /// All kinds.
     pub const ALL: [Self; 19] = [
         Self::Removed,
         Self::Fenced,
@@ -127,8 +125,6 @@ impl WarningKind {
 /// Something that an operator should look at.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Warning {
-    /// Its kind.
     pub kind: WarningKind,
-    /// What is wrong, in words.
     pub text: String,
 }

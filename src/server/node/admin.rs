@@ -38,10 +38,8 @@ const PREVIOUS_JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 /// A backup that lacks more is warned of. Its process may be replaced meanwhile, or a leader elected.
 const BACKUP_WARNING: Duration = Duration::from_secs(120);
-/// Time limit of a snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The administration of one node.
 pub(super) struct Admin {
     node: Arc<Node>,
     /// Cancels the current join when a new one replaces it.

@@ -22,7 +22,6 @@ use tokio_util::sync::CancellationToken;
 
 /// Limit of simultaneous backups of a node. Each retains files that the store may have replaced.
 const MAX_CONCURRENT: usize = 2;
-/// Bytes in one message.
 const CHUNK_BYTES: usize = 256 << 10;
 /// Messages that wait for the reader.
 const CHUNKS_AHEAD: usize = 2;
@@ -32,7 +31,6 @@ const READER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for a node to confirm its state: an election may be under way.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The backups of one node.
 pub(super) struct Backups {
     permits: Arc<Semaphore>,
     stopping: CancellationToken,

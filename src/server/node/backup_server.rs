@@ -28,7 +28,6 @@ const CONNECTIONS: usize = 64;
 
 /// A running server of a backup. It stops when this is dropped.
 pub struct BackupServer {
-    /// Where it listens.
     pub address: SocketAddr,
     pub key: String,
     /// The time of the last entry in the backup.

@@ -17,7 +17,6 @@ use super::identity::{DataDir, Identity, IdentityError, failed, read_identity, w
 
 const PARTIAL_DIR: &str = "founding";
 const COMPLETE_DIR: &str = "founded";
-/// The databases of a member.
 const DATABASES: [&str; 2] = ["log", "state"];
 const SNAPSHOTS: &str = "snapshots";
 const IDENTITY: &str = "identity";

@@ -22,12 +22,7 @@ const OWNER_ONLY: u32 = 0o700;
 pub enum IdentityError {
     /// A file operation failed.
     #[error("{}: {source}", path.display())]
-    Io {
-        /// The file or folder.
-        path: PathBuf,
-        source: io::Error,
-    },
-    /// Another process uses the directory.
+    Io { path: PathBuf, source: io::Error },
     #[error("{} is in use by another quorate process; stop that one, or give this one its own --data-dir", .0.display())]
     InUse(PathBuf),
     /// The identity file cannot be parsed.
@@ -35,35 +30,24 @@ pub enum IdentityError {
         "{} is damaged ({reason}); move the whole data folder away, and join as a new node with an empty one",
         path.display()
     )]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        reason: String,
-    },
+    Damaged { path: PathBuf, reason: String },
     /// The data that an earlier founding set aside is in the way.
     #[error("{} contains the data from before an earlier recovery; move it elsewhere first", .0.display())]
     Aside(PathBuf),
-    /// The directory must be empty.
     #[error("{} is not empty; restore the backup into an empty or a new folder", .0.display())]
     NotEmpty(PathBuf),
-    /// Databases without an identity.
     #[error(
         "{} contains databases but no identity file: it was removed, or an earlier version was interrupted during setup. Put \
          the file back if you have it; otherwise move the whole data folder away, and start over with an empty one",
         .0.display()
     )]
     Leftover(PathBuf),
-    /// An identity without databases.
     #[error(
         "{} says that this is node {node_id}, but its databases are gone. A node cannot come back with an empty disk under \
          its old id: move the rest of the data folder away, and join as a new node with an empty one",
         path.display()
     )]
-    Wiped {
-        /// The directory.
-        path: PathBuf,
-        node_id: NodeId,
-    },
+    Wiped { path: PathBuf, node_id: NodeId },
 }
 
 /// How a node became a member.

@@ -33,7 +33,6 @@ pub(super) enum LifecycleError {
 pub(super) enum MembershipState<'a> {
     /// It belongs to no cluster, and can form or join one.
     Waiting,
-    /// It belongs to a cluster.
     Member(&'a Member),
 }
 
@@ -59,7 +58,6 @@ pub(super) struct Node {
     peers: PeerServer,
     connections: Arc<Connections>,
     enrollment: Option<Arc<Enrollment>>,
-    /// The runtime of the replica.
     raft: Handle,
     member: SetOnce<Member>,
     /// Held while the node's membership changes.
@@ -140,7 +138,6 @@ impl Node {
         &self.last_hour
     }
 
-    /// The addresses of this node.
     pub(super) fn address(&self) -> &NodeAddress {
         &self.address
     }
@@ -160,7 +157,6 @@ impl Node {
         self.enrollment.as_deref()
     }
 
-    /// The connections to other nodes.
     pub(super) fn connections(&self) -> Arc<Connections> {
         Arc::clone(&self.connections)
     }

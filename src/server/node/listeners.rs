@@ -22,7 +22,6 @@ pub(super) struct BoundListeners {
     client: TcpListener,
     peer: TcpListener,
     gateway: Option<TcpListener>,
-    /// Where clients reach the gateway.
     gateway_address: Option<PublicAddress>,
     allowed_origins: Vec<String>,
     console: Option<TcpListener>,
@@ -60,7 +59,6 @@ impl BoundListeners {
         })
     }
 
-    /// The addresses of the node.
     pub(super) fn address(&self) -> &NodeAddress {
         &self.address
     }

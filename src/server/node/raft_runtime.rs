@@ -11,11 +11,9 @@ use tokio::runtime::{Builder, Handle, Runtime};
 /// Time limit for tasks that still run at the end.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The Tokio runtime for Raft.
 pub(super) struct RaftRuntime(Option<Runtime>);
 
 impl RaftRuntime {
-    /// Starts the threads.
     pub(super) fn start() -> io::Result<Self> {
         // A thread for every two processors. Raft's tasks mostly wait for one another, and each wakes another thread if one is
         // idle: with two threads on two processors, a write costs more processor time, whether one client writes or a thousand.

@@ -10,7 +10,6 @@ use quorate_storage::store::StoreOptions;
 use super::data_dir_swap::holds_data;
 use super::identity::{DataDir, Identity, IdentityError, Origin};
 
-/// Why a node cannot recover.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
     /// The data directory cannot be used.

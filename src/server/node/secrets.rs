@@ -17,10 +17,8 @@ type CertificateWarnings = BTreeMap<&'static str, CertificateProblem>;
 /// Why a node could not load its keys or certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretsError {
-    /// The clients' keys.
     #[error(transparent)]
     Keys(#[from] KeyringError),
-    /// The certificates.
     #[error("TLS: {0}")]
     Tls(#[from] TlsError),
 }

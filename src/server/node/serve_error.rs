@@ -25,12 +25,7 @@ pub enum ServeError {
     Trail(io::Error),
     /// An address is in use, or does not belong to this machine.
     #[error("cannot listen on {address} for {purpose}: {source}")]
-    Listen {
-        address: SocketAddr,
-        /// The purpose of the listener.
-        purpose: &'static str,
-        source: io::Error,
-    },
+    Listen { address: SocketAddr, purpose: &'static str, source: io::Error },
     /// The replica did not start.
     #[error(transparent)]
     Replica(ReplicaError),
@@ -40,7 +35,6 @@ pub enum ServeError {
     /// The replica stopped by itself, after a disk fault or a bug.
     #[error("the node stops, because it can no longer work safely: {0}")]
     Faulted(ReplicaError),
-    /// A listener failed.
     #[error("the {0} server ended: {1}")]
     Server(&'static str, String),
 }

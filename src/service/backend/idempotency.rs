@@ -13,7 +13,6 @@ use super::{Backend, deleted_meanwhile};
 use crate::Call;
 use crate::request_digest::RepeatableWrite;
 
-/// A write that took effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WriteReceipt {
     /// The first state that includes it.

@@ -16,7 +16,6 @@ use crate::{Call, Consistency};
 /// The state that a question about permissions is asked in.
 #[derive(Debug, Clone, Copy)]
 pub struct QuestionState<'a> {
-    /// The required freshness.
     pub consistency: &'a Consistency,
     /// Relationships that count beside the stored ones. They must be valid as if they were written.
     pub contextual: &'a [Tuple],

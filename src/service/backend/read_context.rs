@@ -33,9 +33,7 @@ const MODELS_IN_USE: usize = 8;
 #[derive(Clone)]
 pub(crate) struct ReadContext {
     pub(crate) store: StoreId,
-    /// The state.
     pub(crate) view: Arc<dyn ReadView>,
-    /// The zookie of the state.
     pub(crate) zookie: Zookie,
     /// The time by which relationships have certainly expired.
     pub(crate) now: TimestampMs,

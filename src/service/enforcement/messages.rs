@@ -30,21 +30,17 @@ pub struct Follow {
 /// A state that a point has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PointPosition {
-    /// The lineage of its cluster.
     pub lineage: Lineage,
     pub index: Revision,
     /// The hash of the history that led to it, if the point keeps one.
     pub history_hash: Option<u64>,
 }
 
-/// One message to a point.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PointEvent {
     /// The first message.
     Following {
-        /// The cluster's lineage.
         lineage: Lineage,
-        /// The store's number.
         store: StoreId,
         /// Whether the point continues from the state that it has.
         continues: bool,
@@ -61,7 +57,6 @@ pub enum PointEvent {
     },
     /// The changes of one entry, as far as the point needs them.
     Changes {
-        /// The entry.
         index: Revision,
         /// The updates, in the order of the request that wrote them.
         updates: Vec<TupleUpdate>,
@@ -81,14 +76,11 @@ pub enum PointEvent {
     Registered {
         /// The id that its process chose.
         instance: u64,
-        /// The entry that registered it.
         at: Revision,
-        /// How long a lease lasts.
         lease: Duration,
         /// The greatest age of the state that it may decide by without a lease, if it may.
         max_staleness: Option<Duration>,
     },
-    /// A renewal was granted.
     Granted {
         number: u64,
         /// An index, and the maximum possible age of the state at that index, if it is known.
@@ -157,7 +149,6 @@ pub struct NewPoint {
     pub instance: u64,
     /// Its name, for people.
     pub name: PointName,
-    /// The version of its program.
     pub version: String,
     /// The process that used its folder before.
     pub successor_of: Option<Predecessor>,

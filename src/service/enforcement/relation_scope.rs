@@ -31,7 +31,6 @@ pub(super) struct RelationScope {
 pub(super) struct ActiveSchemas(Vec<Arc<ReadySchema>>);
 
 impl ActiveSchemas {
-    /// The types that they define.
     pub(super) fn types(&self) -> impl Iterator<Item = &TypeName> {
         self.0.iter().flat_map(|ready| ready.schema().definitions.keys())
     }

@@ -25,7 +25,6 @@ const MAX_DELETIONS: usize = 250;
 /// A request for what a resource has lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListDeleted {
-    /// The required freshness.
     pub consistency: Consistency,
     /// The filter, which names one resource.
     pub filter: TupleFilter,
@@ -38,7 +37,6 @@ pub struct ListDeleted {
 /// A relationship as it was, with the write that ended that.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Deletion {
-    /// The relationship and the write.
     pub logged: LoggedTuple,
     /// Whether the write gave it another caveat or expiration, instead of deleting it.
     pub is_replaced: bool,
@@ -49,7 +47,6 @@ pub struct Deletion {
 pub struct DeletionLog {
     /// The latest first.
     pub deletions: Vec<Deletion>,
-    /// Whether there may be more.
     pub is_truncated: bool,
 }
 

@@ -203,7 +203,6 @@ struct RelationUse {
     restricts: bool,
 }
 
-/// A version of the schema.
 pub(super) struct Version {
     pub(super) schema: Arc<Schema>,
     /// Whether no request could name it before the write.

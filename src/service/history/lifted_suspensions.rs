@@ -14,15 +14,12 @@ use super::later_writes::previous;
 use crate::backend::ReadPath;
 use crate::{Call, Consistency};
 
-/// Suspensions in one answer.
 const MAX_LIFTED: usize = 250;
 
 /// A suspension that would still hold, and the change that ended it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LiftedSuspension {
-    /// Where it held.
     pub scope: SuspensionScope,
-    /// The entry of the change.
     pub at: Revision,
     /// Who made the change, if the trail knows.
     pub record: Option<WriteRecord>,

@@ -29,7 +29,6 @@ pub struct ReadLog {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoggedTuple {
     pub tuple: Tuple,
-    /// The zookie of the write.
     pub written: Zookie,
     /// The time of the write, if it is known.
     pub time: Option<TimestampMs>,
@@ -37,14 +36,12 @@ pub struct LoggedTuple {
     pub record: Option<WriteRecord>,
 }
 
-/// A part of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TupleLog {
     /// The relationships, in the order of the store.
     pub tuples: Vec<LoggedTuple>,
     /// The cursor for the next part; `None` at the end.
     pub cursor: Option<String>,
-    /// The state that was read.
     pub zookie: Zookie,
     /// The floor that made the request stricter.
     pub raised: Option<RaisedFloor>,

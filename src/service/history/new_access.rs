@@ -34,7 +34,6 @@ const MAX_CAVEATS: usize = 10;
 
 /// A change that may give access.
 pub(super) struct Suspect {
-    /// Its position in the part.
     pub(super) position: usize,
     /// A later revocation. Then the change may let in nobody, not even those who had access before the write.
     pub(super) objection: Option<UndoResult>,

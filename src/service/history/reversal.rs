@@ -33,7 +33,6 @@ pub(super) struct Reversal {
     pub(super) is_contested: bool,
 }
 
-/// Reads reversals from history.
 pub(super) struct ReversalReader<'a> {
     pub(super) before: &'a dyn ReadView,
     pub(super) view: &'a dyn ReadView,

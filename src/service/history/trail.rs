@@ -19,7 +19,6 @@ const PAGE_BYTES: usize = 1 << 20;
 /// A part of the trail of changes, as the cluster has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TrailPage {
-    /// The lineage of the cluster.
     pub lineage: Lineage,
     /// The entry of the newest change.
     pub newest: Revision,

@@ -10,7 +10,6 @@ pub struct Undo {
     pub zookie: String,
     /// The operation whose writes are all taken back, and a zookie from before the first.
     pub operation: Option<(u64, String)>,
-    /// Whether to report only.
     pub dry_run: bool,
     /// Whether later grants and schemas are taken as they stand, although they may let in more people together with the undo.
     pub allows_new_access: bool,
@@ -26,11 +25,9 @@ pub enum UndoResult {
     Deleted,
     /// It is as before already.
     AsBefore,
-    /// Somebody has changed it since.
     ChangedSince,
     /// The write at this revision changed nothing, but spoke against the access that the undo would give.
     Contradicted(Revision),
-    /// A source owns its relation.
     OwnedBySource(SourceName),
     /// The schema no longer accepts what it was, or not so many values, for this reason.
     RefusedBySchema(String),
@@ -44,22 +41,18 @@ pub enum UndoResult {
     TooManyConsequences,
 }
 
-/// A relationship in an undo.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Undone {
     /// As it was before the write; if it did not exist, as it was written.
     pub tuple: Tuple,
-    /// What becomes of it.
     pub result: UndoResult,
     /// Whether it, or its absence, may still give access that the write gave. If it is restored: that happens against a later
     /// revocation, because it counts as a ban.
     pub remains: bool,
 }
 
-/// One part of an undo.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UndoAnswer {
-    /// The relationships of this part.
     pub tuples: Vec<Undone>,
     /// The write that the part belongs to, and its record.
     pub write: Option<(Revision, Option<WriteRecord>)>,

@@ -162,7 +162,6 @@ mod tests {
         services.tuples.write_tuples(call(), write).await.expect("valid");
     }
 
-    /// The results, and their cursors.
     async fn page(
         services: &Services,
         request: &LookupSubjects,

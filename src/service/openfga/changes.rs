@@ -31,7 +31,6 @@ const RENEWED_AFTER: u64 = 1000;
 /// How often the begin of history is searched at most, if it keeps moving meanwhile.
 const ATTEMPTS: usize = 5;
 
-/// A request for changes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ReadChanges {
     /// Only changes to objects of this type.
@@ -40,7 +39,6 @@ pub struct ReadChanges {
     pub start: Option<TimestampMs>,
     /// The position to continue at; empty to begin.
     pub cursor: String,
-    /// The most changes to return.
     pub limit: usize,
 }
 

@@ -6,7 +6,6 @@ use quorate_core::model::{Error, ErrorCode, ModelUlid, RelationName, StoreUlid, 
 /// The beginning of messages about a condition that cannot be evaluated.
 pub(super) const NOT_EVALUATED: &str = "failed to evaluate relationship condition";
 
-/// An error for OpenFGA's clients.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OpenfgaError {
     /// No store of this language has the id.
@@ -23,15 +22,10 @@ pub enum OpenfgaError {
     TypeNotFound(TypeName),
     /// The type has no such relation.
     #[error("relation '{object_type}#{relation}' not found")]
-    RelationNotFound {
-        object_type: TypeName,
-        /// The missing relation.
-        relation: RelationName,
-    },
+    RelationNotFound { object_type: TypeName, relation: RelationName },
     /// A relationship that the model does not accept.
     #[error("Invalid tuple '{tuple}'. Reason: {cause}")]
     InvalidTuple {
-        /// The relationship as text.
         tuple: String,
         cause: String,
         /// Whether its condition is wrong.

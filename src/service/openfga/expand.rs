@@ -26,7 +26,6 @@ pub struct Tree {
     pub body: TreeBody,
 }
 
-/// The content of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TreeBody {
     /// The users that relationships name, in order.

@@ -54,11 +54,9 @@ pub const CONSISTENCY: Consistency = Consistency::FullyConsistent;
 pub struct QueryOptions {
     /// The model; `None` for the latest.
     pub model: Option<ModelUlid>,
-    /// The required freshness.
     pub consistency: Consistency,
     /// Relationships that count for this question alone.
     pub contextual: Vec<Tuple>,
-    /// Parameters of conditions.
     pub context: CaveatContext,
 }
 
@@ -73,22 +71,18 @@ impl Default for QueryOptions {
 pub struct ModelAnswer<T> {
     pub value: T,
     pub model: ModelUlid,
-    /// The state.
     pub zookie: Zookie,
 }
 
 /// One question of many, each with its own context.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckQuery {
-    /// The relationship to check.
     pub key: TupleKey,
     /// Relationships that count for this question alone.
     pub contextual: Vec<Tuple>,
-    /// Parameters of conditions.
     pub context: CaveatContext,
 }
 
-/// A part of a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page<T> {
     /// The items, in order.

@@ -22,7 +22,6 @@ const AT_ONCE: usize = 1000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Store {
-    /// Its id in calls.
     pub id: StoreId,
     /// Its permanent id.
     pub ulid: StoreUlid,
@@ -37,7 +36,6 @@ pub struct ListStores {
     pub after: Option<StoreUlid>,
     /// Only stores with this display name.
     pub name: Option<String>,
-    /// The most stores to return.
     pub limit: usize,
 }
 

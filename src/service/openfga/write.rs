@@ -27,9 +27,7 @@ const ATTEMPTS: usize = 5;
 pub struct Write {
     /// The model that must accept the written relationships; `None` for the latest. Deletions are not validated.
     pub model: Option<ModelUlid>,
-    /// The relationships to delete.
     pub deletes: Vec<TupleKey>,
-    /// The relationships to write.
     pub writes: Vec<Tuple>,
     /// When each relationship to write was written in the system that it comes from; what has no time here is written
     /// now.

@@ -11,7 +11,6 @@ use quorate_wire::quorate::v1::SchemaObstacle;
 /// Examples that are kept for each attribute.
 const EXAMPLES: usize = 3;
 
-/// What a search found.
 #[derive(Debug, Default)]
 pub(super) struct ExcessValues {
     /// One for each attribute, with the values beyond its limit.

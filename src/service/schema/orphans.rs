@@ -17,7 +17,6 @@ const EXAMPLES: usize = 3;
 /// Relationships between two checks of the time.
 const ROWS_PER_TIME_CHECK: usize = 1024;
 
-/// The limits of a search.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SearchBounds {
     /// Relationships that may be read.
@@ -30,11 +29,9 @@ pub(crate) struct SearchBounds {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct GuardMatches {
     pub(crate) count: u64,
-    /// Some examples.
     pub(crate) examples: Vec<TupleKey>,
 }
 
-/// What a search found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Orphans {
     /// The result for each guard, in order.

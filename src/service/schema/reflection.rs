@@ -11,7 +11,6 @@ use quorate_core::schema::{
 use super::SchemaService;
 use crate::{Call, Consistency};
 
-/// An answer about the schema.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReflectionAnswer<T> {
     pub answer: T,
@@ -22,7 +21,6 @@ pub struct ReflectionAnswer<T> {
 /// The subjects whose relations and permissions are asked for.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ComputableQuestion {
-    /// The definition of the subjects.
     pub definition: String,
     /// The member that they have; empty for the objects themselves.
     pub member: String,

@@ -42,7 +42,6 @@ impl DecisionChange {
         }
     }
 
-    /// Its name in metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::Allow => "allow",
@@ -59,7 +58,6 @@ pub struct Difference {
     /// What the other schema would do.
     pub would: DecisionChange,
     pub item: CheckItem,
-    /// The current answer.
     pub answered: Result<ItemAnswer, Error>,
     /// The answer of the other schema.
     pub tried: Result<ItemAnswer, Error>,

@@ -37,13 +37,11 @@ const NAME_CHARS: usize = 200;
 /// Another schema than the active one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OtherSchema {
-    /// A version of the store.
     Version(SchemaVersionId),
     /// A text that the caller has.
     Text {
         /// The caller's name for it.
         name: String,
-        /// The whole text.
         text: String,
     },
 }
@@ -55,11 +53,9 @@ pub struct ShadowSchema {
     pub name: String,
     /// The part of the checks that are tried.
     pub share: RolloutShare,
-    /// The entry that started it.
     pub since: Revision,
 }
 
-/// The results on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ShadowReport {
     /// The schema that is tried; `None` if there is no shadow.

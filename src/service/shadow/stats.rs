@@ -25,12 +25,10 @@ const EXAMPLES_OF_A_KIND: usize = 5;
 /// The number of checks of one kind that the other schema would answer differently.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DifferenceCount {
-    /// The type of their resources.
     pub object_type: TypeName,
     pub permission: RelationName,
     /// What the other schema would do.
     pub would: DecisionChange,
-    /// How many.
     pub checks: u64,
 }
 
@@ -44,7 +42,6 @@ struct DifferenceGroup {
     examples: Vec<Difference>,
 }
 
-/// The results of a shadow.
 pub(super) struct ShadowStats {
     pub(super) store: StoreId,
     pub(super) shadow: Arc<Shadow>,

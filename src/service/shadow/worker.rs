@@ -40,7 +40,6 @@ const BACKOFF: Duration = Duration::from_millis(20);
 const POLLING: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(100));
 /// After this long without checks, the thread releases the schemas.
 const IDLE: Duration = Duration::from_secs(10);
-/// Time limit for one check.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Checks of one request with their answers, and what is needed to try them.
@@ -71,7 +70,6 @@ pub(crate) struct ShadowWorker {
 /// The state that both ends of the queue share.
 #[derive(Default)]
 struct Load {
-    /// Checks in the queue.
     waiting: AtomicUsize,
     /// Whether the thread must stop.
     is_over: AtomicBool,

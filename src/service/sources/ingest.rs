@@ -24,7 +24,6 @@ use crate::backend::proposal_result;
 /// How often rows are validated at most, if the schema keeps changing meanwhile.
 const ATTEMPTS: usize = 5;
 
-/// The result of sending rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IngestResult {
     Stored {
@@ -42,11 +41,7 @@ pub enum IngestResult {
     /// Another connector holds the source.
     Lost(SourceLeaseToken),
     /// The source would have too many of something.
-    Full {
-        /// The kind of items.
-        what: SourceBound,
-        limit: u64,
-    },
+    Full { what: SourceBound, limit: u64 },
     /// The source must be reconciled first.
     ReconcileDue(BTreeSet<ReconcileReason>),
 }

@@ -20,10 +20,8 @@ const DEFAULT_LEASE: Duration = Duration::from_secs(30);
 /// The values that a connector may choose, in milliseconds.
 const LEASE_RANGE_MS: std::ops::RangeInclusive<u64> = 1_000..=600_000;
 
-/// The result of a registration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SourceRegistration {
-    /// Whether the source is new.
     pub created: bool,
     /// Whether the relations that it owns have changed.
     pub changed: bool,
@@ -33,7 +31,6 @@ pub struct SourceRegistration {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OpenRequest {
     pub source: SourceName,
-    /// The connector's name for itself.
     pub holder: String,
     /// A digest of its mapping.
     pub mapping: Vec<u8>,
@@ -54,16 +51,13 @@ pub enum OpenResult {
     Yes {
         /// Must be part of all that it sends.
         epoch: u64,
-        /// The position to continue at.
         position: Vec<u8>,
-        /// The phase of a reconcile.
         phase: Phase,
         reasons: BTreeSet<ReconcileReason>,
         counts: SourceCounts,
     },
     /// Another connector holds the source.
     HeldBy {
-        /// Its name.
         holder: String,
         /// When its lease ends, if it stays silent.
         lapses_in: Duration,

@@ -13,16 +13,13 @@ use quorate_state_machine::SourceChange;
 use super::{SourceService, SourceState, unexpected};
 use crate::Call;
 
-/// Rows that one entry removes.
 const ROWS: usize = 2_000;
 /// How long one call removes.
 const TURN: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RemovalProgress {
-    /// Whether nothing is left.
     pub done: bool,
-    /// Rows that were removed.
     pub rows: u64,
     /// The first state without them.
     pub zookie: Zookie,

@@ -39,7 +39,6 @@ pub struct RowRemainder {
 }
 
 impl RowRemainder {
-    /// All relationships in it.
     pub fn tuples(&self) -> impl Iterator<Item = &Tuple> {
         self.made.iter().chain(&self.uncertain).chain(&self.marks)
     }

@@ -16,17 +16,13 @@ pub struct ReadRows {
     pub source: SourceName,
     /// Only rows that are not applied.
     pub only_unapplied: bool,
-    /// Only rows of this table.
     pub table: Option<String>,
     /// Only these rows, whatever else is set.
     pub named: Vec<RowName>,
-    /// Only rows after this one.
     pub after: Option<RowName>,
-    /// The most rows to return.
     pub limit: usize,
 }
 
-/// Some rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowPage {
     /// The rows, in order.

@@ -28,9 +28,14 @@ pub enum StoreRecords {
         text: String,
     },
     /// An OpenFGA model. The last one is the active one.
-    Model { id: ModelUlid, text: String },
-    /// The assertions of a model.
-    Assertions { model: ModelUlid, bytes: Vec<u8> },
+    Model {
+        id: ModelUlid,
+        text: String,
+    },
+    Assertions {
+        model: ModelUlid,
+        bytes: Vec<u8>,
+    },
     /// A candidate or a released version.
     KeptSchema {
         /// The entry that wrote the text, which is part of the version's id.
@@ -41,7 +46,6 @@ pub enum StoreRecords {
     },
     /// The rollout of a kept version.
     Rollout(Rollout),
-    /// A relationship counter.
     Counter(Counter),
     /// Relationships. In a store for OpenFGA models, each has the time of its write.
     Relationships(Vec<(Tuple, Option<TimestampMs>)>),
@@ -65,7 +69,6 @@ impl StoreRecords {
 #[derive(Clone)]
 pub struct StoreReader {
     pub store: StoreRecord,
-    /// The state.
     pub view: Arc<dyn ReadView>,
 }
 

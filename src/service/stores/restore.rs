@@ -33,7 +33,6 @@ const REPORTED: usize = 100;
 /// The store that a restore copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OriginalStore {
-    /// Its id.
     pub ulid: StoreUlid,
     pub name: StoreName,
     /// Its own origin if it is a restored store, else its id.

@@ -38,12 +38,10 @@ pub struct DeleteTuples {
     pub key: Option<IdempotencyKey>,
 }
 
-/// The result of a deletion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeleteAnswer {
     /// The state without the removed tuples.
     pub zookie: Zookie,
-    /// How many were removed.
     pub count: u64,
     /// Whether its limit ended it, so that more may match. As in SpiceDB, this is also set if exactly as many tuples
     /// matched as the limit allows.
@@ -55,7 +53,6 @@ pub struct DeleteAnswer {
 }
 
 impl TupleService {
-    /// Removes tuples.
     pub fn delete_tuples(&self, call: Call, request: DeleteTuples) -> BoxFuture<'_, Result<DeleteAnswer, Error>> {
         Box::pin(async move {
             check_shape(&request)?;

@@ -35,10 +35,8 @@ pub struct ExportPage {
     pub cursor: String,
 }
 
-/// The answer to an export.
 #[derive(Debug)]
 pub struct ExportStream {
-    /// The state that is exported.
     pub zookie: Zookie,
     /// The floor that made the request stricter.
     pub raised: Option<RaisedFloor>,

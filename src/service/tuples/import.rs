@@ -26,10 +26,8 @@ use crate::backend::is_lack_of_space;
 /// An import ends if its client sends nothing for this long.
 const SENDER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The result of an import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ImportAnswer {
-    /// The number of tuples.
     pub count: u64,
     /// The state that has all of them.
     pub zookie: Zookie,

@@ -23,18 +23,15 @@ const PAGE_BYTES: usize = 2 << 20;
 /// and a reader that has gone is noticed.
 const PAGE_ROWS: usize = if cfg!(test) { 700 } else { 50_000 };
 
-/// The part to read.
 #[derive(Debug, Clone)]
 pub(super) struct Extent {
     /// Strictly after this one.
     pub(super) after: Option<TupleKey>,
-    /// Most tuples in one page.
     pub(super) page_tuples: usize,
     /// Most tuples in all.
     pub(super) limit: usize,
 }
 
-/// A read in progress.
 pub(super) struct Pager {
     pub(super) pool: EvaluationPool,
     pub(super) page_timeout: Duration,

@@ -107,7 +107,6 @@ impl TupleService {
     }
 }
 
-/// A search through one state.
 struct Search<'a> {
     view: &'a dyn ReadView,
     now: TimestampMs,

@@ -39,7 +39,6 @@ pub struct TupleWithCursor {
     pub cursor: String,
 }
 
-/// The answer to a read.
 #[derive(Debug)]
 pub struct TupleStream {
     /// The state that all pages are about.

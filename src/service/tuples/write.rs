@@ -32,7 +32,6 @@ const INLINE_UPDATES: usize = 16;
 /// Changes to tuples, all or nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct WriteTuples {
-    /// The changes.
     pub updates: Vec<TupleUpdate>,
     /// Conditions that must hold before.
     pub preconditions: Vec<Precondition>,

@@ -10,7 +10,6 @@ use crate::entry::{LogPosition, Members};
 /// The applied state, written in the same batch as the effects of the entries that it covers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppliedState {
-    /// The last applied entry.
     pub last: Option<LogPosition>,
     /// The entry that set the members.
     pub members_since: Option<LogPosition>,

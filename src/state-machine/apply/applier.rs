@@ -47,7 +47,6 @@ pub struct Applier<S> {
 
 /// Times the writes to the store, for whoever watches the disk. Apply learns nothing from it.
 pub trait CommitTimer: Send + Sync {
-    /// A write begins.
     fn commit_begins(&self);
     fn commit_ends(&self);
 }
@@ -55,7 +54,6 @@ pub trait CommitTimer: Send + Sync {
 /// Why entries were not applied. The node must stop.
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
-    /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// Entries are missing before this one. A state that lacks them must not continue.
@@ -63,19 +61,13 @@ pub enum ApplyError {
         "entry {index} of the log was to be applied after entry {last}: this node lacks what is between. Move its data \
          folder away, and join as a new node with an empty one"
     )]
-    Gap {
-        /// The entry.
-        index: u64,
-        /// The last applied entry.
-        last: u64,
-    },
+    Gap { index: u64, last: u64 },
     /// Later entries may have a meaning that this program does not know.
     #[error(
         "the cluster is at feature level {level}, but this version only supports {supported}: start the previous version, \
          or a newer one"
     )]
     Level {
-        /// The cluster's feature level.
         level: FeatureLevel,
         /// The levels that this program supports.
         supported: SupportedLevels,
@@ -212,7 +204,6 @@ impl<S: StateStore> Applier<S> {
         Self { commits: Some(commits), ..self }
     }
 
-    /// Limits the supported feature levels.
     pub fn supporting(self, supported: SupportedLevels) -> Self {
         Self { supported, ..self }
     }

@@ -19,7 +19,6 @@ const FULL_KEY: &[u8] = b"F";
 pub struct BackupRecord {
     /// The active process, unless it has ended in order.
     pub process: Option<u64>,
-    /// The entry of the report.
     pub reported_at: Revision,
     /// The time of the first report.
     pub since: TimestampMs,

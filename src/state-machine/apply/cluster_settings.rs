@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{FeatureLevel, Outcome, RaiseLevel, Refusal, codec};
 
-/// The settings in force.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSettings {
     /// The feature level that every member supports.
@@ -90,7 +89,6 @@ pub(super) fn set_locality<B: StateBatch>(
     })
 }
 
-/// Sets the home region.
 pub(super) fn set_home<B: StateBatch>(
     batch: &mut B,
     settings: &mut Arc<ClusterSettings>,

@@ -9,7 +9,6 @@ use crate::FeatureLevel;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CommandContext<'a> {
-    /// The index of its entry.
     pub(super) at: Revision,
     /// The cluster's time, which decides what has expired.
     pub(super) now: TimestampMs,
@@ -17,7 +16,6 @@ pub(super) struct CommandContext<'a> {
     pub(super) write_time: Option<TimestampMs>,
     /// Who asked for the command, from the feature level that keeps authors.
     pub(super) author: Option<&'a Author>,
-    /// Its operation id.
     pub(super) op_id: u128,
     /// The feature level before the command.
     pub(super) level: FeatureLevel,

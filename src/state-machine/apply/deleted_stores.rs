@@ -22,11 +22,8 @@ const PREFIX: u8 = b'D';
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedStore {
     pub record: StoreRecord,
-    /// Its last floors.
     pub floors: Arc<Floors>,
-    /// The entry that deleted it.
     pub at: Revision,
-    /// The time of that entry.
     pub time: TimestampMs,
 }
 

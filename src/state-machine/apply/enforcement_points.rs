@@ -27,11 +27,8 @@ pub struct PointRecord {
     pub store: StoreId,
     /// Its name, for people.
     pub name: PointName,
-    /// The version of its program.
     pub version: String,
-    /// The questions that it answers.
     pub questions: Vec<String>,
-    /// How long its leases last.
     pub lease_ms: u32,
     /// The name of the API key that it registered with.
     pub key: String,

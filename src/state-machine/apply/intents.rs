@@ -25,7 +25,6 @@ pub enum Intent {
     Keys(Vec<TupleKey>),
     /// All that a deletion would have matched, had they existed.
     Filter {
-        /// The deletion's filter.
         filter: Box<TupleFilter>,
         /// Where a step of the deletion began.
         after: Option<Box<TupleKey>>,
@@ -180,7 +179,6 @@ pub struct IntentSearch<'a> {
 /// An entry that took back a write, or a part of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UndoIntent {
-    /// The entry.
     pub at: Revision,
     /// The operation of its author; 0 for none.
     pub operation: u64,

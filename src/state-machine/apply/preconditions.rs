@@ -95,7 +95,6 @@ pub(super) fn creations<B: StateBatch>(
 
 /// The tuples that a deletion by filter removes.
 pub(super) struct DeletionBatch {
-    /// The tuples to remove.
     pub(super) tuples: Vec<Tuple>,
     /// How many of them are reported to the caller.
     pub(super) count: u64,

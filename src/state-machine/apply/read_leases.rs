@@ -31,7 +31,6 @@ pub struct HolderRecord {
 pub struct HolderTable {
     /// The regions whose nodes hold leases.
     pub regions: BTreeSet<LocalityName>,
-    /// The holders, by instance.
     pub holders: BTreeMap<u64, HolderRecord>,
 }
 
@@ -57,7 +56,6 @@ impl HolderTable {
         codec::decode(&record).map_err(|error| StoreError::Corrupt { place: "read leases", what: error.to_string() })
     }
 
-    /// Replaces the record.
     pub fn write<B: StateBatch>(&self, batch: &mut B) -> Result<(), StoreError> {
         batch.put_meta(MetaKey::ReadLeases, &codec::encode(self))
     }

@@ -12,7 +12,6 @@ const MAX_HASHES: usize = 1 << 15;
 /// The hash chain after one entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ChainLink {
-    /// The entry.
     pub position: LogPosition,
     /// The hash after it.
     pub hash: [u8; 32],

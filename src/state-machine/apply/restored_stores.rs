@@ -32,7 +32,6 @@ pub struct RestoredStore {
     pub origin: StoreUlid,
     /// The entry that completed the copy.
     pub completed_at: Revision,
-    /// The time of that entry.
     pub time: TimestampMs,
 }
 
@@ -53,10 +52,8 @@ impl RestoredStore {
 /// A restored store that was deleted while suspensions were in force that were made in it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedCopy {
-    /// Its id.
     pub ulid: StoreUlid,
     pub name: StoreName,
-    /// The number of those suspensions.
     pub suspensions: u64,
 }
 

@@ -16,16 +16,13 @@ use crate::{Outcome, Refusal, SetShadow, ShadowDefinition, codec};
 // Each shadow fitted in one log entry. An unreadable table would keep every node from starting.
 const _: () = assert!(limits::SHADOWS * codec::RECORD_BYTES <= codec::STATE_BYTES);
 
-/// A running shadow.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shadow {
-    /// The entry that started it.
     pub since: Revision,
     /// The trial: what the shadow tests.
     pub trial: ShadowDefinition,
 }
 
-/// The running shadows, by store.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ShadowTable {
     by_store: BTreeMap<StoreId, Arc<Shadow>>,
@@ -98,7 +95,6 @@ impl RunningShadows {
         self.table.read().of(store).cloned()
     }
 
-    /// Adopts the applied table.
     pub fn follow(&self, table: &Arc<ShadowTable>) {
         if Arc::ptr_eq(&self.table.read(), table) {
             return;

@@ -23,7 +23,6 @@ use crate::{AlterStore, CreateStore, DeleteStore, FeatureLevel, Outcome, Refusal
 struct StoreCounters {
     /// The highest number ever assigned to a store. Never decreases, so that no number is used twice.
     last: StoreId,
-    /// The number of stores.
     stores: u64,
 }
 
@@ -38,7 +37,6 @@ impl StoreCounters {
     }
 }
 
-/// Adds a store.
 pub(super) fn create<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,

@@ -25,7 +25,6 @@ fn before<S: StateStore>(store: &S, id: StoreId) -> Result<Arc<dyn ReadView>, St
     store.view(id, store.applied())
 }
 
-/// Changes tuples one by one.
 pub(super) fn write<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,
@@ -273,7 +272,6 @@ pub(super) fn remove_expired<B: StateBatch>(
     Ok(Outcome::Deleted { count, partial: false })
 }
 
-/// Replaces the schema.
 pub(super) fn write_schema<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,

@@ -26,7 +26,6 @@ pub struct FullBackup {
 pub enum ChangeBackups {
     /// Makes a process the active one of a place, or keeps it so.
     Report {
-        /// The address of the place.
         place: String,
         /// The random number of the process.
         process: u64,
@@ -38,14 +37,7 @@ pub enum ChangeBackups {
         is_last: bool,
     },
     /// Removes a place from the table.
-    Forget {
-        /// Its address.
-        place: String,
-    },
+    Forget { place: String },
     /// Records the last full backup of a location that is in the table.
-    RecordFull {
-        /// The name of the location.
-        place: String,
-        full: FullBackup,
-    },
+    RecordFull { place: String, full: FullBackup },
 }

@@ -32,7 +32,6 @@ pub enum PointChange {
     Forget {
         /// The instance number of the point.
         instance: u64,
-        /// The entry that registered it.
         registered_at: Revision,
     },
     /// Sets the mode of the decisions of all points, from this entry on.
@@ -68,11 +67,9 @@ pub struct RegisterPoint {
     pub instance: u64,
     /// Its name, for people.
     pub name: PointName,
-    /// The version of its program.
     pub version: String,
     /// The questions that it answers, for people.
     pub questions: Vec<String>,
-    /// How long its leases last.
     pub lease_ms: u32,
     /// The point whose process has certainly ended, if this one replaces it.
     pub successor_of: Option<u64>,

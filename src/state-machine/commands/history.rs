@@ -51,7 +51,6 @@ pub struct UndoTuples {
     pub of: Revision,
     /// The state in which the changes were chosen. Apply refuses if one of the tuples has changed since.
     pub planned_at: Revision,
-    /// The changes.
     pub write: WriteTuples,
 }
 

@@ -15,9 +15,7 @@ pub enum OpenfgaChange {
         /// The name that people see; it need not be unique.
         label: String,
     },
-    /// Activate a model.
     WriteModel(WriteModel),
-    /// Write and delete tuples.
     WriteTuples(OpenfgaWrite),
     /// Replace the assertions of a model.
     WriteAssertions {
@@ -51,7 +49,6 @@ pub enum OpenfgaChange {
 /// A new model. Existing data never prevents writing a model: tuples that the model does not accept are ignored under it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteModel {
-    /// The store to change.
     pub store: StoreId,
     /// The permanent id of the model.
     pub id: ModelUlid,
@@ -61,7 +58,6 @@ pub struct WriteModel {
 /// Changes to tuples, all or nothing, first the deletions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenfgaWrite {
-    /// The store to change.
     pub store: StoreId,
     /// The latest model, if the tuples were validated against it; apply refuses if there is a later model.
     pub latest: Option<Revision>,
@@ -117,7 +113,6 @@ impl OpenfgaChange {
         }
     }
 
-    /// How many tuples it names.
     pub fn tuples(&self) -> usize {
         self.write_of_tuples().map_or(0, |write| write.deletes.len() + write.writes.len())
     }
@@ -152,10 +147,8 @@ pub enum OpenfgaRefusal {
     /// A source owns a relation that the change would write or delete in.
     Owned {
         relation: TypeRelation,
-        /// The owner.
         source: SourceName,
     },
-    /// Another model has the id.
     ModelExists,
 }
 

@@ -27,7 +27,6 @@ pub enum TupleChange {
 /// The matches of wide filters in one state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PrescanResult {
-    /// The revision of the state.
     pub at: Revision,
     /// For each precondition in order, matching tuples that had not expired; `None` if apply searches by itself.
     pub conditions: Vec<Option<FilterMatches>>,

@@ -30,7 +30,6 @@ pub enum ChangeReadLeases {
     GiveUp {
         /// The holder.
         instance: u64,
-        /// The entry that registered it.
         registered_at: Revision,
         /// The term whose leader waited. Another leader may have renewed the lease since, so apply refuses this in others.
         term: u64,

@@ -14,7 +14,6 @@ use crate::commands::command::{
 
 /// A command with outcomes of its own.
 pub trait Proposal: Into<CommandBody> {
-    /// The result of its success.
     type Effect;
     /// Why it is refused, apart from problems with its idempotency key or its store.
     type Refusal;
@@ -100,11 +99,7 @@ pub enum WriteRefusal {
     /// The matches of the change's wide filters have changed too much since the prescan. Prescan again.
     Outdated,
     /// A source owns a relation that it would write in.
-    Owned {
-        relation: TypeRelation,
-        /// The owner.
-        source: SourceName,
-    },
+    Owned { relation: TypeRelation, source: SourceName },
 }
 
 impl Proposal for WriteTuples {
@@ -132,7 +127,6 @@ impl Proposal for WriteTuples {
 /// A deletion by filter, all at once or in steps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Deletion {
-    /// All at once.
     Whole(DeleteTuples),
     Step(DeleteStep),
 }
@@ -161,11 +155,7 @@ pub enum DeleteRefusal {
     /// The matches of the deletion's wide filters have changed too much since the prescan. Prescan again.
     Outdated,
     /// A source owns the relation of some of the matching tuples.
-    Owned {
-        relation: TypeRelation,
-        /// The owner.
-        source: SourceName,
-    },
+    Owned { relation: TypeRelation, source: SourceName },
 }
 
 impl From<Deletion> for CommandBody {
@@ -204,7 +194,6 @@ impl Proposal for Deletion {
     }
 }
 
-/// Why a schema is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SchemaRefusal {
     /// The schema or the data has changed since the new schema was validated. Validate again.
@@ -268,10 +257,7 @@ impl Proposal for ChangeCounter {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FloorRefusal {
     /// The floors in force are not the ones that the change was made from.
-    Changed {
-        /// The current version.
-        current: Revision,
-    },
+    Changed { current: Revision },
     /// The limit on types with a floor, in all stores together, is reached.
     TooMany { limit: u64 },
 }
@@ -295,10 +281,11 @@ impl Proposal for SetFloors {
 /// Why a store is not created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CreateStoreRefusal {
-    /// Another store has the name.
     Exists,
     /// The limit on stores is reached.
-    TooMany { limit: u64 },
+    TooMany {
+        limit: u64,
+    },
 }
 
 impl Proposal for CreateStore {
@@ -331,10 +318,7 @@ impl Proposal for DeleteStore {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RaiseRefusal {
     /// The state already has the level, or a higher one.
-    Passed {
-        /// The level of the state.
-        current: FeatureLevel,
-    },
+    Passed { current: FeatureLevel },
     /// A member is not among those that were asked.
     MembersChanged,
 }

@@ -19,10 +19,7 @@ pub struct ChangeReleases {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReleaseChange {
     /// Keep a schema without activating it.
-    Keep {
-        /// The text of the schema.
-        text: String,
-    },
+    Keep { text: String },
     /// Let clients name a version.
     Release {
         version: SchemaVersionId,
@@ -52,7 +49,6 @@ pub enum ReleaseChange {
     },
     /// Keep a schema, by an idempotent request.
     KeepOnce {
-        /// The text of the schema.
         text: String,
         /// The idempotency key of the request.
         request: KeyedRequest,
@@ -61,7 +57,6 @@ pub enum ReleaseChange {
     Restore {
         /// The entry that wrote the text there.
         written_at: Revision,
-        /// The text of the schema.
         text: String,
         /// Whether it becomes the active schema, in SpiceDB's language; otherwise it is a candidate.
         is_active: bool,
@@ -113,17 +108,19 @@ pub struct StartRollout {
 /// Why the versions were not changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ReleaseRefusal {
-    /// The version is not kept.
     UnknownVersion,
     /// The limit on kept versions is reached.
-    TooMany { limit: u64 },
+    TooMany {
+        limit: u64,
+    },
     /// A version is being rolled out.
-    RolloutUnderWay { version: SchemaVersionId },
+    RolloutUnderWay {
+        version: SchemaVersionId,
+    },
     /// That version is not being rolled out.
     NoRollout,
     /// The schema or the data has changed since the version was validated. Validate again.
     Outdated,
-    /// A tuple would be orphaned.
     WouldOrphan {
         /// Index into the command's guards.
         position: u32,
@@ -174,7 +171,6 @@ pub struct ShadowDefinition {
     /// Its name, for people: a version, or a file.
     pub name: String,
     pub language: Language,
-    /// The schema.
     pub text: String,
     /// The part of the checks that are tried.
     pub share: RolloutShare,

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::FeatureLevel;
 
-/// A change to a store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlterStore {
     pub store: StoreId,
@@ -16,10 +15,7 @@ pub struct AlterStore {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoreAlteration {
     /// Gives an incomplete store its name, from when on it decides.
-    Complete {
-        /// The name, which is unique.
-        name: StoreName,
-    },
+    Complete { name: StoreName },
     /// Replaces the limit of its relationships.
     SetLimit {
         /// `None` for no limit.
@@ -32,7 +28,6 @@ pub enum StoreAlteration {
     },
     /// Like `Complete`, and records the entry, so that queries about earlier states can be refused.
     CompleteCopy {
-        /// The name, which is unique.
         name: StoreName,
         /// The store that this is a copy of, directly or through other copies.
         origin: StoreUlid,

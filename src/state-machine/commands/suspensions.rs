@@ -13,7 +13,6 @@ use crate::{FeatureLevel, Outcome, Proposal, Refusal};
 /// A change to the suspensions of some subjects, all or nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeSuspensions {
-    /// Where the suspensions hold.
     pub scope: SuspensionScope,
     pub subjects: BTreeSet<ObjectRef>,
     pub change: SuspensionChange,

@@ -8,6 +8,5 @@ use serde::{Deserialize, Serialize};
 pub struct RepairTime {
     /// The wrong time that the proposer found. Apply refuses if the log's time is earlier: it has been repaired since.
     pub from: TimestampMs,
-    /// The right time.
     pub to: TimestampMs,
 }

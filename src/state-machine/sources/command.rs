@@ -15,11 +15,8 @@ use crate::commands::results::Proposal;
 /// all.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ingest {
-    /// The store to change.
     pub store: StoreId,
-    /// The source of the rows.
     pub source: SourceName,
-    /// The session of the sender.
     pub session: SourceLeaseToken,
     /// The schema that the relationships were validated against; `None` where there are none.
     pub schema_revision: Option<Revision>,
@@ -37,11 +34,9 @@ pub struct Ingest {
     pub settled_below: u64,
 }
 
-/// The state of one row.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowChange {
     pub row: RowName,
-    /// The version of this state.
     pub version: RowVersion,
     pub state: RowUpdate,
     /// Data that the connector keeps with the row.
@@ -53,7 +48,6 @@ pub struct RowChange {
 pub enum RowUpdate {
     /// The row gives these relationships, each at most once.
     Gives(Vec<Tuple>),
-    /// The row was deleted.
     Gone,
     /// The row gives these relationships once a schema accepts them.
     Unaccepted {
@@ -129,14 +123,12 @@ pub enum SourceChange {
     Release(SourceLeaseToken),
     /// Begin a reconcile: rows that are not sent again from now on are to be removed.
     BeginReconcile {
-        /// The session of the sender.
         session: SourceLeaseToken,
         /// The new read position, whatever was stored before.
         position: Vec<u8>,
     },
     /// Start removing the rows that were not sent again.
     StartSweep {
-        /// The session of the sender.
         session: SourceLeaseToken,
         /// Refuse if more than this share of the rows would be removed, in hundredths of a percent.
         share: u32,
@@ -197,7 +189,6 @@ pub struct OpenSource {
 /// A part of the rows that were not sent again. Apply checks each row, and leaves those that were sent since.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SweepStep {
-    /// The session of the sender.
     pub session: SourceLeaseToken,
     /// The version as of which the rows are gone.
     pub version: u64,
@@ -208,10 +199,8 @@ pub struct SweepStep {
     pub last: bool,
 }
 
-/// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SourceReport {
-    /// The number of changed rows.
     pub rows: u64,
     /// The number of ignored rows, whose stored state was newer.
     pub outdated: u64,
@@ -229,35 +218,35 @@ pub struct SourceReport {
 /// Why a command about a source is refused. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SourceRefusal {
-    /// No source has this name.
     Unknown,
     /// Another session holds the source, or the source is being removed.
     Lost(SourceLeaseToken),
     /// Another read position is stored.
     Elsewhere {
-        /// The stored position.
         position: Vec<u8>,
-        /// The entry that stored it.
         stored_at: Revision,
     },
     /// The source must be reconciled first.
-    ReconcileDue { reasons: BTreeSet<ReconcileReason> },
+    ReconcileDue {
+        reasons: BTreeSet<ReconcileReason>,
+    },
     /// The source would exceed a limit.
     Full {
-        /// What is limited.
         what: SourceBound,
         limit: u64,
     },
     /// The source does not own a relation that it would write.
-    NotOwned { relation: TypeRelation },
-    /// Another source owns a relation.
+    NotOwned {
+        relation: TypeRelation,
+    },
     OwnedBy {
         relation: TypeRelation,
-        /// The owner.
         source: SourceName,
     },
     /// The limit on sources, in all stores together, is reached.
-    TooMany { limit: u64 },
+    TooMany {
+        limit: u64,
+    },
     /// More rows would be removed than the command allows.
     WouldSweep {
         /// The number of rows that would be removed.
@@ -265,7 +254,6 @@ pub enum SourceRefusal {
         /// The number of all rows.
         of_rows: u64,
     },
-    /// No reconcile is under way.
     NoReconcile,
 }
 

@@ -49,14 +49,12 @@ pub enum RowState {
         given: Vec<Tuple>,
         /// What is wrong with one of them.
         reason: String,
-        /// When this state began.
         since: TimestampMs,
     },
     /// The row waits for another row.
     Waits {
         /// The reason, for people.
         reason: String,
-        /// When this state began.
         since: TimestampMs,
     },
     /// The row cannot be applied.
@@ -65,7 +63,6 @@ pub enum RowState {
         given: Vec<Tuple>,
         /// The reason, for people.
         reason: String,
-        /// When this state began.
         since: TimestampMs,
     },
     /// The row could not be applied, and its connector should send it again.
@@ -74,14 +71,10 @@ pub enum RowState {
         given: Vec<Tuple>,
         /// Why it could not be applied.
         reason: String,
-        /// When this state began.
         since: TimestampMs,
     },
     /// The row was deleted. Its version is kept, so that no older state of it comes back.
-    Gone {
-        /// When this state began.
-        since: TimestampMs,
-    },
+    Gone { since: TimestampMs },
 }
 
 impl RowState {

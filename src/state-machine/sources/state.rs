@@ -46,10 +46,8 @@ pub struct SourceLeaseToken {
     pub holder: String,
 }
 
-/// A connector's report about itself.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SourceProgress {
-    /// The position in words.
     pub position: String,
     /// When the source committed what was read last.
     pub committed_at: Option<TimestampMs>,
@@ -59,7 +57,6 @@ pub struct SourceProgress {
     pub trouble: String,
 }
 
-/// The phase of a reconcile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
     /// No reconcile is due.
@@ -74,13 +71,11 @@ pub enum Phase {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct SourceCounts {
-    /// Rows that are applied.
     pub applied: u64,
     /// Rows that wait for a schema.
     pub unaccepted: u64,
     /// Rows that wait for another row.
     pub waiting: u64,
-    /// Rows that failed.
     pub failed: u64,
     /// Failed rows that the connector should send again.
     pub retried: u64,
@@ -125,7 +120,6 @@ pub struct SourceState {
     pub relations: Vec<OwnedRelation>,
     /// Set while the source is being removed: whether its relationships remain.
     pub removing: Option<bool>,
-    /// The current or last session.
     pub session: SourceLeaseToken,
     /// How long a holder may be silent.
     pub hold_ms: u64,
@@ -138,7 +132,6 @@ pub struct SourceState {
     pub lineage: String,
     /// The lineage of the cluster that it was last opened in.
     pub cluster: Lineage,
-    /// The read position.
     pub position: Vec<u8>,
     /// The entry that stored the position.
     pub stored_at: Revision,
@@ -152,12 +145,10 @@ pub struct SourceState {
     pub round: u64,
     /// Versions of rows that were sent before this round cannot be compared.
     pub comparable_since: u64,
-    /// The phase of the reconcile.
     pub phase: Phase,
     pub reasons: BTreeSet<ReconcileReason>,
     /// Whether the reconcile may remove any number of rows.
     pub confirmed: bool,
-    /// The counts of its rows.
     pub counts: SourceCounts,
     /// The schema against which all rows that wait for a schema were validated.
     pub validated_by: Option<Revision>,
@@ -253,7 +244,6 @@ pub fn tombstones(
 
 // The status of a source, for operators.
 
-/// The status of a source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SourceHealth {
     /// A connector holds the source and reports no problem.
@@ -267,10 +257,8 @@ pub enum SourceHealth {
 }
 
 impl SourceHealth {
-    /// All statuses.
     pub const ALL: [Self; 4] = [Self::Held, Self::Released, Self::Silent, Self::Troubled];
 
-    /// The name in metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::Held => "held",
@@ -332,7 +320,6 @@ impl SourceSummary {
         all.incomplete |= incomplete;
     }
 
-    /// Reads all sources.
     pub fn read(store: &dyn StateStore, now: TimestampMs) -> Result<Self, StoreError> {
         let table = SourceTable::read(store)?;
         let limits = table.silences.values().flat_map(|limits| limits.iter());

@@ -22,7 +22,6 @@ pub struct TrailHead {
 /// The author of the next change to the members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberAnnouncement {
-    /// Who asked.
     pub author: Author,
     /// The term of the leader that was asked. A later leader only finishes what was begun.
     pub term: u64,
@@ -31,7 +30,6 @@ pub struct MemberAnnouncement {
 /// How a cluster came from another one. Variants are appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FoundingKind {
-    /// From a backup.
     Restore,
     /// From the data of a member.
     Recovery,
@@ -40,7 +38,6 @@ pub enum FoundingKind {
 /// The founding of a cluster from the state of another. Indexes above `through` mean other entries in each of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Founding {
-    /// Where the state came from.
     pub kind: FoundingKind,
     /// The lineage of the old cluster.
     pub from: Lineage,

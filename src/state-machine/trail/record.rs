@@ -17,14 +17,11 @@ use crate::{CommandBody, NodeAddress, codec};
 pub struct TrailRecord {
     /// The entry of the change before this one. By it a reader knows whether it has missed any.
     pub previous: Revision,
-    /// The log's time.
     pub time: TimestampMs,
-    /// Who asked for it.
     pub author: Author,
     pub store: Option<TrailStore>,
     /// Whether the changelog of that store has a record of this entry.
     pub is_in_changelog: bool,
-    /// What was done.
     pub action: TrailAction,
 }
 
@@ -45,7 +42,6 @@ pub enum TrailAction {
     Delete(Box<TupleFilter>),
     /// Changes of the write at this entry were taken back.
     Undo(Revision),
-    /// Expired tuples were removed.
     Expire,
     /// Rows of this source changed tuples.
     Rows(SourceName),
@@ -57,7 +53,6 @@ pub enum TrailAction {
     },
     /// A schema is kept beside the active one.
     KeepSchema(SchemaDigest),
-    /// A shadow began.
     StartShadow {
         text: SchemaDigest,
         /// The share of the checks that are tried with it.
@@ -68,25 +63,20 @@ pub enum TrailAction {
     /// A node got this id.
     AdmitNode {
         node_id: NodeId,
-        /// Its addresses.
         address: NodeAddress,
     },
-    /// The members changed.
     Members {
         before: TrailMembers,
-        /// The members now.
         after: TrailMembers,
     },
     /// A command without tuples and texts, as far as it had an effect.
     Command(Box<CommandBody>),
 }
 
-/// The text of a schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SchemaDigest {
     /// Its BLAKE3 hash.
     pub hash: [u8; 32],
-    /// Its length.
     pub bytes: u64,
 }
 
@@ -96,12 +86,10 @@ impl SchemaDigest {
     }
 }
 
-/// The members of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrailMembers {
     /// All of them, with their addresses.
     pub nodes: BTreeMap<NodeId, NodeAddress>,
-    /// Those that vote.
     pub voters: BTreeSet<NodeId>,
 }
 

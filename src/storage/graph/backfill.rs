@@ -18,7 +18,6 @@ const MAX_FINAL_CHANGES: usize = 200;
 
 /// The result of filling a graph.
 enum BackfillResult {
-    /// The graph is ready.
     Done,
     /// Filling must start again.
     Outdated,

@@ -48,7 +48,6 @@ pub(super) struct MaintainedGraphs {
     bytes: usize,
 }
 
-/// The graphs of all stores.
 pub struct Graphs {
     budget: usize,
     begin: Instant,

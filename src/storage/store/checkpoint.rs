@@ -11,12 +11,9 @@ use serde::{Deserialize, Serialize};
 use super::rocks::describe;
 use super::{MemoryStore, MetaKey, StateStore, StoreError, codec};
 
-/// The content of a checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckpointInfo {
-    /// The revision of the state.
     pub revision: Revision,
-    /// The oldest readable revision.
     pub oldest: Revision,
     /// The [`MetaKey::Applied`](MetaKey::Applied) record.
     pub applied: Option<Vec<u8>>,
@@ -26,12 +23,9 @@ pub struct CheckpointInfo {
     pub hashed: u64,
 }
 
-/// A file of a checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileEntry {
-    /// The name, without a folder.
     pub name: String,
-    /// The length.
     pub bytes: u64,
     /// The BLAKE3 hash of the content.
     pub blake3: [u8; 32],
@@ -76,7 +70,6 @@ pub trait CheckpointStore: StateStore {
 
 // Checkpoints of the in-memory store, each a single file.
 
-/// The name of that file.
 const FILE: &str = "state";
 
 fn failed(error: std::io::Error) -> StoreError {

@@ -23,7 +23,6 @@ fn config() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<RECORD_BYTES>()
 }
 
-/// Encodes a changelog record.
 pub(super) fn encode_change(change: &ChangeRecord) -> Result<Vec<u8>, StoreError> {
     let ChangeRecord { op_id, updates, schema_changed, metadata_json, time, author } = change;
     let content = (op_id, updates, schema_changed, metadata_json);
@@ -34,7 +33,6 @@ pub(super) fn encode_change(change: &ChangeRecord) -> Result<Vec<u8>, StoreError
     }
 }
 
-/// Decodes a changelog record.
 pub(super) fn decode_change(bytes: &[u8]) -> Result<ChangeRecord, StoreError> {
     let (time, author, (op_id, updates, schema_changed, metadata_json)) = match bytes.first() {
         Some(&RECORDED_FORMAT) => decode_as(RECORDED_FORMAT, CHANGELOG, bytes)

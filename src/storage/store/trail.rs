@@ -29,7 +29,6 @@ pub(super) fn after(at: Revision) -> [u8; 9] {
     key(at.index().saturating_add(1))
 }
 
-/// Replaces the head.
 pub fn put_head<B: StateBatch>(batch: &mut B, head: &[u8]) -> Result<(), StoreError> {
     batch.put_value(TABLE, &[PREFIX], Some(head))
 }

@@ -20,7 +20,6 @@ use crate::{Environment, ValidationProblem};
 /// The content of a file with tests.
 #[derive(Debug)]
 pub(super) struct TestFile {
-    /// The name of its store.
     pub(super) name: Option<String>,
     pub(super) model: LoadedSchema,
     /// The tuples that all tests share.
@@ -62,7 +61,6 @@ pub(super) struct LookupTest {
     pub(super) asked: LookupQuery,
     pub(super) relation: RelationName,
     pub(super) context: Rc<CaveatContext>,
-    /// The results as written.
     pub(super) expected: Vec<String>,
 }
 

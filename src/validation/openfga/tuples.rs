@@ -12,7 +12,6 @@ use crate::text_format::table::Table;
 use crate::yaml::{self, Node, Text};
 use crate::{Environment, FILE_BYTES, ValidationProblem};
 
-/// A tuple, and its location.
 #[derive(Debug, Clone)]
 pub(super) struct LocatedTuple {
     pub(super) tuple: Tuple,
@@ -21,7 +20,6 @@ pub(super) struct LocatedTuple {
     pub(super) file: Option<Rc<Path>>,
 }
 
-/// Reads a list of tuples.
 pub(super) fn list(node: Node<'_>) -> Result<Vec<LocatedTuple>, ValidationProblem> {
     node.list("tuples")?
         .into_iter()

@@ -23,7 +23,6 @@ pub enum ClaimVerdict {
     Undecided {
         /// Why, as a code for programs.
         reason: &'static str,
-        /// Why, in words.
         message: String,
     },
 }
@@ -69,7 +68,6 @@ impl ClaimVerdict {
         }
     }
 
-    /// The answer as JSON.
     pub fn json(&self) -> Value {
         match self {
             Self::Proved => json!({ "answer": "proved" }),

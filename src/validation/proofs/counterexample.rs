@@ -15,7 +15,6 @@ use crate::checks::{check_text, relationship_text};
 pub struct Counterexample {
     /// The object that is asked about.
     pub resource: ObjectRef,
-    /// Who asks.
     pub subject: SubjectRef,
     /// The relationships that the schema, or the newer of two, does not accept.
     pub unaccepted: Vec<String>,

@@ -51,14 +51,12 @@ impl Claims {
     }
 }
 
-/// An invariant with its answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InvariantVerdict {
     /// Its line in the validated file.
     pub line: usize,
     /// `type: A => B`.
     pub text: String,
-    /// Whether it holds.
     pub verdict: ClaimVerdict,
 }
 

@@ -28,7 +28,6 @@ pub(super) struct SandboxData<'a> {
 }
 
 impl SandboxData<'_> {
-    /// Answers one check.
     pub(super) fn check(&self, item: &CheckItem) -> Result<Decision, Error> {
         let check_context = CheckContext::without_suspensions(self.now, item.context.clone());
         let CheckItem { resource, permission, subject, context: _ } = item;
@@ -155,7 +154,6 @@ impl SandboxData<'_> {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectRelation {
     pub object: ObjectRef,
-    /// The relation or permission.
     pub relation: RelationName,
 }
 

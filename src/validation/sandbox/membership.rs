@@ -24,7 +24,6 @@ pub struct Membership {
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WildcardException {
-    /// The excluded subject.
     pub subject: SubjectRef,
     /// Whether the exclusion depends on parameters of caveats.
     pub conditional: bool,

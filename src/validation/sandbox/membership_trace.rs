@@ -117,7 +117,6 @@ impl MembershipTrace {
 /// of which a check at the deepest one may take two thirds.
 const MAX_DEPTH: usize = 2_000;
 
-/// Traces one subject.
 pub(super) struct MembershipTracer<'a> {
     facts: &'a SandboxData<'a>,
     who: &'a TracedSubject,

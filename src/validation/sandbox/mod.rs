@@ -117,7 +117,6 @@ impl<'a> Sandbox<'a> {
         written.map_err(full)
     }
 
-    /// Answers one check.
     pub fn check(&self, item: &CheckItem) -> Result<Decision, Error> {
         self.ask(|facts| facts.check(item))
     }

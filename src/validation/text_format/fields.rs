@@ -34,11 +34,8 @@ pub enum RelationshipField {
     SubjectId,
     /// `member`.
     SubjectRelation,
-    /// The name of a caveat.
     Caveat,
-    /// Its context, as JSON.
     CaveatContext,
-    /// The expiration.
     ExpiresAt,
 }
 
@@ -94,7 +91,6 @@ pub fn is_for_people(name: &str) -> bool {
     name.trim().starts_with('#') || IGNORED_NAMES.contains(&plain(name).as_str())
 }
 
-/// The accepted names, for messages.
 pub const FIELD_NAMES: &str = "resource_type, resource_id, relation, subject_type, subject_id, subject_relation, caveat_name, \
                                 caveat_context, expires_at, or resource, relation, subject, or relationship";
 

@@ -5,13 +5,11 @@ use std::path::Path;
 use super::line_reader::FENCE;
 use super::relationship_syntax::joined;
 
-/// The kinds of text files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileKind {
     Schema,
     /// YAML with a schema, relationships and assertions.
     Validation,
-    /// Relationships, one a line.
     Relationships,
     Json,
 }

@@ -19,10 +19,8 @@ pub const LONGEST_LINE: usize = 256 << 10;
 /// Begins a line above and below a text in Markdown.
 pub const FENCE: &str = "```";
 
-/// The content of a line.
 pub trait Line: Sized {
     fn parse(text: &str) -> Result<Self, ReferenceError>;
-    /// The relationship in the line.
     fn key(&self) -> &TupleKey;
 }
 
@@ -64,7 +62,6 @@ pub fn comment_behind<T: Line>(text: &str) -> Option<String> {
     is_valid.then(|| "there is a comment behind the relationship; put it on a line of its own".to_owned())
 }
 
-/// Why reading stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum LineError {
     /// The line is not a relationship.
@@ -98,7 +95,6 @@ pub enum LineError {
     /// The rest of the file is not text.
     #[error("{0}")]
     Encoding(EncodingError),
-    /// The file cannot be read.
     #[error("line {line}: cannot read further: {source}")]
     Read {
         /// Counted from 1.

@@ -24,7 +24,6 @@ pub enum ReferenceError {
     Form {
         /// The text, shortened.
         text: String,
-        /// What was expected.
         what: &'static str,
         /// The form of what was expected.
         form: &'static str,
@@ -50,7 +49,6 @@ pub enum ReferenceError {
         /// The text, shortened.
         text: String,
     },
-    /// An invalid caveat or expiration.
     #[error(
         "in {text:?}: {problem}; write [caveat:{{\"name\":value}}] and [expiration:2030-01-01T00:00:00Z], in this order{}",
         look_alike_in(.text)
@@ -72,7 +70,6 @@ const RELATIONSHIP_FORM: &str = "resource#relation@subject, for example document
 pub enum NamingRules {
     /// Those of any store: only the nodes know a store's schema language.
     Any,
-    /// Those of SpiceDB's schema language.
     Spicedb,
 }
 

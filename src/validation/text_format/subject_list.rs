@@ -15,12 +15,10 @@ pub const ALL_STORES: &str = "(all)";
 /// The origin of an operator's suspension, as tables show it. JSON has `null`.
 pub const NO_ORIGIN: &str = "-";
 
-/// One entry of a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedSubject {
     /// The line on which the entry begins.
     pub line: u64,
-    /// Who is meant.
     pub subject: ObjectRef,
     /// The text of the column or field `store`, if there is one.
     pub store: Option<String>,

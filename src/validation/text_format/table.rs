@@ -18,7 +18,6 @@ pub(super) const DIVIDERS: [u8; 4] = [b',', b';', b'\t', b'|'];
 /// The maximum number of lines above the header.
 const MAX_TITLES: u64 = 50;
 
-/// A table of relationships.
 pub struct Table<R> {
     rows: Rows<R>,
     skip: u64,
@@ -324,7 +323,6 @@ impl CellState {
     }
 }
 
-/// Splits a row into cells.
 pub(super) struct Cells {
     reader: Reader,
     text: Vec<u8>,

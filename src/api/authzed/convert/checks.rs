@@ -19,7 +19,6 @@ fn from_explained(explained: &Explained, recipient: ProofRecipient<'_>) -> wire:
     recipient.debug_information(explanation, explained.schema.to_string())
 }
 
-/// The answer to a check.
 pub(in crate::authzed) fn from_check(
     answer: CheckAnswer,
     recipient: ProofRecipient<'_>,

@@ -14,7 +14,6 @@ use quorate_wire::authzed::v1::permission_relationship_tree::TreeType;
 
 use super::relationships::{to_limit, to_zed_token};
 
-/// An expansion.
 pub(in crate::authzed) fn to_expand(
     language: Language,
     request: wire::ExpandPermissionTreeRequest,
@@ -60,7 +59,6 @@ pub(in crate::authzed) fn from_lookup_resources(
     from_found_resource(zookie, &found.id, &found.decision, Some(found.cursor))
 }
 
-/// The answer to an expansion.
 pub(in crate::authzed) fn from_expand(answer: ExpandAnswer) -> wire::ExpandPermissionTreeResponse {
     wire::ExpandPermissionTreeResponse {
         expanded_at: Some(to_zed_token(answer.zookie)),

@@ -7,7 +7,6 @@ use quorate_wire::authzed::v1 as wire;
 
 use super::relationships::to_zed_token;
 
-/// The filters of a client.
 pub(in crate::authzed) fn to_reflection_filters(filters: Vec<wire::ReflectionSchemaFilter>) -> Vec<ReflectionFilter> {
     let filters = filters.into_iter().map(|filter| ReflectionFilter {
         definition: filter.optional_definition_name_filter,
@@ -18,7 +17,6 @@ pub(in crate::authzed) fn to_reflection_filters(filters: Vec<wire::ReflectionSch
     filters.collect()
 }
 
-/// The definitions in a schema.
 pub(in crate::authzed) fn from_reflection(answer: ReflectionAnswer<Reflection>) -> wire::ReflectSchemaResponse {
     let Reflection { definitions, caveats } = answer.answer;
     wire::ReflectSchemaResponse {

@@ -62,7 +62,6 @@ pub(in crate::authzed) fn to_write(
     })
 }
 
-/// A deletion by filter.
 pub(in crate::authzed) fn to_delete(
     language: Language,
     request: wire::DeleteRelationshipsRequest,
@@ -79,7 +78,6 @@ pub(in crate::authzed) fn to_delete(
     })
 }
 
-/// A read by filter.
 pub(in crate::authzed) fn to_read(
     language: Language,
     request: wire::ReadRelationshipsRequest,
@@ -139,7 +137,6 @@ pub(in crate::authzed) fn to_counter_name(name: &str) -> Result<CounterName, Err
     Ok(CounterName::new(name)?)
 }
 
-/// A counter to register.
 pub(in crate::authzed) fn to_counter(
     language: Language,
     request: wire::ExperimentalRegisterRelationshipCounterRequest,
@@ -147,7 +144,6 @@ pub(in crate::authzed) fn to_counter(
     Ok((to_counter_name(&request.name)?, to_filter(language, request.relationship_filter)?))
 }
 
-/// The value of a counter.
 pub(in crate::authzed) fn from_count(count: Count) -> wire::ExperimentalCountRelationshipsResponse {
     let result = match count {
         Count::StillCounting => CounterResult::CounterStillCalculating(true),
@@ -166,12 +162,10 @@ pub(crate) fn to_zed_token(zookie: Zookie) -> wire::ZedToken {
     wire::ZedToken { token: zookie.encode() }
 }
 
-/// The answer to a write.
 pub(in crate::authzed) fn from_write(zookie: Zookie) -> wire::WriteRelationshipsResponse {
     wire::WriteRelationshipsResponse { written_at: Some(to_zed_token(zookie)) }
 }
 
-/// The answer to a deletion.
 pub(in crate::authzed) fn from_delete(answer: DeleteAnswer) -> wire::DeleteRelationshipsResponse {
     let progress = if answer.partial { DeletionProgress::Partial } else { DeletionProgress::Complete };
     wire::DeleteRelationshipsResponse {

@@ -106,7 +106,6 @@ fn from_record(WriteRecord { time, author }: WriteRecord) -> Struct {
     Struct { fields: fields.into_iter().map(|(name, text)| (name.to_owned(), text.into())).collect() }
 }
 
-/// A change of a relationship.
 pub(crate) fn from_update(update: &TupleUpdate) -> wire::RelationshipUpdate {
     use wire::relationship_update::Operation;
     let operation = match update.kind {

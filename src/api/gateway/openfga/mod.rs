@@ -181,7 +181,6 @@ const ROUTES: [(&str, MethodFilter, &str, StatusCode); 19] = [
     ("/stores/{store_id}/list-users", POST, "ListUsers", StatusCode::OK),
 ];
 
-/// One call.
 #[derive(Debug, Clone)]
 pub(super) struct Route {
     pub(super) verb: MethodFilter,
@@ -198,7 +197,6 @@ pub(super) fn all() -> Vec<Route> {
 // Messages as JSON in OpenFGA's format: unset fields are written as an empty value or `null`, since some clients
 // cannot read answers without them.
 
-/// A message to be written.
 pub(super) struct OpenfgaJson<'a>(pub(super) &'a DynamicMessage);
 
 impl Serialize for OpenfgaJson<'_> {

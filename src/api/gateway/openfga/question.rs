@@ -29,7 +29,6 @@ pub(super) fn parser(
     }
 }
 
-/// The message of a query.
 fn in_query(
     descriptor: &MessageDescriptor,
     parameters: &Map<String, Json>,

@@ -51,7 +51,6 @@ impl LineStore {
         }
     }
 
-    /// The cell of a table.
     pub(super) fn into_cell(self) -> String {
         if self.is_all { "(all)".to_owned() } else { self.name.or(self.id).unwrap_or_else(|| "-".to_owned()) }
     }

@@ -13,7 +13,6 @@ use quorate_audit::{LineLocation, TrailEvent, TrailLine};
 
 use super::finding::{Finding, Severity};
 
-/// A position within one lineage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
     index: u64,

@@ -23,7 +23,6 @@ use super::{backup_error, upload};
 /// The time limit of a call to one node, after which the next is asked.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The nodes of a cluster.
 pub(super) struct Nodes {
     calls: Connection,
     /// The same nodes, for calls that take long.

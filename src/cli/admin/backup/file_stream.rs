@@ -75,7 +75,6 @@ pub(super) fn stopped(fetched: &BackupProgress, exit: Exit) -> Failure {
     Failure::with_exit(exit, format!("stopped {so_far}; no backup was created"))
 }
 
-/// The content of the files.
 pub(super) struct FileStream {
     stream: Streaming<BackupPart>,
     chunk: Vec<u8>,

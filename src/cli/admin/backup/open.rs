@@ -20,7 +20,6 @@ use super::{Moment, Replayed, Source, failure};
 
 /// A backup that answers as long as this lives.
 pub struct OpenBackup {
-    /// Where it answers.
     pub server: BackupServer,
     /// The cluster that it is of.
     pub lineage: Lineage,

@@ -27,12 +27,10 @@ impl Moment {
     /// The last one that is there.
     pub const LATEST: Self = Self(Target::Latest);
 
-    /// The state at a time.
     pub fn at(time: TimestampMs) -> Self {
         Self(Target::Time(time.0))
     }
 
-    /// The state of a zookie.
     pub fn of(Zookie { lineage, revision, .. }: Zookie) -> Self {
         Self(Target::Index(lineage, revision.index()))
     }

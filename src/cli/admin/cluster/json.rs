@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 use super::overview::{ClusterOverview, state_name};
 use super::problems::problems;
 
-/// The state as JSON.
 pub(super) fn to_json(view: &ClusterOverview) -> Value {
     let members: Vec<_> = view
         .rows()

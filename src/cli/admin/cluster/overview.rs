@@ -231,7 +231,6 @@ impl ClusterOverview {
         output.table(&rows)
     }
 
-    /// What the members warn of.
     pub(super) fn warnings(&self) -> impl Iterator<Item = Problem> {
         self.members.iter().flatten().flat_map(warnings_of)
     }

@@ -82,7 +82,6 @@ impl Connection {
         self.failover.call(CallKind::Read, |attempt| self.attempt(attempt, &self.metadata, &call)).await
     }
 
-    /// Makes a call that writes.
     pub async fn write<T, F, Answer>(&self, call: F) -> Result<T, CallError>
     where
         F: Fn(NodeClient) -> Answer,

@@ -36,7 +36,6 @@ const WATCH_MESSAGE_BYTES: usize = 256 << 20;
 #[derive(Clone)]
 pub struct NodeClient(pub(super) NodeChannel);
 
-/// A client for OpenFGA's protocol.
 pub type OpenfgaClient = OpenFgaServiceClient<OpenfgaChannel>;
 
 impl NodeClient {
@@ -60,7 +59,6 @@ impl NodeClient {
         WatchServiceClient::new(self.0).max_decoding_message_size(WATCH_MESSAGE_BYTES)
     }
 
-    /// A client for OpenFGA's protocol.
     pub fn openfga(self) -> OpenfgaClient {
         OpenFgaServiceClient::new(keeping_numbers(self.0)).max_decoding_message_size(limits::MESSAGE_BYTES)
     }
@@ -108,7 +106,6 @@ impl NodeClient {
         SuspensionServiceClient::new(self.0)
     }
 
-    /// A client for enforcement points.
     pub fn edges(self) -> EdgeServiceClient<NodeChannel> {
         EdgeServiceClient::new(self.0)
     }

@@ -30,7 +30,6 @@ const TAIL_LINE_CHARS: usize = 300;
 /// openraft logs its whole state at every start, which would hide the messages of this product.
 const QUIET_LOG: &str = "info,openraft=warn";
 
-/// A node that ended unexpectedly.
 #[derive(Debug)]
 pub(super) struct NodeExit {
     pub(super) number: u16,
@@ -45,7 +44,6 @@ pub(super) struct KillTarget {
     pub(super) process: u32,
 }
 
-/// A running node.
 pub(super) struct NodeProcess {
     node_layout: NodeLayout,
     /// `None` if the process ended before its id was read.

@@ -52,7 +52,6 @@ fn draw(proof: &ProofTree, depth: usize, text: &mut String) {
     proof.steps.iter().for_each(|step| draw(step, depth + 1, text));
 }
 
-/// Converts the proof to JSON.
 pub fn to_json(proof: &ProofTree) -> Value {
     json!({
         "question": proof.question,

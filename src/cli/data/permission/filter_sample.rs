@@ -24,7 +24,6 @@ const NULLS: [&str; 3] = ["", "NULL", "\\N"];
 pub(super) struct TableColumn {
     /// The relation or attribute; `None` for the id.
     pub(super) relation: Option<String>,
-    /// Its name in the table.
     pub(super) name: String,
     pub(super) attribute: Option<ValueType>,
     pub(super) storage: ColumnStorage,

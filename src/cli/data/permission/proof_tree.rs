@@ -18,7 +18,6 @@ pub struct ProofTree {
     pub(super) steps: Vec<ProofTree>,
 }
 
-/// One line about a proof.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Reason {
     pub(super) kind: ReasonKind,

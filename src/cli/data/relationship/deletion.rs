@@ -111,7 +111,6 @@ pub(super) async fn matching(cluster: &Connection, filter: &RelationshipFilter) 
     Ok((count, examples))
 }
 
-/// The result of a deletion.
 pub(super) struct DeleteResult {
     pub(super) count: u64,
     pub(super) zookie: String,

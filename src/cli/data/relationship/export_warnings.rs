@@ -13,7 +13,6 @@ use quorate_wire::quorate::v1::GetFloorsRequest;
 /// How long each question may take: a list of an older state needs no leader, and must not wait for one.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An attribute of one type.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Attribute {
     object_type: String,

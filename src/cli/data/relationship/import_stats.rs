@@ -73,7 +73,6 @@ impl ImportStats {
         self.latency.value_at_quantile(quantile) as f64 / 1_000.0
     }
 
-    /// The statistics as JSON.
     pub(super) fn json(&self, took: Duration) -> Value {
         json!({
             "relationships": self.relationships,

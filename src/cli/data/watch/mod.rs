@@ -163,7 +163,9 @@ impl Watch {
             let message = match stream.message().await {
                 Ok(Some(message)) => message,
                 Ok(None) => {
-                    return Ok(StreamEnd::Failed(CallError::in_stream(Status::unavailable("the node ended the watch"))));
+                    return Ok(StreamEnd::Failed(CallError::in_stream(Status::unavailable(
+                        "the node ended the watch",
+                    ))));
                 }
                 Err(status) => return Ok(StreamEnd::Failed(CallError::in_stream(status))),
             };

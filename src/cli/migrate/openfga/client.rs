@@ -31,7 +31,6 @@ const NEW_ID: &str = "quorate-new-id";
 /// The header with the times at which tuples were written, in milliseconds since 1970: a copy is as old as its original.
 const WRITE_TIMES: &str = "quorate-write-times";
 
-/// One side of a migration.
 pub(super) struct OpenfgaEndpoint {
     calls: Connection,
     role: EndpointRole,

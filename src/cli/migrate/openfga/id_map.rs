@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 const FORMAT: u32 = 1;
 
-/// The copy of a store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CopiedStore {
     /// The id of the store at the destination.
@@ -26,12 +25,7 @@ pub(super) enum IdMap {
     /// The destination keeps the source's ids.
     Same,
     /// The destination assigns its own ids.
-    Own {
-        /// The file with the ids.
-        path: PathBuf,
-        /// The content of the file.
-        saved: IdMapFile,
-    },
+    Own { path: PathBuf, saved: IdMapFile },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

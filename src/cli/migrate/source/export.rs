@@ -20,10 +20,8 @@ use tonic::{Code, Status, Streaming};
 /// The number of relationships in a page: as many as fit into one write.
 const PAGE: u32 = 1000;
 
-/// The state that is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ExportState {
-    /// The requested state.
     Exact,
     /// The requested state, or a later one if a floor forbids reading exactly this state.
     ExactOrLater,
@@ -33,7 +31,6 @@ enum ExportState {
     Found,
 }
 
-/// The call that is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum ExportMethod {
@@ -42,7 +39,6 @@ enum ExportMethod {
     ByType,
 }
 
-/// A position after a page.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ExportPosition {
     #[serde(rename = "way")] // as in the state files of earlier versions
@@ -53,11 +49,9 @@ pub(crate) struct ExportPosition {
     cursor: Option<String>,
 }
 
-/// A page of relationships.
 #[derive(Debug)]
 pub(crate) struct Page {
     pub(crate) relationships: Vec<Relationship>,
-    /// The position after this page.
     pub(crate) position: ExportPosition,
 }
 
@@ -67,7 +61,6 @@ enum Stream {
     ByType(Streaming<ReadRelationshipsResponse>),
 }
 
-/// All pages of one state.
 pub(crate) struct Pages {
     connection: Arc<Connection>,
     token: String,

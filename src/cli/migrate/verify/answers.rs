@@ -19,7 +19,6 @@ const CHECKS_PER_REQUEST: usize = 100;
 /// The time between two attempts for answers that differ.
 const RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(500);
 
-/// The result of the comparison.
 #[derive(Debug, Default)]
 pub(super) struct Answers {
     /// The number of checks that both sides answered.

@@ -51,7 +51,6 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The settings stored with the position.
 pub(super) const SETTINGS: &str = "permissions";
 
-/// The content of the tables.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Permissions<'p> {
     pub(super) name: &'p str,

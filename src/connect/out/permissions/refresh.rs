@@ -25,10 +25,8 @@ const MAX_QUEUED_BATCHES: usize = 4;
 const PART_OBJECTS: usize = 1_000;
 const PART_ROWS: usize = 20_000;
 
-/// Which rows to compute.
 #[derive(Debug)]
 pub(super) enum RefreshScope {
-    /// Everything.
     All,
     /// The rows that these written or deleted relationships can affect, and those of these suspended or resumed subjects.
     Touched(BTreeSet<TupleKey>, BTreeSet<ObjectRef>),

@@ -21,16 +21,13 @@ pub(super) enum RowBatch {
 /// Who has a permission on an object.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Grant {
-    /// The id of the object.
     pub(super) object: String,
     /// A set such as `group:eng#member`, or a subject such as `user:ada` or `user:*`.
     pub(super) who: String,
     pub(super) grant_kind: GrantKind,
-    /// When the grant expires.
     pub(super) until: Option<TimestampMs>,
 }
 
-/// The kind of a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum GrantKind {
     /// The subject has the permission.
@@ -59,7 +56,6 @@ impl GrantKind {
     }
 }
 
-/// A member of a set.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Membership {
     /// `group:eng#member`.

@@ -36,7 +36,6 @@ struct Links {
     to: Vec<(Node, Limits)>,
 }
 
-/// The limits of a relationship.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Limits {
     until: TimestampMs,

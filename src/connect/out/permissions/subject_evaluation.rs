@@ -17,7 +17,6 @@ use super::table_plan::{TableKind, TablePlan};
 /// evaluated again then.
 const MAX_EXPIRATIONS: usize = 16;
 
-/// Evaluates subjects in one state.
 pub(super) struct SubjectEvaluator<'s> {
     pub(super) plan: &'s Plan,
     pub(super) view: &'s dyn TupleReader,

@@ -22,14 +22,10 @@ pub(super) type TypeMember = (TypeName, RelationName);
 /// A relation or permission of an object.
 pub(super) type Node = (ObjectRef, RelationName);
 
-/// One permission.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TablePlan {
-    /// The type of its objects.
     pub definition: TypeName,
-    /// Its name in that type.
     pub member: RelationName,
-    /// How it becomes rows.
     pub kind: TableKind,
 }
 
@@ -73,7 +69,6 @@ pub(super) struct TablePlans {
     pub(super) sets: HashSet<TypeMember>,
 }
 
-/// A dependent relation or permission.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Dependent {
     /// On the same object.
@@ -82,7 +77,6 @@ enum Dependent {
     Named { of: TypeName, relation: RelationName, subject_relation: Option<RelationName>, to: RelationName },
 }
 
-/// What a permission depends on.
 #[derive(Default)]
 struct Dependencies {
     type_members: BTreeSet<TypeMember>,

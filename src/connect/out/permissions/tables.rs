@@ -14,7 +14,6 @@ const MEMBERS: &str = "members";
 /// The longest name that PostgreSQL supports, less the suffixes added here.
 const MAX_NAME_BYTES: usize = 55;
 
-/// The tables of an output.
 pub(super) struct Tables {
     names: Vec<String>,
     /// The number of rows in each table.

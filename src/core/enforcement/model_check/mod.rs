@@ -45,7 +45,6 @@ enum Hazard {
     FirstIsDeaf,
 }
 
-/// A kind of world.
 #[derive(Debug, Clone, Copy)]
 struct Scenario {
     /// For each point, whom it may follow. It begins with the first, and may move at any time.

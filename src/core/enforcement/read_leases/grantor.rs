@@ -51,7 +51,6 @@ impl LeaseGrantor {
         self.leases.follow(term, self.holders.iter().map(|holder| holder.as_point()), renewed);
     }
 
-    /// The term of this knowledge.
     pub fn term(&self) -> u64 {
         self.leases.term()
     }

@@ -38,7 +38,6 @@ impl Lease {
     }
 }
 
-/// The leases of one process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct LeaseHolder {
     /// The number under which it asks for leases. None is used again once it was released, so the entry that releases it may

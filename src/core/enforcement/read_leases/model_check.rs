@@ -49,7 +49,6 @@ enum Hazard {
     FenceInAnyTerm,
 }
 
-/// A kind of world.
 #[derive(Debug, Clone, Copy)]
 struct Scenario {
     /// The processes that may hold leases: nodes, or a node and its copy.
@@ -118,7 +117,6 @@ enum Node {
     Deposed,
 }
 
-/// The replicated state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct State {
     index: u64,

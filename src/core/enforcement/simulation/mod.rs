@@ -229,7 +229,6 @@ pub(super) struct ProcessId {
     pub(super) instance: u64,
 }
 
-/// What happens at a time.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Event {
     ToPoint(ProcessId, ToPoint),

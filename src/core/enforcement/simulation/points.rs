@@ -82,7 +82,6 @@ impl World {
         self.after(50 * MS, Event::ToPoint(who, ToPoint::Check));
     }
 
-    /// What the point's clock says.
     pub(super) fn clock_of_point(&self, point: usize) -> Duration {
         let process = &self.processes[point];
         let slept: u64 = process.pauses.iter().map(|pause| self.now.min(pause.end).saturating_sub(pause.start)).sum();

@@ -165,7 +165,6 @@ impl<'a> SubjectChecks<'a> {
         self.ask(at, budget, |evaluation, at| evaluation.value_of_expr(expr, at))
     }
 
-    /// The value of a call.
     pub(in crate::engine) fn call(
         &mut self,
         call: &CallPlan,

@@ -90,7 +90,6 @@ impl SelectedSteps {
     }
 }
 
-/// An operand.
 #[derive(Clone, Copy)]
 pub(super) enum Part<'a> {
     Expr(&'a Expr),

@@ -188,7 +188,6 @@ impl Memo {
 
 // What is known of a node without reading a tuple.
 
-/// The subject of an evaluation.
 #[derive(Debug)]
 pub(super) struct Subject {
     /// The subject as given in the question.
@@ -196,7 +195,6 @@ pub(super) struct Subject {
     pub(super) kind: SubjectKind,
     /// The wildcard that would match the subject. Made on first use, since few relations admit a wildcard.
     wildcard: OnceCell<SubjectRef>,
-    /// Its object's id.
     pub(super) object: ObjectIx,
     /// The member that the subject names, if the subject is a userset; also the excluding variant, if there is one.
     itself: [Option<MemberId>; 2],

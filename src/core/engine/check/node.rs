@@ -39,7 +39,6 @@ pub(super) enum TruthBound {
 pub(super) struct Node {
     /// The relation or permission, and with it the type.
     pub(super) member: MemberId,
-    /// The object's id.
     pub(super) object: ObjectIx,
     pub(super) mode: TruthBound,
 }

@@ -5,7 +5,6 @@ use crate::model::{Decision, TimestampMs};
 /// The answer, and what it cost.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckOutcome {
-    /// The answer.
     pub decision: Decision,
     /// Tuples looked up or visited.
     pub reads: u64,

@@ -59,12 +59,10 @@ impl<'a> QualifierEvaluator<'a> {
         Self { plan, check_context, verdicts: HashMap::new(), remembered_bytes: 0, met_open: false, next_expiry: None }
     }
 
-    /// The time of the request.
     pub(super) fn now(&self) -> TimeBounds {
         self.check_context.now
     }
 
-    /// The values of the request.
     pub(super) fn context(&self) -> &'a CaveatContext {
         &self.check_context.context
     }

@@ -20,7 +20,6 @@ pub struct CheckItem {
     pub resource: ObjectRef,
     pub permission: RelationName,
     pub subject: SubjectRef,
-    /// Parameters of caveats.
     pub context: CaveatContext,
 }
 

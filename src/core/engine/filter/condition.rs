@@ -9,7 +9,6 @@ use super::storage::exact_number;
 use crate::caveat::ValueType;
 use crate::model::RelationName;
 
-/// What a row must satisfy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RowCondition {
     /// Every row does, or none. Never a part of another condition.
@@ -18,7 +17,6 @@ pub enum RowCondition {
     All(Vec<RowCondition>),
     /// One of at least two.
     Any(Vec<RowCondition>),
-    /// A test of one column.
     Test(ColumnTest),
 }
 
@@ -29,14 +27,11 @@ pub enum Column {
     Id,
     /// The id of the one object that a relation names.
     Relation(RelationName),
-    /// The value of an attribute.
     Attribute(RelationName, ValueType),
 }
 
-/// A test of one column.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ColumnTest {
-    /// The column.
     pub column: Column,
     /// What a value must satisfy.
     pub comparison: Comparison,
@@ -178,7 +173,6 @@ impl RowCondition {
         }
     }
 
-    /// How many values it names.
     pub fn values(&self) -> usize {
         let count = |test: &ColumnTest| match &test.comparison {
             Comparison::In(values) | Comparison::NotIn(values) => values.len(),
@@ -244,7 +238,6 @@ impl ColumnTest {
 }
 
 impl Column {
-    /// The type of its values.
     pub fn value_type(&self) -> ValueType {
         match self {
             Self::Id | Self::Relation(_) => ValueType::String,

@@ -11,20 +11,12 @@ pub enum FilterError {
     Lookup(#[from] LookupError),
     /// A column cannot say all that the relation can.
     #[error("`{definition}#{name}` cannot be a column: {reason}; leave it out, and the filter names ids instead")]
-    UnfitColumn {
-        /// The type of the rows.
-        definition: TypeName,
-        /// The column.
-        name: RelationName,
-        /// Why not.
-        reason: &'static str,
-    },
+    UnfitColumn { definition: TypeName, name: RelationName, reason: &'static str },
     /// A name of the table cannot be used.
     #[error("{name:?} cannot be the name of a column in a query: {reason}")]
     UnfitName {
         /// The name, shortened.
         name: String,
-        /// Why not.
         reason: &'static str,
     },
     /// What the request says about a column's type cannot be right.

@@ -70,7 +70,6 @@ impl FilterQuestion {
     }
 }
 
-/// The answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowFilter {
     /// True for the rows that a check allows.

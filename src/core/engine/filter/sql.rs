@@ -16,13 +16,11 @@ use SqlDialect::{Mysql, Postgresql, Sqlite};
 /// MySQL takes 65,535 parameters. A condition with more values than this does not repeat them for the sake of an index.
 const MAX_REPEATED_VALUES: usize = 25_000;
 
-/// A database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SqlDialect {
     Postgresql,
     /// MySQL 8, and MariaDB from 10.6.
     Mysql,
-    /// SQLite from 3.38.
     Sqlite,
 }
 
@@ -43,7 +41,6 @@ pub enum Placeholder {
     PercentName,
 }
 
-/// How to write a condition.
 #[derive(Debug, Clone, Copy)]
 pub struct SqlOptions {
     pub dialect: SqlDialect,
@@ -104,7 +101,6 @@ enum Cast {
 /// A test that a column has one of some values, or none of them.
 #[derive(Clone, Copy)]
 struct List<'a> {
-    /// The column, quoted.
     name: &'a str,
     storage: &'a ColumnStorage,
     /// Never empty.

@@ -13,7 +13,6 @@ pub(super) const BRIEF_READS: u64 = 128;
 const BRIEF_DEPTH: u32 = 64;
 const BRIEF_CAVEAT_STEPS: u64 = 5_000;
 
-/// What one lookup may spend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LookupBudget {
     /// Tuples looked up or visited.
@@ -52,7 +51,6 @@ pub struct BatchContext {
     pub cancel_token: CancelToken,
 }
 
-/// Counts what a lookup spends.
 #[derive(Debug)]
 pub(super) struct LookupMeter {
     bounds: LookupBudget,
@@ -86,7 +84,6 @@ impl LookupMeter {
         }
     }
 
-    /// Whether the batch is brief.
     pub(super) fn is_brief(&self) -> bool {
         self.brief_until.is_some()
     }

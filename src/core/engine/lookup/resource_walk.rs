@@ -51,7 +51,6 @@ struct TypeScan {
     last: Option<ObjectId>,
 }
 
-/// A walk under way.
 #[derive(Debug)]
 pub(super) struct ResourceWalk {
     backward: Arc<ReversePlan>,
@@ -196,7 +195,6 @@ impl ResourceWalk {
         self.candidates.pop_front()
     }
 
-    /// Whether nothing is left.
     pub(super) fn is_over(&self) -> bool {
         let has_scans = self.has_calls_left || self.type_scan.is_some() || !self.pending_scans.is_empty();
         !has_scans && self.candidates.is_empty() && self.nodes.is_empty()

@@ -14,13 +14,11 @@ use crate::store::TupleReader;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResourceQuestion {
-    /// The type of the objects.
     pub resource_type: TypeName,
     pub permission: RelationName,
     pub subject: SubjectRef,
 }
 
-/// An object that was found.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundResource {
     pub id: ObjectId,

@@ -11,10 +11,8 @@ use crate::model::{
 };
 use crate::store::{TupleReader, TupleRow};
 
-/// Rows read at a time.
 const ROWS_PER_READ: u64 = 1_000;
 
-/// A scan under way.
 #[derive(Debug)]
 pub(super) struct Scan {
     relation: MemberId,
@@ -74,7 +72,6 @@ impl Scan {
         self.relation
     }
 
-    /// The tuples that are read.
     pub(super) fn filter(&self) -> &TupleFilter {
         &self.filter
     }

@@ -83,7 +83,6 @@ struct Turn<'t, 'a> {
     spent: &'t mut LookupMeter,
 }
 
-/// The goal of a walk.
 #[derive(Debug)]
 struct Goal {
     kind: SubjectKind,
@@ -99,7 +98,6 @@ struct Goal {
     all_excluded: bool,
 }
 
-/// A walk under way.
 #[derive(Debug)]
 pub(super) struct SubjectWalk {
     goal: Goal,
@@ -163,7 +161,6 @@ impl SubjectWalk {
         self.candidates.pop_front()
     }
 
-    /// Whether nothing is left.
     pub(super) fn is_over(&self) -> bool {
         self.candidates.is_empty() && self.pending_scans.is_empty() && self.nodes.is_empty()
     }

@@ -97,13 +97,15 @@ enum Stage {
     /// A wildcard grants the permission, with this decision: all subjects are gathered before the first is checked.
     Gathering(Decision),
     /// The gathered subjects are checked, the last one first.
-    Deciding { everyone: Decision, left: Vec<ObjectId>, excluded: Vec<ExcludedSubject> },
-    /// Everything was returned.
+    Deciding {
+        everyone: Decision,
+        left: Vec<ObjectId>,
+        excluded: Vec<ExcludedSubject>,
+    },
     Done,
 }
 
 impl SubjectLookup {
-    /// Begins a lookup.
     pub fn new(
         plan: &Plan,
         question: SubjectQuestion,

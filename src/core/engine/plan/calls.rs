@@ -10,10 +10,8 @@ use crate::caveat::{ArgumentValue, Caveat, EqualitySide, ParameterType};
 use crate::model::RelationName;
 use crate::schema::{Argument, AttributeHolder, AttributeRef, AttributeType, Call, Schema};
 
-/// A call, compiled.
 #[derive(Debug)]
 pub(in crate::engine) struct CallPlan {
-    /// The call in the schema.
     pub(in crate::engine) call: Call,
     /// Its caveat; `None` for a `bool` that stands for itself and for `has`, which have one operand.
     pub(in crate::engine) caveat: Option<Arc<Caveat>>,

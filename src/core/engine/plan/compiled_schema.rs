@@ -37,13 +37,11 @@ pub(in crate::engine) struct Type {
     pub(super) members: HashMap<RelationName, MemberId>,
 }
 
-/// One relation or permission.
 #[derive(Debug)]
 pub(in crate::engine) struct Member {
     pub(in crate::engine) type_id: TypeId,
     pub(in crate::engine) object_type: TypeName,
     pub(in crate::engine) name: RelationName,
-    /// How it is computed.
     pub(in crate::engine) body: Body,
     /// Some relations of the same object that suffice for this member: a subject that one of their tuples names has the member.
     pub(in crate::engine) relations: Box<[MemberId]>,
@@ -64,7 +62,6 @@ impl Member {
     }
 }
 
-/// How a member is computed.
 #[derive(Debug)]
 pub(in crate::engine) enum Body {
     /// From tuples.
@@ -115,7 +112,6 @@ pub(in crate::engine) enum Edge {
 /// A walk over a relation to a member of the objects there.
 #[derive(Debug, Clone)]
 pub(in crate::engine) struct Arrow {
-    /// The relation to follow.
     pub(in crate::engine) tupleset: MemberId,
     /// One hop for each kind of subject that the relation admits.
     pub(in crate::engine) hops: Box<[Hop]>,
@@ -125,9 +121,7 @@ pub(in crate::engine) struct Arrow {
 /// goes to the subject's object.
 #[derive(Debug, Clone)]
 pub(in crate::engine) struct Hop {
-    /// The subject's type.
     pub(in crate::engine) object_type: TypeName,
-    /// The subject's relation.
     pub(in crate::engine) relation: Option<RelationName>,
     /// The arrow's target on that type; `None` where the type lacks it.
     pub(in crate::engine) target: Option<MemberId>,

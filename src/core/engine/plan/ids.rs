@@ -1,6 +1,5 @@
 //! Numbers that stand for the names of a schema, and the kinds of subjects that they make.
 
-/// A type of the schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(in crate::engine) struct TypeId(pub(super) u32);
 

@@ -13,12 +13,10 @@ pub(super) enum ModelRule {
     Duplicate,
     /// A type or relation that is not defined.
     Missing,
-    /// An invalid userset.
     Userset,
     /// No type that `from` leads to has the relation.
     Target,
     TuplesetNotDirect,
-    /// An invalid type restriction.
     Type,
     Entrypoint,
     WithoutTypes,

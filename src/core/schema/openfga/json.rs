@@ -78,7 +78,6 @@ impl<'t> Node<'t> {
         Ok(given.map(|(name, value)| (name, self.part(value))).collect())
     }
 
-    /// The items of a list.
     pub(super) fn items(self, what: &str) -> Result<Vec<Self>, SchemaError> {
         let items: Vec<&'t RawValue> =
             serde_json::from_str(self.value).map_err(|_| self.refuse(format!("{what} must be a list")))?;

@@ -30,7 +30,6 @@ pub(super) struct TextRange {
     pub(super) end: usize,
 }
 
-/// A value and its position.
 #[derive(Debug, Clone)]
 pub(super) struct At<T> {
     pub(super) value: T,
@@ -61,7 +60,6 @@ pub(super) struct Relation {
     pub(super) origin: Origin,
 }
 
-/// How a relation is computed.
 #[derive(Debug, Clone)]
 pub(super) enum Userset {
     /// The subjects of its own tuples.
@@ -87,7 +85,6 @@ pub(super) struct Restriction {
     pub(super) condition: Option<String>,
 }
 
-/// Which subjects of a type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Subjects {
     /// `type`.

@@ -13,7 +13,6 @@ use crate::schema::SchemaError;
 pub struct ModuleFile {
     /// Its name, for errors and for the model, which keeps it.
     pub name: String,
-    /// Its content.
     pub text: String,
 }
 

@@ -22,7 +22,6 @@ pub(super) struct Names<'m> {
     pub(super) relations: Vec<NamedRelation<'m>>,
 }
 
-/// A relation with its type.
 #[derive(Debug)]
 pub(super) struct NamedRelation<'m> {
     pub(super) of: &'m TypeDefinition,

@@ -15,7 +15,6 @@ pub(super) struct Parsed {
     pub(super) conditions: Vec<Condition>,
 }
 
-/// What a file begins with.
 #[derive(Debug)]
 pub(super) enum Header {
     /// `model`, with the version of the language.

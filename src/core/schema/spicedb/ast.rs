@@ -13,7 +13,6 @@ pub(super) struct At<T> {
     pub(super) span: Range<usize>,
 }
 
-/// A whole text.
 #[derive(Debug)]
 pub(super) struct File {
     pub(super) features: Features,

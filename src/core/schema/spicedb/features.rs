@@ -37,7 +37,6 @@ impl Feature {
         }
     }
 
-    /// All words, for a message.
     pub(super) fn words() -> String {
         Self::ALL.map(Self::word).join(", ")
     }
@@ -54,7 +53,6 @@ impl Feature {
     }
 }
 
-/// A set of features.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Features(u8);
 
@@ -67,7 +65,6 @@ impl Features {
         self.0 & feature.bit() != 0
     }
 
-    /// The features of both sets.
     pub(super) fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }

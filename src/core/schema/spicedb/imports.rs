@@ -17,7 +17,6 @@ use crate::schema::SchemaError;
 #[error("{file}: {error}")]
 pub struct ImportError {
     pub file: String,
-    /// The error in that file.
     pub error: Box<SchemaError>,
 }
 

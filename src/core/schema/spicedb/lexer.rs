@@ -188,7 +188,6 @@ impl<'a> Lexer<'a> {
         self.features.enable(feature);
     }
 
-    /// The features that are enabled.
     pub(super) fn features(&self) -> Features {
         self.features
     }

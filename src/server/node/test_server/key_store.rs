@@ -17,7 +17,6 @@ use tokio::sync::watch;
 /// The default of a node.
 const CEILING: Duration = Duration::from_secs(10);
 
-/// The store of a key.
 pub(super) struct TestStore {
     tuples: Arc<MemoryStore>,
     log: Arc<InMemoryLog<MemoryStore>>,

@@ -34,7 +34,6 @@ const WATCHES: usize = 10_000;
 /// The settings of a server for tests.
 #[derive(Debug, Clone)]
 pub struct TestServer {
-    /// The address for gRPC.
     pub client: SocketAddr,
     /// The address for the same API as JSON over HTTP, if any.
     pub gateway: Option<SocketAddr>,

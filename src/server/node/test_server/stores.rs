@@ -19,7 +19,6 @@ const MAX_DROPPED_KEYS: usize = 100_000;
 /// Only hashes of keys are kept, as everywhere.
 type KeyHash = [u8; 32];
 
-/// The stores of all keys.
 pub(super) struct TestStores {
     /// Its threads serve all stores.
     shared: Arc<Services>,

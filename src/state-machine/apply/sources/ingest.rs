@@ -14,7 +14,6 @@ use crate::sources::{
 };
 use crate::{FeatureLevel, Outcome};
 
-/// Applies the rows.
 pub(in crate::apply) fn ingest<B: StateBatch>(
     batch: &mut B,
     context: CommandContext<'_>,

@@ -18,7 +18,6 @@ use crate::sources::{
 };
 use crate::{FeatureLevel, Outcome};
 
-/// Changes a source.
 pub(in crate::apply) fn change<B: StateBatch>(
     batch: &mut B,
     table: &mut Arc<SourceTable>,

@@ -24,7 +24,6 @@ pub(in crate::store) struct Action {
 #[derive(Debug, Clone)]
 enum Write {
     Put(usize),
-    /// Puts a tuple that expires.
     PutExpiring(usize, u8),
     Delete(usize),
     Schema(u8),

@@ -8,7 +8,6 @@ use super::equivalence::{TENANTS, universe};
 use super::{counter, key, rev};
 use crate::store::{ChangeRecord, StateBatch, StateStore};
 
-/// One entry of the log.
 #[derive(Debug, Clone)]
 pub(in crate::store) enum Entry {
     /// Tuples by their number, and whether each is put or deleted.
@@ -33,7 +32,6 @@ fn entry() -> impl Strategy<Value = Entry> {
     ]
 }
 
-/// A history.
 pub(in crate::store) fn entries() -> impl Strategy<Value = Vec<Entry>> {
     proptest::collection::vec(entry(), 1..40)
 }

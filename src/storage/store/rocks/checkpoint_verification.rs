@@ -23,9 +23,7 @@ const REPORT_BYTES: usize = 256 << 10;
 /// The content of a verified checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inspection {
-    /// The revision of the state.
     pub revision: Revision,
-    /// The oldest readable revision.
     pub oldest: Revision,
     /// The [`MetaKey::Applied`] record.
     pub applied: Option<Vec<u8>>,
@@ -35,7 +33,6 @@ pub struct Inspection {
     pub relationships: u64,
     /// Versions of relationships, including history.
     pub versions: u64,
-    /// Versions of schemas.
     pub schemas: u64,
 }
 

@@ -23,7 +23,6 @@ const LOCK: &str = "LOCK";
 const CREATING: &str = "creating";
 const PREFIX: &str = "gen-";
 
-/// The number of a generation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct GenerationId(u64);
 

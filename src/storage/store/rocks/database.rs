@@ -25,7 +25,6 @@ pub(super) fn handle(db: &Database, family: Family) -> &ColumnFamily {
     db.cf_handle(family.name()).expect("every column family is created on opening")
 }
 
-/// Reads a single record.
 pub(super) fn read_meta(db: &Database, record: MetaRecord) -> Result<Option<Vec<u8>>, StoreError> {
     db.get_cf(handle(db, Family::Meta), record.key()).map_err(engine)
 }

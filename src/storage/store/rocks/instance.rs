@@ -158,7 +158,6 @@ impl DatabaseInstance {
         &self.pins
     }
 
-    /// The last committed revision.
     pub(super) fn applied(&self) -> Revision {
         Revision::new(self.applied.load(Ordering::Acquire))
     }

@@ -74,7 +74,6 @@ impl MetaRecord {
     }
 }
 
-/// A tuple's names, borrowed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct TupleNames<'a> {
     pub(super) resource_type: &'a str,
@@ -162,7 +161,6 @@ impl Prefix {
         Self { bytes }
     }
 
-    /// Appends a whole name.
     pub(super) fn name(mut self, name: &str) -> Self {
         self.bytes.extend_from_slice(name.as_bytes());
         self.bytes.push(SEPARATOR);

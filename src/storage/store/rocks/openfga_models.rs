@@ -52,7 +52,6 @@ pub(super) fn find(
     at.map(|at| values::decode_revision(&at)).transpose()
 }
 
-/// Adds a model.
 pub(super) fn put(
     generation: &DatabaseInstance,
     batch: &mut WriteBatch,

@@ -63,7 +63,6 @@ impl Default for StoreOptions {
     }
 }
 
-/// The column families.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Family {
     TuplesByResource,
@@ -156,7 +155,6 @@ pub(super) fn families(store: &StoreOptions, cache: &Cache) -> Vec<ColumnFamilyD
     Family::ALL.map(|family| ColumnFamilyDescriptor::new(family.name(), family.options(store, cache))).into()
 }
 
-/// Options of the whole database.
 pub(super) fn database(store: &StoreOptions) -> Result<Options, StoreError> {
     // The binding has no setters for these. A file that takes its space in advance may take all that a disk has left.
     let mut options = Options::default()

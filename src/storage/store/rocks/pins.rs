@@ -31,7 +31,6 @@ impl Pins {
         self.readers.lock()
     }
 
-    /// The oldest pinned revision.
     pub(super) fn oldest(&self) -> Option<Revision> {
         self.readers.lock().keys().next().copied()
     }

@@ -183,7 +183,6 @@ fn list_by(
     stores.into_iter().map(record).collect()
 }
 
-/// Adds a store.
 pub(super) fn put(generation: &DatabaseInstance, batch: &mut WriteBatch, store: &StoreRecord) {
     let meta = generation.handle(Family::Meta);
     let number = store.id.get().to_be_bytes();
@@ -192,7 +191,6 @@ pub(super) fn put(generation: &DatabaseInstance, batch: &mut WriteBatch, store: 
     batch.put_cf(meta, key(BY_NAME, store.name.as_str().as_bytes()), number);
 }
 
-/// Gives a store another name.
 pub(super) fn rename(generation: &DatabaseInstance, batch: &mut WriteBatch, store: &StoreRecord, name: &StoreName) {
     batch.delete_cf(generation.handle(Family::Meta), key(BY_NAME, store.name.as_str().as_bytes()));
     put(generation, batch, &StoreRecord { name: name.clone(), ..store.clone() });

@@ -158,7 +158,6 @@ impl<'a> SchemaValue<'a> {
         Self { language: Language::Spicedb, model: None, brought_by, text }
     }
 
-    /// The id of the model.
     pub(super) fn model(&self) -> Option<ModelUlid> {
         self.model
     }
@@ -213,7 +212,6 @@ pub(super) fn decode_schema(value: &[u8]) -> Result<SchemaValue<'_>, StoreError>
     Ok(SchemaValue { language, model, brought_by, text })
 }
 
-/// Encodes a remembered request.
 pub(super) fn encode_request(record: &RequestRecord) -> Vec<u8> {
     let RequestRecord { at, time: TimestampMs(millis), digest, outcome } = record;
     let numbers = [at.index().to_be_bytes(), millis.to_be_bytes()].concat();

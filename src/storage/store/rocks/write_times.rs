@@ -138,7 +138,6 @@ pub(super) struct CollectedWrites {
 }
 
 impl CollectedWrites {
-    /// Adds the next write.
     pub(super) fn add(&mut self, at: Revision, change: &ChangeRecord) {
         self.records.extend(change.write_record().map(|record| (at, record)));
         if self.records.is_empty() {

@@ -100,7 +100,6 @@ enum OutputReader {
     Gone,
 }
 
-/// Where the state is shown.
 enum Display {
     Terminal(Screen),
     Lines { output: Output, json: bool },

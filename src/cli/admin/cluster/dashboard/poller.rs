@@ -24,7 +24,6 @@ pub(super) struct ClusterPoller<'a> {
     named: Vec<Connection>,
     /// Connections to the members, by advertised address.
     members: BTreeMap<String, Connection>,
-    /// The cluster that is shown.
     lineage: Option<String>,
     /// The time limit for the nodes that are already known, and then again for newly found ones: together less than the
     /// interval.

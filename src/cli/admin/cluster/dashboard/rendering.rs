@@ -22,7 +22,6 @@ pub(super) enum Tone {
     Bad,
 }
 
-/// A piece of a line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Span {
     pub(super) tone: Tone,
@@ -40,7 +39,6 @@ impl Span {
     }
 }
 
-/// A line of text.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Line(pub(super) Vec<Span>);
 

@@ -23,7 +23,6 @@ const MAX_ANSWER_BYTES: usize = 16 << 20;
 /// No cluster has more members.
 const MAX_PODS: u64 = 1_000;
 
-/// A call that failed.
 pub(super) enum ApiError {
     /// It may work in a moment.
     Transient(String),

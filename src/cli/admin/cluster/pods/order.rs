@@ -4,7 +4,6 @@
 /// A node that has not confirmed its state for this many seconds is unhealthy. It asks several times a second.
 const MAX_STATE_AGE: f64 = 3.0;
 
-/// The health of a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Health {
     Leader,

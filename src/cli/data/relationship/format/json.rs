@@ -54,7 +54,6 @@ struct ListNesting {
 
 /// What was cut out of the text.
 enum JsonFragment {
-    /// A whole value.
     Value,
     /// The beginning of an object, up to its array of relationships.
     Beginning,

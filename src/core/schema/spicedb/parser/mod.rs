@@ -17,7 +17,6 @@ use crate::model::{CaveatName, NameError, RelationName, TypeName};
 use crate::schema::SchemaError;
 use crate::schema::error::quoted;
 
-/// Reads a whole schema text.
 pub(super) fn parse_text(text: &str) -> Result<File, SchemaError> {
     Parser::new(text, Lexer::new(text))?.file()
 }
