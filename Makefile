@@ -132,10 +132,10 @@ test: packages-test
 	@.ci/parts test-format test-python test-build test-clockless beside test-units test-api test-conformance test-clients
 
 ## test-slow: what mostly waits, and seldom finds something after a small change: clusters under faults, edges and connectors, the
-## simulation, the model, a browser, dependencies, a migration from SpiceDB, the files of deploy/, distant nodes, and a short chaos run
+## simulation, the model, filters, a browser, dependencies, a migration from SpiceDB, the files of deploy/, distant nodes, and a short chaos run
 test-slow: packages-test
 	@.ci/parts test-sim beside test-clusters test-console then test-deny beside test-migrate test-deploy then \
-		test-model beside test-regions then chaos
+		test-model beside test-regions then test-filters chaos
 
 ## unit: the unit tests of one crate: make unit CRATE=raft TEST=lease, or CRATE=cli/data
 unit: packages-test
@@ -200,6 +200,11 @@ test-sim: packages-test
 test-model: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/model/run "$(CARGO_TARGET_DIR)/debug/quorate"
+
+## test-filters: list filters in PostgreSQL, MariaDB and SQLite, with random column types, through drivers and ORMs
+test-filters: packages-test
+	$(BINARIES)
+	$(LIMITED) tests/filters/run "$(CARGO_TARGET_DIR)/debug/quorate"
 
 ## test-clients: the examples and the official clients, against a live cluster
 test-clients: packages-test

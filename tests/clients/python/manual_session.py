@@ -82,7 +82,7 @@ def the_tutorial_quotes_the_application() -> None:
 
 def the_page_about_lists_quotes_the_examples() -> None:
     files = {"python": "first_check.py", "js": "first_check.mjs", "go": "first_check.go", "java": "FirstCheck.java"}
-    adapters = "".join((ROOT / "tests/peers/filters" / name).read_text() for name in ("session.py", "prisma.mjs"))
+    adapters = "".join((ROOT / "tests/filters" / name).read_text() for name in ("drivers.py", "drivers.mjs"))
     for language, block in blocks("docs/develop/lists.md"):
         assert not language or words(block) in words((ROOT / "docs/examples" / files[language]).read_text() + adapters), block
 

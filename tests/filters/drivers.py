@@ -1,0 +1,185 @@
+"""The databases, and the drivers and ORMs that run a filter in them. The manual quotes the recipes."""
+
+import asyncio
+import getpass
+import json
+import operator
+import os
+import socket
+import sqlite3
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+import asyncpg
+import django
+import psycopg
+import pymysql
+import sqlalchemy
+from cerbos.sdk.model import PlanResourcesFilter, PlanResourcesResponse
+from cerbos_sqlalchemy import get_query
+from django.conf import settings
+from django.db import models
+from django.db.models.expressions import RawSQL
+from failover import wait_for
+from random_tables import DIALECTS, Table
+from spicedb import Postgres, postgres_programs
+
+Json = dict[str, Any]
+# A driver's name, its dialect, what it adds to a request, and how it gets the numbers of the rows from a response.
+Driver = tuple[str, str, Json, Callable[[Json], Any]]
+
+
+def sqlalchemy_by_sql(table: sqlalchemy.Table, sql: Json) -> Any:
+    parameters = dict(zip(sql["parameterNames"], sql["parameters"]))
+    return sqlalchemy.select(table).where(sqlalchemy.text(sql["condition"]).bindparams(**parameters))
+
+
+def sqlalchemy_by_plan(table: sqlalchemy.Table, answer: Json) -> Any:
+    columns = {"request.resource.id": table.c.id} | {f"request.resource.attr.{it.name}": it for it in table.c}
+
+    def typed(column: Any, value: Any) -> Any:
+        if isinstance(value, datetime) and not column.type.timezone:
+            return value.replace(tzinfo=None)
+        return int(value) if value is not None and isinstance(column.type, sqlalchemy.Integer) else value
+
+    operators = {op: lambda c, v, op=op: getattr(operator, op)(c, typed(c, v)) for op in ("eq", "lt", "le", "gt", "ge")}
+    operators["in"] = lambda c, values: c.in_([typed(c, v) for v in values])
+    plan = PlanResourcesResponse("", "view", "document", "", PlanResourcesFilter.from_dict(answer["filter"]))
+    return get_query(plan, table, columns, operator_override_fns=operators)
+
+
+def django_by_sql(Document: Any, sql: Json) -> Any:
+    return Document.objects.filter(RawSQL(sql["condition"], sql["parameters"], output_field=models.BooleanField()))
+
+
+class Databases:
+    """Servers of its own, which `stack` ends. With `mysql_port`, it uses that server instead of a MariaDB."""
+
+    def __init__(self, stack: ExitStack, folder: Path, node_folder: str, mysql_port: int | None) -> None:
+        # A timestamp without a zone must not be read in the connection's zone.
+        server = Postgres(postgres_programs(), ["timezone=Asia/Tokyo", "fsync=off", "shared_buffers=32MB"])
+        stack.callback(server.end)
+        server.start()
+        ready = [f"{server.programs}/pg_isready", "-qd", server.uri()]
+        wait_for("PostgreSQL", lambda: subprocess.run(ready, check=False).returncode == 0)
+        self.postgres = psycopg.connect(server.uri(), autocommit=True)
+        self.postgres.execute("CREATE EXTENSION citext")
+        self.postgres.execute("CREATE COLLATION any_case (provider = icu, locale = 'und-u-ks-level2', deterministic = false)")
+        where: Json = {"host": "127.0.0.1", "port": mysql_port} if mysql_port else start_mariadb(stack, folder)
+        self.mysql = pymysql.connect(user="root", autocommit=True, **where).cursor()
+        self.mysql.execute(f"CREATE DATABASE filters{os.getpid()}")
+        stack.callback(self.mysql.execute, f"DROP DATABASE filters{os.getpid()}")
+        self.mysql.execute(f"USE filters{os.getpid()}")
+        sqlite3.register_adapter(datetime, datetime.isoformat)
+        self.sqlite = sqlite3.connect(":memory:")
+        self.loop = stack.enter_context(asyncio.Runner())
+        self.asyncpg = self.loop.run(asyncpg.connect(server.uri()))
+        stack.callback(self.asyncpg.terminate)
+        self.sqlalchemy = sqlalchemy.create_engine(
+            server.uri().replace("postgres:", "postgresql+psycopg:"), isolation_level="AUTOCOMMIT"
+        ).connect()
+        login = {"NAME": "postgres", "USER": self.postgres.info.user, "HOST": "127.0.0.1", "PORT": server.port}
+        settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", **login}})
+        django.setup()
+        # Prisma's adapter expects UTC.
+        environment = {**os.environ, "DATABASE_URL": f"{server.uri()}&options=-c%20timezone%3DUTC"}
+        pipes: Json = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+        self.node = stack.enter_context(subprocess.Popen(["node", "drivers.mjs"], cwd=node_folder, env=environment, **pipes))
+
+    def create(self, table: Table) -> list[str]:
+        """Creates the table in the databases that have its types, and returns these."""
+        dialects = []
+        for at, cursor in enumerate([self.postgres.cursor(), self.mysql, self.sqlite.cursor()]):
+            if all(column.types[at] for column in table.columns.values()):
+                columns = "".join(f", {name} {column.types[at]}" for name, column in table.columns.items())
+                cursor.execute(f"CREATE TABLE {table.name} (n int PRIMARY KEY{columns})")
+                marks = ", ".join(["?" if DIALECTS[at] == "SQLITE" else "%s"] * len(table.rows[0]))
+                cursor.executemany(f"INSERT INTO {table.name} VALUES ({marks})", table.rows)
+                for name in ("id", "parent", "owner"):
+                    cursor.execute(f"CREATE INDEX {table.name}_{name} ON {table.name} ({name})")
+                dialects.append(DIALECTS[at])
+        return dialects
+
+    def in_mysql(self, query: str, parameters: Any) -> list[Any]:
+        self.mysql.execute(query, parameters)
+        return list(self.mysql.fetchall())
+
+    def prepared_in_mysql(self, query: str, parameters: list[str]) -> list[Any]:
+        self.mysql.execute("PREPARE query FROM %s", [query])
+        if not parameters:
+            return self.in_mysql("EXECUTE query", None)
+        names = [f"@p{at}" for at in range(len(parameters))]
+        self.mysql.execute("SET " + ", ".join(f"{name} = %s" for name in names), parameters)
+        return self.in_mysql(f"EXECUTE query USING {', '.join(names)}", None)
+
+    def as_varchar(self, query: str, parameters: list[str]) -> list[Any]:
+        """Declares the parameters as JDBC's setString does."""
+        connection, varchar = self.postgres.pgconn, 1043
+        result = connection.exec_params(query.encode(), [it.encode() for it in parameters], [varchar] * len(parameters))
+        assert not result.error_message, result.error_message
+        return [[int(result.get_value(at, 0) or b"")] for at in range(result.ntuples)]
+
+    def in_node(self, query: Json) -> list[Any]:
+        assert self.node.stdin and self.node.stdout
+        print(json.dumps(query), file=self.node.stdin, flush=True)
+        return [[number] for number in json.loads(self.node.stdout.readline())]
+
+    def drivers(self, table: Table) -> Iterator[Driver]:
+        """Those for SQL, and those for plans if the table suits them."""
+        meta = type("Meta", (), {"app_label": "filters", "db_table": table.name})
+        model = type(
+            table.name, (models.Model,), {"__module__": __name__, "n": models.IntegerField(primary_key=True), "Meta": meta}
+        )
+        reflected = sqlalchemy.Table(table.name, sqlalchemy.MetaData(), autoload_with=self.sqlalchemy)
+
+        def query(answer: Json, first: str = "") -> str:
+            return f"SELECT n FROM {table.name} WHERE {first}{answer['sql']['condition']}"
+
+        def listed(answer: Json) -> Any:
+            return answer["sql"]["parameters"]
+
+        def named(answer: Json) -> Json:
+            return dict(zip(answer["sql"]["parameterNames"], listed(answer), strict=True))
+
+        for name, options, run in [
+            ("psycopg", {"placeholder": "%(p1)s"}, lambda it: self.postgres.execute(query(it), named(it))),
+            ("JDBC's types", {}, lambda it: self.as_varchar(query(it), listed(it))),
+            (
+                "asyncpg",
+                {"placeholderOffset": 1},
+                lambda it: self.loop.run(self.asyncpg.fetch(query(it, "n >= $1 AND "), 0, *listed(it))),
+            ),
+            ("node-pg", {}, lambda it: self.in_node({"table": table.name, "sql": it["sql"]})),
+            ("SQLAlchemy", {"placeholder": ":p1"}, lambda it: self.sqlalchemy.execute(sqlalchemy_by_sql(reflected, it["sql"]))),
+            ("Django", {"placeholder": "%s"}, lambda it: django_by_sql(model, it["sql"]).values_list("n")),
+        ]:
+            yield name, "POSTGRESQL", options, run
+        yield "PyMySQL", "MYSQL", {"placeholder": "%s"}, lambda it: self.in_mysql(query(it), listed(it))
+        yield "a prepared statement", "MYSQL", {}, lambda it: self.prepared_in_mysql(query(it), listed(it))
+        yield "sqlite3", "SQLITE", {"placeholder": "@p1"}, lambda it: self.sqlite.execute(query(it), named(it))
+        if all(column.suits_plans for column in table.columns.values()):
+            yield "SQLAlchemy", "PLAN", {}, lambda it: self.sqlalchemy.execute(sqlalchemy_by_plan(reflected, it))
+        if not table.name.startswith("random"):
+            yield "Prisma", "PLAN", {}, lambda it: self.in_node({"table": table.name, "filter": it["filter"]})
+
+
+def start_mariadb(stack: ExitStack, folder: Path) -> Json:
+    data, path = folder / "mariadb", str(folder / "mariadb.sock")
+    data.mkdir()
+    command = ["mariadbd", "--no-defaults", f"--user={getpass.getuser()}", f"--datadir={data}", f"--socket={path}"]
+    command += ["--skip-networking", "--skip-grant-tables", "--innodb-flush-log-at-trx-commit=0", "--debug-no-sync"]
+    log = stack.enter_context((folder / "mariadb.log").open("w"))
+    server = stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log))
+    stack.callback(server.kill)
+
+    def accepts() -> bool:
+        assert server.poll() is None, (folder / "mariadb.log").read_text()
+        with socket.socket(socket.AF_UNIX) as probe:
+            return probe.connect_ex(path) == 0
+
+    wait_for("MariaDB", accepts)
+    return {"unix_socket": path}

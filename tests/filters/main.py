@@ -1,0 +1,166 @@
+"""Filters in real databases, with random column types: each must select the rows that checks allow, and use indexes."""
+
+import argparse
+import random
+import sys
+import tempfile
+from collections import Counter
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "benches"))
+from drivers import Databases, Driver, Json
+from expiring import Voters
+from failover import end_on_signals
+from random_tables import CAVEATS, CONTEXT, PERMISSIONS, SCHEMA, Table, tables
+
+MUTANT = "filter-reads-any-number"
+
+
+class WrongRows(Exception):
+    pass
+
+
+class Node:
+    def __init__(self, stack: ExitStack, binary: str, all_tables: list[Table], mutant: str = "") -> None:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        self.voters = Voters(folder, binary, 1, 60_000)
+        if mutant:
+            spawn = self.voters.spawn
+            self.voters.spawn = lambda number, command: spawn(number, ["env", f"QUORATE_MUTANT={mutant}", *command])
+        stack.callback(self.voters.end)
+        self.voters.form()
+        (folder / "schema.zed").write_text(CAVEATS + "".join(SCHEMA.replace("TABLE", it.name) for it in all_tables))
+        self.voters.command(0, "schema", "write", str(folder / "schema.zed"))
+        for table in all_tables:
+            self.voters.command(0, "relationship", "touch", *dict.fromkeys(table.relationships))
+
+    def ask(self, path: str, body: Json) -> Any:
+        status, answer = self.voters.ask(0, path, {**body, "consistency": {"fullyConsistent": True}}, 60)
+        assert status == 200, (body, answer)
+        return answer
+
+    def allowed(self, table: Table, query: Json) -> set[int]:
+        items = [{**query, "resource": {"objectType": f"{table.name}/document", "objectId": it}} for it in table.ids.values()]
+        pairs = zip(table.ids, self.ask("/v1/permissions/checkbulk", {"items": items})["pairs"], strict=True)
+        return {row for row, pair in pairs if pair["item"]["permissionship"] == "PERMISSIONSHIP_HAS_PERMISSION"}
+
+    def filter(self, table: str, dialect: str, body: Json) -> Any:
+        body = {"resourceObjectType": f"{table}/document", "format": f"FILTER_FORMAT_{dialect}", **body}
+        return self.ask("/quorate/v1/permissions/filter", body)
+
+
+def query_of(table: str, permission: str, user: str) -> Json:
+    return {
+        "permission": permission,
+        "subject": {"object": {"objectType": f"{table}/user", "objectId": user}},
+        "context": CONTEXT,
+    }
+
+
+def compare(node: Node, table: Table, drivers: list[Driver], chance: random.Random) -> Counter[str]:
+    """Runs the filters of all permissions and users, each through one driver of each dialect, and through each ORM for plans."""
+    columns = table.columns.values()
+    others = {name: column.description for name, column in table.columns.items() if name != "id"}
+    ways: list[tuple[Json, bool]] = [({"idType": table.columns["id"].description, "columnTypes": others}, True)]
+    if all(it.undescribed_is_exact is not None for it in columns):
+        is_exact = all(it.undescribed_is_exact for it in columns)
+        # With native ids, a ban also excludes what the column's collation calls equal.
+        ways += [({}, is_exact), ({"nativeIds": True}, is_exact and all(it.suits_plans for it in columns))]
+    ran: Counter[str] = Counter()
+    for query in (query_of(table.name, permission, user) for permission in PERMISSIONS for user in table.users):
+        allowed = node.allowed(table, query)
+        ran.update(allowed=len(allowed), denied=len(table.rows) - len(allowed))
+        one_each = {it[1]: it for it in chance.sample(drivers, len(drivers)) if it[1] != "PLAN"}
+        for name, dialect, options, run in [*one_each.values(), *(it for it in drivers if it[1] == "PLAN")]:
+            for way, is_exact in ways[:1] if dialect == "PLAN" else ways:
+                body = {**query, **options, **way, "columns": list(others), "idColumn": "id", "escapedIds": True}
+                answer = node.filter(table.name, dialect, body)
+                try:
+                    selected = {row[0] for row in run(answer)}
+                    missing = allowed - selected if is_exact and all(it.is_exact for it in columns) else set()
+                    if selected - allowed or missing:
+                        extra, lacking = ([table.rows[at] for at in rows] for rows in (selected - allowed, missing))
+                        raise WrongRows(f"selected but denied: {extra}; allowed but missing: {lacking}")
+                except Exception as error:
+                    error.add_note(f"{name}, {dialect}, {[it.types for it in columns]}\n{body}\n{answer}")
+                    raise
+                ran[f"{name} ({dialect.lower()})"] += 1
+    return ran
+
+
+def indexes_are_used(node: Node, databases: Databases) -> None:
+    """A union of three columns reads few of 5,000 rows."""
+    grants = ["folder:1#viewer", "folder:2#viewer", "document:300#viewer", "document:11#banned"]
+    node.voters.command(0, "relationship", "touch", *(f"indexed/{it}@indexed/user:7" for it in grants))
+    query = {**query_of("indexed", "shared", "7"), "columns": ["parent", "owner"], "placeholder": "%s"}
+
+    def described(**column: Any) -> Json:
+        return {"idType": column, "columnTypes": {"parent": column, "owner": column}}
+
+    native = {"nativeIds": True}
+    for postgres, mysql, indexed, ways in [
+        ("bigint", "bigint", "{}", [described(type="TYPE_INTEGER"), native]),
+        ('text COLLATE "C"', "varchar(20)", "{}", [described(type="TYPE_TEXT"), native]),
+        ("text", None, "lower({})", [described(lower=True)]),
+    ]:
+        for dialect, cursor, of in [("POSTGRESQL", databases.postgres.cursor(), postgres), ("MYSQL", databases.mysql, mysql)]:
+            if not of:
+                continue
+            cursor.execute("DROP TABLE IF EXISTS big")
+            cursor.execute(f"CREATE TABLE big (id {of}, parent {of}, owner {of}, title text)")
+            cursor.execute("INSERT INTO big VALUES " + ", ".join(f"({n}, {n // 10}, {n % 1000}, '')" for n in range(5000)))
+            for name in ("id", "parent", "owner"):
+                cursor.execute(f"CREATE INDEX big_{name} ON big ({indexed.format(name)})")
+            cursor.execute("ANALYZE TABLE big" if dialect == "MYSQL" else "ANALYZE big")
+            for way in ways:
+                sql = node.filter("indexed", dialect, {**query, **way})["sql"]
+                explain = "EXPLAIN FORMAT=TRADITIONAL" if dialect == "MYSQL" else "EXPLAIN"
+                cursor.execute(f"{explain} SELECT * FROM big WHERE {sql['condition']}", sql["parameters"])
+                plan = str(cursor.fetchall())
+                assert ("index_merge" in plan or "BitmapOr" in plan) and "SUBQUERY" not in plan, (of, sql, plan)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("binary")
+    parser.add_argument("node_folder", help="where the packages for Node are")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--tables", type=int, default=26, help="how many random tables")
+    parser.add_argument("--mysql-port", type=int, help="use the MySQL at this port of 127.0.0.1, as root without a password")
+    options = parser.parse_args()
+    end_on_signals()
+    print(f"filters: seed {options.seed}", flush=True)
+    all_tables, chance = tables(options.seed, options.tables), random.Random(options.seed)
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        databases = Databases(stack, folder, options.node_folder, options.mysql_port)
+        node = Node(
+            stack, options.binary, [*all_tables, Table("indexed", {}, relationships=["indexed/user:7#admin@bool:true"])]
+        )
+        ran: Counter[str] = Counter()
+        drivers = {}
+        for table in all_tables:
+            dialects = [*databases.create(table), "PLAN"]
+            drivers[table.name] = [it for it in databases.drivers(table) if it[1] in dialects]
+            ran += compare(node, table, drivers[table.name], chance)
+        allowed, denied = ran.pop("allowed"), ran.pop("denied")
+        assert min(allowed, denied) > (allowed + denied) / 5, (allowed, denied)
+        print(f"filters: {ran.total()} agree with checks: {dict(ran)}", flush=True)
+        indexes_are_used(node, databases)
+        numbered = [
+            it for it in all_tables if any(column.description.get("type") == "TYPE_INTEGER" for column in it.columns.values())
+        ]
+        mutant = Node(stack, options.binary, numbered, MUTANT)
+        try:
+            for table in numbered:
+                compare(mutant, table, drivers[table.name], chance)
+        except WrongRows:
+            print(f"filters: indexes are used, and {MUTANT} is caught")
+            return
+        sys.exit(f"{MUTANT} is not caught; only a debug build of the tests has mutants")
+
+
+if __name__ == "__main__":
+    main()
