@@ -342,7 +342,7 @@ soak: packages-chaos
 ## failover: how long writes pause when the leader is killed or hands over, compared with etcd; writes its table
 failover: packages-bench
 	$(RELEASE)
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/failover.py "$(CARGO_TARGET_DIR)/release/quorate" --times $(TIMES) \
+	benches/run failover "$(CARGO_TARGET_DIR)/release/quorate" --times $(TIMES) \
 		--election-ms $(ELECTION_MS) --write docs/reference/performance.md
 
 ## distance: what each round trip between voters costs, how long a failover takes, and whether writes and linearizable reads under
@@ -355,69 +355,69 @@ distance: packages-test
 ## overload: more load than a cluster can serve, and hostile clients; writes its tables
 overload: packages-bench
 	$(RELEASE)
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/overload.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md \
+	benches/run overload "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md \
 		$(OVERLOAD)
 
 ## connector: what a connector to PostgreSQL keeps up with: ten million rows at first, then 20,000 changed rows a second
 connector: packages-bench
 	$(RELEASE)
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/connector.py "$(CARGO_TARGET_DIR)/release/quorate" $(CONNECTOR)
+	benches/run connector "$(CARGO_TARGET_DIR)/release/quorate" $(CONNECTOR)
 
 ## scim: what the first load of 50,000 people and 2,000 groups costs, and how soon a leaver is shut out
 scim: packages
 	$(RELEASE)
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/scim.py "$(CARGO_TARGET_DIR)/release/quorate"
+	benches/run scim "$(CARGO_TARGET_DIR)/release/quorate"
 
 ## edges: how much longer writes take that wait for enforcement points, and what a check costs an edge; writes its table
 edges: packages-bench
 	$(RELEASE)
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/edges.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md $(EDGES)
+	benches/run edges "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md $(EDGES)
 
 ## filter: the newest 20 of five million documents in PostgreSQL, by a filter and in two other ways; writes its table
 filter: packages-bench
 	$(RELEASE)
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/filter.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md
+	benches/run filter "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md
 
 ## tokens: what a check costs with a token, beside one with a key
 tokens: packages-bench
 	$(RELEASE)
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/tokens.py "$(CARGO_TARGET_DIR)/release/quorate"
+	benches/run tokens "$(CARGO_TARGET_DIR)/release/quorate"
 
 ## trail: what a write costs with the trail of changes, beside one without, loaded at the same time
 trail: packages-bench
 	$(RELEASE)
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/trail.py "$(CARGO_TARGET_DIR)/release/quorate" $(TRAIL)
+	benches/run trail "$(CARGO_TARGET_DIR)/release/quorate" $(TRAIL)
 
 ## growth: how import, export, backup, restart and deletion grow from a million relationships to ten, and what others notice;
 ## writes its table
 growth: packages-bench
 	$(RELEASE)
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/growth.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md
+	benches/run growth "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md
 
 ## size: a node with 20 million relationships in 512 MiB, beside one that has all in memory; as root; writes its tables
 size: packages-bench
 	$(RELEASE)
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/beyond_memory.py "$(CARGO_TARGET_DIR)/release/quorate" \
+	benches/run beyond_memory "$(CARGO_TARGET_DIR)/release/quorate" \
 		--write docs/reference/performance.md $(SIZE)
 
 ## size-in-memory: what a hundred million relationships in memory cost one node, beside a million
 size-in-memory: packages-bench
 	$(RELEASE)
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/size.py "$(CARGO_TARGET_DIR)/release/quorate" $(SIZE)
+	benches/run size "$(CARGO_TARGET_DIR)/release/quorate" $(SIZE)
 
 ## bench-backup: what the continuous backup costs the writes, and how long a restore takes; writes its table
 bench-backup: packages-bench
 	$(RELEASE)
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/backup.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md
+	benches/run backup "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md
 
 ## bench-etcd: compare writes and linearizable reads with etcd's; writes its table
 bench-etcd: packages-bench
 	$(RELEASE)
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/etcd.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md
+	benches/run etcd "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md
 
 ## bench: `make bench-etcd`, and then checks beside SpiceDB's and OpenFGA's; writes the tables of docs/reference/performance.md
 bench: bench-etcd
-	PYTHONDONTWRITEBYTECODE=1 python3 benches/side_by_side.py "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md $(BENCH)
+	benches/run side_by_side "$(CARGO_TARGET_DIR)/release/quorate" --write docs/reference/performance.md $(BENCH)
 
 ## doc: the documentation of all crates, which must have no warnings
 doc: packages

@@ -3,8 +3,8 @@
 First, three voters take writes as fast as they can, in turns with and without `backup run`. Then one node gets many relationships,
 a base, and an hour's worth of log behind it, and all that is restored. The program exits with 1 if a goal is missed.
 
-Usage: backup.py QUORATE [--size 10000000] [--entries 360000] [--rounds 9] [--write FILE.md]. Standard library only; needs
-`age-keygen`.
+Usage: benches/run backup QUORATE [--size 10000000] [--entries 360000] [--rounds 9] [--write FILE.md]. Standard library only;
+needs `age-keygen`.
 """
 
 import argparse
@@ -14,7 +14,6 @@ import platform
 import statistics
 import subprocess
 import sys
-import tempfile
 import textwrap
 import time
 from collections.abc import Iterator
@@ -23,9 +22,10 @@ from pathlib import Path
 from typing import Any
 
 import tables
-from expiring import Voters, say
-from failover import KEY, end_on_signals, wait_for, write_into
+from expiring import say
+from harness import Cluster, end_on_signals, scratch_folder, wait_for
 from size import bench
+from tables import write_into
 
 MIN_RATE_RATIO = 0.95
 MAX_RESTORE_S = 300
@@ -40,28 +40,23 @@ def output(*command: str | Path) -> str:
 
 
 @contextmanager
-def formed(binary: str, voters: int, size: int) -> Iterator[Voters]:
-    with tempfile.TemporaryDirectory(dir=os.path.dirname(binary)) as folder:
-        cluster = Voters(Path(folder), binary, voters, 86_400_000)
-        try:
-            output("age-keygen", "-o", cluster.folder / "key")
-            cluster.form()
-            bench(cluster, size, "--seconds 1 --clients 1 --workload flat", PATIENCE_S)
-            yield cluster
-        finally:
-            cluster.end()
+def formed(binary: str, voters: int, size: int) -> Iterator[Cluster]:
+    with scratch_folder(binary) as folder, Cluster(folder, binary, voters) as cluster:
+        output("age-keygen", "-o", cluster.folder / "key")
+        cluster.form()
+        bench(cluster, size, "--seconds 1 --clients 1 --workload flat", PATIENCE_S)
+        yield cluster
 
 
-def applied(cluster: Voters) -> int:
+def applied(cluster: Cluster) -> int:
     return int(cluster.figures(0)['quorate_log_position{position="applied"}'])
 
 
 @contextmanager
-def backed_up(cluster: Voters) -> Iterator[None]:
+def backed_up(cluster: Cluster) -> Iterator[None]:
     """Begins when the backup has caught up, and ends when it has everything."""
     place, key = cluster.folder / "backup", output("age-keygen", "-y", cluster.folder / "key")
-    connection = ["--endpoint", f"127.0.0.1:{cluster.clients[0]}", "--key", KEY]
-    command = [cluster.binary, "backup", "run", "--to", place, "--encrypt-to", key, *connection]
+    command = [cluster.binary, "backup", "run", "--to", str(place), "--encrypt-to", key, *cluster.connection_flags([0])]
     wanted = applied(cluster)
 
     def has_caught_up() -> bool:
@@ -76,7 +71,7 @@ def backed_up(cluster: Voters) -> Iterator[None]:
             process.terminate()
 
 
-def writes(cluster: Voters, size: int) -> dict[str, Any]:
+def writes(cluster: Cluster, size: int) -> dict[str, Any]:
     return dict(bench(cluster, size, f"--no-load --workload write --warm-up 500ms --seconds {ROUND_S}", PATIENCE_S)["levels"][-1])
 
 
@@ -104,7 +99,7 @@ def restore_time(binary: str, size: int, entries: int) -> tuple[int, float]:
         node.end()
         [base] = map(json.loads, output(binary, "backup", "list", node.folder / "backup", "--json").splitlines())
         began = time.monotonic()
-        places = ["--from", node.folder / "backup", "--decrypt-with", node.folder / "key", "--data-dir", node.folder / "restored"]
+        places = [f"--from={node.folder}/backup", f"--decrypt-with={node.folder}/key", f"--data-dir={node.folder}/restored"]
         restored = json.loads(output(binary, "restore", "--json", *places))
         if restored["index"] < last:
             raise SystemExit(f"the restore ends at entry {restored['index']}, and the cluster had {last}")

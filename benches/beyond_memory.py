@@ -4,7 +4,7 @@ restore. Each process of the first has a control group of its own, and its files
 The data is loaded once, into a node with that limit, and kept beside the program for later runs. The program exits with 1 if a
 process is killed for memory.
 
-Usage, as root: beyond_memory.py QUORATE [--size 20000000] [--mib 512] [--seconds 5] [--load-again] [--write FILE.md].
+Usage, as root: benches/run beyond_memory QUORATE [--size 20000000] [--mib 512] [--seconds 5] [--load-again] [--write FILE.md].
 Standard library only. The node without a limit needs 100 bytes of memory for each relationship.
 """
 
@@ -14,10 +14,9 @@ import os
 import platform
 import shutil
 import subprocess
-import tempfile
 import textwrap
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -27,10 +26,11 @@ from typing import Any
 
 import tables
 import upkeep
-from expiring import Voters, say
-from failover import KEY, end_on_signals, fetch, wait_for, write_into
+from expiring import say
+from harness import KEY, Cluster, end_on_signals, scratch_folder, wait_for
 from memory_limit import MemoryLimit, uncache
 from size import bench
+from tables import write_into
 
 ROWS = [
     ("direct viewer", "--workload flat"),
@@ -47,21 +47,19 @@ PATIENCE_S = 7200
 FIRST, JOINER, COMMAND = range(3)
 
 
-class Nodes(Voters):
+class Nodes(Cluster):
     """One voter, a node that joins it, and commands; each within `mib`, or else with memory for all relationships."""
 
     def __init__(self, folder: Path, binary: str, mib: int | None) -> None:
-        super().__init__(folder, binary, 1, 86_400_000)
-        self.election_ms = 0
-        self.data = folder / f"{self.name}-{FIRST}"
+        super().__init__(folder, binary, 2)
         self.limits = [MemoryLimit(name, mib) for name in ("first", "joiner", "command")] if mib else []
         self.flags += [] if mib else ["--cache-graph", "50%"]
 
-    def limited(self, number: int, command: list[str]) -> list[str]:
-        return self.limits[number].around(command) if self.limits else command
+    def limited(self, number: int, command: Sequence[str]) -> Sequence[str]:
+        return self.limits[number].around(list(command)) if self.limits else command
 
-    def spawn(self, number: int, command: list[str]) -> None:
-        super().spawn(number, self.limited(number, command))
+    def spawn(self, key: int | str, command: Sequence[str], **options: Any) -> None:
+        super().spawn(key, self.limited(int(key), command), **options)
 
     def cool(self) -> None:
         upkeep.calm([self], patience_s=PATIENCE_S, pause_s=1)
@@ -88,8 +86,8 @@ class Nodes(Voters):
 
 @contextmanager
 def running(binary: str, mib: int | None) -> Iterator[Nodes]:
-    with tempfile.TemporaryDirectory(dir=os.path.dirname(binary)) as folder:
-        nodes = Nodes(Path(folder), binary, mib)
+    with scratch_folder(binary) as folder:
+        nodes = Nodes(folder, binary, mib)
         try:
             yield nodes
         finally:
@@ -100,7 +98,7 @@ def running(binary: str, mib: int | None) -> Iterator[Nodes]:
 
 def load(nodes: Nodes, size: int) -> str:
     """Fills the first node, and says how that went."""
-    nodes.form()
+    nodes.form([FIRST])
     marks = [(time.monotonic(), 0.0)]
     with ThreadPoolExecutor(1) as pool:
         loading = pool.submit(bench, nodes, size, "--seconds 1 --clients 1 --workload flat", PATIENCE_S)
@@ -116,7 +114,7 @@ def load(nodes: Nodes, size: int) -> str:
     return (
         f"The node with the limit loaded {loaded['relationships'] / loaded['seconds']:,.0f} relationships a second, the last tenth "
         f"at {rates[-1] / rates[0]:.2f} of the first tenth's rate, in at most {tables.size_text(nodes.peak_bytes())}. Its state "
-        f"has {tables.size_text(upkeep.disk(nodes.data)['state'])} on disk."
+        f"has {tables.size_text(upkeep.disk(nodes.data(FIRST))['state'])} on disk."
     )
 
 
@@ -129,7 +127,7 @@ class Costs:
 
 
 def measure(nodes: Nodes, kept: Path, size: int, seconds: int) -> Costs:
-    subprocess.run(["cp", "--archive", kept, nodes.data], check=True)
+    subprocess.run(["cp", "--archive", kept, nodes.data(FIRST)], check=True)
     nodes.cool()
     costs, began = Costs(), time.monotonic()
     nodes.start(FIRST)
@@ -146,7 +144,7 @@ def measure(nodes: Nodes, kept: Path, size: int, seconds: int) -> Costs:
     costs.seconds["backup"] = nodes.timed(FIRST, "backup", "create", "--to", backup)
     costs.seconds["restore"] = nodes.timed(FIRST, "restore", "--from", backup, "--data-dir", restored)
     nodes.start(JOINER)
-    wait_for("a node that waits", lambda: fetch(nodes.metrics[JOINER], "/healthz"))
+    nodes.await_listening(JOINER)
     costs.seconds["a node joins"] = nodes.timed(JOINER, "cluster", "join", "--peer", f"127.0.0.1:{nodes.peers[FIRST]}")
     wait_for("all relationships on the new node", lambda: nodes.relationships(JOINER) == nodes.relationships(FIRST))
     nodes.cool()
@@ -187,7 +185,7 @@ def main() -> None:
         with running(binary, mib) as nodes:
             loading = load(nodes, size)
             nodes.end()
-            nodes.data.rename(kept / "data")
+            nodes.data(FIRST).rename(kept / "data")
         report.write_text(json.dumps(loading))
     costs = []
     for limit in (mib, None):

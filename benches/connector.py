@@ -11,7 +11,7 @@ comparison that the connector makes by itself: a million rows must take at most 
 node each. Where one of these does not hold, the program exits with 1. Everything shares this machine, the database and the
 generator too.
 
-Usage: connector.py QUORATE [--voters 1] [--rows 10000000] [--rate 20000] [--seconds 120] [--each 100] [--limit 3000]
+Usage: benches/run connector QUORATE [--voters 1] [--rows 10000000] [--rate 20000] [--seconds 120] [--each 100] [--limit 3000]
 [--compare] [--keep FOLDER] [--json FILE]. Needs PostgreSQL. Standard library only. Ten million rows take some 6 GB a node.
 """
 
@@ -20,13 +20,12 @@ from __future__ import annotations
 import argparse
 import contextlib
 import http.client
+import itertools
 import json
 import os
 import platform
-import shutil
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from dataclasses import dataclass
@@ -34,9 +33,9 @@ from dataclasses import field as member
 from pathlib import Path
 from typing import Any
 
-from expiring import Voters, say
-from failover import KEY, TICKS, end_on_signals, quantile, wait_for
-from spicedb import Postgres, postgres_programs
+from expiring import say
+from harness import KEY, TICKS, Cluster, Postgres, end_on_signals, scratch_folder, wait_for
+from tables import keep_logs, quantile
 
 SCHEMA = """definition user {}
 definition team {
@@ -50,7 +49,6 @@ relationships = ["team:{team}#member@user:{person}"]
 """
 # What a connector needs; and room for its log, as for any database that is written to a lot.
 SETTINGS = ("wal_level=logical", "max_slot_wal_keep_size=20GB", "max_wal_size=8GB", "checkpoint_timeout=15min")
-GRACE_MS = 86_400_000
 # Of the rows of a transaction, one in so many is deleted, and as many come back.
 GONE = 10
 PROBES_S = 0.1
@@ -75,8 +73,7 @@ class Client:
     """A session of psql that takes one transaction after the other."""
 
     def __init__(self, database: Postgres) -> None:
-        command = [f"{database.programs}/psql", "-XAtq", "-v", "ON_ERROR_STOP=1", database.uri()]
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd="/")
+        self.process = subprocess.Popen(database.psql(), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, cwd="/")
 
     def run(self, sql: str) -> str:
         """What the last statement comes to, on one line."""
@@ -198,17 +195,17 @@ class Bench:
 
     def __init__(self, folder: Path, binary: str, database: Postgres, voters: int) -> None:
         self.folder, self.database = folder, database
-        self.cluster = Voters(folder, binary, voters, GRACE_MS)
+        self.cluster = Cluster(folder, binary, voters)
         self.connector: subprocess.Popen[bytes] | None = None
         self.mapping = folder / "crm.toml"
         self.mapping.write_text(MAPPING)
 
     def words(self, *words: str) -> list[str]:
         cluster = self.cluster
-        return [cluster.binary, "connect", *words, *cluster.asked(cluster.numbers)]
+        return [cluster.binary, "connect", *words, *cluster.connection_flags()]
 
     def source(self) -> list[str]:
-        return [str(self.mapping), "--source", self.database.uri()]
+        return [str(self.mapping), "--source", self.database.url]
 
     def connect(self) -> None:
         with open(self.folder / "connector.log", "w") as log:
@@ -283,10 +280,6 @@ def watch(bench: Bench, found: Found, name: str, over: Any) -> None:
 
 def run(bench: Bench, arguments: argparse.Namespace, found: Found) -> None:
     rows, cluster, database = arguments.rows, bench.cluster, bench.database
-    database.start()
-    # It listens a little before it answers.
-    question = [f"{database.programs}/psql", "-XAtqc", "SELECT", database.uri()]
-    wait_for("a database", lambda: subprocess.run(question, capture_output=True, cwd="/").returncode == 0)
     client = Client(database)
     client.run(TABLE)
     say(f"filling the table with {rows} rows")
@@ -294,7 +287,7 @@ def run(bench: Bench, arguments: argparse.Namespace, found: Found) -> None:
     client.run("VACUUM ANALYZE members")
     client.run("CHECKPOINT")
     cluster.form()
-    status, answer = cluster.ask(0, "/v1/schema/write", {"schema": SCHEMA}, 10)
+    status, answer = cluster.post(0, "/v1/schema/write", {"schema": SCHEMA}, 10)
     assert status == 200, answer
 
     bench.connect()
@@ -391,8 +384,8 @@ def verdict(found: Found) -> list[tuple[bool, str]]:
 def text(found: Found) -> str:
     setting = found.setting
     parts = [
-        f"Measured on {setting['machine']}, {setting['processors']} CPUs, voters: {setting['voters']}, "
-        f"{setting['rows']} rows, transactions of {setting['each']}. All share the machine."
+        (f"Measured on {setting['machine']}, {setting['processors']} CPUs, voters: {setting['voters']}, "
+        f"{setting['rows']} rows, transactions of {setting['each']}. All share the machine.")
     ]
     names = sorted({name for one in found.samples for name in one.memory})
     table = [f"| | s | rows stored a second | {' | '.join(f'{name}, MiB' for name in names)} |"]
@@ -404,7 +397,7 @@ def text(found: Found) -> str:
         if len(samples) < 2:
             continue
         shown = samples[::max(1, len(samples) // ROWS)]
-        for last, one in zip(shown, shown[1:]):
+        for last, one in itertools.pairwise(shown):
             sizes = " | ".join(str(one.memory.get(name, 0) >> 20) for name in names)
             table.append(f"| {what} | {one.at - samples[0].at:.0f} | {pace([last, one]):.0f} | {sizes} |")
         first, last = samples[0], samples[-1]
@@ -433,26 +426,18 @@ def main() -> None:
     arguments = parser.parse_args()
     if min(arguments.rate, arguments.seconds) <= 0 or arguments.each < GONE or arguments.rows < 10 * arguments.each:
         parser.error(f"there must be a pace, a time, at least {GONE} rows in a transaction, and ten times as many in all")
-    programs = postgres_programs()
-    if programs is None:
-        parser.error("PostgreSQL is not installed; on Debian: apt-get install postgresql")
     end_on_signals()
     binary = os.path.abspath(arguments.quorate)
     setting = {"machine": f"{platform.system()} {platform.machine()}", "processors": os.cpu_count()}
     found = Found(setting | vars(arguments))
-    # Beside the binary rather than in a temporary folder, which may live in memory, where an fsync costs nothing.
-    with tempfile.TemporaryDirectory(dir=os.path.dirname(binary)) as name:
-        folder = Path(name)
-        bench = Bench(folder, binary, Postgres(programs, SETTINGS), arguments.voters)
+    with scratch_folder(binary) as folder:
+        bench = Bench(folder, binary, Postgres(*SETTINGS), arguments.voters)
         try:
             run(bench, arguments, found)
         finally:
             print(text(found), flush=True)
             bench.end()
-            if arguments.keep:
-                os.makedirs(arguments.keep, exist_ok=True)
-                for log in folder.glob("*.log"):
-                    shutil.copy(log, arguments.keep)
+            keep_logs(folder, arguments.keep)
             if arguments.json:
                 samples = [vars(one) for one in found.samples]
                 Path(arguments.json).write_text(json.dumps({"setting": found.setting, "samples": samples}, indent=1))

@@ -7,8 +7,8 @@ plain one is the way to a point and back; what more points add to that is theirs
 
 Where a figure is not what it should be, the program says so and exits with 1.
 
-Usage: edges.py QUORATE [--points 1 100 1000] [--seconds 5] [--times 5] [--only writes|dead|checks] [--generator QUORATE]
-[--json FILE] [--write FILE.md]. Standard library only. `--generator` takes another build to generate the load.
+Usage: benches/run edges QUORATE [--points 1 100 1000] [--seconds 5] [--times 5] [--only writes|dead|checks] [--generator
+QUORATE] [--json FILE] [--write FILE.md]. Standard library only. `--generator` takes another build to generate the load.
 """
 
 import argparse
@@ -21,12 +21,11 @@ import resource
 import signal
 import subprocess
 import sys
-import tempfile
 import time
-from pathlib import Path
 
-from failover import KEY, end_on_signals, quantile, wait_for
-from overload import TUPLES, Cluster, conclude
+from harness import KEY, end_on_signals, scratch_folder, wait_for
+from overload import TUPLES, Nodes, conclude
+from tables import quantile
 
 MARK = "edges"
 # What so many points may add to a write, in milliseconds; what one that has gone may; and a check, compared with an empty call.
@@ -39,7 +38,7 @@ WRITE_MS = 50
 CLIENTS = 16
 
 
-class Edges(Cluster):
+class Edges(Nodes):
     """A cluster, and edges beside it."""
 
     def __init__(self, folder, binary, generator):
@@ -48,7 +47,7 @@ class Edges(Cluster):
 
     def measure(self, words, endpoint=None, pids=()):
         """What the load generator says of the only level."""
-        asked = ["--endpoint", endpoint, "--key", KEY] if endpoint else self.asked()
+        asked = ["--endpoint", endpoint, "--key", KEY] if endpoint else self.connection_flags()
         watched = [word for pid in pids or self.pids() for word in ("--pid", str(pid))]
         command = [self.generator, "bench", "--json", "--tuples", str(TUPLES), *asked, *watched, *words.split()]
         ran = subprocess.run(command, capture_output=True, text=True)
@@ -59,7 +58,8 @@ class Edges(Cluster):
     @contextlib.contextmanager
     def edge(self, question):
         """An edge as a process of its own, once it can answer; and where."""
-        command = [self.binary, "edge", "run", "--question", question, "--listen", "127.0.0.1:0", "--log", "error", *self.asked()]
+        command = [self.binary, "edge", "run", "--question", question, "--listen", "127.0.0.1:0", "--log", "error"]
+        command += self.connection_flags()
         process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
         try:
             address = process.stdout.readline().split()[-1]
@@ -145,8 +145,8 @@ def text(results):
     """What stands in the documentation."""
     setting = results["setting"]
     parts = [
-        f"Measured on {setting['machine']}, {setting['processors']} CPUs, which three nodes, the points and the client share; "
-        f"{setting['seconds']} s for each row."
+        (f"Measured on {setting['machine']}, {setting['processors']} CPUs, which three nodes, the points and the client share; "
+        f"{setting['seconds']} s for each row.")
     ]
     if rows := results.get("writes"):
         lines = ["| enforcement points | p50 of a write | p99 | more than with one point, p50 |", "|---|---|---|---|"]
@@ -202,22 +202,17 @@ def main():
             "machine": f"{platform.system()} {platform.machine()}", "processors": os.cpu_count(), "seconds": arguments.seconds,
         }
     }
-    wanted = lambda kind: arguments.only in (None, kind)  # noqa: E731
-    # Beside the binary rather than in a temporary folder, which may live in memory, where an fsync costs nothing.
-    with tempfile.TemporaryDirectory(dir=os.path.dirname(binary)) as folder:
-        cluster = Edges(Path(folder), binary, generator)
-        try:
-            cluster.form()
-            cluster.measure("--workload flat --seconds 1")
-            wait_for("a leader", lambda: cluster.leader() is not None)
-            if wanted("writes"):
-                results["writes"] = writes(cluster, arguments.points, arguments.seconds)
-            if wanted("dead"):
-                results["dead"] = dead(cluster, arguments.times)
-            if wanted("checks"):
-                results["checks"] = checks(cluster, arguments.times, arguments.seconds)
-        finally:
-            cluster.end()
+    wanted = lambda kind: arguments.only in (None, kind)
+    with scratch_folder(binary) as folder, Edges(folder, binary, generator) as cluster:
+        cluster.form()
+        cluster.measure("--workload flat --seconds 1")
+        wait_for("a leader", lambda: cluster.leader() is not None)
+        if wanted("writes"):
+            results["writes"] = writes(cluster, arguments.points, arguments.seconds)
+        if wanted("dead"):
+            results["dead"] = dead(cluster, arguments.times)
+        if wanted("checks"):
+            results["checks"] = checks(cluster, arguments.times, arguments.seconds)
     conclude(arguments, results, text(results), MARK, list(complaints(results)))
 
 

@@ -2,8 +2,8 @@
 Each row is measured several times, for both in turn, and the round with the median ratio counts: a machine's speed changes from
 one second to the next. Before that, a new cluster loads a million relationships.
 
-Usage: etcd.py QUORATE [--rounds 5] [--seconds 2] [--only WORD] [--write FILE.md]. Standard library only. ETCD=/path/to/etcd
-names an etcd; without, one is built with Go.
+Usage: benches/run etcd QUORATE [--rounds 5] [--seconds 2] [--only WORD] [--write FILE.md]. Standard library only.
+ETCD=/path/to/etcd names an etcd; without, one is built with Go.
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ import json
 import os
 import platform
 import subprocess
-import tempfile
 import textwrap
 from pathlib import Path
 from typing import Any
 
 import tables
 import upkeep
-from failover import KEY, NODES, Etcd, all_healthy, end_on_signals, etcd_program, etcd_version, write_into
-from side_by_side import Cluster, started
+from harness import KEY, Cluster, end_on_signals, scratch_folder
+from peers import Etcd, all_healthy, election_flags, etcd_program, etcd_version
+from tables import write_into
 
 MARK = "etcd"
 TUPLES, ETCD_KEYS, LOADED = 100_000, 20_000, 1_000_000
@@ -44,11 +44,10 @@ Report = dict[str, Any]
 
 def bench(binary: str, system: Cluster | Etcd, words: str, at_follower: bool = False) -> Report:
     """What the load generator reports."""
-    numbers = list(NODES)
+    numbers = list(system.numbers)
     if at_follower:
-        all_healthy(system)
-        leader, _ = system.leader()
-        numbers = [next(number for number in NODES if number != leader)]
+        leader = all_healthy(system)
+        numbers = [next(number for number in system.numbers if number != leader)]
     command = [binary, "bench", "--json", "--timeout", "60s", "--warm-up", "500ms", *words.split()]
     command += ["--endpoint", ",".join(f"127.0.0.1:{system.clients[number]}" for number in numbers)]
     command += [word for pid in system.pids() for word in ("--pid", str(pid))]
@@ -63,18 +62,14 @@ def bench(binary: str, system: Cluster | Etcd, words: str, at_follower: bool = F
 
 def loading_rate(binary: str, folder: Path) -> float:
     """Relationships a second, into a new cluster."""
-    folder.mkdir()
-    cluster = Cluster(folder, binary)
-    try:
-        started({"quorate": cluster})
+    with Cluster(folder, binary, flags=election_flags()) as cluster:
+        cluster.form()
         loaded = bench(binary, cluster, f"--tuples {LOADED} {FILL}")["loaded"]
-    finally:
-        cluster.end()
     return float(loaded["relationships"] / loaded["seconds"])
 
 
 def measure(binary: str, peer: str, folder: Path, arguments: argparse.Namespace) -> list[tuple[str, str, Report, Report]]:
-    cluster, etcd, rows = Cluster(folder, binary), Etcd(folder, peer), []
+    cluster, etcd, rows = Cluster(folder, binary, flags=election_flags()), Etcd(folder, peer), []
     sized: list[tuple[Cluster | Etcd, int]] = [(cluster, TUPLES), (etcd, ETCD_KEYS)]
 
     def level(system: Cluster | Etcd, size: int, title: str, words: str) -> Report:
@@ -82,9 +77,9 @@ def measure(binary: str, peer: str, folder: Path, arguments: argparse.Namespace)
         words = f"--no-load --tuples {size} --seconds {arguments.seconds} {words}"
         found: Report = bench(binary, system, words, "follower" in title)["levels"][-1]
         return found
-    try:
-        started({"quorate": cluster, "etcd": etcd})
+    with cluster, etcd:
         for system, size in sized:
+            system.form()
             bench(binary, system, f"--tuples {size} {FILL}")
         for title, words in ROWS:
             if arguments.only and not any(word in title for word in arguments.only):
@@ -93,9 +88,6 @@ def measure(binary: str, peer: str, folder: Path, arguments: argparse.Namespace)
             rounds.sort(key=lambda both: both[0]["server_cpu_us_per_operation"] / both[1]["server_cpu_us_per_operation"])
             own, other = rounds[len(rounds) // 2]
             rows.append((title, words, own, other))
-    finally:
-        cluster.end()
-        etcd.end()
     return rows
 
 
@@ -110,11 +102,10 @@ def main() -> None:
     end_on_signals()
     binary = os.path.abspath(arguments.quorate)
     peer = etcd_program(binary)
-    # Beside the binary rather than in a temporary folder, which may live in memory, where an fsync costs nothing.
-    with tempfile.TemporaryDirectory(dir=os.path.dirname(binary)) as name:
-        fsync = upkeep.fsync_floor(Path(name))["p50"]
-        rate = loading_rate(binary, Path(name) / "loading")
-        rows = measure(binary, peer, Path(name), arguments)
+    with scratch_folder(binary) as folder:
+        fsync = upkeep.fsync_floor(folder)["p50"]
+        rate = loading_rate(binary, folder / "loading")
+        rows = measure(binary, peer, folder, arguments)
     version = etcd_version(peer)
     setting = (
         f"Measured on {platform.system()} {platform.machine()}, {os.cpu_count()} CPUs, with an fsync of {fsync:.2f} ms, "

@@ -8,7 +8,7 @@ what was removed; writes hardly waited for it. Where one of these does not hold,
 The report also comes when the program is ended early, by its own limit or by SIGTERM. Everything shares this machine, and
 nothing leaves it.
 
-Usage: expiring.py QUORATE [--voters 3] [--relationships 1000000] [--span 300] [--grace 5] [--writes 50] [--checks 100]
+Usage: benches/run expiring QUORATE [--voters 3] [--relationships 1000000] [--span 300] [--grace 5] [--writes 50] [--checks 100]
 [--limit 3000] [--keep FOLDER] [--json FILE]. Standard library only. Ten million take some 5 GB a node beside the binary.
 """
 
@@ -17,12 +17,12 @@ from __future__ import annotations
 import argparse
 import contextlib
 import http.client
+import itertools
 import json
 import os
 import platform
 import random
 import re
-import shutil
 import socket
 import struct
 import subprocess
@@ -36,7 +36,7 @@ from dataclasses import field as member
 from pathlib import Path
 from typing import Any
 
-from failover import KEY, NODES, end_on_signals, fetch, quantile, wait_for
+from harness import KEY, Cluster, end_on_signals, scratch_folder
 from overload import (
     ACK,
     DATA,
@@ -47,11 +47,11 @@ from overload import (
     SETTINGS,
     WATCH,
     WINDOW_UPDATE,
-    Cluster,
     call_of,
     frame,
     settings,
 )
+from tables import keep_logs, quantile
 from upkeep import PING, field, memory
 
 SCHEMA = """use expiration
@@ -225,24 +225,6 @@ class Watcher(threading.Thread):
 # --- The cluster.
 
 
-class Voters(Cluster):
-    """So many nodes."""
-
-    def __init__(self, folder: Path, binary: str, count: int, grace_ms: int) -> None:
-        super().__init__(folder, binary)
-        self.numbers = NODES[:count]
-        self.flags += ["--history-expired-grace-ms", str(grace_ms)]
-
-    def form(self) -> None:
-        for number in self.numbers:
-            self.start(number)
-            wait_for("a node that waits", lambda number=number: fetch(self.metrics[number], "/healthz"))
-        self.command(0, "cluster", "init")
-        for number in self.numbers[1:]:
-            self.command(number, "cluster", "join", "--peer", f"127.0.0.1:{self.peers[0]}")
-        wait_for("nodes that are ready", lambda: all(self.figures(at).get("quorate_ready") == 1 for at in self.numbers))
-
-
 @dataclass
 class Sample:
     """What the nodes are like at one moment."""
@@ -273,7 +255,7 @@ class Found:
     leaders: set[int] = member(default_factory=set)
 
 
-def sample(cluster: Voters, found: Found) -> Sample:
+def sample(cluster: Cluster, found: Found) -> Sample:
     """Looks at all nodes. What a node does not answer counts as nothing."""
     figures = [cluster.figures(number) for number in cluster.numbers]
 
@@ -296,11 +278,11 @@ def lines(count: int, first: int, span: int, letter: str = "x") -> Iterator[str]
     return (f"record:{letter}{n:08d}#reader@user:u{n % 1000}[expiration:{ends[n * 7919 % span]}]\n" for n in range(count))
 
 
-def load(cluster: Voters, relationships: Iterator[str], until: float) -> float:
+def load(cluster: Cluster, relationships: Iterator[str], until: float) -> float:
     """Writes them; the seconds that it took."""
     began = time.monotonic()
     command = [cluster.binary, "relationship", "import", "-", "--in-flight", "16"]
-    command += cluster.asked(cluster.numbers)
+    command += cluster.connection_flags()
     with tempfile.TemporaryFile("w+") as said:
         process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=said, stderr=said, text=True)
         assert process.stdin is not None
@@ -322,10 +304,10 @@ def load(cluster: Voters, relationships: Iterator[str], until: float) -> float:
     return time.monotonic() - began
 
 
-def run(cluster: Voters, arguments: argparse.Namespace, found: Found) -> None:
+def run(cluster: Cluster, arguments: argparse.Namespace, found: Found) -> None:
     count, span, until = arguments.relationships, arguments.span, found.began + arguments.limit
     cluster.form()
-    status, answer = cluster.ask(0, "/v1/schema/write", {"schema": SCHEMA}, 10)
+    status, answer = cluster.post(0, "/v1/schema/write", {"schema": SCHEMA}, 10)
     assert status == 200, answer
     trial = load(cluster, lines(TRIAL, int(time.time()) + A_YEAR, span, "t"), until)
     lead = int(SLOWER_WITH_SIZE * trial / TRIAL * count) + CALM_S
@@ -339,7 +321,7 @@ def run(cluster: Voters, arguments: argparse.Namespace, found: Found) -> None:
     leader, _ = cluster.leader()
     follower = next((number for number in cluster.numbers if number != leader), leader)
     # Before the first can go: nothing is removed before it has expired and the time of grace is over.
-    status, answer = cluster.ask(follower, "/v1/relationships/write", a_write(0), 30)
+    status, answer = cluster.post(follower, "/v1/relationships/write", a_write(0), 30)
     assert status == 200, answer
     watcher = found.watcher = Watcher(cluster.clients[follower], answer["writtenAt"]["token"], count)
     for port in [cluster.gateways[number] for number in cluster.numbers] * CLIENTS:
@@ -419,9 +401,9 @@ def verdict(found: Found) -> Iterator[tuple[bool, str]]:
 def text(found: Found) -> str:
     setting = found.setting
     parts = [
-        f"Measured on {setting['machine']}, {setting['processors']} CPUs, voters: {setting['voters']}. "
+        (f"Measured on {setting['machine']}, {setting['processors']} CPUs, voters: {setting['voters']}. "
         f"{found.relationships} relationships that expire within {setting['span']} s, removed after {setting['grace']} s; "
-        f"meanwhile {setting['writes']:g} writes and {setting['checks']:g} fully consistent checks a second. All share it."
+        f"meanwhile {setting['writes']:g} writes and {setting['checks']:g} fully consistent checks a second. All share it.")
     ]
     if found.loaded_s is not None:
         parts.append(f"Loaded in {found.loaded_s:.0f} s, {found.relationships / found.loaded_s:.0f} a second.")
@@ -432,7 +414,7 @@ def text(found: Found) -> str:
     table = ["| since the first expired | memory of the nodes | removed | a second | due | entries behind | p99 of writes |"]
     table.append("|---|---|---|---|---|---|---|")
     shown = found.samples[::max(1, len(found.samples) // ROWS)]
-    for last, one in zip(shown, shown[1:]):
+    for last, one in itertools.pairwise(shown):
         sizes = ", ".join(f"{size >> 20} MiB" for size in one.memory)
         rate, (writes, _) = (one.removed - last.removed) / (one.at - last.at), within(found.writes, last.at, one.at)
         p99 = f"{quantile(writes, 0.99):.1f} ms" if writes else "–"
@@ -474,10 +456,8 @@ def main() -> None:
     binary = os.path.abspath(arguments.quorate)
     setting = {"machine": f"{platform.system()} {platform.machine()}", "processors": os.cpu_count()}
     found = Found(arguments.relationships, setting | vars(arguments))
-    # Beside the binary rather than in a temporary folder, which may live in memory, where an fsync costs nothing.
-    with tempfile.TemporaryDirectory(dir=os.path.dirname(binary)) as name:
-        folder = Path(name)
-        cluster = Voters(folder, binary, arguments.voters, arguments.grace * 1000)
+    with scratch_folder(binary) as folder:
+        cluster = Cluster(folder, binary, arguments.voters, [f"--history-expired-grace-ms={arguments.grace * 1000}"])
         try:
             run(cluster, arguments, found)
         finally:
@@ -487,10 +467,7 @@ def main() -> None:
                 found.watcher.over.set()
             print(text(found), flush=True)
             cluster.end()
-            if arguments.keep:
-                os.makedirs(arguments.keep, exist_ok=True)
-                for log in folder.glob("*.log"):
-                    shutil.copy(log, arguments.keep)
+            keep_logs(folder, arguments.keep)
             if arguments.json:
                 samples = [vars(one) for one in found.samples]
                 Path(arguments.json).write_text(json.dumps({"setting": found.setting, "samples": samples}, indent=1))

@@ -10,7 +10,7 @@ must be healthy before the next time. The cluster whose turn it is not is idle.
 A planned transfer has no moment at which it begins to hurt: what counts is the longest time without an acknowledgement around
 it, and how many writes failed.
 
-Usage: failover.py QUORATE [--times 50] [--election-ms 500] [--only quorate|etcd] [--before QUORATE] [--json FILE]
+Usage: benches/run failover QUORATE [--times 50] [--election-ms 500] [--only quorate|etcd] [--before QUORATE] [--json FILE]
 [--write FILE.md] [--keep FOLDER]. Standard library only. Fifty times take about six minutes. ETCD=/path/to/etcd names an etcd;
 without, one is built with Go.
 
@@ -20,209 +20,40 @@ With --before, another build of Quorate takes the place of etcd. With --election
 import argparse
 import base64
 import contextlib
-import http.client
+import itertools
 import json
 import os
 import platform
 import random
-import shutil
-import signal
-import socket
 import subprocess
 import sys
-import tempfile
 import textwrap
 import threading
 import time
 from pathlib import Path
 
-from tables import WIDTH
+from harness import Cluster, call, end_on_signals, scratch_folder, wait_for
+from peers import ELECTION_MS, HEARTBEAT_MS, Etcd, all_healthy, election_flags, etcd_program, etcd_version
+from tables import WIDTH, keep_logs, quantile, write_into
 
-NODES = (0, 1, 2)
-HEARTBEAT_MS, ELECTION_MS = 100, 500
-KEY = "failover"
+NODES = range(3)
 # A request that was sent to a node without a leader may wait for one: others are asked meanwhile, and it is given up.
 PATIENCE_S = 0.2
 # Several for each node, so that one of them asks soon after there is a leader, whatever became of what the others asked before.
 WRITERS = 4
 # Between two writes of one writer: the processors are for the servers.
 PAUSE_S = 0.02
-LIMIT_S = 30
 # What a new cluster still has to do by itself.
 SETTLE_S = 10
-TICKS = os.sysconf("SC_CLK_TCK")
 MARK = "failover"
-# Knows the versions of the peers, and how they are built.
-PREPARE = str(Path(__file__).resolve().parent.parent / "tests/differential/prepare")
 
 
-def free_ports(count):
-    """Ports that nobody has right now."""
-    sockets = [socket.socket() for _ in range(count)]
-    for each in sockets:
-        each.bind(("127.0.0.1", 0))
-    ports = [each.getsockname()[1] for each in sockets]
-    for each in sockets:
-        each.close()
-    return ports
-
-
-def peer_program(name, cache):
-    """The program that the environment names, or the peer's release that Quorate is held against, which is built once in
-    `cache`; nothing without a Go toolchain."""
-    named = os.environ.get(name.upper())
-    if named:
-        return named
-    if shutil.which("go") is None and not list(cache.glob(f"{name}-v*")):
-        return None
-    cache.mkdir(exist_ok=True)
-    build = f'cache=$1 && . "$2" && prepare_{name} >&2 && echo "${name.upper()}"'
-    built = subprocess.run(["bash", "-euc", build, "-", str(cache), PREPARE], check=True, stdout=subprocess.PIPE, text=True)
-    return built.stdout.strip()
-
-
-def etcd_program(quorate):
-    """The etcd to measure beside the program `quorate`."""
-    program = peer_program("etcd", Path(quorate).parent / "bench")
-    if program is None:
-        raise SystemExit("etcd is built with Go, which is not on the PATH: install it, or set ETCD=/path/to/etcd")
-    return program
-
-
-def etcd_version(program):
-    return subprocess.run([program, "--version"], check=True, capture_output=True, text=True).stdout.split()[2]
-
-
-def write_into(file, found, mark):
-    """Replaces what stands in `file` between the marks."""
-    begin, end = f"<!-- {mark}: begin -->", f"<!-- {mark}: end -->"
-    before, rest = file.read_text().split(begin, 1)
-    _, after = rest.split(end, 1)
-    file.write_text(f"{before}{begin}\n{found}\n{end}{after}")
-
-
-def end_on_signals():
-    """SIGTERM ends this program by way of its `finally`s, which end the servers."""
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-
-
-def fetch(port, path, timeout=2.0):
-    """The text at `path`, or nothing."""
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
-    try:
-        connection.request("GET", path)
-        return connection.getresponse().read().decode()
-    except (OSError, http.client.HTTPException):
-        return ""
-    finally:
-        connection.close()
-
-
-def call(port, method, path, body=None, timeout=5.0, key=None, tls=None):
-    """The status and the JSON of one request on a connection of its own; None where there was no answer."""
-    connect = http.client.HTTPSConnection if tls else http.client.HTTPConnection
-    connection = connect("127.0.0.1", port, timeout=timeout, **({"context": tls} if tls else {}))
-    headers = {"content-type": "application/json"} | ({"authorization": f"Bearer {key}"} if key else {})
-    try:
-        connection.request(method, path, json.dumps(body) if body is not None else None, headers)
-        answer = connection.getresponse()
-        text = answer.read()
-        return answer.status, json.loads(text) if text.strip().startswith(b"{") else {}
-    except (OSError, http.client.HTTPException, ValueError):
-        return None, {}
-    finally:
-        connection.close()
-
-
-class Refused(Exception):
-    """A transfer that was not made."""
-
-
-class System:
-    """Three processes of one system."""
-
-    def __init__(self, folder, election_ms=ELECTION_MS):
-        self.folder, self.processes, self.election_ms = folder, {}, election_ms
-
-    def spawn(self, number, command):
-        log = open(self.folder / f"{self.name}-{number}.log", "a")
-        env = {name: value for name, value in os.environ.items() if not name.startswith(("QUORATE_", "ETCD"))}
-        # As where it is deployed: see deploy/.
-        env.setdefault("MALLOC_ARENA_MAX", "2")
-        self.processes[number] = subprocess.Popen(command, stdout=log, stderr=log, env=env)
-
-    def pids(self):
-        """Of all that works for it."""
-        return [process.pid for process in self.processes.values()]
-
-    def processor_s(self):
-        """Seconds of processor time that the processes have used so far."""
-        used = 0
-        for pid in self.pids():
-            try:
-                # The name of the program, in parentheses, may hold anything.
-                fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-            except OSError:
-                continue  # one of a database, that went meanwhile
-            used += int(fields[11]) + int(fields[12])
-        return used / TICKS
-
-    def kill(self, number):
-        process = self.processes.pop(number)
-        process.send_signal(signal.SIGKILL)
-        at = time.monotonic()
-        process.wait()
-        return at
-
-    def end(self):
-        for process in self.processes.values():
-            process.kill()
-            process.wait()
-
-
-class Quorate(System):
-    name = "quorate"
-
-    def __init__(self, folder, binary, election_ms=ELECTION_MS, flags=(), name="quorate"):
-        super().__init__(folder, election_ms)
-        self.name = name
-        self.binary, self.flags = binary, list(flags)
-        ports = free_ports(12)
-        self.clients, self.peers, self.gateways, self.metrics = ports[:3], ports[3:6], ports[6:9], ports[9:]
-
-    def start(self, number):
-        self.spawn(number, [
-            self.binary, "serve", "--data-dir", str(self.folder / f"{self.name}-{number}"), "--key", KEY,
-            "--client-listen", f"127.0.0.1:{self.clients[number]}", "--peer-listen", f"127.0.0.1:{self.peers[number]}",
-            "--gateway-listen", f"127.0.0.1:{self.gateways[number]}",
-            "--metrics-listen", f"127.0.0.1:{self.metrics[number]}", *self.timing(), *self.flags,
-        ])
-
-    def timing(self):
-        """Heartbeats and elections; without a time for these, as the node has it by itself."""
-        if not self.election_ms:
-            return []
-        return [
-            "--heartbeat-ms", str(HEARTBEAT_MS), "--election-timeout-min-ms", str(self.election_ms),
-            "--election-timeout-max-ms", str(2 * self.election_ms),
-        ]
-
+class Quorate(Cluster):
     def form(self):
-        for number in NODES:
-            wait_for("a node that waits", lambda number=number: call(self.gateways[number], "GET", "/openapi.json")[0] == 200)
-        self.command(0, "cluster", "init")
-        for number in NODES[1:]:
-            self.command(number, "cluster", "join", "--peer", f"127.0.0.1:{self.peers[0]}")
+        super().form()
         schema = "definition user {}\ndefinition document { relation viewer: user }"
-        status, answer = self.ask(0, "/v1/schema/write", {"schema": schema}, 10)
+        status, answer = self.post(0, "/v1/schema/write", {"schema": schema}, 10)
         assert status == 200, answer
-
-    def command(self, number, *words):
-        words = [self.binary, *words, "--endpoint", f"127.0.0.1:{self.clients[number]}", "--key", KEY]
-        return subprocess.run(words, check=True, capture_output=True, text=True).stdout
-
-    def ask(self, number, path, body, timeout):
-        return call(self.gateways[number], "POST", path, body, timeout, KEY)
 
     def write(self, number, count):
         relationship = {
@@ -231,23 +62,7 @@ class Quorate(System):
             "subject": {"object": {"objectType": "user", "objectId": "u"}},
         }
         updates = {"updates": [{"operation": "OPERATION_TOUCH", "relationship": relationship}]}
-        return self.ask(number, "/v1/relationships/write", updates, PATIENCE_S)[0] == 200
-
-    def healthy(self, number):
-        return call(self.gateways[number], "GET", "/healthz", timeout=1)[0] == 200
-
-    def figures(self, number):
-        """The metrics of a node, by name and labels."""
-        lines = fetch(self.metrics[number], "/metrics").splitlines()
-        return {name: float(value) for name, _, value in (line.rpartition(" ") for line in lines if line and line[0] != "#")}
-
-    def leader(self):
-        """Who leads, and since which term."""
-        for number in self.processes:
-            figures = self.figures(number)
-            if figures.get('quorate_role{role="leader"}') == 1:
-                return number, int(figures["quorate_term"])
-        return None
+        return self.post(number, "/v1/relationships/write", updates, PATIENCE_S)[0] == 200
 
     def ask_to_transfer(self, leader):
         try:
@@ -256,46 +71,10 @@ class Quorate(System):
             raise Refused(error.stderr.strip()) from error
 
 
-class Etcd(System):
-    name = "etcd"
-
-    def __init__(self, folder, program, election_ms=ELECTION_MS):
-        super().__init__(folder, election_ms)
-        self.program = program
-        ports = free_ports(6)
-        self.clients, self.peers = ports[:3], ports[3:]
-
-    def start(self, number):
-        members = ",".join(f"n{each}=http://127.0.0.1:{self.peers[each]}" for each in NODES)
-        client, peer = f"http://127.0.0.1:{self.clients[number]}", f"http://127.0.0.1:{self.peers[number]}"
-        self.spawn(number, [
-            self.program, "--name", f"n{number}", "--data-dir", str(self.folder / f"etcd-{number}"),
-            "--listen-client-urls", client, "--advertise-client-urls", client,
-            "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", members,
-            "--heartbeat-interval", str(HEARTBEAT_MS), "--election-timeout", str(self.election_ms), "--pre-vote",
-            "--log-level", "error",
-        ])
-
-    def form(self):
-        pass
-
+class EtcdUnderTest(Etcd):
     def write(self, number, count):
         body = {"key": base64.b64encode(f"document:d{count}".encode()).decode(), "value": base64.b64encode(b"u").decode()}
         return call(self.clients[number], "POST", "/v3/kv/put", body, PATIENCE_S)[0] == 200
-
-    def healthy(self, number):
-        status, answer = call(self.clients[number], "GET", "/health", timeout=1)
-        return status == 200 and answer.get("health") == "true"
-
-    def status(self, number):
-        return call(self.clients[number], "POST", "/v3/maintenance/status", {}, timeout=2)[1]
-
-    def leader(self):
-        for number in self.processes:
-            status = self.status(number)
-            if status.get("leader", "0") != "0" and status["leader"] == status["header"]["member_id"]:
-                return number, int(status["raftTerm"])
-        return None
 
     def ask_to_transfer(self, leader):
         other = random.choice([number for number in NODES if number != leader])
@@ -305,12 +84,8 @@ class Etcd(System):
             raise Refused(answer)
 
 
-def wait_for(what, holds):
-    until = time.monotonic() + LIMIT_S
-    while not holds():
-        if time.monotonic() > until:
-            raise SystemExit(f"not within {LIMIT_S} s: {what}")
-        time.sleep(0.02)
+class Refused(Exception):
+    """A transfer that was not made."""
 
 
 class Writers:
@@ -353,11 +128,6 @@ class Writers:
             thread.join()
 
 
-def all_healthy(system):
-    wait_for(f"three healthy nodes of {system.name}", lambda: all(system.healthy(number) for number in NODES))
-    wait_for(f"a leader of {system.name}", lambda: system.leader() is not None)
-
-
 def another_leads(system, leader, term):
     """That somebody leads in a later term: what was measured was a change of the leader, and nothing less."""
     def changed():
@@ -372,7 +142,9 @@ def after_a_kill(system):
         leader, term = system.leader()
         # Not at any particular time after a heartbeat.
         time.sleep(random.uniform(0, 2 * HEARTBEAT_MS) / 1e3)
-        at = system.kill(leader)
+        system.processes[leader].kill()
+        at = time.monotonic()
+        system.kill(leader)
         taken = writers.first_after(at) - at
         another_leads(system, leader, term)
     system.start(leader)
@@ -390,7 +162,7 @@ def around_a_transfer(system):
     answered = sorted(end for _, end in writers.acknowledged)
     points = [end for end in answered if end <= at][-1:] + [end for end in answered if end > at]
     failed = sum(ended > at for _, ended in writers.failed)
-    return max(later - earlier for earlier, later in zip(points, points[1:])) * 1e3, failed
+    return max(later - earlier for earlier, later in itertools.pairwise(points)) * 1e3, failed
 
 
 @contextlib.contextmanager
@@ -409,18 +181,16 @@ def writing(system):
 def idle(systems, seconds):
     """Milliseconds of processor time that the three nodes of each system use in a second without any request."""
     time.sleep(SETTLE_S)
-    before, begun = [system.processor_s() for system in systems], time.monotonic()
+    before, begun = [system.cpu_seconds() for system in systems], time.monotonic()
     time.sleep(seconds)
     took = time.monotonic() - begun
-    return {system.name: (system.processor_s() - used) / took * 1e3 for system, used in zip(systems, before)}
+    return {system.name: (system.cpu_seconds() - used) / took * 1e3 for system, used in zip(systems, before)}
 
 
 def measure(systems, times, idle_s):
     """Milliseconds without a write, of each system: after each kill, and around each transfer, with what failed then. And what
     it costs while it is idle."""
     for system in systems:
-        for number in NODES:
-            system.start(number)
         system.form()
         all_healthy(system)
     results = {system.name: {"kill": [], "transfer": [], "failed": [], "refused": 0} for system in systems}
@@ -444,11 +214,6 @@ def measure(systems, times, idle_s):
             told = f"{found['kill'][-1]:.0f} ms, {taken:.0f} ms, {failed} failed"
             print(f"{system.name} {turn + 1}/{times}: {told}", file=sys.stderr)
     return results
-
-
-def quantile(values, part):
-    ordered = sorted(values)
-    return ordered[min(len(ordered) - 1, int(part * len(ordered)))]
 
 
 def table(results):
@@ -497,25 +262,17 @@ def main():
     end_on_signals()
     binary = os.path.abspath(arguments.quorate)
     etcd = etcd_program(binary) if has_etcd else None
-    systems = []
-    # Beside the binary rather than in a temporary folder, which may live in memory, where an fsync costs nothing.
-    with tempfile.TemporaryDirectory(dir=os.path.dirname(binary)) as folder:
-        folder = Path(folder)
-        try:
-            if arguments.only != "etcd":
-                systems.append(Quorate(folder, binary, arguments.election_ms))
-            if arguments.before:
-                systems.append(Quorate(folder, os.path.abspath(arguments.before), arguments.election_ms, name="before"))
-            if etcd:
-                systems.append(Etcd(folder, etcd, arguments.election_ms or ELECTION_MS))
-            results = measure(systems, arguments.times, arguments.idle)
-        finally:
-            for system in systems:
-                system.end()
-            if arguments.keep:
-                os.makedirs(arguments.keep, exist_ok=True)
-                for log in folder.glob("*.log"):
-                    shutil.copy(log, arguments.keep)
+    with contextlib.ExitStack() as stack:
+        folder, systems = stack.enter_context(scratch_folder(binary)), []
+        stack.callback(keep_logs, folder, arguments.keep)
+        flags = election_flags(arguments.election_ms) if arguments.election_ms else []
+        if arguments.only != "etcd":
+            systems.append(Quorate(folder, binary, flags=flags))
+        if arguments.before:
+            systems.append(Quorate(folder, os.path.abspath(arguments.before), flags=flags, name="before"))
+        if etcd:
+            systems.append(EtcdUnderTest(folder, etcd, arguments.election_ms or ELECTION_MS))
+        results = measure([stack.enter_context(system) for system in systems], arguments.times, arguments.idle)
     found = text(results, arguments, etcd)
     print(found)
     if arguments.json:

@@ -6,7 +6,7 @@ documents have passed. All ways must find the same documents. For a filter that 
 
 One node and the database share this machine, and nothing leaves it. Questions go through the JSON gateway, fully consistent.
 
-Usage: filter.py QUORATE [--documents 5000000] [--times 9] [--write FILE]. Standard library only.
+Usage: benches/run filter QUORATE [--documents 5000000] [--times 9] [--write FILE]. Standard library only.
 """
 
 import argparse
@@ -16,7 +16,6 @@ import os
 import platform
 import statistics
 import subprocess
-import tempfile
 import textwrap
 import time
 from collections.abc import Callable, Iterator
@@ -24,10 +23,9 @@ from pathlib import Path
 from typing import Any
 
 from connector import Client
-from expiring import Voters, say
-from failover import KEY, end_on_signals, wait_for, write_into
-from spicedb import Postgres, postgres_programs
-from tables import WIDTH, lines, time_text
+from expiring import say
+from harness import KEY, Cluster, Postgres, end_on_signals, scratch_folder
+from tables import WIDTH, lines, time_text, write_into
 
 SCHEMA = """definition user {}
 definition folder {
@@ -69,7 +67,7 @@ def relationships(documents: int) -> Iterator[str]:
     yield from (f"document:d{number}#parent@folder:f{number % LEAVES:03}" for number in range(documents))
 
 
-def load(node: Voters, database: Client, folder: Path, documents: int) -> None:
+def load(node: Cluster, database: Client, folder: Path, documents: int) -> None:
     (folder / "schema.zed").write_text(SCHEMA)
     node.command(0, "schema", "write", str(folder / "schema.zed"))
     with (folder / "relationships.txt").open("w") as file:
@@ -165,7 +163,7 @@ def row(ways: Ways, database: Postgres, times: int) -> list[str]:
     cells = [time_text(statistics.median(ways.filter_s[1:]) * 1e6), time_text(whole * 1e6) + " (missed)" * (whole > GOAL_S)]
     if whole > GOAL_S:
         explain = ways.select(**ways.sql(), prefix="EXPLAIN (ANALYZE, BUFFERS)")
-        psql = [f"{database.programs}/psql", "-XAtq", database.uri()]
+        psql = database.psql()
         plan = subprocess.run(psql, input=explain, capture_output=True, text=True, check=True, cwd="/").stdout
         say("the plan of a row that misses the goal:\n" + "\n".join(line[:WIDTH] for line in plan.splitlines()))
     for way in (ways.lookup_then_query, ways.query_then_check):
@@ -176,11 +174,8 @@ def row(ways: Ways, database: Postgres, times: int) -> list[str]:
     return cells
 
 
-def measure(node: Voters, database: Postgres, folder: Path, documents: int, times: int) -> str:
+def measure(node: Cluster, database: Postgres, folder: Path, documents: int, times: int) -> str:
     node.form()
-    database.start()
-    ready = [f"{database.programs}/pg_isready", "-qd", database.uri()]
-    wait_for("a database", lambda: subprocess.run(ready, check=False).returncode == 0)
     client = Client(database)
     try:
         say(f"loading {documents} documents")
@@ -207,16 +202,10 @@ def main() -> None:
     arguments = parser.parse_args()
     if arguments.documents < LEAVES or arguments.documents % LEAVES:
         parser.error("--documents must be a multiple of 1,000")
-    if not (programs := postgres_programs()):
-        parser.error("PostgreSQL is not installed")
     end_on_signals()
-    with tempfile.TemporaryDirectory(prefix="quorate-filter-", dir="/var/tmp") as folder:
-        node, database = Voters(Path(folder), os.path.abspath(arguments.quorate), 1, 60_000), Postgres(programs)
-        try:
-            text = measure(node, database, Path(folder), arguments.documents, arguments.times)
-        finally:
-            node.end()
-            database.end()
+    binary = os.path.abspath(arguments.quorate)
+    with scratch_folder(binary) as folder, Cluster(folder, binary, 1) as node, Postgres() as database:
+        text = measure(node, database, folder, arguments.documents, arguments.times)
     print(text)
     if arguments.write:
         write_into(arguments.write, text, "filter")

@@ -2,8 +2,8 @@
 for each size. Meanwhile each node gets fully consistent checks and writes at a steady pace; a time counts from when the request
 was due. The program exits with 1 if one of these fails.
 
-Usage: growth.py QUORATE [--sizes 1000000 10000000] [--write FILE.md]. Standard library only. Ten million take ten minutes on two
-processors, and 6 GB beside the binary.
+Usage: benches/run growth QUORATE [--sizes 1000000 10000000] [--write FILE.md]. Standard library only. Ten million take ten
+minutes on two processors, and 6 GB beside the binary.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ import os
 import platform
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -21,8 +20,10 @@ from pathlib import Path
 
 import tables
 import upkeep
-from expiring import Load, Voters, a_check, a_write, say
-from failover import KEY, all_healthy, end_on_signals, write_into
+from expiring import Load, a_check, a_write, say
+from harness import KEY, Cluster, end_on_signals, scratch_folder
+from peers import all_healthy
+from tables import write_into
 
 MARK = "growth"
 SCHEMA = """definition user {}
@@ -67,7 +68,7 @@ def write_relationships(file: Path, size: int) -> None:
             lines.write(f"doc:d{n // 4}#{relation}@user:u{n * 7919 % USERS}\n")
 
 
-def beside_others(cluster: Voters, numbers: list[int], work: Callable[[], object]) -> Cost:
+def beside_others(cluster: Cluster, numbers: list[int], work: Callable[[], object]) -> Cost:
     """Does `work` while clients use these nodes."""
     upkeep.calm([cluster], patience_s=CALM_S)
     checks = [Load(cluster.gateways[number], "/v1/permissions/check", a_check, RATE) for number in numbers * CHECKERS]
@@ -91,9 +92,9 @@ def beside_others(cluster: Voters, numbers: list[int], work: Callable[[], object
     return Cost(seconds, worst(checks), worst(writes), [why for load in checks + writes for _, why in load.failed])
 
 
-def measure(cluster: Voters, size: int) -> dict[str, Cost]:
+def measure(cluster: Cluster, size: int) -> dict[str, Cost]:
     cluster.form()
-    status, answer = cluster.ask(0, "/v1/schema/write", {"schema": SCHEMA}, 10)
+    status, answer = cluster.post(0, "/v1/schema/write", {"schema": SCHEMA}, 10)
     assert status == 200, answer
     file, backup = cluster.folder / "relationships.txt", cluster.folder / "backup"
     write_relationships(file, size)
@@ -120,7 +121,7 @@ def measure(cluster: Voters, size: int) -> dict[str, Cost]:
     note("import", everyone, run("relationship", "import", str(file)))
     note("export", everyone, run("relationship", "read", "--resource-type", "doc"))
     note("backup", everyone, run("backup", "create", "--to", str(backup)))
-    leader, _ = cluster.leader()
+    leader = all_healthy(cluster)
     follower, *others = sorted(everyone, key=lambda number: number == leader)
     note("restart of a killed follower", others, lambda: upkeep.restart(cluster, [follower], "first", "fullyConsistent"))
     all_healthy(cluster)
@@ -152,12 +153,8 @@ def main() -> int:
     end_on_signals()
     binary, results = os.path.abspath(arguments.quorate), []
     for size in arguments.sizes:
-        with tempfile.TemporaryDirectory(dir=os.path.dirname(binary)) as folder:
-            cluster = Voters(Path(folder), binary, 3, 86_400_000)
-            try:
-                results.append(measure(cluster, size))
-            finally:
-                cluster.end()
+        with scratch_folder(binary) as folder, Cluster(folder, binary) as cluster:
+            results.append(measure(cluster, size))
     found = text(arguments.sizes, results)
     print(found)
     if arguments.write:

@@ -6,12 +6,10 @@ Its caches are on, though they are off by default: with them it answers for ten 
 
 from __future__ import annotations
 
-import socket
 import subprocess
 from pathlib import Path
 
-from failover import KEY, System, free_ports, wait_for
-from spicedb import Postgres
+from harness import KEY, Postgres, Processes, accepts, free_ports, wait_for
 
 # Off by default.
 CACHES = ("check-query-cache-enabled", "check-iterator-cache-enabled", "cache-controller-enabled")
@@ -19,52 +17,38 @@ CACHES = ("check-query-cache-enabled", "check-iterator-cache-enabled", "cache-co
 PATIENCE_S = 1800
 
 
-class OpenFGA(System):
+class OpenFGA(Processes):
     """One OpenFGA over a Postgres of its own."""
 
-    name = "openfga"
-
     def __init__(self, folder: Path, program: str, postgres: Postgres) -> None:
-        super().__init__(folder)
+        super().__init__(folder, "openfga")
         self.program, self.postgres = program, postgres
         self.clients = free_ports(1)
         self.http = free_ports(1)[0]
 
-    def start(self, number: int) -> None:
-        self.postgres.start()
-        database = ["--datastore-engine", "postgres", "--datastore-uri", self.postgres.uri()]
+    def form(self) -> None:
+        database = ["--datastore-engine", "postgres", "--datastore-uri", self.postgres.url]
         subprocess.run([self.program, "migrate", *database], check=True, capture_output=True)
-        self.spawn(number, [
-            self.program, "run", *database, "--grpc-addr", f"127.0.0.1:{self.clients[number]}",
+        self.spawn(0, [
+            self.program, "run", *database, "--grpc-addr", f"127.0.0.1:{self.clients[0]}",
             "--http-addr", f"127.0.0.1:{self.http}", "--playground-enabled=false", "--metrics-enabled=false",
             "--authn-method", "preshared", "--authn-preshared-keys", KEY, "--log-level", "error",
             *(f"--{cache}" for cache in CACHES),
         ])
-
-    def healthy(self, number: int) -> bool:
-        try:
-            socket.create_connection(("127.0.0.1", self.clients[number]), timeout=1).close()
-            return True
-        except OSError:
-            return False
+        wait_for("openfga listens", lambda: accepts(self.clients[0]))
 
     def pids(self) -> list[int]:
         return super().pids() + self.postgres.pids()
 
     def copy_from(self, quorate: str, port: int, folder: Path) -> None:
         """Takes over the stores of a cluster, by the product's own command."""
-        wait_for("an OpenFGA", lambda: self.healthy(0))
         command = [quorate, "migrate", "to-openfga", "--endpoint", f"127.0.0.1:{port}", "--key", KEY]
         command += ["--to", f"http://127.0.0.1:{self.clients[0]}", "--to-key", KEY, "--ids", str(folder / "openfga-ids.json")]
         copied = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S)
         if copied.returncode:
             raise SystemExit(f"OpenFGA did not get its data: {copied.stderr.strip()}")
-        self.postgres.settle()
+        self.postgres.sql("VACUUM ANALYZE")  # or it plans badly for minutes
 
     def describe(self) -> str:
         """Its version, and where it has its data."""
         return f"OpenFGA {Path(self.program).name.removeprefix('openfga-')} on Postgres"
-
-    def end(self) -> None:
-        super().end()
-        self.postgres.end()

@@ -8,8 +8,9 @@ or something failed in another manner, or a node took 1 GiB more, the program sa
 
 Everything shares this machine, the generator too: figures of different machines do not compare, the ratios do.
 
-Usage: overload.py QUORATE [--seconds 10] [--only load|silent|storm|slow|huge] [--scale 1.0] [--json FILE] [--write FILE.md].
-Standard library only, and the program openssl for a certificate. `--scale` makes the numbers of connections smaller or larger.
+Usage: benches/run overload QUORATE [--seconds 10] [--only load|silent|storm|slow|huge] [--scale 1.0] [--json FILE] [--write
+FILE.md]. Standard library only, and the program openssl for a certificate. `--scale` makes the numbers of connections smaller
+or larger.
 """
 
 import argparse
@@ -24,13 +25,14 @@ import ssl
 import struct
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from pathlib import Path
 
-from failover import KEY, NODES, Quorate, call, end_on_signals, fetch, quantile, wait_for, write_into
+from harness import KEY, Cluster, end_on_signals, scratch_folder, wait_for
+from tables import quantile, write_into
 
+NODES = range(3)
 MARK = "overload"
 TUPLES = 100_000
 MOST_MEMORY = 1 << 30
@@ -69,7 +71,7 @@ def headers(path):
         ":method": "POST", ":scheme": "http", ":path": path, ":authority": "node", "content-type": "application/grpc",
         "te": "trailers", "authorization": f"Bearer {KEY}",
     }
-    text = lambda value: bytes([len(value)]) + value.encode()  # noqa: E731
+    text = lambda value: bytes([len(value)]) + value.encode()
     return b"".join(b"\0" + text(name) + text(value) for name, value in fields.items())
 
 
@@ -96,39 +98,12 @@ async def next_frame(reader):
 # --- The cluster.
 
 
-class Cluster(Quorate):
-    """Three nodes without a schema: the load generator brings its own. With a certificate, clients speak TLS."""
+class Nodes(Cluster):
+    """Three nodes without a schema: the load generator brings its own."""
 
-    def __init__(self, folder, binary, certificate=None):
-        certificate_flags = []
-        if certificate:
-            certificate_flags = ["--client-tls-certificate", str(certificate), "--client-tls-key", f"{certificate}.key"]
-        super().__init__(folder, binary, None, certificate_flags)
-        self.certificate = certificate
-
-    def asked(self, numbers=NODES):
-        """The words with which the command line reaches nodes."""
-        scheme = "https://" if self.certificate else ""
-        words = ["--endpoint", ",".join(f"{scheme}127.0.0.1:{self.clients[number]}" for number in numbers), "--key", KEY]
-        return words + (["--ca", str(self.certificate)] if self.certificate else [])
-
-    def command(self, number, *words):
-        words = [self.binary, *words, *self.asked([number])]
-        return subprocess.run(words, check=True, capture_output=True, text=True).stdout
-
-    def form(self):
-        for number in NODES:
-            self.start(number)
-        for number in NODES:
-            wait_for("a node that waits", lambda number=number: fetch(self.metrics[number], "/healthz"))
-        self.command(0, "cluster", "init")
-        for number in NODES[1:]:
-            self.command(number, "cluster", "join", "--peer", f"127.0.0.1:{self.peers[0]}")
-        wait_for("nodes that are ready", lambda: all(self.figures(number).get("quorate_ready") == 1 for number in NODES))
-
-    def bench(self, words, numbers=NODES):
+    def bench(self, words, numbers=()):
         """The levels that the load generator measured."""
-        command = [self.binary, "bench", "--json", "--tuples", str(TUPLES), *self.asked(numbers)]
+        command = [self.binary, "bench", "--json", "--tuples", str(TUPLES), *self.connection_flags(numbers)]
         for process in self.processes.values():
             command += ["--pid", str(process.pid)]
         # Loading the data, or a look at it, may be refused as well, or come too late, where there is too much to do.
@@ -159,12 +134,7 @@ class Cluster(Quorate):
             "subject": {"object": {"objectType": "user", "objectId": "probe"}},
         }
         updates = {"updates": [{"operation": "OPERATION_TOUCH", "relationship": relationship}]}
-        if not self.certificate:
-            status, answer = self.ask(number, "/v1/relationships/write", updates, timeout)
-            return status, answer.get("message", "")
-        # The gateway has the certificate of the public API.
-        context = ssl.create_default_context(cafile=str(self.certificate))
-        status, answer = call(self.gateways[number], "POST", "/v1/relationships/write", updates, timeout, KEY, context)
+        status, answer = self.post(number, "/v1/relationships/write", updates, timeout)
         return status, answer.get("message", "")
 
 
@@ -336,7 +306,7 @@ def storm(cluster, count):
                         break
                 outcomes["served" if kind == HEADERS and not flags & END_STREAM else "refused"] += 1
                 writer.transport.abort()
-            except asyncio.TimeoutError:
+            except TimeoutError:
                 outcomes["late"] += 1
             except (OSError, asyncio.IncompleteReadError):
                 outcomes["ended"] += 1
@@ -440,8 +410,8 @@ def writes(found):
 
 def load_table(rows):
     lines = [
-        "| requested | per second | answered per second | not answered | not sent | errors | p50 | p99 | p99 of refusals "
-        "| writes meanwhile, p50, p99 | elections | memory |",
+        ("| requested | per second | answered per second | not answered | not sent | errors | p50 | p99 | p99 of refusals "
+        "| writes meanwhile, p50, p99 | elections | memory |"),
         "|---|---|---|---|---|---|---|---|---|---|---|---|",
     ]
     for row in rows:
@@ -464,8 +434,8 @@ def load_table(rows):
 
 def hostile_table(results):
     lines = [
-        "| | well-behaved client, p50, p99 before | meanwhile | after | writes meanwhile, p50, p99 | elections "
-        "| memory before, most | open files |",
+        ("| | well-behaved client, p50, p99 before | meanwhile | after | writes meanwhile, p50, p99 | elections "
+        "| memory before, most | open files |"),
         "|---|---|---|---|---|---|---|---|",
     ]
     for title, found in results:
@@ -501,9 +471,9 @@ def title_of(kind, found):
 def text(results):
     setting = results["setting"]
     parts = [
-        f"Measured on {setting['machine']}, {setting['processors']} CPUs, {TUPLES} relationships, {setting['seconds']} s "
+        (f"Measured on {setting['machine']}, {setting['processors']} CPUs, {TUPLES} relationships, {setting['seconds']} s "
         "for each row. All nodes, the generator and the other clients share the machine. p50 and p99 are those of answered "
-        "operations, from when they were sent. *Not sent* counts the operations that the generator could not send."
+        "operations, from when they were sent. *Not sent* counts the operations that the generator could not send.")
     ]
     if results["load"]:
         parts.append(load_table(results["load"]))
@@ -531,17 +501,15 @@ def complaints(results):
 
 def run(folder, arguments):
     binary, scale = os.path.abspath(arguments.quorate), arguments.scale
-    wanted = lambda kind: arguments.only in (None, kind)  # noqa: E731
-    number = lambda count: max(1, round(count * scale))  # noqa: E731
+    wanted = lambda kind: arguments.only in (None, kind)
+    number = lambda count: max(1, round(count * scale))
     results = {"load": [], "hostile": []}
 
     def on(cluster, work):
-        try:
+        with cluster:
             cluster.form()
             cluster.bench("--workload flat --seconds 1")
             work(cluster)
-        finally:
-            cluster.end()
 
     def plain(cluster):
         if wanted("load"):
@@ -559,10 +527,10 @@ def run(folder, arguments):
         say("silent", found)
     if arguments.only != "silent":
         (folder / "plain").mkdir()
-        on(Cluster(folder / "plain", binary), plain)
+        on(Nodes(folder / "plain", binary), plain)
     if wanted("silent"):
         (folder / "tls").mkdir()
-        on(Cluster(folder / "tls", binary, certificate(folder)), encrypted)
+        on(Nodes(folder / "tls", binary, certificate=certificate(folder)), encrypted)
     return results
 
 
@@ -590,9 +558,8 @@ def main():
     end_on_signals()
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    # Beside the binary rather than in a temporary folder, which may live in memory, where an fsync costs nothing.
-    with tempfile.TemporaryDirectory(dir=os.path.dirname(os.path.abspath(arguments.quorate))) as folder:
-        results = run(Path(folder), arguments)
+    with scratch_folder(arguments.quorate) as folder:
+        results = run(folder, arguments)
     results["setting"] = {
         "machine": f"{platform.system()} {platform.machine()}", "processors": os.cpu_count(), "tuples": TUPLES,
         "seconds": arguments.seconds, "scale": arguments.scale,

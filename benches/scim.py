@@ -5,7 +5,7 @@ and then created, or replaced; each group gets its members in one request; one m
 Then users are deactivated, and the edge must deny each right after the answer. Exits with 1 if the second load changes a
 relationship, if the large group is not stored at one index, or if the edge lets a leaver in.
 
-Usage: scim.py QUORATE [--users 50000] [--groups 2000] [--connections 16] [--leavers 500]. Standard library only.
+Usage: benches/run scim QUORATE [--users 50000] [--groups 2000] [--connections 16] [--leavers 500]. Standard library only.
 """
 
 from __future__ import annotations
@@ -15,19 +15,16 @@ import json
 import os
 import secrets
 import socket
-import subprocess
 import sys
-import tempfile
 import threading
 import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from expiring import Voters
-from failover import KEY, call, end_on_signals, fetch, free_ports, quantile, wait_for
+from harness import KEY, Cluster, Processes, call, end_on_signals, fetch, free_ports, scratch_folder, wait_for
+from tables import quantile
 
 SCHEMA = "definition user {}\ndefinition team {\n relation member: user\n}\n"
 MAPPING = """source = "idp"
@@ -110,7 +107,7 @@ def is_member(edge: int, team: str, number: int) -> bool:
     return bool(answer["decision"])
 
 
-def measure(cluster: Voters, provider: Provider, edge: int, arguments: argparse.Namespace) -> list[str]:
+def measure(cluster: Cluster, provider: Provider, edge: int, arguments: argparse.Namespace) -> list[str]:
     """Prints the figures, and returns what does not hold."""
 
     def source() -> dict[str, Any]:
@@ -156,14 +153,10 @@ def main() -> None:
     arguments = parser.parse_args()
     end_on_signals()
     binary, token, (scim, edge) = os.path.abspath(arguments.quorate), secrets.token_hex(32), free_ports(2)
-    # Beside the binary rather than in a temporary folder, which may live in memory, where an fsync costs nothing.
-    with tempfile.TemporaryDirectory(dir=os.path.dirname(binary)) as name:
-        folder = Path(name)
+    with scratch_folder(binary) as folder:
         for file, text in [("schema.zed", SCHEMA), ("idp.toml", MAPPING.format(port=scim)), ("token", token)]:
             (folder / file).write_text(text)
-        cluster = Voters(folder, binary, 3, 60_000)
-        beside = []
-        try:
+        with Cluster(folder, binary) as cluster, Processes(folder, "beside") as beside:
             cluster.form()
             cluster.command(0, "schema", "write", str(folder / "schema.zed"))
             # An edge speaks AuthZEN only if it has rules.
@@ -173,14 +166,9 @@ def main() -> None:
                 ["connect", "run", str(folder / "idp.toml")],
                 ["edge", "run", "--question", "team#member", *served],
             ]:
-                beside.append(subprocess.Popen([binary, *words, *cluster.asked()], stdout=subprocess.DEVNULL))
+                beside.spawn(words[0], [binary, *words, *cluster.connection_flags()])
             wait_for("a connector and an edge", lambda: fetch(scim, "/healthz") and fetch(edge, "/healthz"))
             faults = measure(cluster, Provider(scim, token), edge, arguments)
-        finally:
-            for process in beside:
-                process.kill()
-                process.wait()
-            cluster.end()
     sys.exit("\n".join(faults) or 0)
 
 

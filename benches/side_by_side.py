@@ -6,11 +6,11 @@ What it leads with is the processor time of the servers for each operation: they
 work and with the generator, so what is done in a second says less. Beside it stand the floors of this machine: an fsync, a
 round trip on the loopback interface, a call that asks nothing. Before each level it waits until all servers have come to rest.
 
-Usage: side_by_side.py QUORATE [--tuples 100000] [--seconds 5] [--minutes MOST] [--spicedb postgres|memory|none]
-[--openfga postgres|none] [--only WORD] [--json FILE] [--write FILE.md]. Standard library only. Wants a Postgres (see spicedb.py).
-SPICEDB=/path/to/spicedb names a SpiceDB, and OPENFGA an OpenFGA; without, one is built, where there is a Go toolchain; without
-that, there is no column for it. Exits with 1 where something could not be measured. SpiceDB forgets what it answered every five
-seconds, so these, or ten, are a fair time for a row: in three it may forget, or not.
+Usage: benches/run side_by_side QUORATE [--tuples 100000] [--seconds 5] [--minutes MOST] [--spicedb postgres|memory|none]
+[--openfga postgres|none] [--only WORD] [--json FILE] [--write FILE.md]. Standard library only. Wants a Postgres (see
+spicedb.py). SPICEDB=/path/to/spicedb names a SpiceDB, and OPENFGA an OpenFGA; without, one is built, where there is a Go
+toolchain; without that, there is no column for it. Exits with 1 where something could not be measured. SpiceDB forgets what it
+answered every five seconds, so these, or ten, are a fair time for a row: in three it may forget, or not.
 """
 
 import argparse
@@ -19,15 +19,17 @@ import os
 import platform
 import subprocess
 import sys
-import tempfile
 import time
+from contextlib import ExitStack
 from pathlib import Path
 
 import openfga
 import spicedb
 import tables
 import upkeep
-from failover import KEY, NODES, Quorate, call, end_on_signals, peer_program, wait_for, write_into
+from harness import KEY, Cluster, Postgres, end_on_signals, scratch_folder
+from peers import election_flags, peer_program
+from tables import write_into
 
 MARK = "measured"
 # Words that go with no smaller data: see `quorate bench`.
@@ -88,17 +90,6 @@ OWN = [
     ("own writes read, 1 %", "--workload read-your-writes --writes 1"),
     ("own writes read, 10 %", "--workload read-your-writes --writes 10"),
 ]
-
-
-class Cluster(Quorate):
-    """Three nodes of Quorate, without a schema: the load generator brings its own."""
-
-    def form(self):
-        for number in NODES:
-            wait_for("a node that waits", lambda number=number: call(self.gateways[number], "GET", "/openapi.json")[0] == 200)
-        self.command(0, "cluster", "init")
-        for number in NODES[1:]:
-            self.command(number, "cluster", "join", "--peer", f"127.0.0.1:{self.peers[0]}")
 
 
 class Pace:
@@ -219,7 +210,7 @@ def load(bench, systems):
     """Puts the data into all systems; what it takes."""
     cluster, found = systems["quorate"], {}
     # The node whose log will be purged; another one than the follower that is killed later.
-    folder = cluster.folder / f"quorate-{NODES[-1]}"
+    folder = cluster.data(cluster.numbers[-1])
     disk = {}
     for name in ("quorate", "spicedb"):
         if name in systems:
@@ -232,7 +223,7 @@ def load(bench, systems):
     disk["loaded"] = upkeep.disk(folder)
     if "spicedb" in systems and systems["spicedb"].postgres:
         found["spicedb"]["disk"] = {"loaded": upkeep.disk(systems["spicedb"].postgres.data)}
-    cluster.command(NODES[-1], "cluster", "snapshot")
+    cluster.command(cluster.numbers[-1], "cluster", "snapshot")
     upkeep.calm(systems.values(), patience_s=20)
     disk["after a snapshot, which purges the log"] = upkeep.disk(folder)
     found["quorate"]["disk"] = disk
@@ -271,23 +262,6 @@ def peers(systems):
     return " and ".join(systems[name].describe() for name in ("spicedb", "openfga") if name in systems) or "no peer"
 
 
-def last_words(folder):
-    """What the servers said last, where something went wrong: their logs go with the folder."""
-    for log in sorted(folder.glob("*.log")):
-        for line in log.read_text(errors="replace").splitlines()[-3:]:
-            sys.stderr.write(f"{log.stem}: {line}\n")
-
-
-def started(systems):
-    for system in systems.values():
-        for number in range(len(system.clients)):
-            system.start(number)
-    systems["quorate"].form()
-    for system in systems.values():
-        every = range(len(system.clients))
-        wait_for(f"{system.name} is healthy", lambda system=system, every=every: all(map(system.healthy, every)))
-
-
 def arguments_of_the_command_line():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("quorate")
@@ -308,33 +282,23 @@ def main():
     end_on_signals()
     binary = os.path.abspath(arguments.quorate)
     cache = Path(binary).parent / "bench"
-    cache.mkdir(exist_ok=True)
-    program, postgres = arguments.spicedb != "none" and peer_program("spicedb", cache), spicedb.postgres_programs()
-    if program and arguments.spicedb == "postgres" and postgres is None:
-        raise SystemExit("there is no Postgres: apt-get install postgresql, or with --spicedb memory do without")
+    program = arguments.spicedb != "none" and peer_program("spicedb", cache)
     # Not built for nothing: it is asked in rows of its own.
     other = arguments.openfga != "none" and wanted(OPENFGA, arguments) and peer_program("openfga", cache)
     systems, pace = {}, Pace(arguments.seconds, arguments.minutes, 0)
-    # Beside the binary rather than in a temporary folder, which may live in memory, where an fsync costs nothing.
-    with tempfile.TemporaryDirectory(dir=cache) as folder:
-        folder = Path(folder)
-        try:
-            systems["quorate"] = Cluster(folder, binary)
-            if program:
-                database = spicedb.Postgres(postgres) if arguments.spicedb == "postgres" else None
-                systems["spicedb"] = spicedb.SpiceDB(folder, program, database)
-            if other and postgres:
-                systems["openfga"] = openfga.OpenFGA(folder, other, spicedb.Postgres(postgres))
-            started(systems)
-            floors = {"fsync": upkeep.fsync_floor(folder), "round_trip": upkeep.round_trip_floor()}
-            bench = Bench(binary, arguments, systems, pace)
-            results = measure(arguments, systems, bench)
-        except BaseException:
-            last_words(folder)
-            raise
-        finally:
-            for system in systems.values():
-                system.end()
+    with ExitStack() as stack:
+        folder = stack.enter_context(scratch_folder(binary))
+        systems["quorate"] = Cluster(folder, binary, flags=election_flags())
+        if program:
+            database = stack.enter_context(Postgres()) if arguments.spicedb == "postgres" else None
+            systems["spicedb"] = spicedb.SpiceDB(folder, program, database)
+        if other:
+            systems["openfga"] = openfga.OpenFGA(folder, other, stack.enter_context(Postgres()))
+        for system in systems.values():
+            stack.enter_context(system).form()
+        floors = {"fsync": upkeep.fsync_floor(folder), "round_trip": upkeep.round_trip_floor()}
+        bench = Bench(binary, arguments, systems, pace)
+        results = measure(arguments, systems, bench)
     results |= {
         "floors": floors,
         "setting": {

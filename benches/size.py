@@ -3,8 +3,8 @@
 Processor time for each operation is that of the node; the load generator (`quorate bench`) shares the machine with both. Then each
 node takes a snapshot, is killed, and starts again.
 
-Usage: size.py QUORATE [--sizes 1000000 100000000] [--seconds 5] [--cache-graph 50%] [--json FILE]. Standard library only. A hundred
-million take half an hour on two processors, 12 GB of memory and 10 GB beside the binary.
+Usage: benches/run size QUORATE [--sizes 1000000 100000000] [--seconds 5] [--cache-graph 50%] [--json FILE]. Standard library
+only. A hundred million take half an hour on two processors, 12 GB of memory and 10 GB beside the binary.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ import os
 import platform
 import subprocess
 import sys
-import tempfile
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import tables
 import upkeep
-from expiring import Voters, say
-from failover import KEY, end_on_signals, fetch, wait_for
+from expiring import say
+from harness import KEY, Cluster, end_on_signals, scratch_folder
 
 # Title, words for `quorate bench`.
 ROWS = [
@@ -43,7 +43,7 @@ PATIENCE_S = 120
 COMPACTION_S = 900
 
 
-def bench(node: Voters, size: int, words: str, patience_s: float) -> dict[str, Any]:
+def bench(node: Cluster, size: int, words: str, patience_s: float) -> dict[str, Any]:
     """What the load generator reports."""
     pids = [word for pid in node.pids() for word in ("--pid", str(pid))]
     command = [node.binary, "bench", "--json", "--tuples", str(size), "--timeout", "60s", "--key", KEY, *pids]
@@ -55,12 +55,9 @@ def bench(node: Voters, size: int, words: str, patience_s: float) -> dict[str, A
     return found
 
 
-def load(node: Voters, size: int) -> dict[str, Any]:
+def load(node: Cluster, size: int) -> dict[str, Any]:
     """Starts the node and fills it."""
-    node.start(0)
-    wait_for("a node that waits", lambda: fetch(node.metrics[0], "/healthz"))
-    node.command(0, "cluster", "init")
-    wait_for("a node that is ready", lambda: node.figures(0).get("quorate_ready") == 1)
+    node.form()
     patience_s = PATIENCE_S * max(1, size // 1_000_000)
     loaded = bench(node, size, "--seconds 1 --clients 1 --workload flat", patience_s)["loaded"]
     upkeep.calm([node], patience_s=COMPACTION_S)
@@ -70,11 +67,11 @@ def load(node: Voters, size: int) -> dict[str, Any]:
     return found
 
 
-def disk(node: Voters) -> int:
-    return sum(upkeep.disk(node.folder / f"{node.name}-0").values())
+def disk(node: Cluster) -> int:
+    return sum(upkeep.disk(node.data(0)).values())
 
 
-def end(node: Voters, found: dict[str, Any]) -> None:
+def end(node: Cluster, found: dict[str, Any]) -> None:
     """What the data takes without a log, and how long a node needs that was killed."""
     node.command(0, "cluster", "snapshot")
     upkeep.calm([node], patience_s=60)
@@ -83,7 +80,7 @@ def end(node: Voters, found: dict[str, Any]) -> None:
     found["restart_s"] = upkeep.restart(node, [0], document, "fullyConsistent")
 
 
-def measure(nodes: list[Voters], sizes: list[int], seconds: int) -> list[dict[str, Any]]:
+def measure(nodes: list[Cluster], sizes: list[int], seconds: int) -> list[dict[str, Any]]:
     """One kind of question after the other, to all nodes in turn: the machine may become slower meanwhile."""
     results = [load(node, size) for node, size in zip(nodes, sizes)]
     for title, words in ROWS:
@@ -125,16 +122,10 @@ def main() -> None:
     binary = os.path.abspath(arguments.quorate)
     machine = f"{platform.system()} {platform.machine()}, {os.cpu_count()} CPUs"
     setting = f"Measured on {machine}, with one node and 64 clients unless it says otherwise."
-    with tempfile.TemporaryDirectory(dir=os.path.dirname(binary)) as folder:
-        nodes = [Voters(Path(folder) / str(size), binary, 1, 86_400_000) for size in arguments.sizes]
-        for node in nodes:
-            node.folder.mkdir()
-            node.flags += ["--cache-graph", arguments.cache_graph]
-        try:
-            results = measure(nodes, arguments.sizes, arguments.seconds)
-        finally:
-            for node in nodes:
-                node.end()
+    with scratch_folder(binary) as folder, ExitStack() as stack:
+        flags = [f"--cache-graph={arguments.cache_graph}"]
+        nodes = [stack.enter_context(Cluster(folder / str(size), binary, 1, flags)) for size in arguments.sizes]
+        results = measure(nodes, arguments.sizes, arguments.seconds)
     if arguments.json:
         Path(arguments.json).write_text(json.dumps(results, indent=1))
     print(text(arguments.sizes, results, setting))

@@ -1,10 +1,33 @@
-"""What side_by_side.py measured, as it stands in the documentation."""
+"""What the benchmarks measured, as it stands in the documentation."""
 
+import shutil
 import textwrap
+from collections.abc import Iterable
+from pathlib import Path
 
 # What fewer operations cost is not known well: those under way at both ends of the time are as many.
 FEW = 20
 WIDTH = 128
+
+
+def quantile(values: Iterable[float], part: float) -> float:
+    ordered = sorted(values)
+    return ordered[min(len(ordered) - 1, int(part * len(ordered)))]
+
+
+def write_into(file: Path, found: str, mark: str) -> None:
+    """Replaces what stands in `file` between the marks."""
+    begin, end = f"<!-- {mark}: begin -->", f"<!-- {mark}: end -->"
+    before, rest = file.read_text().split(begin, 1)
+    _, after = rest.split(end, 1)
+    file.write_text(f"{before}{begin}\n{found}\n{end}{after}")
+
+
+def keep_logs(folder: Path, into: str | None) -> None:
+    if into:
+        Path(into).mkdir(parents=True, exist_ok=True)
+        for log in folder.glob("*.log"):
+            shutil.copy(log, into)
 
 
 def time_text(us):

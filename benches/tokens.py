@@ -4,7 +4,7 @@ processor time for a check. The token is signed with RSA, and as long as one of 
 HTTP/2 has to decode each byte of a header, and the generator sends all of them with each call. So a key that is as long as the token
 shows what the length costs. The program exits with 1 if the token costs over 5 % more than an ordinary key.
 
-Usage: tokens.py QUORATE [--rounds 15]. Standard library only. Needs openssl.
+Usage: benches/run tokens QUORATE [--rounds 15]. Standard library only. Needs openssl.
 """
 
 from __future__ import annotations
@@ -16,12 +16,10 @@ import os
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 from pathlib import Path
 
-from expiring import Voters
-from failover import KEY, end_on_signals
+from harness import KEY, Cluster, end_on_signals, scratch_folder
 
 MOST = 1.05
 ISSUER, AUDIENCE = "https://idp.example/oauth2/default", "api://quorate"
@@ -55,7 +53,7 @@ def signed_token(folder: Path) -> str:
     return f"{text}.{encoded(output('openssl', 'dgst', '-sha256', '-sign', private, given=text.encode()))}"
 
 
-def cost(node: Voters, key: str, *words: str) -> float:
+def cost(node: Cluster, key: str, *words: str) -> float:
     """Microseconds of the node for a check."""
     command = [node.binary, "bench", "--json", "--tuples", "10000", "--workload", "flat", "--seconds", "1", "--warm-up", "200ms"]
     command += ["--endpoint", f"127.0.0.1:{node.clients[0]}", "--key", key, "--pid", str(node.pids()[0]), *words]
@@ -69,20 +67,15 @@ def main() -> int:
     arguments = parser.parse_args()
     end_on_signals()
     binary = os.path.abspath(arguments.quorate)
-    with tempfile.TemporaryDirectory(dir=os.path.dirname(binary)) as name:
-        folder = Path(name)
+    with scratch_folder(binary) as folder:
         token, keys = signed_token(folder), folder / "keys.toml"
         keys.write_text(KEY_FILE)
         key = output(binary, "key", "create", "documents", "--scope", "read", "--append-to", str(keys)).decode().strip()
         long_key = "k" + token[:0:-1].replace(".", "-")
-        node = Voters(folder, binary, 1, 86_400_000)
-        node.flags += ["--key-file", str(keys), "--key", long_key]
-        try:
+        with Cluster(folder, binary, 1, ["--key-file", str(keys), "--key", long_key]) as node:
             node.form()
             cost(node, KEY)
             rounds = [[cost(node, one, "--no-load") for one in (key, long_key, token)] for _ in range(arguments.rounds)]
-        finally:
-            node.end()
     print(f"a token of {len(token)} bytes: {statistics.median(costs[-1] for costs in rounds):.1f} µs")
     for at, title in enumerate(("an ordinary key", "a key as long as the token")):
         low, ratio, high = statistics.quantiles([costs[-1] / costs[at] for costs in rounds])

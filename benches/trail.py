@@ -7,7 +7,7 @@ minutes: single rounds differ by more than the trail costs, so a verdict needs m
 Both get their load at the same time. The machine's noise then hits both alike, but so does what the copying takes from the
 processors' caches. With `--no-together` they take turns, which is too noisy for a verdict.
 
-Usage: trail.py QUORATE [--rounds 45] [--clients 32] [--items 1] [--no-together]. Standard library only.
+Usage: benches/run trail QUORATE [--rounds 45] [--clients 32] [--items 1] [--no-together]. Standard library only.
 """
 
 from __future__ import annotations
@@ -18,35 +18,28 @@ import os
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
-from expiring import Voters
-from failover import KEY, end_on_signals
+from harness import KEY, Cluster, end_on_signals, scratch_folder
 
 MAX_RATIO = 1.1
-DAY_MS = 86_400_000
 COST, RATE = "server_cpu_us_per_operation", "operations_per_second"
 
 
-class VotersWithTrails(Voters):
+class VotersWithTrails(Cluster):
     """Each has a folder for its trail."""
 
-    def start(self, number: int) -> None:
-        shared = self.flags
-        self.flags = [*shared, "--audit-changes", str(self.folder / f"trail-{number}")]
-        super().start(number)
-        self.flags = shared
+    def start(self, number: int, *flags: str) -> None:
+        super().start(number, f"--audit-changes={self.folder}/trail-{number}", *flags)
 
 
-def run(cluster: Voters, *words: str) -> dict:
+def run(cluster: Cluster, *words: str) -> dict:
     command = [cluster.binary, *words, "--json", "--endpoint", f"127.0.0.1:{cluster.clients[0]}", "--key", KEY]
     return json.loads(subprocess.run(command, check=True, capture_output=True).stdout)
 
 
-def measure(cluster: Voters, arguments: argparse.Namespace, is_first: bool = False) -> dict:
+def measure(cluster: Cluster, arguments: argparse.Namespace, is_first: bool = False) -> dict:
     """One level of `quorate bench`. The warm-up gives the trail as much to copy at the beginning as is left at the end."""
     words = ["bench", "--workload", "write", "--tuples", "1000", "--seconds", "2", "--warm-up", "500ms"]
     words += ["--clients", str(arguments.clients), "--items", str(arguments.items), *([] if is_first else ["--no-load"])]
@@ -66,12 +59,9 @@ def main() -> int:
     arguments = parser.parse_args()
     end_on_signals()
     binary = os.path.abspath(arguments.quorate)
-    with tempfile.TemporaryDirectory(dir=os.path.dirname(binary)) as name:
-        folders = [Path(name) / "without", Path(name) / "with"]
-        for folder in folders:
-            folder.mkdir()
-        clusters = [Voters(folders[0], binary, 3, DAY_MS), VotersWithTrails(folders[1], binary, 3, DAY_MS)]
-        try:
+    with scratch_folder(binary) as folder:
+        clusters = [Cluster(folder / "without", binary), VotersWithTrails(folder / "with", binary)]
+        with clusters[0], clusters[1]:
             for cluster in clusters:
                 cluster.form()
                 measure(cluster, arguments, is_first=True)
@@ -82,9 +72,6 @@ def main() -> int:
                     levels = {at: pool.submit(measure, clusters[at], arguments) for at in (number % 2, 1 - number % 2)}
                 rounds.append((levels[0].result(), levels[1].result()))
             figures = [clusters[1].figures(number) for number in clusters[1].numbers]
-        finally:
-            for cluster in clusters:
-                cluster.end()
     for at, title in enumerate(("without the trail", "with the trail")):
         cost, rate = (statistics.median(levels[at][field] for levels in rounds) for field in (COST, RATE))
         print(f"{title}: {cost:.1f} µs a write, {rate:,.0f} writes a second")

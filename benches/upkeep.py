@@ -10,8 +10,10 @@ import threading
 import time
 from pathlib import Path
 
-from failover import KEY, NODES, all_healthy, call, quantile
+from harness import KEY, call
 from overload import ACK, DATA, END_STREAM, HEADERS, RST, SETTINGS, call_of, frame, settings
+from peers import all_healthy
+from tables import quantile
 
 PING = 6  # as a frame of HTTP/2
 LOOKUP = "/authzed.api.v1.PermissionsService/LookupResources"
@@ -69,10 +71,10 @@ def calm(systems, patience_s=3.0, pause_s=0.25, most=0.15):
     """Waits until the servers do little but beat: what one of them still has to do, compactions or garbage, is none of the next
     one's business. Not for ever: returns after `patience_s` in any case."""
     until = time.monotonic() + patience_s
-    before = sum(system.processor_s() for system in systems)
+    before = sum(system.cpu_seconds() for system in systems)
     while time.monotonic() < until:
         time.sleep(pause_s)
-        now = sum(system.processor_s() for system in systems)
+        now = sum(system.cpu_seconds() for system in systems)
         if (now - before) / pause_s < most:
             return
         before = now
@@ -134,10 +136,10 @@ def restarts(cluster, document):
     """The same for one follower, not the last node, and what it has, and for all nodes at once and everything acknowledged."""
     all_healthy(cluster)
     leader, _ = cluster.leader()
-    follower = next(number for number in NODES[:-1] if number != leader)
+    follower = next(number for number in cluster.numbers[:-1] if number != leader)
     one = restart(cluster, [follower], document, "minimizeLatency")
     all_healthy(cluster)
-    return {"follower_s": one, "all_s": restart(cluster, list(NODES), document, "fullyConsistent")}
+    return {"follower_s": one, "all_s": restart(cluster, list(cluster.numbers), document, "fullyConsistent")}
 
 
 # --- Listings.

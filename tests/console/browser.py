@@ -3,9 +3,10 @@
 import base64
 import json
 import subprocess
-import time
 import urllib.error
 import urllib.request
+
+from harness import wait_for
 
 ELEMENT = "element-6066-11e4-a52e-4f735466cecf"
 TIMEOUT = 30.0
@@ -159,11 +160,4 @@ class Browser:
 
 def wait(what, condition, timeout=TIMEOUT):
     """What the condition gives, once it gives something."""
-    end = time.monotonic() + timeout
-    while True:
-        found = condition()
-        if found:
-            return found
-        if time.monotonic() > end:
-            raise TimeoutError(f"waited {timeout:.0f} s for {what}")
-        time.sleep(0.05)
+    return wait_for(what, condition, timeout, pause=0.05)

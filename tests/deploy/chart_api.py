@@ -8,13 +8,13 @@ import os
 import socket
 import subprocess
 import tempfile
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from chart import RESTORE, Values, template
 from deploy_files import CHART
+from harness import wait_for
 from tools import Skip, need, run, succeed
 
 RELEASED = "fa5fd0d1"
@@ -22,10 +22,7 @@ ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 
 
 def eventually(what: str, holds: Callable[[], object]) -> None:
-    end = time.monotonic() + 180
-    while not holds():
-        assert time.monotonic() < end, f"not within three minutes: {what}"
-        time.sleep(0.3)
+    wait_for(what, holds, 180, pause=0.3)
 
 
 def loopback() -> str:

@@ -9,7 +9,7 @@ from typing import Any
 
 import kubernetes_validate
 from chart import CLIENT, Objects, Values, render, template
-from live import eventually
+from harness import wait_for
 from tools import run, succeed
 
 # The release in the east has no listed pod.
@@ -95,10 +95,10 @@ def check_releases_form_one_cluster(binary: str, base: int) -> None:
         try:
             for region in REGIONS:
                 nodes.append(start(binary, base, home, region))
-            eventually("three voters and a learner", lambda: members() == {(region, region != "east") for region in REGIONS}, 90)
+            wait_for("three voters and a learner", lambda: members() == {(region, region != "east") for region in REGIONS}, 90, 0.5)
             nodes[0].kill()
-            eventually("a write without the north", lambda: at("127.0.0.4", "floor", "set", "doc=1s")[0] == 0, 60)
-        except AssertionError as why:
+            wait_for("a write without the north", lambda: at("127.0.0.4", "floor", "set", "doc=1s")[0] == 0, 60, 0.5)
+        except TimeoutError as why:
             logs = "\n".join(path.read_text()[-1500:] for path in sorted(home.glob("*.log")))
             raise AssertionError(f"{why}: {members()}\n{logs}") from why
         finally:

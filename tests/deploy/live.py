@@ -1,30 +1,29 @@
 """The deploy_files scripts and the deploy_files configuration of containers, on three nodes of this machine: certificates, keys, forming,
 probes, and certificates that are replaced while a node runs."""
 
-import http.client
 import os
 import shutil
 import signal
 import socket
 import ssl
-import subprocess
 import tempfile
-import time
 from pathlib import Path
 
 import deploy_files
+from harness import Processes, call, wait_for
 from tools import run, succeed
 
 HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3")
 
 
-class Cluster:
+class Cluster(Processes):
     """Three nodes at the same ports of three addresses, in a folder of their own."""
 
     def __init__(self, binary, base, folder):
-        self.binary, self.folder = binary, folder
+        super().__init__(folder, "node")
+        self.binary = binary
         self.client, self.peer, self.gateway = base, base + 1, base + 2
-        self.processes, self.environments = {}, {}
+        self.environments = {}
         self.probe = deploy_files.probe_of_image()
         path = f"{folder}/bin:{os.environ['PATH']}"
         (folder / "bin").mkdir()
@@ -33,9 +32,9 @@ class Cluster:
         self.certify()
         scopes = ("--scope", "read,admin", "--append-to", f"{folder}/keys/keys.toml")
         key = succeed(binary, "key", "create", "operator", *scopes).strip()
-        clean = {name: value for name, value in os.environ.items() if not name.startswith("QUORATE_")}
         ports = {"CLIENT_PORT": str(self.client), "PEER_PORT": str(self.peer), "PATIENCE": "20"}
-        self.env = clean | ports | {"PATH": path, "QUORATE_KEY": key, "QUORATE_CA": f"{folder}/certificates/nodes-ca.pem"}
+        self.env = self.environment | ports
+        self.env |= {"PATH": path, "QUORATE_KEY": key, "QUORATE_CA": f"{folder}/certificates/nodes-ca.pem"}
 
     def certify(self):
         names = [f"node-{number}={host}" for number, host in enumerate(HOSTS)]
@@ -56,14 +55,11 @@ class Cluster:
         env = self.env | {"QUORATE_CONFIG": str(config), "QUORATE_NODE_REGION": region}
         for role, port in (("CLIENT", self.client), ("PEER", self.peer), ("GATEWAY", self.gateway), ("METRICS", 0)):
             env[f"QUORATE_{role}_LISTEN"] = f"{host}:{port}"
-        log = open(self.folder / f"node-{number}.log", "a")
         self.environments[number] = env
-        self.processes[number] = subprocess.Popen([self.binary, "serve"], env=env, stdout=log, stderr=log)
+        self.spawn(number, [self.binary, "serve"], env=env)
 
-    def stop(self, number):
-        process = self.processes.pop(number)
-        process.terminate()
-        code = process.wait(timeout=30)
+    def stop_cleanly(self, number):
+        code = self.stop(number)
         assert code == 0, f"node {number} ended with {code}"
 
     def form(self):
@@ -78,14 +74,7 @@ class Cluster:
     def get(self, number, path):
         """The status of a request to the gateway, its certificate verified."""
         trust = ssl.create_default_context(cafile=self.env["QUORATE_CA"])
-        connection = http.client.HTTPSConnection(HOSTS[number], self.gateway, timeout=5, context=trust)
-        try:
-            connection.request("GET", path)
-            return connection.getresponse().status
-        except OSError:
-            return None
-        finally:
-            connection.close()
+        return call(self.gateway, "GET", path, tls=trust, host=HOSTS[number])[0]
 
     def health(self, number, *more):
         """The exit code of the image's health check, where the node runs."""
@@ -100,33 +89,17 @@ class Cluster:
                 return secure.getpeercert(binary_form=True)
 
 
-def eventually(what, holds, seconds=20):
-    until = time.monotonic() + seconds
-    while not holds():
-        assert time.monotonic() < until, f"not within {seconds} s: {what}"
-        time.sleep(0.1)
-
-
 def check_live(binary, base):
     """The steps of docs/operate/deploying.md, but for the engine."""
-    with tempfile.TemporaryDirectory() as folder:
-        cluster = Cluster(binary, base, Path(folder))
-        try:
-            steps(cluster)
-        except AssertionError as why:
-            logs = "\n".join(path.read_text()[-2000:] for path in sorted(Path(folder).glob("*.log")))
-            raise AssertionError(f"{why}\n{logs}") from why
-        finally:
-            for process in cluster.processes.values():
-                process.kill()
-                process.wait()
+    with tempfile.TemporaryDirectory() as folder, Cluster(binary, base, Path(folder)) as cluster:
+        steps(cluster)
 
 
 def steps(cluster):
     for number in range(3):
         cluster.start(number)
     for number in range(3):
-        eventually("a node that waits is alive", lambda: cluster.get(number, "/openapi.json") == 200)
+        wait_for("a node that waits is alive", lambda: cluster.get(number, "/openapi.json") == 200)
         assert cluster.get(number, "/healthz") == 503, "a node that waits is not ready"
         codes = (cluster.health(number), cluster.health(number, "--live"))
         assert codes == (1, 0), f"a node that waits lives and is not ready: {codes}"
@@ -135,7 +108,7 @@ def steps(cluster):
     assert code == 0 and "formed" in out and " learner   no " in out, out + err
     assert "home region north" in out and " south " in out, out + err
     for number in range(3):
-        eventually("a member is ready", lambda: cluster.get(number, "/healthz") == 200)
+        wait_for("a member is ready", lambda: cluster.get(number, "/healthz") == 200)
         assert cluster.health(number) == 0, "the health check of the image says otherwise"
     outside = ("health", "--endpoint", f"https://{HOSTS[0]}:{cluster.client}")
     assert run(cluster.binary, *outside, env=cluster.env)[0] == 0, "its certificate is good"
@@ -145,7 +118,7 @@ def steps(cluster):
         assert code == 0 and "formed" not in out, f"forming again: {out}{err}"
 
     # A node whose disk was emptied must not come in beside its former self.
-    cluster.stop(2)
+    cluster.stop_cleanly(2)
     assert cluster.health(2) == cluster.health(2, "--live") == 2, "a node that is down"
     shutil.rmtree(cluster.data(2))
     cluster.start(2)
@@ -158,7 +131,7 @@ def steps(cluster):
     cluster.processes[0].send_signal(signal.SIGHUP)
     written = ssl.PEM_cert_to_DER_cert((cluster.folder / "certificates/node-0/node.pem").read_text())
     assert before != written
-    eventually("the new certificate is shown", lambda: cluster.certificate(0) == written, seconds=10)
+    wait_for("the new certificate is shown", lambda: cluster.certificate(0) == written, seconds=10)
     # The others have new files as well, and take them up by themselves; what is open stays open meanwhile.
     for number in range(3):
-        cluster.stop(number)
+        cluster.stop_cleanly(number)

@@ -11,12 +11,13 @@ import chart_regions
 import deploy_files
 import dist_package
 import live
+from harness import claim_block
 from tools import Skip
 
 
 def main(stack):
     product = deploy_files.Product(sys.argv[1])
-    base = int(sys.argv[2])
+    base = claim_block()
     api = functools.cache(lambda: chart_api.Api(sys.argv[1], base + 100, stack))
     arguments = {deploy_files: lambda: (product,), dist_package: lambda: (product,), chart: lambda: (product,),
                  live: lambda: (sys.argv[1], base), chart_regions: lambda: (sys.argv[1], base + 50),

@@ -24,9 +24,8 @@ from cerbos_sqlalchemy import get_query
 from django.conf import settings
 from django.db import models
 from django.db.models.expressions import RawSQL
-from failover import wait_for
+from harness import Postgres, wait_for
 from random_tables import DIALECTS, Table
-from spicedb import Postgres, postgres_programs
 
 Json = dict[str, Any]
 # A driver's name, its dialect, what it adds to a request, and how it gets the numbers of the rows from a response.
@@ -61,12 +60,8 @@ class Databases:
 
     def __init__(self, stack: ExitStack, folder: Path, node_folder: str, mysql_port: int | None) -> None:
         # A timestamp without a zone must not be read in the connection's zone.
-        server = Postgres(postgres_programs(), ["timezone=Asia/Tokyo", "fsync=off", "shared_buffers=32MB"])
-        stack.callback(server.end)
-        server.start()
-        ready = [f"{server.programs}/pg_isready", "-qd", server.uri()]
-        wait_for("PostgreSQL", lambda: subprocess.run(ready, check=False).returncode == 0)
-        self.postgres = psycopg.connect(server.uri(), autocommit=True)
+        server = stack.enter_context(Postgres("timezone=Asia/Tokyo", "fsync=off", "shared_buffers=32MB"))
+        self.postgres = psycopg.connect(server.url, autocommit=True)
         self.postgres.execute("CREATE EXTENSION citext")
         self.postgres.execute("CREATE COLLATION any_case (provider = icu, locale = 'und-u-ks-level2', deterministic = false)")
         where: Json = {"host": "127.0.0.1", "port": mysql_port} if mysql_port else start_mariadb(stack, folder)
@@ -77,16 +72,16 @@ class Databases:
         sqlite3.register_adapter(datetime, datetime.isoformat)
         self.sqlite = sqlite3.connect(":memory:")
         self.loop = stack.enter_context(asyncio.Runner())
-        self.asyncpg = self.loop.run(asyncpg.connect(server.uri()))
+        self.asyncpg = self.loop.run(asyncpg.connect(server.url))
         stack.callback(self.asyncpg.terminate)
         self.sqlalchemy = sqlalchemy.create_engine(
-            server.uri().replace("postgres:", "postgresql+psycopg:"), isolation_level="AUTOCOMMIT"
+            server.url.replace("postgresql:", "postgresql+psycopg:"), isolation_level="AUTOCOMMIT"
         ).connect()
         login = {"NAME": "postgres", "USER": self.postgres.info.user, "HOST": "127.0.0.1", "PORT": server.port}
         settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", **login}})
         django.setup()
         # Prisma's adapter expects UTC.
-        environment = {**os.environ, "DATABASE_URL": f"{server.uri()}&options=-c%20timezone%3DUTC"}
+        environment = {**os.environ, "DATABASE_URL": f"{server.url}&options=-c%20timezone%3DUTC"}
         pipes: Json = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
         self.node = stack.enter_context(subprocess.Popen(["node", "drivers.mjs"], cwd=node_folder, env=environment, **pipes))
 

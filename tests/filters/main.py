@@ -9,10 +9,8 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "benches"))
 from drivers import Databases, Driver, Json
-from expiring import Voters
-from failover import end_on_signals
+from harness import Cluster, end_on_signals
 from random_tables import CAVEATS, CONTEXT, PERMISSIONS, SCHEMA, Table, tables
 
 MUTANT = "filter-reads-any-number"
@@ -25,19 +23,17 @@ class WrongRows(Exception):
 class Node:
     def __init__(self, stack: ExitStack, binary: str, all_tables: list[Table], mutant: str = "") -> None:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        self.voters = Voters(folder, binary, 1, 60_000)
+        self.cluster = stack.enter_context(Cluster(folder, binary, 1))
         if mutant:
-            spawn = self.voters.spawn
-            self.voters.spawn = lambda number, command: spawn(number, ["env", f"QUORATE_MUTANT={mutant}", *command])
-        stack.callback(self.voters.end)
-        self.voters.form()
+            self.cluster.environment["QUORATE_MUTANT"] = mutant
+        self.cluster.form()
         (folder / "schema.zed").write_text(CAVEATS + "".join(SCHEMA.replace("TABLE", it.name) for it in all_tables))
-        self.voters.command(0, "schema", "write", str(folder / "schema.zed"))
+        self.cluster.command(0, "schema", "write", str(folder / "schema.zed"))
         for table in all_tables:
-            self.voters.command(0, "relationship", "touch", *dict.fromkeys(table.relationships))
+            self.cluster.command(0, "relationship", "touch", *dict.fromkeys(table.relationships))
 
     def ask(self, path: str, body: Json) -> Any:
-        status, answer = self.voters.ask(0, path, {**body, "consistency": {"fullyConsistent": True}}, 60)
+        status, answer = self.cluster.post(0, path, {**body, "consistency": {"fullyConsistent": True}}, 60)
         assert status == 200, (body, answer)
         return answer
 
@@ -93,7 +89,7 @@ def compare(node: Node, table: Table, drivers: list[Driver], chance: random.Rand
 def indexes_are_used(node: Node, databases: Databases) -> None:
     """A union of three columns reads few of 5,000 rows."""
     grants = ["folder:1#viewer", "folder:2#viewer", "document:300#viewer", "document:11#banned"]
-    node.voters.command(0, "relationship", "touch", *(f"indexed/{it}@indexed/user:7" for it in grants))
+    node.cluster.command(0, "relationship", "touch", *(f"indexed/{it}@indexed/user:7" for it in grants))
     query = {**query_of("indexed", "shared", "7"), "columns": ["parent", "owner"], "placeholder": "%s"}
 
     def described(**column: Any) -> Json:

@@ -9,6 +9,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from harness import wait_for
+
 STARTED = time.monotonic()
 SETTINGS = {"store": {"disk_reserve_percent": 1}}
 
@@ -28,10 +30,7 @@ def succeed(*command: str, stdin: str = "") -> str:
 
 
 def eventually(what: str, holds: Callable[[], object], seconds: float = 240) -> None:
-    end = time.monotonic() + seconds
-    while not holds():
-        assert time.monotonic() < end, f"not within {seconds} s: {what}"
-        time.sleep(1)
+    wait_for(what, holds, seconds, pause=1)
     say(what)
 
 

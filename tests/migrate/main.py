@@ -16,6 +16,7 @@ import threading
 import time
 
 from clients import LATER_SCHEMA, SCHEMA, Side, delete, relationship, some_relationship, touch
+from harness import wait_for
 
 DOCUMENTS = 400
 KILLS = 8
@@ -83,13 +84,6 @@ class Move:
 
     def saved(self):
         return json.loads(self.state.read_text()) if self.state.exists() else {}
-
-
-def wait_for(what, condition):
-    deadline = time.monotonic() + RUN_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, f"{what}: not within {RUN_SECONDS} s"
-        time.sleep(0.02)
 
 
 def compare(source, here, types=("team", "folder", "doc")):

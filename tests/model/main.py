@@ -3,7 +3,6 @@
 import argparse
 import itertools
 import json
-import signal
 import sys
 import tempfile
 import time
@@ -11,6 +10,7 @@ from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
 
+from harness import end_on_signals
 from sequences import Step, generate, shrink
 from servers import Cluster, Postgres, Violation
 from world import World
@@ -54,13 +54,12 @@ class Failure:
 @dataclass
 class Runner:
     program: str
-    port: int
     postgres: Postgres
     environment: dict[str, str]
 
     def run(self, seed: int, steps: list[Step]) -> Failure | None:
         with tempfile.TemporaryDirectory(prefix="quorate-model-") as home:
-            cluster = Cluster(self.program, Path(home, "cluster"), self.port, self.environment)
+            cluster = Cluster(self.program, Path(home, "cluster"), self.environment)
             world = World(cluster, self.postgres, "userName" if seed % 2 else "externalId")
             taken: list[Step] = []
             try:
@@ -70,9 +69,9 @@ class Runner:
                     world.take(step)
                 return None
             except Violation as violation:
-                return Failure(violation, taken, cluster.logs())
+                return Failure(violation, taken, cluster.log_tails())
             finally:
-                cluster.stop()
+                cluster.end()
 
     def report(self, seed: int, failure: Failure) -> None:
         print(f"seed {seed} fails at step {len(failure.steps)}: {failure.violation}\n{failure.logs}\nshrinking", flush=True)
@@ -125,7 +124,6 @@ def catches(runner: Runner, mutant: str, options: argparse.Namespace) -> bool:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program", type=lambda path: str(Path(path).resolve()))
-    parser.add_argument("--base-port", type=int, required=True)
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
     parser.add_argument("--sequences", type=int, default=2, help="run at least so many")
     parser.add_argument("--seconds", type=int, default=0, help="begin further sequences for so long")
@@ -133,16 +131,13 @@ def main() -> int:
     parser.add_argument("--replay", type=argparse.FileType(), help="run the steps in this file instead")
     parser.add_argument("--mutants", nargs="*", choices=MUTANTS, help="each of these, or of all, must be caught")
     options = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    postgres = Postgres(options.base_port + 20)
-    try:
-        runner = Runner(options.program, options.base_port, postgres, {})
+    end_on_signals()
+    with Postgres() as postgres:
+        runner = Runner(options.program, postgres, {})
         if options.mutants is None:
             return 0 if search(runner, options) else 1
         missed = [mutant for mutant in options.mutants or MUTANTS if not catches(runner, mutant, options)]
         return 1 if missed else 0
-    finally:
-        postgres.stop()
 
 
 if __name__ == "__main__":

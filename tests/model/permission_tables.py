@@ -28,7 +28,7 @@ class Output:
         file = self.cluster.write(f"{self.store}.toml", f'name = "{self.store}"\npermissions = {permissions}')
         is_current = f"SELECT {self.is_current_sql()}"
         flags = [f"--to={self.postgres.url}", f"--store={self.store}"]
-        self.cluster.spawn(f"out-{self.store}", "connect", "out", "run", file, *flags)
+        self.cluster.run_beside(f"out-{self.store}", "connect", "out", "run", file, *flags)
         eventually("the output follows", lambda: self.postgres.try_sql(is_current).stdout.strip() == "t")
 
     def is_current_sql(self) -> str:

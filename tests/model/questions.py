@@ -5,9 +5,10 @@ import sqlite3
 from contextlib import closing
 from datetime import datetime
 
+from harness import KEY
 from model import FOREVER, QUESTIONS, Model, Question, unqualified
 from schema import CONTEXT, DOCUMENTS, PEOPLE, STRANGER
-from servers import KEY, Cluster, Json, Violation, request
+from servers import Cluster, Json, Violation, request
 
 FULL = {"fullyConsistent": True}
 EVERYBODY = {*PEOPLE, STRANGER}

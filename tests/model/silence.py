@@ -6,9 +6,10 @@ import signal
 import time
 from collections.abc import Callable
 
+from harness import KEY
 from model import QUESTIONS, Model, Question
 from questions import bulk_check, compare, compare_second_store, evaluation
-from servers import KEY, Cluster, Json, Postgres, Violation, eventually, request
+from servers import Cluster, Json, Postgres, Violation, eventually, request
 
 LIMIT_SECONDS = 5
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
+from harness import KEY
 from model import FOREVER, QUESTIONS, Account, Model, Question, Row, matches, slot, unqualified
 from permission_tables import PermissionTables
 from providers import CHANGES, CORE, Subject, user_document
@@ -27,7 +28,7 @@ from questions import (
 from reader_keys import ReaderKeys
 from schema import OPEN_SCHEMA, PEOPLE, PERMISSIONS, ROWS_MAPPING, TABLES, TEAMS, schema_text, scim_mapping
 from sequences import Step
-from servers import KEY, SCIM_TOKEN, Cluster, Json, Postgres, Violation, eventually, request
+from servers import SCIM_TOKEN, Cluster, Json, Postgres, Violation, eventually, request
 from silence import fall_silent
 from undo_rules import Undo
 
@@ -85,7 +86,7 @@ class World:
         key = cluster.try_run("key", "create", "alarm", "--scope=suspend", "--only-call=suspend=Suspend", "--append-to=keys.toml")
         self.alarm_key = key.stdout.strip()
         self.readers.create()
-        cluster.start_node("--key-file=keys.toml")
+        cluster.flags += [f"--key-file={cluster.folder}/keys.toml"]
         cluster.form()
         cluster.call("/v1/schema/write", {"schema": schema_text(self.model.variant)})
         cluster.run("store", "create", "open")
@@ -103,11 +104,11 @@ class World:
 
     def start_edge_and_connectors(self) -> None:
         cluster = self.cluster
-        cluster.spawn("idp", "connect", "run", "idp.toml", "--name=idp")
-        cluster.spawn("hr", "connect", "run", "hr.toml", "--name=hr", f"--source={self.postgres.url}")
+        cluster.run_beside("idp", "connect", "run", "idp.toml", "--name=idp")
+        cluster.run_beside("hr", "connect", "run", "hr.toml", "--name=hr", f"--source={self.postgres.url}")
         questions = [f"--question=document#{permission}" for permission in PERMISSIONS]
         listen = f"--listen=127.0.0.1:{cluster.edge_port}"
-        cluster.spawn("edge", "edge", "run", *questions, listen, "--rules=rules.toml", "--folder=edge")
+        cluster.run_beside("edge", "edge", "run", *questions, listen, "--rules=rules.toml", "--folder=edge")
         eventually("SCIM is served", lambda: cluster.scim("GET", "/Users")[0] == 200)
         eventually("the edge is ready", lambda: request(cluster.edge_port, "GET", "/readyz", None, {})[0] == 200)
         self.wait_for_rows()
@@ -333,10 +334,10 @@ class World:
         if self.backup is None:
             return
         saved, moments = self.backup
-        self.cluster.stop()
-        shutil.rmtree(self.cluster.folder / "data")
-        self.cluster.run("restore", "--from=backups", "--data-dir=data")
-        self.cluster.start_node("--key-file=keys.toml")
+        self.cluster.end()
+        shutil.rmtree(self.cluster.data(0))
+        self.cluster.run("restore", "--from=backups", f"--data-dir={self.cluster.data(0)}")
+        self.cluster.start(0)
         self.cluster.wait_for_node()
         self.start_edge_and_connectors()
         rows = self.model.rows
@@ -391,9 +392,8 @@ class World:
         self.moves += 1
         environment = {"QUORATE_FROM": f"127.0.0.1:{source.port}", "QUORATE_FROM_KEY": KEY}
         environment |= {name: value for name, value in source.environment.items() if name == "QUORATE_MUTANT"}
-        target = Cluster(source.program, Path(source.folder, f"target-{self.moves}"), source.port + 10, environment)
+        target = Cluster(source.binary, Path(source.folder, f"target-{self.moves}"), environment)
         try:
-            target.start_node()
             target.form()
             if not copy_unless_unknown(target, ["migrate", "from-spicedb", "--state=move.json"], self.model):
                 return
@@ -401,4 +401,4 @@ class World:
             Lists(target, self.model, self.focus).compare_at_node()
             target.run("migrate", "verify")
         finally:
-            target.stop()
+            target.end()

@@ -22,6 +22,7 @@ import sys
 import time
 
 import latencies
+from harness import KEY, Cluster, wait_for
 
 SCHEMA = """
 definition user {}
@@ -49,6 +50,11 @@ def say(text):
     print(f"regions: {text}", flush=True)
 
 
+def in_host(host, command):
+    """`ip` replaces itself by the command, so to kill the process is to kill the command."""
+    return ["ip", "netns", "exec", os.environ["HOSTS_NAME"] + str(host), *map(str, command)]
+
+
 class Ran:
     def __init__(self, done, seconds):
         self.code, self.out, self.err, self.seconds = done.returncode, done.stdout, done.stderr, seconds
@@ -60,17 +66,13 @@ class Node:
     def __init__(self, lab, number):
         self.lab, self.number = lab, number
         self.ip = f"10.77.0.{number}"
-        self.folder = lab.home / f"node-{number}"
+        self.folder = lab.data(number)
         self.region = lab.region(number)
-        self.process = None
 
     def start(self):
-        arguments = ["serve", "--data-dir", self.folder, "--client-listen", f"{self.ip}:50051", "--client-plaintext",
-                     "--peer-listen", f"{self.ip}:50151", "--peer-plaintext", "--node-region", self.region, *self.lab.flags]
-        log = open(self.lab.home / f"node-{self.number}.log", "a")
-        self.process = self.lab.run_in(self.number, *arguments, stdout=subprocess.PIPE, stderr=log, text=True)
-        ready = self.process.stdout.readline()
-        assert ready.startswith("ready"), f"node {self.number} did not start: {ready!r}"
+        self.lab.start(self.number, f"--node-region={self.region}")
+        self.process = self.lab.processes[self.number]
+        self.lab.await_listening(self.number)
 
     def kill(self):
         self.process.kill()
@@ -95,7 +97,7 @@ class Node:
         return Ran(done, seconds)
 
     def log(self):
-        return (self.lab.home / f"node-{self.number}.log").read_text()
+        return self.lab.log(self.number).read_text()
 
     def status(self):
         return json.loads(self.quorate("cluster", "status", "--json").out)
@@ -113,19 +115,25 @@ class Node:
         return self.quorate("permission", "check", what, "view", "user:tom", "--timeout", "3s", allowed=allowed)
 
 
-class Lab:
+class Lab(Cluster):
+    """Nodes have the numbers of their hosts, and the same ports on each."""
+
     def __init__(self, arguments):
-        self.binary, self.hosts, self.home = arguments.binary, arguments.hosts, pathlib.Path(arguments.home)
-        self.flags, self.nodes, self.away, self.tables = arguments.flag, [], arguments.away, {}
-        self.missed = []
-        self.environment = {**os.environ, "QUORATE_KEY": "regions", "QUORATE_KEYS": "regions"}
+        super().__init__(pathlib.Path(arguments.home), arguments.binary, 0, arguments.flag, "node")
+        self.hosts, self.home, self.away = arguments.hosts, self.folder, arguments.away
+        self.nodes, self.tables, self.missed = [], {}, []
+        self.environment["QUORATE_KEY"] = KEY
         subprocess.run([self.hosts, "up", *arguments.away], check=True)
 
+    def listeners(self, number):
+        ip = f"10.77.0.{number}"
+        return [f"--client-listen={ip}:50051", "--client-plaintext", f"--peer-listen={ip}:50151", "--peer-plaintext"]
+
+    def spawn(self, key, command, **options):
+        super().spawn(key, in_host(key, command), **options)
+
     def run_in(self, host, *arguments, program=None, **options):
-        # In the namespace at once, so that to kill the process is to kill the node.
-        space = os.environ["HOSTS_NAME"] + str(host)
-        command = ["ip", "netns", "exec", space, program or self.binary, *map(str, arguments)]
-        return subprocess.Popen(command, env=self.environment, **options)
+        return subprocess.Popen(in_host(host, [program or self.binary, *arguments]), env=self.environment, **options)
 
     def region(self, number):
         """Hosts behind one cable are a region; where there are none, it is a matter of names."""
@@ -140,7 +148,7 @@ class Lab:
         self.nodes.append(node)
         return node
 
-    def form(self, count):
+    def form_voters(self, count):
         first = self.node(1)
         first.quorate("cluster", "init")
         for number in range(2, count + 1):
@@ -169,9 +177,7 @@ class Lab:
 
     def until(self, what, holds):
         begun = time.monotonic()
-        while not (found := holds()):
-            assert time.monotonic() < begun + LIMIT, f"{what}: not within {LIMIT} s"
-            time.sleep(0.2)
+        found = wait_for(what, holds, LIMIT, pause=0.2)
         took = time.monotonic() - begun
         say(f"  {what} after {took:.1f} s")
         return found
@@ -497,7 +503,7 @@ def main():
         say(f"{arguments.voters} voters, at {', '.join(arguments.away)} ms")
         # Those of `regions` join there, and `latency` forms its own clusters.
         if "latency" not in arguments.only:
-            lab.form(1 if "regions" in arguments.only else arguments.voters)
+            lab.form_voters(1 if "regions" in arguments.only else arguments.voters)
         for name in arguments.only:
             PARTS[name](lab, arguments.idle)
         for mark, tables in lab.tables.items():

@@ -3,58 +3,26 @@
 Usage: keycloak.py QUORATE KEYCLOAK-FOLDER. Standard library only.
 """
 
-import contextlib
 import json
-import os
 import re
 import secrets
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 from urllib.request import ProxyHandler, Request, build_opener
+
+from harness import Processes, free_ports, wait_for
 
 DOCS = Path(__file__).resolve().parents[3] / "docs"
 SECRET = secrets.token_hex(16)
 OPERATORS = '[[issuer.grant]]\nclaims = { "resource_access.authz.example.com.roles" = "operator" }\nscopes = ["admin", "schema"]\n'
 
 
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return int(listener.getsockname()[1])
-
-
-def wait_for(what: str, holds: Callable[[], object], seconds: int) -> None:
-    deadline = time.monotonic() + seconds
-    while not holds():
-        assert time.monotonic() < deadline, f"waited in vain for {what}"
-        time.sleep(0.5)
-
-
-@contextlib.contextmanager
-def running(command: list[str], log: Path, ready: str, environment: dict[str, str]) -> Iterator[None]:
-    """Runs a server, from when its log has the text `ready`."""
-    with log.open("w") as file:
-        server = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file, env=os.environ | environment)
-    try:
-        wait_for(command[0], lambda: server.poll() is not None or ready in log.read_text(), 900)
-        assert server.poll() is None, f"{command[0]} has ended"
-        yield
-    except Exception:
-        print(log.read_text()[-3000:])
-        raise
-    finally:
-        server.terminate()
-        server.wait()
-
-
-def keycloak(folder: Path, port: int, home: Path) -> contextlib.AbstractContextManager[None]:
+def start_keycloak(servers: Processes, folder: Path, port: int) -> None:
     shutil.rmtree(folder / "data", ignore_errors=True)
     (folder / "data" / "import").mkdir(parents=True)
     shutil.copy(DOCS / "examples" / "keycloak-realm.json", folder / "data" / "import" / "acme-realm.json")
@@ -64,11 +32,12 @@ def keycloak(folder: Path, port: int, home: Path) -> contextlib.AbstractContextM
         "KC_BOOTSTRAP_ADMIN_PASSWORD": SECRET,
         "JAVA_OPTS_APPEND": "-XX:TieredStopAtLevel=1 -Djava.net.preferIPv4Stack=true",
         # Otherwise its first start calls the system's D-Bus.
-        "DBUS_SYSTEM_BUS_ADDRESS": f"unix:path={home}/no-bus",
+        "DBUS_SYSTEM_BUS_ADDRESS": f"unix:path={servers.folder}/no-bus",
     }
     command = [str(folder / "bin" / "kc.sh"), "start-dev", "--http-host=127.0.0.1", f"--http-port={port}", "--import-realm"]
     command += [f"--hostname=http://127.0.0.1:{port}", "--cache=local", "--spi-storage--sssd--enabled=false"]
-    return running(command, home / "keycloak.log", "Listening on", environment)
+    servers.spawn("keycloak", command, env=servers.environment | environment)
+    servers.await_output("keycloak", "Listening on", 900)
 
 
 def session(binary: str, origin: str, endpoint: str, home: Path) -> int:
@@ -117,22 +86,25 @@ def session(binary: str, origin: str, endpoint: str, home: Path) -> int:
     admin("POST", "/components", provider | {"name": "next", "config": {"priority": ["200"]}})
     admin("DELETE", f"/components/{first['id']}")
     new = token("billing")
-    wait_for("the new key", lambda: quorate(new, check).returncode == 0, 120)
+    wait_for("the new key", lambda: quorate(new, check).returncode == 0, 120, pause=0.5)
     expect(old, check, False, "key")
     return commands
 
 
 def main(binary: str, folder: Path, home: Path) -> None:
-    port = free_port()
+    [port] = free_ports(1)
     origin = f"http://127.0.0.1:{port}"
     steps = (DOCS / "operate" / "tokens.md").read_text().split("\n## Keycloak\n")[1]
     key_file = steps.split("```toml\n")[1].split("```")[0]
     (home / "keys.toml").write_text(key_file.replace("https://keycloak.example.com", origin) + OPERATORS)
     node = [binary, "serve", "--data-dir", str(home / "data"), "--key-file", str(home / "keys.toml")]
     node += ["--client-listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"]
-    with keycloak(folder, port, home), running(node, home / "node.log", "ready client=", {}):
-        endpoint = re.findall(r"ready client=(\S+)", (home / "node.log").read_text())[0]
+    with Processes(home, "server") as servers:
+        start_keycloak(servers, folder, port)
+        servers.spawn("node", node)
+        endpoint = re.findall(r"ready client=(\S+)", servers.await_output("node", "ready client="))[0]
         print(f"keycloak: {session(binary, origin, endpoint, home)} commands")
+        servers.stop("keycloak")
 
 
 if __name__ == "__main__":

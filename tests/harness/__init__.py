@@ -1,0 +1,29 @@
+"""Starts clusters, PostgreSQL and other servers for tests and benchmarks, all on loopback. Standard library only.
+
+    with scratch_folder(binary) as folder, Cluster(folder, binary) as cluster:
+        cluster.form()
+        print(cluster.command(0, "cluster", "status"))
+
+Scripts source `prepare`, which puts this package on Python's path.
+"""
+
+from .cluster import KEY, Cluster
+from .network import accepts, call, claim_block, fetch, free_ports
+from .postgres import Postgres
+from .processes import TICKS, Processes, end_on_signals, scratch_folder, wait_for
+
+__all__ = [
+    "KEY",
+    "TICKS",
+    "Cluster",
+    "Postgres",
+    "Processes",
+    "accepts",
+    "call",
+    "claim_block",
+    "end_on_signals",
+    "fetch",
+    "free_ports",
+    "scratch_folder",
+    "wait_for",
+]
