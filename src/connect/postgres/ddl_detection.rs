@@ -32,6 +32,8 @@ const TABLE: &str = "table";
 const NAME: &str = "name";
 const INDEX: &str = "index";
 
+const PUBLICATION_ALTERED: &str = "its publication was altered";
+
 /// What the catalog says of each table, by the table's number and the kind of the entry.
 type Entries = BTreeMap<(u32, String), String>;
 
@@ -52,6 +54,8 @@ struct State {
     compared: CatalogDigest,
     /// What somebody has to repair.
     trouble: String,
+    /// Whether the stream may have left out changes that the requested comparisons have yet to find.
+    has_gap: bool,
 }
 
 impl DdlDetector {
@@ -66,7 +70,7 @@ impl DdlDetector {
         let names = tables.iter().map(|table| (table.number(), table.name().clone())).collect();
         let entries = entries(connection, &sql).await?;
         let digest = digest(&names, &entries);
-        let state = Mutex::new(State { entries, digest, compared: digest, trouble: String::new() });
+        let state = Mutex::new(State { entries, digest, compared: digest, trouble: String::new(), has_gap: false });
         Ok(Self { sql, names, requests: ComparisonRequests::default(), is_redefined: Notify::new(), state })
     }
 
@@ -89,6 +93,7 @@ impl DdlDetector {
         let mut state = self.state();
         if known != state.digest {
             state.compared = known;
+            state.has_gap = true;
             self.requests.request(self.names.values().cloned(), "tables may have been altered while no connector ran");
         }
     }
@@ -105,6 +110,14 @@ impl DdlDetector {
     /// What is wrong with the tables; empty if nothing is.
     pub(super) fn trouble(&self) -> String {
         self.state().trouble.clone()
+    }
+
+    /// Whether the cluster may lack changes that were not published. Repairing the publication does not bring them: the
+    /// comparisons do.
+    pub(super) fn has_gap(&self) -> bool {
+        let mut state = self.state();
+        state.has_gap &= !state.trouble.is_empty() || !self.requests.is_idle();
+        state.has_gap
     }
 
     /// Reads the catalog again soon.
@@ -157,6 +170,7 @@ impl DdlDetector {
         // missed before the repair.
         let found = entries(connection, &self.sql).await?;
         let changes = changes(&self.state().entries, &found);
+        let has_gap = self.has_gap() || !trouble.is_empty() || changes.contains_key(PUBLICATION_ALTERED);
         for (reason, numbers) in changes {
             self.requests.request(numbers.iter().filter_map(|number| self.names.get(number)).cloned(), reason);
         }
@@ -164,6 +178,7 @@ impl DdlDetector {
         state.digest = digest(&self.names, &found);
         state.entries = found;
         state.trouble = trouble;
+        state.has_gap = has_gap;
         Ok(())
     }
 
@@ -263,7 +278,7 @@ fn changes(known: &Entries, found: &Entries) -> BTreeMap<&'static str, BTreeSet<
             "partition" => "it has other partitions",
             "column" => "its columns were altered",
             "type" => "a type of its columns was altered",
-            "publication" => "its publication was altered",
+            "publication" => PUBLICATION_ALTERED,
             // An index changes no rows. A new name is also an entry of the table, or the name of its schema.
             INDEX | NAME => continue,
             _ => "it was altered, renamed or emptied",

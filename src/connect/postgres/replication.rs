@@ -142,9 +142,8 @@ impl Replication {
         if let Some(rows) = self.journal.take(ingester.position.lsn) {
             return Some(IngestStep::Repair(rows));
         }
-        // Trouble with the tables, such as deletions that are not published, means that the stream may lack changes.
         if let Some(time_ms) = ingester.source.probes.take_reached(ingester.position.lsn)
-            && ingester.source.followed().trouble().is_empty()
+            && !ingester.source.followed().has_gap()
         {
             return Some(IngestStep::Current(time_ms));
         }

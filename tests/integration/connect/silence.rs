@@ -115,6 +115,32 @@ async fn a_quiet_database_is_current_and_a_hanging_stream_or_a_dead_connector_is
     answers(&clients[..3], VIEW, false).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_source_whose_deletions_were_not_published_is_silent_until_its_rows_are_compared() {
+    let Some(bench) = Bench::new(1).await else { return };
+    let clients = bench.cluster.clients();
+    let permissions = "relation viewer: user\n permission view = viewer";
+    clients[0].write_schema(&SCHEMA.replace("relation viewer: user", permissions)).await.unwrap();
+    // A comparison is throttled: so many rows take longer than the limit.
+    bench
+        .postgres
+        .sql("INSERT INTO grants VALUES (1, 1, 'tom'); INSERT INTO folders SELECT generate_series(1000, 25000)");
+    let _connector = bench.connector_with(&["--no-comparison"]);
+    bench.compare("the first rows").await;
+    assert_eq!(limit(&bench.cluster, &["--max-silence", "5s"]).await.code, Some(0));
+    stays_current(&clients[0]).await;
+    answers(&clients, VIEW, true).await;
+
+    // The connector repairs its own publication, and so lists no trouble.
+    let publication = bench.postgres.sql("SELECT pubname FROM pg_publication");
+    bench
+        .postgres
+        .sql(&format!("ALTER PUBLICATION {publication} SET (publish = 'insert, update'); DELETE FROM grants"));
+    refuse(&clients).await;
+    eventually("the rows are compared", SETTLE_LIMIT * 4, async || clients[0].check(VIEW, None).await).await;
+    answers(&clients, VIEW, false).await;
+}
+
 /// Registers `crm` as the owner of `team#member`, and opens it as a connector of this kind would.
 async fn open_source(client: &Client, store: &str, lineage: &str) {
     fn in_store<T>(store: &str, message: T) -> Request<T> {
