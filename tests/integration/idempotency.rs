@@ -2,18 +2,24 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use tokio::task::JoinSet;
 use tonic::{Code, Request, Status};
 
 use crate::harness::wire::authzed::relationship_update::Operation;
 use crate::harness::wire::authzed::{
-    DeleteRelationshipsRequest, ImportBulkRelationshipsRequest, RelationshipUpdate, WatchRequest,
+    DeleteRelationshipsRequest, ImportBulkRelationshipsRequest, ObjectReference, RelationshipUpdate, WatchRequest,
     WriteRelationshipsRequest, WriteSchemaRequest, ZedToken,
 };
+use crate::harness::wire::cluster::history_service_client::HistoryServiceClient;
+use crate::harness::wire::cluster::store_service_client::StoreServiceClient;
+use crate::harness::wire::cluster::suspension_service_client::SuspensionServiceClient;
+use crate::harness::wire::cluster::{
+    CreateStoreRequest, DeleteStoreRequest, ResumeRequest, SuspendRequest, UndoRelationshipsRequest,
+};
 use crate::harness::{
-    Client, Cluster, Fault, SCHEMA, SETTLE_LIMIT, Settings, create, delete, eventually, filter, fully, reason_of,
+    Client, Cluster, Fault, KEY, SCHEMA, SETTLE_LIMIT, Settings, create, delete, eventually, filter, fully, reason_of,
     relationship_text, run_at, touch, within,
 };
 
@@ -155,6 +161,50 @@ async fn a_key_that_cannot_be_kept_is_refused() {
     assert_eq!(error.code(), Code::InvalidArgument, "{error:?}");
     assert!(error.message().contains("import"), "{error:?}");
     assert!(!client.check(CHECK, fully()).await.unwrap().allowed);
+}
+
+/// A request with an idempotency key and the API key, for the services that `Client` lacks.
+fn retried<T>(message: T) -> Request<T> {
+    let mut request = keyed("one key", message);
+    request.metadata_mut().insert("authorization", format!("Bearer {KEY}").parse().expect("plain text"));
+    request
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_retry_of_a_call_whose_key_is_not_remembered_brings_no_access_back() {
+    let cluster = Cluster::form(1).await;
+    let client = cluster.client(0);
+    let address = format!("http://{}", cluster.nodes[0].client_address);
+
+    let mut history = HistoryServiceClient::connect(address.clone()).await.unwrap();
+    client.write([touch(TUPLE)]).await.unwrap();
+    let zookie = client.write([delete(TUPLE)]).await.unwrap().token;
+    let undo = UndoRelationshipsRequest { zookie, allow_new_access: true, ..Default::default() };
+    for is_restored in [true, false] {
+        history.undo_relationships(retried(undo.clone())).await.unwrap();
+        assert_eq!(client.check(CHECK, fully()).await.unwrap().allowed, is_restored);
+        client.write([delete(TUPLE)]).await.unwrap();
+    }
+
+    let mut suspensions = SuspensionServiceClient::connect(address.clone()).await.unwrap();
+    let subjects = vec![ObjectReference { object_type: "user".to_owned(), object_id: "tom".to_owned() }];
+    let until = Some((SystemTime::now() + Duration::from_secs(3_600)).into());
+    let leave = SuspendRequest { subjects: subjects.clone(), reason: "leave".to_owned(), until, ..Default::default() };
+    assert!(suspensions.suspend(retried(leave.clone())).await.unwrap().into_inner().longer_suspended.is_empty());
+    let incident = run_at(&cluster, 0, &["subject", "suspend", "user:tom", "--reason", "stolen"]).await;
+    assert_eq!(incident.code, Some(0), "{incident:?}");
+    assert_eq!(suspensions.suspend(retried(leave)).await.unwrap().into_inner().longer_suspended, subjects);
+    let refused = suspensions.resume(retried(ResumeRequest { subjects, ..Default::default() })).await.unwrap_err();
+    assert!(refused.message().starts_with("quorate-idempotency-key is not supported"), "{refused:?}");
+    let listed = run_at(&cluster, 0, &["subject", "list"]).await;
+    assert!(listed.out.contains("stolen"), "{listed:?}");
+
+    let mut stores = StoreServiceClient::connect(address).await.unwrap();
+    let acme = CreateStoreRequest { name: "acme".to_owned(), ..Default::default() };
+    stores.create_store(retried(acme.clone())).await.unwrap();
+    assert_eq!(stores.create_store(retried(acme)).await.unwrap_err().code(), Code::AlreadyExists);
+    let refused = stores.delete_store(retried(DeleteStoreRequest { store: "acme".to_owned() })).await.unwrap_err();
+    assert!(refused.message().starts_with("quorate-idempotency-key is not supported"), "{refused:?}");
 }
 
 /// The first attempt has the worst outcome: the node itself does not know whether it took effect.

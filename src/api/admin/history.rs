@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status};
 use crate::audit::summary;
 use crate::authzed::{call, cluster_call, read_call, to_consistency, to_filter};
 use crate::call_info::CallInfo;
-use crate::headers::{awaits, parse_operation, respond};
+use crate::headers::{awaits, idempotency_key, parse_operation, respond};
 use crate::key_binding::{binding, redact_error, require_checks};
 use crate::to_status;
 
@@ -107,6 +107,7 @@ impl HistoryService for History {
     ) -> Result<Response<wire::UndoRelationshipsResponse>, Status> {
         let call = call(&self.services, &request).await?;
         let awaits = awaits(request.metadata())?;
+        idempotency_key(request.metadata())?;
         let undo = to_undo(request.into_inner()).map_err(to_status)?;
         note_what(|| RequestSummary::Undo { undo: undo.zookie.clone(), dry_run: undo.dry_run });
         let UndoAnswer { tuples, write, cursor, zookie, has_intents, operation_since } =

@@ -14,6 +14,7 @@ use tonic::{Request, Response, Status};
 
 use crate::authzed::{call_with_freshness, cluster_call, fresh_call};
 use crate::call_info::CallInfo;
+use crate::headers::idempotency_key;
 use crate::store_selector::StoreSelector;
 use crate::to_status;
 
@@ -81,6 +82,7 @@ impl StoreService for Stores {
         request: Request<wire::CreateStoreRequest>,
     ) -> Result<Response<wire::CreateStoreResponse>, Status> {
         let call = cluster_call(&self.services, &request);
+        idempotency_key(request.metadata())?;
         let wire::CreateStoreRequest { name, language, incomplete, display_name } = request.into_inner();
         if incomplete && !name.is_empty() {
             return Err(to_status(Error::new(

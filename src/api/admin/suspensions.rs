@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status};
 use crate::audit::summary::changed;
 use crate::authzed::{call, fresh_call};
 use crate::call_info::CallInfo;
-use crate::headers::awaits;
+use crate::headers::{awaits, idempotency_key};
 use crate::key_binding::binding;
 use crate::to_status;
 
@@ -51,6 +51,7 @@ impl SuspensionService for Suspensions {
     async fn suspend(&self, request: Request<wire::SuspendRequest>) -> Result<Response<wire::SuspendResponse>, Status> {
         let asked = request.get_ref();
         let awaits = awaits(request.metadata())?;
+        let may_be_retry = idempotency_key(request.metadata())?.is_some();
         let call = self.call(&request, asked.all_stores).await?;
         let subjects = to_subjects(call.language, &asked.subjects).map_err(to_status)?;
         let until = asked.until.map(to_timestamp).transpose().map_err(|_| {
@@ -69,8 +70,8 @@ impl SuspensionService for Suspensions {
         let terms = SuspensionTerms { origin, key, reason: asked.reason.clone(), until };
         let suspensions = &self.services.suspensions;
         let types = subjects.iter().map(|subject| subject.object_type.clone()).collect();
-        // To shorten a suspension is to resume the subject earlier.
-        let (shortened, answer) = if called.binding.require_call(RESUME).is_ok() {
+        // To shorten a suspension is to resume the subject earlier. A late retry must not do that to a newer suspension.
+        let (shortened, answer) = if !may_be_retry && called.binding.require_call(RESUME).is_ok() {
             let shortened =
                 suspensions.shortened_by(call, asked.all_stores, &subjects, &terms).await.map_err(to_status)?;
             (shortened, suspensions.suspend(call, asked.all_stores, subjects, terms).await)

@@ -35,7 +35,7 @@ const OWN: [Header; 16] = [
         &["required", "enforced"],
         "Wait until all nodes and edges enforce the change. At the deadline, `required` fails the call, though the write is stored.",
     ),
-    ("quorate-idempotency-key", &[], "Makes the write safe to repeat: it takes effect once."),
+    ("quorate-idempotency-key", &[], "A new value for each write, and the same for its retries, which it makes safe."),
     ("quorate-reason", &[], "Why you write, for the history."),
     ("quorate-operation", &[], "Up to 16 hexadecimal digits, which group writes for one undo."),
     ("quorate-watch-snapshot", TRUTH, "Begin with all relationships."),

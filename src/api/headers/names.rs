@@ -86,8 +86,10 @@ fn awaited(call: &Method) -> Treatment {
 fn keyed(call: &Method) -> Treatment {
     const IMPORT: &str = "an import can take several transactions: write portions with WriteRelationships, each with its \
                           own key, or continue after the relationships that the import's error reports as loaded";
-    const OTHER: &str = "omit it, and after an unknown outcome look at the state before you repeat the call";
-    of_writes(call, call.has(Property::Idempotency), if call.kind == CallKind::Import { IMPORT } else { OTHER })
+    const OTHER: &str = "the call is not safe to retry: send it once without the key, and after an unknown outcome read \
+                         the state before you repeat the call";
+    let obeys = call.has(Property::Idempotency) || call.has(Property::Repeatable);
+    of_writes(call, obeys, if call.kind == CallKind::Import { IMPORT } else { OTHER })
 }
 
 fn with_snapshot(call: &Method) -> Treatment {

@@ -10,7 +10,7 @@ use self::CallKind::{Evaluated, Follow, Import, Reports, Watch};
 use self::Extent::{Cluster, Store};
 use self::Property::{
     AlsoReads, AlsoWrites, AnyWriter, Await, Contextual, DecidesNothing, Idempotency, Kind, ManyChecks, NewId,
-    NoSchema, NoSnapshot, OneCheck, Past, ReadOnly, Unlogged, Unsampled, Version, WriteTimes,
+    NoSchema, NoSnapshot, OneCheck, Past, ReadOnly, Repeatable, Unlogged, Unsampled, Version, WriteTimes,
 };
 use self::TypeRule::{AllTypes, NoObjects, Obeys};
 
@@ -54,8 +54,11 @@ pub(crate) enum Property {
     Await,
     /// No decision depends on what the write changes, so there is nothing to wait for.
     DecidesNothing,
-    /// The write may have an idempotency key.
+    /// With an idempotency key, the write takes effect once.
     Idempotency,
+    /// The write accepts an idempotency key without remembering it. That is sound only if a late repetition can neither
+    /// bring access back nor delete newer data. A call that sets a value, or that deletes by name, is not repeatable.
+    Repeatable,
     /// A request may choose the id of what it creates.
     NewId,
     /// A request may say when its relationships were written.
@@ -171,7 +174,7 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
     ("quorate.v1.HistoryService", &[
         ("ReadRelationshipLog", Read, Store, Obeys, &[Past, Unsampled]),
         ("ListDeletedRelationships", Read, Store, Obeys, &[Past, Unsampled]),
-        ("UndoRelationships", Write, Store, AllTypes, &[AlsoReads, Await]),
+        ("UndoRelationships", Write, Store, AllTypes, &[AlsoReads, Await, Repeatable]),
         ("ReadTrail", Admin, Cluster, AllTypes, &[ReadOnly, Unsampled]),
     ]),
     ("quorate.v1.SchemaPlanService", &[
@@ -210,14 +213,14 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
     ]),
     ("quorate.v1.SuspensionService", &[
         // The types are those of the subjects.
-        ("Suspend", Suspend, Store, Obeys, &[Await]),
+        ("Suspend", Suspend, Store, Obeys, &[Await, Repeatable]),
         ("Resume", Suspend, Store, Obeys, &[Await]),
         ("ListSuspensions", Suspend, Store, AllTypes, &[ReadOnly]),
     ]),
     ("quorate.v1.StoreService", &[
         ("GetStore", Read, Store, NoObjects, &[NoSchema]),
         ("ListStores", Read, Cluster, NoObjects, &[]),
-        ("CreateStore", Admin, Cluster, AllTypes, &[DecidesNothing]),
+        ("CreateStore", Admin, Cluster, AllTypes, &[DecidesNothing, Repeatable]),
         ("DeleteStore", Admin, Cluster, AllTypes, &[]),
         ("FillStore", Admin, Cluster, AllTypes, &[AlsoWrites, DecidesNothing]),
         ("CompleteStore", Admin, Cluster, AllTypes, &[]),
