@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use http::header::{CONNECTION, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
+use http::header::{ACCEPT, CONNECTION, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
 use parking_lot::Mutex;
@@ -37,6 +37,8 @@ const PASSED_ON: [&str; 4] = ["authorization", "x-request-id", "grpc-timeout", T
 const OWN_PREFIX: &str = "quorate-";
 /// The prefix of headers for all other metadata.
 const METADATA_PREFIX: &str = "grpc-metadata-";
+/// The media type of a stream: one JSON object on each line.
+pub(super) const NDJSON: &str = "application/x-ndjson";
 
 /// The messages of a request; an error in it ends the call.
 type RequestMessages = BoxStream<'static, Result<RequestMessage, Status>>;
@@ -74,7 +76,15 @@ impl Gateway {
         if let Some(fault) = fault.lock().take() {
             return last(refuse(&with_service_details(fault, answer.err())));
         }
-        if method.descriptor.is_server_streaming() { stream(answer).await } else { single(answer).await }
+        if !method.descriptor.is_server_streaming() {
+            return single(answer).await;
+        }
+        let mut response = stream(answer).await;
+        // Other clients get the same lines as `application/json`, as from SpiceDB's gateway.
+        if response.status() == StatusCode::OK && accepts_ndjson(&parts.headers) {
+            response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(NDJSON));
+        }
+        response
     }
 
     /// Answers a request in the format of another protocol: `parse` makes the message from its body.
@@ -146,6 +156,10 @@ pub(super) fn add_request_id_and_peer(parts: &mut Parts) {
     if let Some(from) = parts.extensions.get::<ConnectionHandle>().map(ConnectionHandle::from) {
         parts.extensions.insert(PeerAddress(from));
     }
+}
+
+fn accepts_ndjson(headers: &HeaderMap) -> bool {
+    headers.get_all(ACCEPT).iter().any(|types| types.to_str().is_ok_and(|types| types.contains(NDJSON)))
 }
 
 /// The one answer of a call that does not stream.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 use serde_json::{Map, Value, json};
 
+use super::dispatch::NDJSON;
 use super::json::status_descriptor;
 use super::openapi_headers;
 use super::routes::GatewayCall;
@@ -38,11 +39,17 @@ fn operation(method: &GatewayCall) -> Value {
     if descriptor.is_client_streaming() {
         notes.push("The body is a sequence of these objects.".to_owned());
     }
-    let mut answer = reference(&descriptor.output());
+    let result = reference(&descriptor.output());
+    let mut answer = content(result.clone());
     let mut refusal = status();
     if descriptor.is_server_streaming() {
-        notes.push("The answer is a sequence of these objects, one per line. An error comes last.".to_owned());
-        answer = json!({ "type": "object", "properties": { "result": answer, "error": status() } });
+        let name = descriptor.output().full_name().to_owned();
+        notes.push(format!("Each line of the answer is JSON: a `result` ({name}), or as the last line an `error`."));
+        // In OpenAPI 3.0 `schema` is about the whole body, and generated clients would parse an object in one piece.
+        answer = json!({ NDJSON: {
+            "schema": { "type": "string", "format": "binary" },
+            "x-oai-itemSchema": { "type": "object", "properties": { "result": result, "error": status() } },
+        } });
         // Who is refused before the call begins gets the bare error.
         let line = json!({ "type": "object", "properties": { "error": status() }, "required": ["error"] });
         refusal = json!({ "anyOf": [line, refusal] });
@@ -55,7 +62,7 @@ fn operation(method: &GatewayCall) -> Value {
         "parameters": method.called.map(openapi_headers::of_request).unwrap_or_default(),
         "requestBody": { "content": content(reference(&descriptor.input())) },
         "responses": {
-            "200": { "description": "The answer.", "headers": headers, "content": content(answer) },
+            "200": { "description": "The answer.", "headers": headers, "content": answer },
             "default": { "description": "Why the call failed.", "content": content(refusal) },
         },
     })
@@ -235,7 +242,8 @@ mod tests {
         assert_eq!(deleted["deletionProgress"]["enum"][1], "DELETION_PROGRESS_COMPLETE");
         let read = &document["paths"]["/v1/relationships/read"]["post"]["responses"];
         let shape = |code: &str| &read[code]["content"]["application/json"]["schema"];
-        assert!(shape("200").pointer("/properties/result/$ref").is_some(), "{read}");
+        assert!(shape("200").is_null(), "a stream is not one JSON document: {read}");
+        assert!(read["200"]["content"][NDJSON].pointer("/x-oai-itemSchema/properties/result/$ref").is_some(), "{read}");
         assert!(shape("default").pointer("/anyOf/0/properties/error/$ref").is_some(), "{read}");
     }
 

@@ -141,6 +141,12 @@ async fn a_stream_is_lines() {
     let ids: Vec<Value> =
         answer.lines().iter().map(|line| line["result"]["relationship"]["resource"]["objectId"].clone()).collect();
     assert_eq!(ids, ["a", "b"]);
+    for media_type in ["application/json", "application/x-ndjson"] {
+        let headers = [("authorization", "Bearer a key"), ("accept", media_type)];
+        let answer = site.send(Method::POST, "/v1/relationships/read", &headers, read).await;
+        assert_eq!(answer.headers["content-type"], media_type);
+        assert_eq!(answer.lines().len(), 2);
+    }
 
     let none = r#"{"relationshipFilter":{"resourceType":"document","optionalResourceId":"none"}}"#;
     let answer = site.post("/v1/relationships/read", none).await;
