@@ -208,6 +208,7 @@ def check_commands_exist(product):
         for words in commands(path.read_text()):
             count += 1
             depth = 1 if words[0] in ("serve", "dev", "health", "validate", "bench", "recover", "restore") else 2
+            depth += words[:3] == ["connect", "sources", "limit"]
             shown = product.help(*words[:depth])
             assert shown, f"{path}: there is no `quorate {' '.join(words[:depth])}`"
             for word in words:
