@@ -192,6 +192,11 @@ impl<'a> OpenEvaluation<'a> {
             return Ok(condition);
         }
         match unless_too_long(self.ids_instead(&condition, operand, at, within))? {
+            // A row whose relationships are not written yet would pass these ids, and get its grant from another column. The ids
+            // of the whole permission select what a check allows.
+            Some(ids) if self.nesting > 0 && ids.only_ids().is_none() && ids != RowCondition::Constant(false) => {
+                Ok(condition)
+            }
             Some(ids) if ids.values() < values => Ok(ids),
             Some(_) | None => {
                 self.shortest = within.is_none().then(|| condition.clone());
@@ -390,11 +395,21 @@ impl<'a> OpenEvaluation<'a> {
             return Ok(RowCondition::Constant(negated));
         };
         let part = Part::Member(target);
+        let usual = self.search.usual(part, target)?;
+        let most = within.map_or(self.bound, |within| within.len() + self.thresholds.first_round);
         let parents = match self.fixed.iter().find(|(fixed, _)| *fixed == column) {
             Some((_, value)) => ObjectId::kept(value).into_iter().collect(),
-            None => self.parents(arrow.tupleset, target, within)?,
+            None if self.holds(usual, negated) == negated => self.parents(arrow.tupleset, target, most, within)?,
+            // A ban lists all its objects, or passes only checked rows: the table may have a row that the cluster lacks so far.
+            None => match (self.search.find(part, target, most)?, within) {
+                (Some(found), _) => found,
+                (None, Some(checked)) => {
+                    let ids = self.ids(operand, at, within, None)?;
+                    return Ok(RowCondition::join(true, [ids, RowCondition::among(Column::Id, checked.clone())]));
+                }
+                (None, None) => return Err(self.give_up()),
+            },
         };
-        let usual = self.search.usual(part, target)?;
         self.test(column, (part, negated), target, usual, parents)
     }
 
@@ -403,9 +418,9 @@ impl<'a> OpenEvaluation<'a> {
         &mut self,
         tupleset: MemberId,
         target: MemberId,
+        most: usize,
         within: Within<'_>,
     ) -> Result<Vec<ObjectId>, FilterError> {
-        let most = within.map_or(self.bound, |within| within.len() + self.thresholds.first_round);
         let mut parents = BTreeSet::new();
         match (self.search.find(Part::Member(target), target, most)?, within) {
             (Some(found), _) if found.len() <= self.thresholds.short => return Ok(found),
@@ -490,15 +505,19 @@ impl<'a> OpenEvaluation<'a> {
         lacking: Option<&RelationName>,
     ) -> Result<RowCondition, FilterError> {
         let usual = self.search.usual(part, at)?;
+        let is_grant = self.holds(usual, negated) == negated;
         let found = match within {
-            Some(within) => Some(self.search.find_within(part, at, within)?),
+            Some(within) if is_grant => Some(self.search.find_within(part, at, within)?),
+            // A few bans stay whole: the table may count a row among the candidates that the cluster does not.
+            Some(within) => match self.search.find(part, at, self.thresholds.first_round)? {
+                Some(found) if found.len() <= self.thresholds.short => Some(found),
+                Some(_) | None => Some(self.search.find_within(part, at, within)?),
+            },
             None => self.search.find(part, at, self.bound)?,
         };
         let condition = match found {
             // Objects with other values are dropped from grants only: a misspelled value must not drop a ban.
-            Some(found)
-                if within.is_none() && found.len() > self.thresholds.short && self.holds(usual, negated) == negated =>
-            {
+            Some(found) if within.is_none() && found.len() > self.thresholds.short && is_grant => {
                 let mut kept = Vec::new();
                 for id in found {
                     if self.index.can_have(&mut self.search, &id, &self.fixed)? {

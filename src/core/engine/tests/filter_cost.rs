@@ -19,7 +19,10 @@ const SCHEMA: &str = r#"
     caveat among(one string, all list<string>) { one in all }
     definition user {}
     definition tenant { relation member: user }
-    definition folder { relation viewer: user | user:* }
+    definition folder {
+        relation viewer: user | user:*
+        relation banned: user
+    }
     definition page {
         relation tenant: tenant
         relation folder: folder
@@ -33,6 +36,8 @@ const SCHEMA: &str = r#"
         permission shared = viewer & tenant->member
         permission either = shared + folder->viewer
         permission view = (viewer + folder->viewer) - banned
+        permission unbanned = tenant->member - folder->banned
+        permission unless_both = tenant->member - (folder->banned & folder->viewer)
         permission nested = viewer + parent->nested
     }"#;
 
@@ -173,6 +178,27 @@ fn only_parents_are_listed() {
 }
 
 #[test]
+fn a_row_without_relationships_escapes_no_ban_of_its_column() {
+    let view = |pages, folders| {
+        in_graph(tuples(&[
+            (1, "tenant:acme#member@user:ann"),
+            (pages, "page:p%#tenant@tenant:acme"),
+            (1, "page:p0#folder@folder:g0"),
+            (folders, "folder:g%#banned@user:ann"),
+            (folders, "folder:g%#viewer@user:ann"),
+        ]))
+    };
+    for text in ["unbanned tenant folder", "unless_both tenant folder"] {
+        let (condition, _) = ask(&view(3_000, 150), text).unwrap();
+        assert!(shown(&condition).starts_with("folder not in {g0, g1, "), "{text}: {condition:?}");
+        assert_eq!(condition.values(), 151, "{text}");
+        let (condition, _) = ask(&view(200, 2_000), text).unwrap();
+        assert!(shown(&condition).starts_with("id in {p1, "), "{text}: {condition:?}");
+        assert_eq!(condition.values(), 199, "{text}");
+    }
+}
+
+#[test]
 fn a_fixed_value_makes_other_tenants_free() {
     let view = |pages| {
         move |others| {
@@ -181,6 +207,7 @@ fn a_fixed_value_makes_other_tenants_free() {
                 (pages, "page:p%#tenant@tenant:acme"),
                 (pages, "page:p%#folder@folder:f"),
                 (1, "page:p0#banned@user:ann"),
+                (1, "page:unfiled#banned@user:ann"),
                 (others, "page:other%#viewer@user:*"),
                 (others, "page:other%#folder@folder:g%"),
                 (others, "folder:g%#viewer@user:*"),
@@ -189,7 +216,7 @@ fn a_fixed_value_makes_other_tenants_free() {
     };
     assert_eq!(
         at_constant_cost(view(300), "view folder tenant=acme"),
-        "folder in {f}; id not in {p0}; tenant in {acme}"
+        "folder in {f}; id not in {p0, unfiled}; tenant in {acme}"
     );
     assert_eq!(at_constant_cost(view(2), "view tenant=acme"), "id in {p1}; tenant in {acme}");
     // The table may well have rows with this value, whose bans were not read.
