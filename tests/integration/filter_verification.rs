@@ -120,8 +120,15 @@ async fn rows_of_a_csv_file_are_compared_with_checks() {
         (rows.replace(";100;", ";").into_bytes(), pay, 2, "line 4 has 5 cells"),
         (rows.replace("amount", "sum").into_bytes(), pay, 2, "lacks `amount`"),
         (Vec::new(), pay, 1, "nothing was verified"),
+        (b"id\n1\n2\n".to_vec(), "approve user:ann", 1, "nothing was verified"),
     ] {
         std::fs::write(&file, content).expect("writable");
         verify(&cluster, "", &format!("{arguments} --verify {}", file.display()), code, &[expected]).await;
     }
+    // The filter and the check agree, since both miss this ban.
+    let ban = format!("expense:{}#banned@user:ann", A.to_uppercase());
+    cluster.client(0).write([touch(&ban)]).await.expect("valid");
+    std::fs::write(&file, &rows).expect("writable");
+    let expected = ["0 differences, 1 misspelled id", "rewrite the relationships"];
+    verify(&cluster, "", &format!("{lower} --verify {}", file.display()), 1, &expected).await;
 }

@@ -17,6 +17,8 @@ pub(super) struct Misspelling<'a> {
     pub(super) column: &'a TableColumn,
     pub(super) id: &'a str,
     pub(super) cell: &'a str,
+    /// Whether the cluster also has the id that the cell matches, so that no column description can match both.
+    has_twin: bool,
 }
 
 /// The misspelled ids of `rows`, and of the objects in their columns.
@@ -30,9 +32,14 @@ pub(super) fn find<'a>(columns: &'a [TableColumn], rows: &'a [Row], stored: &'a 
     for row in rows {
         let Some(cell) = row.cells[0].as_deref() else { continue };
         let relationships = match (id_column.value(cell).and_then(|id| stored.get(&id)), similar.get(&loose(cell))) {
-            (Some(relationships), _) => relationships,
+            (Some(relationships), twin) => {
+                // Beside the id `7`, `d7` is most likely a row outside of the sample.
+                let twin = twin.filter(|id| loose(id) == loose(cell));
+                found.extend(twin.map(|&id| Misspelling { column: id_column, id, cell, has_twin: true }));
+                relationships
+            }
             (None, Some(&id)) => {
-                found.push(Misspelling { column: id_column, id, cell });
+                found.push(Misspelling { column: id_column, id, cell, has_twin: false });
                 &stored[id]
             }
             (None, None) => continue,
@@ -42,7 +49,7 @@ pub(super) fn find<'a>(columns: &'a [TableColumn], rows: &'a [Row], stored: &'a 
             let ids = relationships.iter().filter(|(relation, _)| Some(relation) == column.relation.as_ref());
             for (_, id) in ids {
                 if column.value(cell).as_ref() != Some(id) && loose_forms(id).contains(&loose(cell)) {
-                    found.push(Misspelling { column, id, cell });
+                    found.push(Misspelling { column, id, cell, has_twin: false });
                 }
             }
         }
@@ -71,6 +78,9 @@ fn loose_forms(id: &str) -> Vec<String> {
 impl Misspelling<'_> {
     /// The flags under which the cell matches the id.
     pub(super) fn remedy(&self) -> Option<String> {
+        if self.has_twin {
+            return None;
+        }
         let uuid = match self.cell.trim().len() {
             32 => (Some(ColumnType::UuidHex), Some("uuid-hex")),
             34 => (Some(ColumnType::UuidBytes), Some("uuid-bytes")),

@@ -123,6 +123,13 @@ pub(super) async fn run(
     let differences: Vec<(&Row, String)> = differences.collect();
     let (stored, is_whole) = relationships(&cluster, &request).await?;
     let misspellings = filter_spelling::find(&columns, &rows, &stored);
+    let is_known = |row: &Row| {
+        row.cells[0].as_deref().and_then(|cell| columns[0].value(cell)).is_some_and(|id| stored.contains_key(&id))
+    };
+    if differences.is_empty() && misspellings.is_empty() && is_whole && !rows.iter().any(is_known) {
+        return Err(Failure::new("no row of the sample has a relationship in the cluster, so nothing was verified")
+            .hint("check the store, the table and --id-column, or raise --sample"));
+    }
     let mut output = Output::new();
     if connection.json {
         output.json(&to_json(&rows, &differences, &misspellings, is_whole))?;
