@@ -135,6 +135,10 @@ pub enum Mutant {
     MoveWithoutSuspensions,
     /// A move to another cluster goes on during the rollout of a schema. The command line looks for it itself.
     MoveIgnoresRollout,
+    /// A read-only store lets everybody delete objects.
+    ReadOnlyDeletesObjects,
+    /// A promoted store still takes the writes of its migration.
+    PromotedTakesMigration,
     /// A store that is restored lacks the suspensions and floors of today. The command line looks for it itself.
     RestoredStoreForgetsToday,
     /// A deleted store that is restored lacks the suspensions that it had last. The command line looks for it itself.
@@ -262,6 +266,8 @@ impl Mutant {
             "tables-stay-open" | "tables-ignore-schema-changes" => Self::PermissionTables,
             "move-without-suspensions" => Self::MoveWithoutSuspensions,
             "move-ignores-rollout" => Self::MoveIgnoresRollout,
+            "read-only-deletes-objects" => Self::ReadOnlyDeletesObjects,
+            "promoted-takes-migration" => Self::PromotedTakesMigration,
             "restored-store-forgets-today" => Self::RestoredStoreForgetsToday,
             "restored-store-forgets-last" => Self::RestoredStoreForgetsLast,
             "restore-needs-no-deletion" => Self::RestoreNeedsNoDeletion,

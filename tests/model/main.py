@@ -37,6 +37,8 @@ MUTANTS = {
     "undos-are-later-changes": ["an undo leaves too much"],
     "name-is-a-person": ["the status of SCIM", "suspensions"],
     "move-without-suspensions": ["suspensions"],
+    "read-only-deletes-objects": ["a read-only store takes a write"],
+    "promoted-takes-migration": ["a promoted store takes its migration"],
     "restored-store-forgets-today": ["suspensions", "floors"],
     "restored-store-forgets-last": ["suspensions"],
     "restore-needs-no-deletion": ["suspensions"],

@@ -25,6 +25,7 @@ from questions import (
     relationship_message,
     stored_relationships,
 )
+from read_only import promote, refuse_writes
 from reader_keys import ReaderKeys
 from schema import OPEN_SCHEMA, PEOPLE, PERMISSIONS, ROWS_MAPPING, TABLES, TEAMS, schema_text, scim_mapping
 from sequences import Step
@@ -395,10 +396,13 @@ class World:
         target = Cluster(source.binary, Path(source.folder, f"target-{self.moves}"), environment)
         try:
             target.form()
+            target.run("store", "read-only", "default")
             if not copy_unless_unknown(target, ["migrate", "from-spicedb", "--state=move.json"], self.model):
                 return
             compare_state(target, self.model)
             Lists(target, self.model, self.focus).compare_at_node()
             target.run("migrate", "verify")
+            refuse_writes(target, self.model)
+            promote(target, self.model)
         finally:
             target.end()
