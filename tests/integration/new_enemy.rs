@@ -120,3 +120,20 @@ async fn frozen_and_killed_nodes_raise_no_alarm_and_ctrl_c_removes_the_store() {
     assert!(endpoints.iter().any(|it| it["unavailable"].as_u64() > Some(0)), "{out}");
     assert!(!has_store(&cluster).await);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn real_users_and_stores_are_left_out_and_an_endpoint_that_only_refuses_fails_the_test() {
+    let cluster = Cluster::form(1).await;
+    let other = Cluster::form_beside(&cluster, 1).await;
+    let run = async |line: &str| run_at(&cluster, 0, &line.split(' ').collect::<Vec<_>>()).await;
+    for line in ["store create acme", "subject suspend user:bob --all-stores --reason stolen"] {
+        assert_eq!(run(line).await.code, Some(0), "{line}");
+    }
+    let taken = run_command(bench(&cluster, &["--store", "acme"]), LIMIT).await;
+    assert!(taken.err.contains("needs a new store") && !taken.err.contains("store delete"), "{taken:?}");
+
+    // A stale denial would be reported first.
+    let foreign = &other.nodes[0].client_address;
+    let ran = run_command(bench(&cluster, &["--seconds", "4", "--endpoint", foreign]), LIMIT).await;
+    assert!(ran.code == Some(1) && ran.err.contains(&format!("{foreign} refused the calls")), "{ran:?}");
+}

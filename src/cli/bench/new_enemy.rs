@@ -21,7 +21,7 @@ use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 
 use super::BenchArgs;
-use super::new_enemy_calls::{Freshness, Protocol, StoreClient};
+use super::new_enemy_calls::{BOB, Freshness, Protocol, StoreClient};
 
 /// The name of the scratch store, unless `--store` gives another. Edges are started with it.
 const STORE: &str = "quorate-new-enemy";
@@ -77,6 +77,13 @@ struct Counts {
     /// Calls with an error that a retry would get too.
     refused: u64,
     last_error: Option<String>,
+}
+
+impl Counts {
+    /// Whether the endpoint is untested because of its setup, and not because of a fault.
+    fn is_refusing(&self) -> bool {
+        self.denied.is_empty() && self.refused > self.unavailable
+    }
 }
 
 impl Server {
@@ -184,7 +191,7 @@ impl Search {
         let revoked = node.record(client.revoke(written_over, &document).await)?;
         let acknowledged = Instant::now();
         let mut steps = vec![format!(
-            "{} acknowledged the deletion of doc:{document}#viewer@user:bob over {written_over}, with the zookie {}",
+            "{} acknowledged the deletion of doc:{document}#viewer@user:{BOB} over {written_over}, with the zookie {}",
             node.name, revoked.zookie
         )];
         let freshness = match guarantee {
@@ -253,15 +260,26 @@ impl Search {
         output.flush()
     }
 
+    fn refuse_stale_denials(&self) -> Result<(), Failure> {
+        let Some(server) = self.servers.iter().find(|server| server.counts.lock().stale_denials > 0) else {
+            return Ok(());
+        };
+        let message = format!("{} denied a check that had the zookie of the grant", server.name);
+        Err(Failure::new(message).because("STALE_DENIAL"))
+    }
+
     fn verdict(&self, violation: Option<StaleAllow>) -> Result<Exit, Failure> {
         if let Some(StaleAllow { guarantee, .. }) = violation {
             return Err(
                 Failure::new(format!("a stale allow broke the guarantee {}", guarantee.name())).because("STALE_ALLOW")
             );
         }
-        if let Some(server) = self.servers.iter().find(|server| server.counts.lock().stale_denials > 0) {
-            let message = format!("{} denied a check that had the zookie of the grant", server.name);
-            return Err(Failure::new(message).because("STALE_DENIAL"));
+        self.refuse_stale_denials()?;
+        if let Some(server) = self.servers.iter().find(|server| server.counts.lock().is_refusing()) {
+            let failure = Failure::new(format!("{} refused the calls, so it was not tested", server.name));
+            return Err(
+                failure.hint("see its last error; all endpoints must belong to one cluster, and accept the key")
+            );
         }
         if self.servers.iter().all(|server| server.counts.lock().denied.is_empty()) {
             return Err(Failure::new("no check was answered, so nothing was tested"));
@@ -283,6 +301,10 @@ pub(super) async fn run(args: &BenchArgs) -> Result<Exit, Failure> {
     // Not interrupted: only the answer tells that the store is this run's, and may be deleted.
     let store = match cluster.write(async |node| node.stores().create_store(request.clone()).await).await {
         Ok(answer) => answer.store.unwrap_or_default().id,
+        // The name may be that of the user's real store, from QUORATE_STORE.
+        Err(error) if error.code() == tonic::Code::AlreadyExists && name != STORE => {
+            return Err(Failure::from(error).hint("the test needs a new store: name another with --store"));
+        }
         Err(error) if error.outcome_unknown() || error.code() == tonic::Code::AlreadyExists => {
             return Err(Failure::from(error).hint(format!(
                 "the test needs a new store: name another with --store; or, if a test left it behind, run `quorate store delete \
@@ -327,7 +349,10 @@ async fn search(
     search.report(ended.as_ref().and_then(Option::as_ref), args.connection.json)?;
     match ended {
         Some(violation) => search.verdict(violation),
-        None => Err(Failure::with_exit(interrupt.exit(), "stopped before it was done, without a stale allow")),
+        None => {
+            search.refuse_stale_denials()?;
+            Err(Failure::with_exit(interrupt.exit(), "stopped before it was done, without a stale allow"))
+        }
     }
 }
 

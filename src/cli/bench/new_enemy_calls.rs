@@ -22,6 +22,8 @@ use tonic::metadata::MetadataMap;
 use super::dataset::Question;
 
 const ZOOKIE: &str = "quorate-zookie";
+/// Bob's id. No real user may have it, because a suspension in all stores also holds in the scratch store.
+pub(super) const BOB: &str = "new-enemy-bob";
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Protocol {
@@ -84,7 +86,7 @@ fn check_request(document: &str, user: &str, consistency: Consistency) -> CheckP
 
 fn write_request(operation: Operation, document: &str) -> WriteRelationshipsRequest {
     let CheckPermissionRequest { resource, permission, subject, .. } =
-        check_request(document, "bob", Consistency::default());
+        check_request(document, BOB, Consistency::default());
     let relationship = Some(Relationship { resource, relation: permission, subject, ..Relationship::default() });
     let updates = vec![RelationshipUpdate { operation: operation.into(), relationship }];
     WriteRelationshipsRequest { updates, ..WriteRelationshipsRequest::default() }
@@ -116,7 +118,7 @@ impl StoreClient {
             }
             Protocol::Openfga => {
                 let key = TupleKeyWithoutCondition {
-                    user: "user:bob".to_owned(),
+                    user: format!("user:{BOB}"),
                     relation: "viewer".to_owned(),
                     object: format!("doc:{document}"),
                 };
@@ -159,7 +161,7 @@ impl StoreClient {
                     Freshness::AtLeast(zookie) => at_least(zookie),
                     Freshness::Full => fully_consistent(),
                 };
-                let request = check_request(document, "bob", consistency);
+                let request = check_request(document, BOB, consistency);
                 let answer = self
                     .connection
                     .read(async |node| node.permissions().check_permission(request.clone()).await)
@@ -174,7 +176,7 @@ impl StoreClient {
                 };
                 let request = || {
                     let (user, relation, object) =
-                        ("user:bob".to_owned(), "viewer".to_owned(), format!("doc:{document}"));
+                        (format!("user:{BOB}"), "viewer".to_owned(), format!("doc:{document}"));
                     let mut request = Request::new(CheckRequest {
                         store_id: self.store.clone(),
                         tuple_key: Some(CheckRequestTupleKey { user, relation, object }),
