@@ -186,8 +186,14 @@ As JSON over HTTP:
 "
         );
     }
-    if let Some(console) = node_layouts.first().and_then(|node_layout| node_layout.console) {
-        text += &format!("\nOpen http://{console}/ in a browser, with the key {key}\n");
+    let consoles: String = node_layouts
+        .iter()
+        .filter_map(|node_layout| {
+            Some(format!("  http://{}/      # node {}\n", node_layout.console?, node_layout.number))
+        })
+        .collect();
+    if !consoles.is_empty() {
+        text += &format!("\nOpen any node's console in a browser, with the key {key}\n\n{consoles}");
     }
     if example {
         text += &format!(
@@ -309,6 +315,9 @@ mod tests {
             Suggested::try_parse_from(words).unwrap_or_else(|error| panic!("{line}: {error}"));
         }
         assert!(text.contains("  kill -9 4711      # node 2\n"), "{text}");
+        for (port, node) in [(7070, 1), (7071, 2), (7072, 3)] {
+            assert!(text.contains(&format!("  http://127.0.0.1:{port}/      # node {node}\n")), "{text}");
+        }
         assert!(text.contains("Client(\"ipv4:127.0.0.1:7000,127.0.0.1:7001,127.0.0.1:7002\""), "{text}");
     }
 
