@@ -15,6 +15,7 @@ from pages import BINARY, ENTER, HOME, KEY, MARKUP, TAB, go, picture, quorate, t
 FOLDER = f"{HOME}/playground"
 PARTS = ("schema", "relationships", "assertions", "invariants")
 END, BACKSPACE, UP, DOWN = "\ue010", "\ue003", "\ue013", "\ue015"
+EXAMPLE_HOLDS = "All 3 assertions hold; invariants: 1 proved"
 MODEL = "model\n  schema 1.1\ntype user\ntype shop\n  relations\n    define owner: [user]\n"
 
 
@@ -30,7 +31,7 @@ def enter(browser: Browser, part: str, text: str) -> None:
 
 
 def activate(browser: Browser, selector: str) -> None:
-    """Clicks an element, also if the verdict lies over it or an answer is about to replace it."""
+    """Clicks an element, also if an answer is about to replace it."""
     wait(selector, lambda: browser.run("const it = document.querySelector(arguments[0]); it?.click(); return Boolean(it)", selector))
 
 
@@ -52,11 +53,18 @@ def validated(browser: Browser, expected: str) -> None:
         raise AssertionError(f"{error}; shown is: {texts(browser, '.verdict, .findings li, .said')}") from None
 
 
-def begin(browser: Browser) -> None:
-    """Opens the playground with its example."""
+def open_example(browser: Browser) -> None:
     go(browser, "explain")
     browser.run("sessionStorage.removeItem('quorate-playground')")
     go(browser, "playground")
+    validated(browser, EXAMPLE_HOLDS)
+
+
+def begin(browser: Browser) -> None:
+    """Opens the playground with its example, and removes the invariant."""
+    open_example(browser)
+    enter(browser, "invariants", "")
+    browser.run("scrollTo(0, 0)")
     validated(browser, "All 3 assertions hold")
 
 
@@ -207,7 +215,7 @@ def a_link_of_an_earlier_version_opens(browser: Browser) -> None:
 
 
 def no_change_of_language_or_example_loses_typed_text(browser: Browser) -> None:
-    begin(browser)
+    open_example(browser)
     example = value(browser, "schema")
     enter(browser, "schema", "definition an_hour_of_work {}")
     browser.run("document.getElementById('play-language').focus()")
@@ -225,7 +233,7 @@ def no_change_of_language_or_example_loses_typed_text(browser: Browser) -> None:
     browser.press(UP)
     browser.sees("your last draft", ".said")
     activate(browser, "#play-example")
-    validated(browser, "All 3 assertions hold")
+    validated(browser, EXAMPLE_HOLDS)
     wait("a link", lambda: "text=" in browser.run("return location.hash"))
     older = browser.run("return location.hash")
     enter(browser, "check", "document:plan")
@@ -307,6 +315,25 @@ def the_playground_stands_still_on_a_telephone(browser: Browser) -> None:
         browser.size(1280, 900)
 
 
+def the_editors_fill_the_window_and_the_verdict_covers_nothing(browser: Browser) -> None:
+    covered = """const bar = document.querySelector('.verdict').getBoundingClientRect();
+        return [...document.querySelectorAll('.pane')].map((it) => it.getBoundingClientRect()).some((it) => it.top < bar.bottom && bar.top < it.bottom)"""
+    edges = "return ['.sheet', '.verdict'].map((it) => document.querySelector(it).getBoundingClientRect().bottom)"
+    try:
+        for width, height in ((390, 800), (1440, 800), (1440, 1200)):
+            browser.size(width, height)
+            open_example(browser)
+            assert not browser.run(covered), (width, height)
+            if width > 390:
+                sheet, verdict = browser.run(edges)
+                assert height - 150 < sheet < verdict <= height, (height, sheet, verdict)
+        browser.run("document.getElementById('play-language').focus()")
+        browser.press(DOWN)
+        validated(browser, "The assertion holds; invariants: 1 proved")
+    finally:
+        browser.size(1280, 900)
+
+
 STEPS = (
     mistakes_are_marked_in_their_lines,
     the_live_schema_goes_back_as_a_file_with_its_commands,
@@ -318,4 +345,5 @@ STEPS = (
     markup_stays_text_in_the_playground,
     the_playground_needs_no_mouse,
     the_playground_stands_still_on_a_telephone,
+    the_editors_fill_the_window_and_the_verdict_covers_nothing,
 )

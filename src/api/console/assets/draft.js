@@ -34,6 +34,9 @@ folder:team#viewer@user:emil`,
     - document:plan#view@user:emil
   assertFalse:
     - document:plan#view@user:eva`,
+  invariants: `invariants:
+  # Proved for any relationships: owners can view.
+  - "document: owner => view"`,
 };
 
 const OPENFGA = {
@@ -57,6 +60,9 @@ type document
         object: document:plan
         assertions:
           viewer: true`,
+  invariants: `invariants:
+  # Proved for any tuples: owners can view.
+  - "document: owner => viewer"`,
 };
 
 export const example = (openfga) => ({ ...blank(openfga), ...(openfga ? OPENFGA : SPICEDB) });

@@ -18,11 +18,8 @@ const TITLES = {
   true: { schema: "Model", relationships: "Tuples", assertions: "Tests", invariants: "Invariants and assumptions" },
 };
 
-/** What the empty fields show that the examples do not fill. */
-const HINTS = {
-  false: { check: "document:plan#view@user:emil", invariants: 'invariants:\n  - "document: owner => view"' },
-  true: { check: "document:plan#viewer@user:ada", invariants: 'invariants:\n  - "document: owner => viewer"' },
-};
+/** What the empty field Check shows. */
+const CHECKS = { false: "document:plan#view@user:emil", true: "document:plan#viewer@user:ada" };
 
 /** The address of a reload, until it is opened. The page before may have kept newer texts since the reload began. */
 let reloaded = performance.getEntriesByType("navigation")[0]?.type === "reload" ? location.hash : undefined;
@@ -106,7 +103,7 @@ class Playground {
     this.comparison = new Result("play-compared", "Differences");
     this.invariants = h("div");
     this.said = h("p", { class: "said", role: "status" });
-    this.panes = h("div", { class: "panes" });
+    this.panes = h("div", { class: "panes tall" });
     this.files = h("div", { class: "panes" });
     this.verdict = h("p", { class: "verdict", role: "status" });
     this.commands = h("code");
@@ -139,7 +136,7 @@ class Playground {
       ),
       this.said,
       this.earlier,
-      h("div", {}, this.panes, this.files, questions, this.verdict),
+      h("div", {}, this.panes, this.verdict, this.files, questions),
       h("h2", {}, "Deploy to the cluster"),
       this.saving,
       h("pre", { class: "source commands", tabindex: 0, role: "region", "aria-label": "Commands" }, this.commands),
@@ -286,7 +283,7 @@ class Playground {
     this.language.value = openfga ? "openfga" : "spicedb";
     this.editors.clear();
     const kinds = { schema: "schema", relationships: openfga ? "yaml" : "lines", assertions: "yaml", invariants: "yaml" };
-    const hints = { ...example(openfga), ...HINTS[openfga] };
+    const hints = example(openfga);
     const part = (name) => {
       const title = [TITLES[openfga][name], name === "schema" && draft.schemaFile && code(draft.schemaFile)];
       const onInput = (text) => (this.draft[name] = text);
@@ -303,7 +300,7 @@ class Playground {
     };
     this.panes.replaceChildren(...["schema", "relationships", "assertions"].map(part));
     this.invariants.replaceChildren(part("invariants"));
-    Object.assign(this.question, { value: draft.check, placeholder: hints.check });
+    Object.assign(this.question, { value: draft.check, placeholder: CHECKS[openfga] });
     this.files.replaceChildren(...files.map(file));
     this.showCommands();
   }
