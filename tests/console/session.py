@@ -7,6 +7,7 @@ import sys
 import traceback
 
 import contrast
+import incidents
 import playground
 import proofs
 import workbench
@@ -450,6 +451,7 @@ STEPS = (
     workbench.escaped_ids_have_their_text_beside_them,
     workbench.nothing_jumps_on_a_telephone,
     workbench.each_node_has_its_last_hour,
+    *incidents.STEPS,
     *playground.STEPS,
     *proofs.STEPS,
     names_never_become_markup,

@@ -472,6 +472,10 @@ def single_node(key_file: str) -> Iterator[str]:
 def a_key_of_one_store_sees_all_but_the_cluster(browser: Browser) -> None:
     keys, there = f"{HOME}/keys.toml", ("--endpoint", address(10))
     tenant = quorate("key", "create", "tenant", "--scope", "read", "--store", "acme", "--append-to", keys)["key"]
+    limited = [
+        quorate("key", "create", call.lower(), "--scope", "read", "--only-call", "GetStore", "--only-call", call, "--append-to", keys)["key"]
+        for call in ("Watch", "ReflectSchema")
+    ]
     with single_node(keys) as console:
         browser.open(console)
         log_in(browser)
@@ -505,6 +509,16 @@ def a_key_of_one_store_sees_all_but_the_cluster(browser: Browser) -> None:
         for name, shown in (("changes", "live"), ("points", "This store has none"), ("stores", "bound to"), ("cluster", "2 definitions")):
             go(browser, name)
             browser.sees(shown, "main")
+        go(browser, "stores")
+        browser.sees("This key may not read this list", "#suspensions")
+        browser.sees("acme", "#stores")
         go(browser, "schema?store=other")
         browser.sees("not bound", "main")
+        for key, shown in zip(limited, ("History cannot be read", "This key cannot read changes"), strict=True):
+            browser.click("#leave")
+            browser.type("#wanted-store", "acme")
+            log_in(browser, key)
+            browser.find("#bar:not([hidden])")
+            page(browser, "changes")
+            browser.sees(shown, "main")
         browser.open("about:blank")

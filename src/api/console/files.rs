@@ -52,6 +52,7 @@ pub(super) static ASSETS: LazyLock<Vec<Asset>> = LazyLock::new(|| {
         ("/assets/records.js", SCRIPT, include_bytes!("assets/records.js")),
         ("/assets/changes.js", SCRIPT, include_bytes!("assets/changes.js")),
         ("/assets/points.js", SCRIPT, include_bytes!("assets/points.js")),
+        ("/assets/stores.js", SCRIPT, include_bytes!("assets/stores.js")),
         ("/assets/playground.css", STYLE, include_bytes!("assets/playground.css")),
         ("/assets/playground.js", SCRIPT, include_bytes!("assets/playground.js")),
         ("/assets/draft.js", SCRIPT, include_bytes!("assets/draft.js")),

@@ -73,7 +73,9 @@ async fn files_are_for_everybody_and_answers_for_whoever_has_a_key() {
 async fn nothing_can_be_changed_from_here() {
     for path in CALLS {
         let grpc_path = crate::gateway::grpc_path(path).expect("a call of the gateway");
-        assert_eq!(methods::Method::needed(methods::Method::at(&grpc_path)), Scope::Read, "{path}");
+        let method = methods::Method::at(&grpc_path).expect("a served call");
+        let scope = if method.name == "ListSuspensions" { Scope::Suspend } else { Scope::Read };
+        assert_eq!((methods::Method::needed(Some(method)), method.changes()), (scope, false), "{path}");
     }
     let console = console();
     for path in ["/v1/relationships/write", "/v1/schema/write", "/quorate/v1/floors/set", "/openapi.json", "/nothing"] {

@@ -22,10 +22,11 @@ export const keyring = {
 /** The error of a call without an answer. */
 export class CallError extends Error {
   /** `http` is 0 if there was no response. */
-  constructor(http, message, reason = "") {
+  constructor(http, message, reason = "", details = {}) {
     super(message);
     this.http = http;
     this.reason = reason;
+    this.details = details;
   }
 
   /** Whether the node does not know the key. A key that it knows may still lack the scope for one call. */
@@ -36,7 +37,7 @@ export class CallError extends Error {
 
 function failure(http, error) {
   const info = (error?.details ?? []).find((detail) => detail.reason);
-  return new CallError(http, error?.message || `the node answered with ${http}`, info?.reason ?? "");
+  return new CallError(http, error?.message || `the node answered with ${http}`, info?.reason, info?.metadata);
 }
 
 /** What a header can carry. */

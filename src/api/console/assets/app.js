@@ -2,19 +2,20 @@
 
 import { accessPage } from "./access.js";
 import { keyring } from "./api.js";
-import { changesPage, Tail } from "./changes.js";
+import { changesPage } from "./changes.js";
 import { clusterPage } from "./cluster.js";
 import { alarm, counted, fillWith, h } from "./dom.js";
 import { explainPage } from "./explain.js";
 import { forgetScopes } from "./form.js";
 import { here, linkTo } from "./link.js";
-import { admit, loginPage, refusalText, storesPage } from "./login.js";
+import { admit, loginPage, refusalText } from "./login.js";
 import { playgroundPage } from "./playground.js";
 import { pointsPage } from "./points.js";
 import { relationshipsPage } from "./relationships.js";
 import { runbookPage } from "./runbook.js";
 import { schemaPage } from "./schema.js";
 import { forgetDrafts } from "./shelf.js";
+import { storesPage } from "./stores.js";
 import { Watcher } from "./survey.js";
 
 const BETWEEN_TRIES = 2000;
@@ -32,7 +33,7 @@ const PAGES = {
   playground: { name: "Playground", open: playgroundPage },
   changes: { name: "Changes", open: changesPage },
   points: { name: "Enforcement", open: pointsPage },
-  stores: { name: "Stores", open: storesPage, isUnlisted: true },
+  stores: { name: "Stores", open: storesPage },
   runbook: { name: "Runbook", open: runbookPage, isUnlisted: true },
 };
 
@@ -92,8 +93,7 @@ function enter({ key, store, first }) {
   const { page, values } = here();
   if (values.store && values.store !== store.name) history.replaceState(null, "", linkTo(page, { ...values, store: store.name }));
   const watcher = first && new Watcher(first, leave);
-  const tail = new Tail(leave);
-  session = { store, watch: watcher?.watch, tail, stop: () => (watcher?.stop(), tail.stop()) };
+  session = { store, watch: watcher?.watch, leave, stop: () => watcher?.stop() };
   const listed = Object.entries(PAGES).filter(([page, { isUnlisted }]) => mayOpen(page) && !isUnlisted);
   fillWith(at("nav"), listed.map(([page, { name }]) => h("a", { href: linkTo(page), "data-page": page }, name)));
   Object.assign(at("store"), { textContent: store.name, href: linkTo("stores") });

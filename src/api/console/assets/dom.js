@@ -34,6 +34,12 @@ export const alarm = (...children) => h("p", { class: "notice bad", role: "alert
 /** A message, with the names that stand in backticks as code. */
 export const quoted = (message) => message.split(/`([^`]+)`/).map((piece, at) => (at % 2 ? code(piece) : piece));
 
+/** A table that scrolls sideways on a narrow screen. */
+export function wideTable(label, names, rows) {
+  const head = h("thead", {}, h("tr", {}, names.map((name) => h("th", { scope: "col" }, name))));
+  return h("div", { class: "wide-table", tabindex: 0, role: "region", "aria-label": label }, h("table", {}, head, h("tbody", {}, rows)));
+}
+
 export function fillWith(element, ...children) {
   element.replaceChildren();
   append(element, children);

@@ -1,11 +1,9 @@
 // Signing in: the key, the store, and what the key may see.
 
 import { call, TIMEOUT_MS } from "./api.js";
-import { code, fillWith, h, quiet } from "./dom.js";
-import { here, linkTo } from "./link.js";
+import { code, h, quiet } from "./dom.js";
+import { here } from "./link.js";
 import { overview } from "./survey.js";
-
-const SHOWN_STORES = 200;
 
 /** Finds the store with this key, and the first overview of the cluster unless the key may not see it. */
 export async function admit(key, wanted) {
@@ -61,25 +59,4 @@ export function loginPage(root, { reason, enter }) {
     ),
   );
   key.focus();
-}
-
-/** The page that leads to another store, with the same key. */
-export function storesPage(root) {
-  const name = h("input", { id: "other-store", autocomplete: "off", autocapitalize: "none", spellcheck: "false", required: true });
-  const submit = (event) => {
-    event.preventDefault();
-    location.hash = linkTo("schema", { store: name.value.trim() });
-  };
-  const list = h("p", { class: "chips" });
-  root.append(
-    h("h1", {}, "Stores"),
-    h("p", { class: "lead" }, "Each has its own schema and relationships."),
-    h("form", { class: "tools", onsubmit: submit }, h("label", { for: "other-store" }, "Name or id"), name, h("button", { type: "submit" }, "Open")),
-    list,
-  );
-  const link = (store) => h("a", { class: "chip", href: linkTo("schema", { store: store.name }) }, code(store.name));
-  call("/quorate/v1/stores/list", { limit: SHOWN_STORES }).then(
-    ({ stores }) => fillWith(list, stores.map(link), stores.length === SHOWN_STORES && quiet("span", "There may be more stores.")),
-    (error) => fillWith(list, quiet("span", error.reason === "SCOPE_MISSING" ? "This key opens only the stores that it is bound to." : error.message)),
-  );
 }

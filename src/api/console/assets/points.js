@@ -1,7 +1,7 @@
 // The enforcement points of the store: the state that each uses, and whether its decisions are enforced.
 
 import { call, TIMEOUT_MS } from "./api.js";
-import { alarm, code, count, h, morph, number, quiet, span } from "./dom.js";
+import { alarm, code, count, h, morph, number, quiet, span, wideTable } from "./dom.js";
 
 const LIST = "/quorate/v1/points/list";
 const BETWEEN_LOOKS = 2000;
@@ -66,16 +66,7 @@ function table(points, index, modes) {
   const order = (point) => STATES.indexOf(stateOf(point));
   const sorted = [...points].sort((a, b) => order(a) - order(b));
   return [
-    h(
-      "div",
-      { class: "wide-table", tabindex: 0, role: "region", "aria-label": "Enforcement points" },
-      h(
-        "table",
-        {},
-        h("thead", {}, h("tr", {}, names.map((name) => h("th", { scope: "col" }, name)))),
-        h("tbody", {}, sorted.slice(0, SHOWN).map((point) => row(point, index, modes))),
-      ),
-    ),
+    wideTable("Enforcement points", names, sorted.slice(0, SHOWN).map((point) => row(point, index, modes))),
     sorted.length > SHOWN && quiet("p", `${count(sorted.length - SHOWN)} more: `, code("quorate edge status")),
   ];
 }

@@ -1,11 +1,17 @@
 // The explanation of a check as a tree, from the `quorate.v1.Explanation` in its answer.
 
 import { code, h, quiet } from "./dom.js";
+import { linkTo } from "./link.js";
 import { inPlain, linked, objectText, relationshipText, subjectText } from "./names.js";
 import { author, timeText } from "./records.js";
 
-const GLYPHS = { yes: "✓", no: "✕", open: "?" };
-const WORDS = { yes: "holds", no: "does not hold", open: "depends on missing values" };
+/** The tone, glyph and words of a result, by its effect on access. Under an exclusion, a step that holds counts against access. */
+const OPEN = ["open", "?", "depends on missing values"];
+const FOR_ACCESS = { yes: ["allows", "✓", "holds"], no: ["denies", "✕", "does not hold"], open: OPEN };
+const AGAINST_ACCESS = { yes: ["denies", "✕", "holds, and denies"], no: ["allows", "–", "does not hold, so it does not deny"], open: OPEN };
+/** The tags of an excluded step: a ban, or an exception to a ban. */
+const BAN = { yes: "denies", no: "would deny", open: "may deny" };
+const EXCEPTION = { yes: "lifts the denial", no: "would lift the denial", open: "may lift the denial" };
 const OUTCOMES = { VERDICT_TRUE: "yes", VERDICT_FALSE: "no" };
 const RESULTS = { CAVEAT_RESULT_TRUE: "true", CAVEAT_RESULT_FALSE: "false", CAVEAT_RESULT_FAILED: "failed" };
 const REDACTED = "not shown to this key";
@@ -29,7 +35,7 @@ export function suspension(explanation) {
   if (!explanation?.suspendedAt) return undefined;
   const time = new Date(explanation.suspendedAt).toISOString().slice(0, 19);
   const since = `${subjectText(explanation.subject)} is suspended since ${time}Z (index ${explanation.suspendedIndex})`;
-  return h("p", { class: "notice bad suspended" }, `${since}. Every check for this subject is denied, whatever the relationships say. To see who suspended the subject and why: `, code("quorate subject list"));
+  return h("p", { class: "notice bad suspended" }, `${since}. Every check for this subject is denied, whatever the relationships say. `, h("a", { href: linkTo("stores") }, "See who suspended the subject, and why."));
 }
 
 /** The result of a caveat or call in words; undefined if nothing was evaluated. */
@@ -85,11 +91,18 @@ function branch(step, options, lastNote) {
   const below = proof.steps.filter((one) => one.proof && (!options.isWay || outcome(one.proof) !== "no"));
   const own = [step, ...proof.steps.filter((one) => !one.proof)].flatMap((one) => notes(one, options));
   const said = [...own, proof.shownBefore && remark("shown before"), proof.redacted && remark(REDACTED), lastNote].filter(Boolean);
-  const name = [h("span", { class: `glyph ${came}`, role: "img", "aria-label": WORDS[came] }, GLYPHS[came]), h("code", { class: "question" }, objectText(proof.resource), h("wbr"), h("b", {}, `#${proof.permission}`)), inPlain(objectText(proof.resource)), isExcluded(step) && h("span", { class: came === "no" ? "tag" : "tag no" }, came === "no" ? "would deny" : "denies")];
+  const isAgainst = Boolean(options.isAgainst) !== isExcluded(step);
+  const [tone, glyph, words] = (isAgainst ? AGAINST_ACCESS : FOR_ACCESS)[came];
+  const name = [
+    h("span", { class: `glyph ${tone}`, role: "img", "aria-label": words }, glyph),
+    h("code", { class: "question" }, objectText(proof.resource), h("wbr"), h("b", {}, `#${proof.permission}`)),
+    inPlain(objectText(proof.resource)),
+    isExcluded(step) && h("span", { class: isAgainst && came === "yes" ? "tag no" : "tag" }, (isAgainst ? BAN : EXCEPTION)[came]),
+  ];
   const body = [
     said.length > 0 && h("ul", { class: "notes" }, said),
     condition && !below.some((one) => sameCondition(one.proof.condition, condition)) && conditionLine(condition, came),
-    below.length > 0 && h("ul", { class: "steps" }, below.map((one) => h("li", {}, branch(one, options)))),
+    below.length > 0 && h("ul", { class: "steps" }, below.map((one) => h("li", {}, branch(one, { ...options, isAgainst })))),
   ].filter(Boolean);
   if (body.length === 0) return h("div", { class: `step leaf ${came}` }, name);
   return h("details", { class: `step ${came}`, open: true }, h("summary", {}, name), body);

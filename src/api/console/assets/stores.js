@@ -1,0 +1,103 @@
+// The page Stores: the connectors and suspensions of this store, and the list of stores. Each list is read, and fails, by itself.
+
+import { call, TIMEOUT_MS } from "./api.js";
+import { alarm, code, count, fillWith, h, number, quiet, span, wideTable } from "./dom.js";
+import { linkTo } from "./link.js";
+import { objectLink, objectText } from "./names.js";
+import { nothing } from "./pager.js";
+import { timeText } from "./records.js";
+
+const SHOWN_STORES = 200;
+const PHASES = {
+  RECONCILE_PHASE_NONE: "following",
+  RECONCILE_PHASE_DUE: "to be read",
+  RECONCILE_PHASE_SENDING: "reading",
+  RECONCILE_PHASE_SWEEPING: "removing rows",
+};
+
+const tag = (tone, text) => h("span", { class: `tag ${tone}` }, text);
+const wrapping = (...children) => h("div", { class: "wraps" }, children);
+const row = (name, ...cells) => h("tr", {}, h("th", { scope: "row" }, name), cells.map((cell) => h("td", {}, cell)));
+const more = (command) => quiet("p", "There may be more: ", code(command));
+
+/** The status as `quorate connect sources list` words it. */
+function statusOf({ progress, held, holder, removing, findings, phase }) {
+  if (progress?.trouble) return "in trouble";
+  if (removing) return "removing";
+  if (!held) return holder ? "silent" : "stopped";
+  return findings?.incomplete ? "incomplete" : (PHASES[phase] ?? "unknown");
+}
+
+function sourceRow(source) {
+  const { name, relations, progress, heardAt, counts, maxSilenceMs, unavailable } = source;
+  const status = statusOf(source);
+  const failed = number(counts?.dead);
+  return row(
+    name,
+    [tag(status === "following" ? "" : "open", status), unavailable && h("div", {}, tag("no", "queries fail")), progress?.trouble && wrapping(progress.trouble)],
+    number(maxSilenceMs) > 0 ? [span(number(maxSilenceMs)), unavailable && ", exceeded"] : "none",
+    heardAt ? timeText(heardAt) : "never",
+    [`${count(number(counts?.applied))} applied, ${count(number(counts?.parked))} waiting, `, failed > 0 ? tag("no", `${count(failed)} failed`) : "0 failed"],
+    relations.map(({ objectType, relation }) => h("div", {}, code(`${objectType}#${relation}`))),
+  );
+}
+
+function sourcesList({ sources }) {
+  if (sources.length === 0) return nothing("This key sees no connector in this store.");
+  return wideTable("Connectors", ["Source", "Status", "Maximum silence", "Last report", "Rows", "Relations"], sources.map(sourceRow));
+}
+
+function suspensionsList({ suspensions, nextPageToken }) {
+  if (suspensions.length === 0) return nothing("Nobody is suspended in this store.");
+  const rows = suspensions.map(({ subject, store, since, until, key, origin, reason }) =>
+    row(objectLink(objectText(subject)), store || "all stores", timeText(since), until ? timeText(until) : "no end", [key || "not shown", origin && ` for ${origin}`], wrapping(h("bdi", {}, reason || "not shown"))),
+  );
+  return [wideTable("Suspensions", ["Subject", "Applies to", "Since", "Until", "Key", "Reason"], rows), nextPageToken && more("quorate subject list")];
+}
+
+function storeRow({ name, id, language, relationships, relationshipLimit: limit, onlyWriter }) {
+  return row(
+    h("a", { href: linkTo("schema", { store: name }) }, name),
+    onlyWriter === undefined ? "accepted" : [tag("open", "read-only"), ` except for the key ${onlyWriter}`],
+    [relationships === undefined ? "not counted yet" : count(number(relationships)), limit !== undefined && ` of at most ${count(number(limit))}`],
+    language,
+    code(id),
+  );
+}
+
+const storesList = ({ stores }) => [
+  wideTable("Stores", ["Store", "Writes", "Relationships", "Language", "Id"], stores.map(storeRow)),
+  stores.length === SHOWN_STORES && more("quorate store list"),
+];
+
+/** A list that could not be read says why: it must not look empty. */
+function section(id, title, answer, draw) {
+  const body = h("div", {}, quiet("p", "Reading…"));
+  const refusal = ({ http, message }) => (http === 403 ? h("p", { class: "notice warn" }, `This key may not read this list: ${message}`) : alarm(`This list could not be read: ${message}`));
+  answer.then(draw).catch(refusal).then((shown) => fillWith(body, shown));
+  return h("section", { id }, h("h2", {}, title), body);
+}
+
+/** The page. */
+export function storesPage(root, { store }) {
+  const ask = (path, body = {}) => call(`/quorate/v1/${path}`, body, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+  const name = h("input", { id: "other-store", autocomplete: "off", autocapitalize: "none", spellcheck: "false", required: true });
+  const submit = (event) => {
+    event.preventDefault();
+    location.hash = linkTo("schema", { store: name.value.trim() });
+  };
+  // A key that is bound to stores may not list them, but may read its own.
+  const own = async (error) => {
+    if (error.http !== 403) throw error;
+    return { stores: [(await ask("stores/get")).store], isOwn: true };
+  };
+  const stores = (list) => [storesList(list), list.isOwn && quiet("p", "This key may not list other stores. Open those that it is bound to by name.")];
+  root.append(
+    h("h1", {}, "Stores"),
+    h("p", { class: "lead" }, `Each store has its own schema, relationships, connectors and suspensions. As of ${timeText(Date.now())}.`),
+    h("form", { class: "tools", onsubmit: submit }, h("label", { for: "other-store" }, "Name or id"), name, h("button", { type: "submit" }, "Open")),
+    section("sources", ["Connectors of ", code(store.name)], ask("sources/list"), sourcesList),
+    section("suspensions", ["Suspensions in ", code(store.name)], ask("subjects/suspensions"), suspensionsList),
+    section("stores", "Stores", ask("stores/list", { limit: SHOWN_STORES }).catch(own), stores),
+  );
+}

@@ -1,0 +1,169 @@
+"""Steps for what an operator asks in an incident: what just changed, what is suspended or silent, and what denies access."""
+
+import shlex
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from browser import Browser, wait
+from pages import HOME, KEY, MARKUP, ask, go, index_of, picture, quorate, texts
+from workbench import address, touch
+
+SCHEMA = """definition user {}
+definition team { relation member: user }
+definition document {
+  relation viewer: user
+  relation banned: team#member
+  relation pardoned: user
+  permission blocked = banned - pardoned
+  permission view = viewer - blocked
+}"""
+
+
+@contextmanager
+def store(browser: Browser, name: str) -> Iterator[tuple[str, str]]:
+    """Opens a new store, gives its flag, and deletes the store afterwards."""
+    quorate("store", "create", name)
+    quorate("schema", "write", "-", "--store", name, stdin=SCHEMA)
+    touch(["document:plan#viewer@user:ann"], "--store", name, "--reason", "first day")
+    go(browser, f"points?store={name}")
+    browser.sees(name, "#store")
+    try:
+        yield "--store", name
+    finally:
+        browser.size(1280, 900)
+        go(browser, "cluster?store=default")
+        browser.sees("default", "#store")
+        browser.reload()
+        browser.find("#nav a[aria-current]")
+        quorate("store", "delete", name, "--yes")
+
+
+def changes_later(browser: Browser, then: float, minutes: int) -> None:
+    """Opens Changes as if the time `then` were so many minutes ago."""
+    browser.run("const now = arguments[0]; Date.now = () => now", int(then * 1000) + minutes * 60_000)
+    go(browser, "changes")
+
+
+def pictures(browser: Browser, name: str) -> None:
+    for width in (390, 1280):
+        browser.size(width, 900)
+        assert browser.run("return document.documentElement.scrollWidth") <= width
+        picture(browser, f"{name}-{width}-light")
+
+
+def changes_open_with_the_last_hour_and_can_be_undone(browser: Browser) -> None:
+    with store(browser, "outage") as flag:
+        between = time.time()
+        wrong = quorate("relationship", "delete", "document:plan#viewer@user:ann", "--reason", "wrong user", *flag)
+        go(browser, "changes")
+        wait("three writes", lambda: texts(browser, ".change .record") == ["by dev: wrong user", "by dev: first day", "by dev"])
+        browser.sees("History does not reach back a whole hour", ".short")
+        undo = f"quorate relationship undo {wrong['zookie']} --store outage"
+        assert texts(browser, ".undo code")[0] == undo and len(texts(browser, ".undo")) == 2, "a schema has no undo"
+        pictures(browser, "last-hour")
+
+        browser.click(".undo code")
+        quorate(*shlex.split(undo)[1:], "--yes", "--reason", "repair")
+        browser.sees("by dev: repair", ".change")
+        assert texts(browser, ".change .op")[0] == "touch"
+        assert browser.run("return getSelection().toString()") == undo, "a new write leaves the selected command alone"
+
+        changes_later(browser, between, 60)
+        wait("two writes", lambda: texts(browser, ".change .record") == ["by dev: repair", "by dev: wrong user"])
+        assert not browser.has(".short")
+
+        # The node refuses a time in its future.
+        changes_later(browser, time.time(), 120)
+        browser.sees("History cannot be read", ".short")
+        touch(["document:plan#viewer@user:bob"], *flag)
+        browser.sees("user:bob", ".changes")
+        assert len(texts(browser, ".change")) == 1
+
+
+def a_busy_hour_is_read_in_part_and_says_so(browser: Browser) -> None:
+    with store(browser, "busy") as flag:
+        touch([f"document:d{number}#viewer@user:ann" for number in range(6000)], *flag)
+        quiet = time.time()
+        last = quorate("relationship", "touch", "document:last#viewer@user:ann", *flag)
+        changes_later(browser, quiet, 10)
+        browser.find(f".change[data-index='{index_of(last)}'] + .gap")
+        assert texts(browser, ".change li.quiet") == ["and 950 more"] * 5
+        fifth = texts(browser, ".gap + .change .undo code")[0].split()[3]
+        assert texts(browser, ".gap code") == [f"quorate watch --records --zookie {fifth} --store busy"]
+
+
+def open_source(source: str, store_name: str) -> None:
+    """Calls OpenSource, as a custom connector that dies at once. The HTTP API does not have this call."""
+    strings = {1: source, 2: "connector", 4: "database"}
+    hold_one_second = b"\x30\xe8\x07"
+    message = b"".join(bytes([field << 3 | 2, len(text)]) + text.encode() for field, text in strings.items()) + hold_one_second
+    headers = ("content-type: application/grpc", f"authorization: Bearer {KEY}", f"quorate-store: {store_name}")
+    url = f"http://{address(0)}/quorate.v1.ConnectorService/OpenSource"
+    command = ["curl", "-si", "--noproxy", "*", "--http2-prior-knowledge", "--data-binary", "@-", *(f"-H{it}" for it in headers), url]
+    ran = subprocess.run(command, input=len(message).to_bytes(5, "big") + message, capture_output=True, timeout=30, check=True)
+    assert b"grpc-status: 0" in ran.stdout, ran.stdout
+
+
+def connectors_suspensions_and_stores_are_listed(browser: Browser) -> None:
+    with store(browser, "crm") as flag:
+        go(browser, "stores")
+        browser.sees("no connector", "#sources")
+        browser.sees("Nobody is suspended", "#suspensions")
+        mapping = Path(HOME, "hr.toml")
+        mapping.write_text('source = "hr"\nrelations = ["team#member"]\n', encoding="utf-8")
+        quorate("connect", "sources", "register", str(mapping), *flag)
+        open_source("hr", "crm")
+        quorate("connect", "sources", "limit", "hr", "--max-silence", "5s", *flag)
+        quorate("subject", "suspend", "user:ann", "--reason", MARKUP, "--await-enforced", *flag)
+        quorate("store", "create", "replica")
+        quorate("store", "read-only", "replica", "--writer", "migration")
+
+        def is_exceeded() -> bool:
+            go(browser, "stores")
+            browser.find("#sources table")
+            return "5.0 s, exceeded" in browser.text("#sources")
+
+        wait("the maximum silence", is_exceeded)
+        assert texts(browser, "#sources .tag") == ["silent", "queries fail"] and texts(browser, "#sources td code") == ["team#member"]
+        browser.sees("user:ann", "#suspensions")
+        assert texts(browser, "#suspensions td")[3:] == ["dev", MARKUP] and not browser.has("main img")
+        browser.sees("read-only except for the key migration", "#stores tr:has(a[href$='store=replica'])")
+        browser.sees("accepted", "#stores tr:has(a[href$='store=crm'])")
+        pictures(browser, "stores")
+
+        browser.command("Network.enable", {})
+        browser.command("Network.setBlockedURLs", {"urls": ["*/sources/list"]})
+        try:
+            go(browser, "stores")
+            browser.sees("could not be read", "#sources")
+            browser.sees("user:ann", "#suspensions")
+        finally:
+            browser.command("Network.setBlockedURLs", {"urls": []})
+
+
+def colours_follow_the_effect_on_access(browser: Browser) -> None:
+    tones = "return Object.fromEntries([...document.querySelectorAll('.glyph')].map((it) => [it.nextSibling.lastChild.textContent, it.classList[1]]))"
+    with store(browser, "bans") as flag:
+        for relationships, expected in (
+            (["document:plan#banned@team:former#member"], {"#view": "allows", "#blocked": "allows"}),
+            (["team:former#member@user:ann"], {"#view": "denies", "#blocked": "denies", "#banned": "denies", "#member": "denies"}),
+            (["document:plan#pardoned@user:ann"], {"#view": "allows", "#blocked": "allows", "#pardoned": "allows"}),
+        ):
+            touch(relationships, *flag)
+            ask(browser, "document:plan", "view", "user:ann")
+            shown = browser.run(tones)
+            assert expected.items() <= shown.items(), (relationships, shown)
+            assert "✓" not in texts(browser, ".glyph.denies")
+        browser.sees("lifts the denial", ".proof")
+        pictures(browser, "pardon")
+
+
+STEPS = (
+    changes_open_with_the_last_hour_and_can_be_undone,
+    a_busy_hour_is_read_in_part_and_says_so,
+    connectors_suspensions_and_stores_are_listed,
+    colours_follow_the_effect_on_access,
+)
