@@ -76,6 +76,12 @@ impl Schedule {
             let later = all.iter().filter(|one| one.entry.cluster == left.cluster && one.entry.index > left.index);
             expired.names.extend((later.filter_map(created).count() >= 2).then(|| left.name.clone()));
         }
+        // After a rollback, a damaged manifest can put a log in the wrong order, although the latest state ends in that log.
+        if let Ok(Plan { full, segments, .. }) = planner.plan(Target::Latest) {
+            let needed =
+                BTreeSet::from_iter(segments.iter().map(|segment| &*segment.backup).chain([full.name.as_str()]));
+            expired.names.retain(|name| !needed.contains(name.as_str()));
+        }
         expired
     }
 

@@ -37,6 +37,8 @@ use crate::{
 };
 
 const SEEDS: u64 = 12;
+/// In this one, retention must keep the log of a full backup whose manifest is damaged, after a rollback.
+const ONCE_FAILED: [u64; 1] = [112];
 const EVENTS: usize = 14;
 const KEEP: Duration = Duration::from_secs(120);
 
@@ -492,7 +494,7 @@ fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
 
 #[test]
 fn a_restore_gives_what_the_status_promised() {
-    let usual = 0..number_in("QUORATE_SEEDS").unwrap_or(SEEDS);
+    let usual = (0..number_in("QUORATE_SEEDS").unwrap_or(SEEDS)).chain(ONCE_FAILED);
     let seeds = number_in("QUORATE_SEED").map_or_else(|| Vec::from_iter(usual), |seed| vec![seed]).into_iter();
     let failures =
         Vec::from_iter(seeds.filter_map(|seed| Some(format!("QUORATE_SEED={seed}: {}", run(seed, None).err()?))));
