@@ -241,7 +241,7 @@ test-dist: packages-test-dist dist
 	$(LIMITED) tests/deploy/packages dist
 
 ## test-peers: the official suites of SpiceDB's clients, `zed`, examples for Go and Java, and gateways in front of an application.
-## Not in CI: it needs Go 1.26.5, Maven and a JDK 17
+## Not in CI: it needs Go 1.26.5, buf, Maven and a JDK 17
 test-peers: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/peers/run "$(CARGO_TARGET_DIR)/debug/quorate"

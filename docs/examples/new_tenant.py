@@ -10,16 +10,15 @@ Environment: QUORATE_ENDPOINT, QUORATE_KEY. The defaults are those of `quorate d
 import os
 import sys
 
-import grpc
 from authzed.api.v1 import WriteSchemaRequest
 from authzed.api.v1.schema_service_pb2_grpc import SchemaServiceStub
 from quorate.v1.store_pb2 import CreateStoreRequest
 from quorate.v1.store_pb2_grpc import StoreServiceStub
+from quorate_connection import call, connect
 
-channel = grpc.insecure_channel(os.environ.get("QUORATE_ENDPOINT", "127.0.0.1:50051"))
-key = ("authorization", f"Bearer {os.environ.get('QUORATE_KEY', 'quorate-dev')}")
+endpoints, key = os.environ.get("QUORATE_ENDPOINT", "127.0.0.1:50051"), os.environ.get("QUORATE_KEY", "quorate-dev")
 
-store = StoreServiceStub(channel).CreateStore(CreateStoreRequest(name=sys.argv[1]), metadata=[key], timeout=10).store
-schema = WriteSchemaRequest(schema="definition person {}")
-SchemaServiceStub(channel).WriteSchema(schema, metadata=[key, ("quorate-store", store.id)], timeout=10)
+store = call(StoreServiceStub(connect(endpoints, key)).CreateStore, CreateStoreRequest(name=sys.argv[1])).store
+tenant = connect(endpoints, key, store.id)
+call(SchemaServiceStub(tenant).WriteSchema, WriteSchemaRequest(schema="definition person {}"))
 print(f"{store.name} has a schema")
