@@ -40,6 +40,9 @@ async fn a_wiped_disk_does_not_come_back_under_its_old_id() {
         cluster.client(other).check("document:more#view@user:tom", fully()).await
     });
     assert!(check.await.allowed);
+    // A leader that has lost its quorum replicates nothing for a while, so that the others could elect another leader.
+    eventually("writes are back", SETTLE_LIMIT, async || client.write([touch("document:later#viewer@user:tom")]).await)
+        .await;
 
     // No member admits it as a new node beside the one that it was.
     for member in [leader, other] {
