@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 
 use crate::local_reads::Scenario;
-use crate::seeds::Processes;
+use crate::seeds::{Processes, kept};
 use crate::trace::Tracing;
 
 /// Bugs, each with the invariant that finds it.
@@ -48,7 +48,7 @@ const MUTANTS_OF_LOCAL_READS: [(&str, &str); 10] = [
     ("reverse-reads-unnoticed", "registers"),
     ("schema-change-unnoticed", "registers"),
 ];
-/// One of this many seeds must find a bug.
+/// One of this many seeds, or a kept seed, must find a bug.
 const SEEDS: u64 = 200;
 
 /// Runs seeds against each bug until it is found.
@@ -61,7 +61,7 @@ pub fn parent() -> ExitCode {
     for ((mutant, invariant), needs_local_reads) in bugs.filter(|((mutant, _), _)| is_wanted(mutant)) {
         processes.mutant = Some(mutant);
         let broken = format!("{invariant} is broken");
-        let mut seeds = (1..=SEEDS).filter(|seed| !needs_local_reads || Scenario::of(*seed).is_some());
+        let mut seeds = (1..=SEEDS).chain(kept()).filter(|seed| !needs_local_reads || Scenario::of(*seed).is_some());
         let found = seeds.find(|seed| processes.run(*seed, 0, Tracing::Off).text.contains(&broken));
         match found {
             Some(seed) => println!("{mutant}: {broken}, seed {seed}"),

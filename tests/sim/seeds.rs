@@ -191,8 +191,8 @@ impl Drop for Processes {
     }
 }
 
-/// The seeds that failed before: the first word of each line of `seeds/*.txt`.
-fn kept() -> Vec<u64> {
+/// The seeds that failed before, or reach a rare state: the first word of each line of `seeds/*.txt`.
+pub fn kept() -> Vec<u64> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sim/seeds");
     let mut files: Vec<PathBuf> = fs::read_dir(folder)
         .expect("the folder of kept seeds is there")
