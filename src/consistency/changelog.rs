@@ -12,7 +12,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_core::model::{Error, ErrorCode, Revision, StoreId, TimestampMs, millis};
-use quorate_raft::{AppliedMark, Fence, Replica};
+use quorate_raft::{AppliedMark, CommitDemand, Fence, Replica};
 use quorate_storage::store::{ChangeRecord, ExpiredChanges, StateStore, StoreError};
 use tokio::sync::watch;
 
@@ -67,6 +67,7 @@ pub struct ReplicaChanges {
     applied: watch::Receiver<AppliedMark>,
     removed: watch::Receiver<bool>,
     fence: watch::Receiver<Option<Fence>>,
+    commit_demand: Arc<CommitDemand>,
     /// How long a state stays readable after it was the newest.
     retain: Duration,
     recent: Mutex<ChangelogCache>,
@@ -76,7 +77,8 @@ impl ReplicaChanges {
     /// The changelog of `replica`.
     pub fn new(replica: &Replica) -> Self {
         let changes = Self::from_store(Arc::clone(replica.store()), replica.applied(), replica.removed());
-        Self { retain: replica.history().retain, fence: replica.fencing().fence(), ..changes }
+        let commit_demand = Arc::clone(replica.commit_demand());
+        Self { retain: replica.history().retain, fence: replica.fencing().fence(), commit_demand, ..changes }
     }
 
     /// The changelog of `store`. `applied` reports how far it has come, `removed` that the node has left the cluster.
@@ -90,6 +92,7 @@ impl ReplicaChanges {
             applied,
             removed,
             fence: watch::channel(None).1,
+            commit_demand: Arc::default(),
             retain: Duration::ZERO,
             recent: Mutex::default(),
         }
@@ -122,6 +125,7 @@ impl ChangeSource for ReplicaChanges {
         let mut removed = self.removed.clone();
         let mut fence = self.fence.clone();
         async move {
+            let _waiter = self.commit_demand.waiter();
             let stopping = |_| Error::new(ErrorCode::Unavailable, "this node is stopping; continue at another one");
             tokio::select! {
                 // First, so that a removed node reports no more changes.

@@ -8,7 +8,9 @@ use futures::future::BoxFuture;
 use quorate_core::model::{
     Error, ErrorCode, Floors, Lineage, Revision, SilenceLimit, StoreId, SuspensionHistory, TimeBounds, TimestampMs,
 };
-use quorate_raft::{AppliedMark, Fence, PreviousCluster, ReadIndex, ReadLeases, Replica, previous_clusters};
+use quorate_raft::{
+    AppliedMark, CommitDemand, Fence, PreviousCluster, ReadIndex, ReadLeases, Replica, previous_clusters,
+};
 use quorate_runtime::clock::{BootInstant, WallClock, monotonic};
 use quorate_runtime::log_info;
 use quorate_runtime::mutants::Mutant;
@@ -40,6 +42,7 @@ pub struct ReplicaViews {
     store: Arc<dyn StateStore>,
     graphs: Arc<Graphs>,
     applied: watch::Receiver<AppliedMark>,
+    commit_demand: Arc<CommitDemand>,
     floors: watch::Receiver<Arc<FloorTable>>,
     shadows: Arc<RunningShadows>,
     suspensions: watch::Receiver<Arc<SuspensionHistory>>,
@@ -72,6 +75,7 @@ impl ReplicaViews {
             store: Arc::clone(replica.store()),
             graphs: Arc::clone(replica.graphs()),
             applied: replica.applied(),
+            commit_demand: Arc::clone(replica.commit_demand()),
             floors: replica.tables().floors.clone(),
             shadows: Arc::clone(&replica.tables().shadows),
             suspensions: replica.tables().suspensions.clone(),
@@ -129,8 +133,9 @@ impl ReplicaViews {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             while self.applied.has_changed().is_ok() {
                 ticks.tick().await;
+                let deadline = monotonic() + CATCH_UP_TRY;
                 // Errors are ignored: reads that need a confirmation ask for it themselves.
-                let _ = self.confirm(monotonic() + CATCH_UP_TRY).await;
+                let _ = self.confirm_by(self.read_index.get_in_background(deadline), deadline).await;
             }
         })
     }
@@ -149,8 +154,17 @@ impl ReplicaViews {
     /// Makes sure that this node has applied everything that was acknowledged before the call. Trusts no read lease, and
     /// waits for no holder of one.
     async fn confirm(&self, deadline: Instant) -> Result<Revision, Error> {
+        self.confirm_by(self.read_index.get(deadline), deadline).await
+    }
+
+    /// The same with a request for a read index that has not begun yet.
+    async fn confirm_by(
+        &self,
+        read_index: impl Future<Output = Result<Revision, Error>>,
+        deadline: Instant,
+    ) -> Result<Revision, Error> {
         let asked = BootInstant::now();
-        let confirmed = self.read_index.get(deadline).await?;
+        let confirmed = read_index.await?;
         let revision = self.applied_at_least(confirmed, deadline).await?;
         self.freshness.confirm(asked);
         Ok(revision)
@@ -234,6 +248,8 @@ impl ReplicaViews {
         if Mutant::SkipWait.is_on() {
             return Ok(self.applied.borrow().revision);
         }
+        let is_missing = self.applied.borrow().revision < revision;
+        let _waiter = is_missing.then(|| self.commit_demand.waiter());
         let local_deadline = deadline.min(monotonic() + LOCAL_WAIT);
         if let Ok(applied) = self.applied_at_least(revision, local_deadline).await {
             return Ok(applied);

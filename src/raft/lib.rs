@@ -85,7 +85,8 @@ pub use members::{
     Opening, request_admission,
 };
 pub use network::{
-    Announcement, CallError, Connections, EmptyNode, NodeRemoval, OrderedStream, PeerServer, Rpc, Transport,
+    Announcement, CallError, CommitDemand, CommitWaiter, Connections, EmptyNode, NodeRemoval, OrderedStream,
+    PeerServer, Rpc, Transport,
 };
 pub use proposal::{Propose, ProposeError};
 pub use propose::Proposer;

@@ -312,6 +312,8 @@ impl Proposer {
         if self.backlog.has_backlog(self.in_flight(), begun) {
             return Attempt::GivenUp(ProposeError::Overloaded);
         }
+        // The client may read here next.
+        self.peers.commit_demand().note_request();
         let deposed = self.leader.await_other_leader(leader, &address.peer);
         let to = (leader, address.peer.clone());
         let attempt = self.forwarder.forward(to, op_id, body, bytes, deadline, deposed).await;

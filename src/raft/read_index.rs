@@ -18,7 +18,7 @@ use tracing::{Instrument as _, Span};
 
 use crate::leader::LeaderWatch;
 use crate::leader_confirmation::LeaderConfirmation;
-use crate::network::{CallError, MessageKind, Peers, Rejection, Rpc};
+use crate::network::{CallError, CommitDemand, MessageKind, Peers, Rejection, Rpc};
 use crate::shared_calls::{Answer, SharedCalls};
 use crate::{AppliedMark, tasks};
 
@@ -36,6 +36,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 #[derive(Clone)]
 pub struct ReadIndex {
     calls: SharedCalls<Revision>,
+    commit_demand: Arc<CommitDemand>,
 }
 
 impl ReadIndex {
@@ -43,6 +44,7 @@ impl ReadIndex {
     pub(crate) fn start(confirmation: Arc<LeaderConfirmation>, peers: Arc<Peers>, leader: LeaderWatch) -> Self {
         let turns = Arc::new(AtomicUsize::new(0));
         let followed = leader.clone();
+        let commit_demand = Arc::clone(peers.commit_demand());
         let (calls, serving) = SharedCalls::new(1, move || {
             let confirmation = Arc::clone(&confirmation);
             let peers = Arc::clone(&peers);
@@ -64,11 +66,17 @@ impl ReadIndex {
                 () = serving => {}
             }
         });
-        Self { calls }
+        Self { calls, commit_demand }
     }
 
     /// Returns an index that covers every write acknowledged before this call began.
     pub async fn get(&self, deadline: Instant) -> Result<Revision, Error> {
+        self.commit_demand.note_request();
+        self.get_in_background(deadline).await
+    }
+
+    /// The same where no client waits: this node may learn a few milliseconds later that the index is committed.
+    pub async fn get_in_background(&self, deadline: Instant) -> Result<Revision, Error> {
         let span = part_of_trace!("read index");
         self.ask(deadline, &span).instrument(span.clone()).await
     }

@@ -31,7 +31,7 @@ use crate::leader::LeaderWatch;
 use crate::log::LogStore;
 use crate::log_retention::{LogPurger, LogRetention, SnapshotTransfers};
 use crate::members::{Discovery, LocalityTask, MemberChangeError, MemberChanges, StallTask};
-use crate::network::{ActiveDelegations, Network, Peers, Transport};
+use crate::network::{ActiveDelegations, CommitDemand, Network, Peers, Transport, announce_demand};
 use crate::node_clock::{ClockMonitor, NodeClock};
 use crate::openraft_types::TypeConfig;
 use crate::propose::Proposer;
@@ -242,6 +242,7 @@ impl Replica {
         let Snapshots { kept_log: log, folder: snapshots, .. } = &*self.snapshots;
         self.run_beside(assemble!(LogPurger { raft, log, snapshots; entries: options.keep_entries }).run());
         self.run_beside(heartbeats::send_heartbeats(raft.clone(), leader.clone(), options.heartbeat));
+        self.run_beside(announce_demand(Arc::clone(&self.peers), leader.clone()));
         let advance = assemble!(WatermarkTask { store, applied, leader, proposer; options: self.history, node_id: self.node_id() });
         self.run_beside(advance.run());
         self.run_beside(
@@ -337,6 +338,11 @@ impl Replica {
     /// Follows what this node has applied.
     pub fn applied(&self) -> watch::Receiver<AppliedMark> {
         self.tables.applied.clone()
+    }
+
+    /// For whoever waits on [`Replica::applied`] on behalf of a client.
+    pub fn commit_demand(&self) -> &Arc<CommitDemand> {
+        self.peers.commit_demand()
     }
 
     /// Follows the tables that this node has applied.

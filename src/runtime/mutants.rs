@@ -32,6 +32,8 @@ pub enum Mutant {
     OvertakingFences,
     /// The appends of a stream do not wait for their turn to enter Raft.
     AppendsOutOfTurn,
+    /// A commit index that is held back is never sent, unless entries follow.
+    CommitIndexStaysHeld,
     /// The confirmation of a leader waits for the fsyncs of the voters.
     ConfirmWaitsForDisk,
     /// A read is answered by a round that began before it.
@@ -215,6 +217,7 @@ impl Mutant {
             "replaces-two-at-once" => Self::ReplacesTwoAtOnce,
             "overtaking-fences" => Self::OvertakingFences,
             "appends-out-of-turn" => Self::AppendsOutOfTurn,
+            "commit-index-stays-held" => Self::CommitIndexStaysHeld,
             "confirm-waits-for-disk" => Self::ConfirmWaitsForDisk,
             "read-joins-earlier-round" => Self::ReadJoinsEarlierRound,
             "any-asker-counts" => Self::AnyAskerCounts,

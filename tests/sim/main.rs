@@ -42,6 +42,7 @@ mod trace;
 mod volumes;
 mod watcher;
 mod workload;
+mod write_bursts;
 mod wrong_boots;
 
 use std::process::ExitCode;

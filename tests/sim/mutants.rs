@@ -8,7 +8,7 @@ use crate::seeds::{Processes, kept};
 use crate::trace::Tracing;
 
 /// Bugs, each with the invariant that finds it.
-const MUTANTS: [(&str, &str); 25] = [
+const MUTANTS: [(&str, &str); 26] = [
     ("fence-in-memory", "lost entries fence a node"),
     ("copies-take-part", "a member is one process"),
     ("forms-beside-silence", "one cluster"),
@@ -23,6 +23,7 @@ const MUTANTS: [(&str, &str); 25] = [
     ("doubt-keeps-grants", "no new enemy"),
     ("doubt-ends-suspensions", "a doubt ends no suspension"),
     ("confirm-waits-for-disk", "reads need no disk"),
+    ("commit-index-stays-held", "commit indexes arrive"),
     ("no-quorum", "no new enemy"),
     ("foreign-store", "stores apart"),
     ("wrong-version", "no new enemy"),

@@ -128,6 +128,8 @@ pub struct Conditions {
     pub stale_names: BTreeMap<usize, usize>,
     /// How many of a thousand messages are lost.
     pub lost: u32,
+    /// Whether every message takes one millisecond.
+    pub is_steady: bool,
 }
 
 #[derive(Clone)]
@@ -422,6 +424,7 @@ impl Inner {
         let is_of_client = from == CLIENTS || to == CLIENTS;
         let (quickest, way) = if is_of_client { (1, 0) } else { (self.quickest, distance(from) + distance(to)) };
         let delay = match self.rng.random_range(0..100) {
+            _ if self.conditions.is_steady => 1,
             _ if slow => self.rng.random_range(20..400),
             0 => self.rng.random_range(10..200),
             _ => self.rng.random_range(quickest..6),

@@ -40,6 +40,8 @@ const SETTLING_MS: u64 = 2_000;
 const LISTED_ONE_IN: u64 = 7;
 /// In one of so many runs, names lead to the wrong hosts for a while.
 const STALE_NAMES_ONE_IN: u64 = 9;
+/// One of so many runs begins with bursts of writes.
+const BURSTS_ONE_IN: u64 = 10;
 /// The longest step of the simulation; the next delivery may make it shorter.
 const STEP_MS: u64 = 5;
 
@@ -58,6 +60,7 @@ pub struct World {
     pub outsiders: Vec<Node>,
     /// Whether DNS goes wrong after the faults.
     has_stale_names: bool,
+    has_bursts: bool,
     /// How many of the nodes vote, from the first on.
     pub voters: usize,
     clients: Runtime,
@@ -89,7 +92,9 @@ pub fn run(seed: u64, dir: &Path, tracing: Tracing) -> Outcome {
     let begun = clients.block_on(async { tokio::time::Instant::now() });
     let nodes = (1..=voters + learners).map(node).collect();
     let has_stale_names = scenario.is_none() && seed % STALE_NAMES_ONE_IN == 2;
-    let mut world = World { net: net.clone(), voters, nodes, outsiders: Vec::new(), has_stale_names, clients, begun };
+    let has_bursts = scenario.is_none() && seed % BURSTS_ONE_IN == 3;
+    let mut world =
+        World { net: net.clone(), voters, nodes, outsiders: Vec::new(), has_stale_names, has_bursts, clients, begun };
     if scenario.is_none() && seed % LISTED_ONE_IN == 1 {
         net.count("clusters that formed by themselves", 1);
         world.nodes.iter_mut().for_each(|node| node.list_voters(voters));
@@ -185,6 +190,12 @@ impl World {
             return self.stuck("no schema was written");
         }
         let first = self.clients.block_on(schema).expect("the client does not panic");
+        if self.has_bursts {
+            self.until(SETTLING_MS, &mut None, |world| world.settled_members().is_some());
+            if let Some(members) = self.settled_members() {
+                self.write_in_bursts(clients.clone(), members);
+            }
+        }
         let Some((scenario, distance)) = placed else { return self.work_under_faults(clients, first, false) };
         let Some(registers) = self.run_client(Registers::open(clients.clone())) else { return };
         if self.begin_local_reads(scenario, distance).is_some() {

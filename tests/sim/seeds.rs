@@ -54,13 +54,14 @@ fn number(name: &str) -> Option<u64> {
 }
 
 /// Counters that must not be 0 after many runs, or the runs prove nothing.
-const NEEDED: [&str; 54] = [
+const NEEDED: [&str; 55] = [
     "answers of points",
     "answers that hang on time",
     "appends that overlapped",
     "boots with wrong clocks",
     "bounded answers of learners",
     "bounded reads refused",
+    "bursts of writes",
     "changes of region",
     "clusters that formed by themselves",
     "copies",

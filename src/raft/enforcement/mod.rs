@@ -138,6 +138,7 @@ impl EnforcementPoints {
 
     /// Waits until this node has applied the entry at `index`; false if it has not before `deadline`.
     pub async fn has_applied(&self, index: Revision, deadline: Instant) -> bool {
+        let _waiter = self.peers.commit_demand().waiter();
         let mut applied = self.applied.clone();
         let reached = applied.wait_for(|mark| mark.revision >= index);
         matches!(tokio::time::timeout_at(deadline.into(), reached).await, Ok(Ok(_)))

@@ -31,6 +31,7 @@ impl Announcement {
             clock_jump_ms: 0,
             clock_jump_age_ms: 0,
             below_reserve: false,
+            commit_may_wait: false,
             process: 0,
         }
     }

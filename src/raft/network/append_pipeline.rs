@@ -4,12 +4,17 @@
 //! way to get there. A near node gets one append at a time: its answer comes at once, and meanwhile the next batch gathers,
 //! which saves messages and fsyncs.
 //!
+//! Half of the appends of a single writer would carry only a commit index. So while entries follow closely on commit indexes,
+//! such an append to a near node is held back for [`COMMIT_HOLD`], and the next request replaces it. It is sent at once if
+//! anything on that node waits for entries (`commit_demand`).
+//!
 //! Invariants:
 //! - Appends overlap only on one [`OrderedStream`]. Any other append is alone: one that is a call, that opens a stream, or that
 //!   goes to a node of an earlier version.
 //! - The bytes on their way never exceed the [window](AppendSizeLimits::window), unless they are a single entry. A larger
 //!   request is sent in parts, and each part has its own answer.
 //! - A request is taken from openraft only when it can be sent, so it holds all that has gathered until then.
+//! - A request is dropped only if it has no entries, and only for a later one, whose commit index is at least as high.
 //! - Answers are awaited one after the other. So the time limit of an append begins with the answer before it.
 //! - The session ends with the first append that is not accepted.
 
@@ -25,6 +30,7 @@ use openraft::errors::{NetworkError, RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
+use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::codec;
 use serde::de::DeserializeOwned;
 
@@ -41,6 +47,8 @@ use crate::openraft_types::{Entry, LogId, TypeConfig, Vote, record_of};
 const SPACING: Duration = Duration::from_millis(2);
 /// So many appends may come earlier than that: a commit index often follows its entry closely.
 const BURST: u32 = 4;
+/// The longest time for which a commit index waits for entries.
+const COMMIT_HOLD: Duration = Duration::from_millis(3);
 /// The most appends that wait for their answers: more than are sent during the longest round trip between voters.
 const APPENDS_IN_FLIGHT: usize = 256;
 const _: () = assert!(APPENDS_IN_FLIGHT < REQUESTS_IN_FLIGHT);
@@ -79,6 +87,8 @@ impl Target {
             stream: None,
             is_accepted: false,
             due: monotonic(),
+            hold_end: None,
+            expects_entries: false,
         };
         let outcomes = stream::unfold(Some(pipeline), |pipeline| async move {
             let mut pipeline = pipeline?;
@@ -107,6 +117,10 @@ struct Pipeline<'a> {
     is_accepted: bool,
     /// When the next append would be sent, had all kept their spacing.
     due: Instant,
+    /// [`COMMIT_HOLD`] after the first request without entries since the last one with entries.
+    hold_end: Option<Instant>,
+    /// Whether entries came before `hold_end` the last time. If writes are rarer, holding back would save nothing.
+    expects_entries: bool,
 }
 
 /// An append that waits for its answer.
@@ -136,8 +150,8 @@ impl Pipeline<'_> {
     /// Sends what it may, until the oldest append has an outcome; `None` after the last.
     async fn next(&mut self) -> Option<AppendOutcome> {
         loop {
-            let clearance = self.clearance();
-            if let Some(request) = self.unsent.take_if(|_| clearance == Clearance::Now) {
+            let (clearance, held_until) = (self.clearance(), self.held_until());
+            if let Some(request) = self.unsent.take_if(|_| clearance == Clearance::Now && held_until.is_none()) {
                 self.send(request);
                 continue;
             }
@@ -145,20 +159,47 @@ impl Pipeline<'_> {
                 return None;
             }
             let oldest = OptionFuture::from(self.in_flight.front_mut().map(|append| &mut append.reply));
-            let spaced = async {
-                match clearance {
-                    Clearance::At(at) => tokio::time::sleep_until(at.into()).await,
-                    Clearance::Now | Clearance::AfterAnswer => std::future::pending().await,
+            let target = self.target;
+            let paused = async move {
+                match (held_until, clearance) {
+                    (Some(_), _) if Mutant::CommitIndexStaysHeld.is_on() => std::future::pending().await,
+                    (Some(until), _) => {
+                        let demanded = target.peers.commit_demand().arises_at(target.node_id);
+                        let _ = tokio::time::timeout_at(until.into(), demanded).await;
+                    }
+                    (None, Clearance::At(at)) => tokio::time::sleep_until(at.into()).await,
+                    (None, Clearance::Now | Clearance::AfterAnswer) => std::future::pending().await,
                 }
             };
             let takes_request = clearance == Clearance::Now && !self.requests.is_done();
             tokio::select! {
                 biased;
                 Some(reply) = oldest => return Some(self.conclude_oldest(reply)),
-                request = self.requests.next(), if takes_request => self.unsent = request,
-                () = spaced => {}
+                request = self.requests.next(), if takes_request => if let Some(request) = request {
+                    self.take(request);
+                },
+                () = paused => {}
             }
         }
+    }
+
+    /// Makes `request` the next to be sent, in place of one that is held back.
+    fn take(&mut self, request: Request) {
+        if request.entries.is_empty() {
+            self.hold_end.get_or_insert_with(|| monotonic() + COMMIT_HOLD);
+        } else if let Some(end) = self.hold_end.take() {
+            self.expects_entries = monotonic() < end;
+        }
+        self.unsent = Some(request);
+    }
+
+    /// Until when the unsent request is held back, if it is.
+    fn held_until(&self) -> Option<Instant> {
+        let Target { peers, node_id, near, .. } = self.target;
+        let is_commit_alone = self.unsent.as_ref()?.entries.is_empty();
+        let is_replaceable = is_commit_alone && self.expects_entries && !self.requests.is_done();
+        let (end, now) = (self.hold_end.filter(|_| is_replaceable)?, monotonic());
+        (now < end && near.contains(*node_id, now) && peers.commit_demand().may_wait_at(*node_id)).then_some(end)
     }
 
     fn clearance(&self) -> Clearance {

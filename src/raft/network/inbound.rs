@@ -247,6 +247,10 @@ impl PeerServer {
             .disks()
             .record(from, envelope.announcement.as_ref().is_some_and(|announced| announced.below_reserve));
         replica.peers.clocks().note_jump(envelope.announcement.as_ref());
+        // Only replies end a demand, so that only members are remembered.
+        if !envelope.announcement.as_ref().is_some_and(|announced| announced.commit_may_wait) {
+            replica.peers.commit_demand().record(from, false);
+        }
         Ok((replica, kind))
     }
 

@@ -4,13 +4,14 @@
 //! itself, `acknowledgements` detects lost logs, `foreign_calls` other clusters, `routes` reach members that have moved, and
 //! `snapshot_sender` and `snapshot_delegation` send snapshots. `append_pipeline` sends the log within `append_limits`, and
 //! `append_order` keeps it in order at the receiver. `foreign_servers` finds other programs at members' addresses, and
-//! `introduction` empty nodes. `resolver` looks up names.
+//! `introduction` empty nodes. `resolver` looks up names. `commit_demand` knows which nodes wait for commit indexes.
 
 mod acknowledgements;
 mod announcement;
 mod append_limits;
 mod append_order;
 mod append_pipeline;
+mod commit_demand;
 mod connections;
 mod envelope;
 mod foreign_calls;
@@ -28,6 +29,8 @@ mod transport;
 
 pub(super) use acknowledgements::Acknowledgement;
 pub use announcement::Announcement;
+pub(super) use commit_demand::announce_demand;
+pub use commit_demand::{CommitDemand, CommitWaiter};
 pub use connections::Connections;
 pub use envelope::NodeRemoval;
 pub(super) use envelope::{AdmitReply, AdmitRequest, MessageKind, PromoteRequest, Rejection};

@@ -20,6 +20,7 @@ use tracing::{Instrument as _, Span};
 
 use super::acknowledgements::Acknowledgements;
 use super::announcement::Announcement;
+use super::commit_demand::CommitDemand;
 use super::envelope::MessageKind;
 use super::foreign_calls::ForeignCalls;
 use super::routes::Routes;
@@ -65,6 +66,7 @@ pub(crate) struct Peers {
     announcement: Announcement,
     clocks: PeerClocks,
     disks: MemberDisks,
+    commit_demand: Arc<CommitDemand>,
     transport: Arc<dyn Transport>,
     /// The last announcements of the others, each with the sending time of the message that it answered.
     heard: Mutex<BTreeMap<NodeId, (Instant, Announcement)>>,
@@ -93,6 +95,7 @@ impl Peers {
             announcement,
             clocks: PeerClocks::default(),
             disks: MemberDisks::default(),
+            commit_demand: Arc::default(),
             transport,
             heard: Mutex::default(),
             announcement_changes: watch::Sender::new(0),
@@ -142,6 +145,7 @@ impl Peers {
         Announced {
             process: self.process,
             below_reserve: self.disks.is_below_reserve(),
+            commit_may_wait: self.commit_demand.may_wait_here(),
             ..self.clocks.announce(self.announcement.to_message())
         }
     }
@@ -149,6 +153,10 @@ impl Peers {
     /// Which members are short of disk space.
     pub(crate) fn disks(&self) -> &MemberDisks {
         &self.disks
+    }
+
+    pub(crate) fn commit_demand(&self) -> &Arc<CommitDemand> {
+        &self.commit_demand
     }
 
     /// The wall clocks of the members.
@@ -324,6 +332,7 @@ impl Peers {
         self.disks.record(to, reply.announcement.as_ref().is_some_and(|announced| announced.below_reserve));
         self.clocks.note_jump(reply.announcement.as_ref());
         self.clocks.record_answer(to, asked, reply.announcement.as_ref());
+        self.commit_demand.record(to, reply.announcement.as_ref().is_some_and(|announced| announced.commit_may_wait));
         reply.payload
     }
 

@@ -230,6 +230,8 @@ impl ReadLeases {
 
     /// Tells whoever leads what this node has applied, until Raft ends.
     async fn report(&self, instance: u64) {
+        // Every write waits for these reports.
+        let _waiter = self.node.peers.commit_demand().waiter();
         let mut leader = self.node.leader.clone();
         loop {
             let to = leader.current().map(|(id, _)| id);

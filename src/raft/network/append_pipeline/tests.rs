@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use quorate_core::model::{Lineage, NodeId, NodeIdentity, TimestampMs};
 use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::{Command, CommandBody, NodeAddress};
-use quorate_wire::quorate::peer::{Envelope, Reply, SnapshotPart};
+use quorate_wire::quorate::peer::{Announcement as Announced, Envelope, Reply, SnapshotPart};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 use tokio_stream::wrappers::{ReceiverStream, UnboundedReceiverStream};
@@ -58,6 +58,13 @@ impl Arrived {
 
     fn accept(self) {
         self.answer(&AppendResponse::Success);
+    }
+
+    /// Accepts as a node on which nothing waits for entries.
+    fn accept_without_demand(self) {
+        let announcement = Some(Announced { commit_may_wait: true, ..Announced::default() });
+        let reply = Reply { payload: codec::encode(&AppendResponse::Success), announcement, ..Reply::default() };
+        self.reply.send(Ok(reply)).expect("it is awaited");
     }
 
     fn indexes(&self) -> Range<u64> {
@@ -173,6 +180,25 @@ impl Session {
         self.send(request(indexes, 0));
     }
 
+    /// Sends the commit index of the last entry alone.
+    fn commit(&self, index: u64) {
+        self.send(Request { leader_commit: Some(log_id(index)), ..request(index + 1..index + 1, 0) });
+    }
+
+    /// A session in which entry 2 has followed the commit index 1 after `pause`, and the commit index 2 is due.
+    async fn committing(round_trip: Duration, pause: Duration, accept: fn(Arrived)) -> Self {
+        let mut session = Self::begun(Some(1), round_trip).await;
+        session.commit(1);
+        let [commit] = session.arrivals(pause).await;
+        accept(commit);
+        session.write(2..3);
+        let [entry] = session.arrivals(round_trip).await;
+        accept(entry);
+        assert_eq!([session.accepted().await, session.accepted().await], [1, 2]);
+        session.commit(2);
+        session
+    }
+
     /// What has arrived once `time` has passed.
     async fn all_arrivals(&mut self, time: Duration) -> Vec<Arrived> {
         sleep(time).await;
@@ -213,6 +239,50 @@ async fn entries_and_commit_indexes_wait_for_no_answer_of_a_distant_node() {
     assert!(session.outcomes.is_empty(), "outcomes keep the order");
     entries.accept();
     assert_eq!([session.accepted().await, session.accepted().await, session.accepted().await], [3, 3, 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn entries_replace_a_commit_index_that_is_held_back() {
+    let mut session = Session::committing(NEAR, NEAR, Arrived::accept_without_demand).await;
+    let [] = session.arrivals(NEAR).await;
+    session.send(Request { leader_commit: Some(log_id(2)), ..request(3..4, 0) });
+    let [both] = session.arrivals(NEAR).await;
+    assert_eq!((both.indexes(), both.request.leader_commit), (3..4, Some(log_id(2))));
+    both.accept_without_demand();
+    assert_eq!(session.accepted().await, 3);
+    let [] = session.arrivals(FAR).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_index_is_held_back_until_its_time_a_demand_or_the_end_of_the_session() {
+    type Release = fn(&mut Session);
+    let releases: [(Release, Duration); 3] = [
+        (|_| (), COMMIT_HOLD),
+        (|session| session.target.peers.commit_demand().record(NODE, false), NEAR),
+        (|session| session.requests = mpsc::unbounded_channel().0, NEAR),
+    ];
+    for (release, within) in releases {
+        let mut session = Session::committing(NEAR, NEAR, Arrived::accept_without_demand).await;
+        let [] = session.arrivals(NEAR).await;
+        release(&mut session);
+        let [commit] = session.arrivals(within).await;
+        assert_eq!((commit.indexes(), commit.request.leader_commit), (3..3, Some(log_id(2))));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_commit_index_is_held_back_between_rare_writes_or_from_a_node_that_is_distant_or_has_not_agreed() {
+    for (round_trip, pause, accept) in
+        [(NEAR, FAR, Arrived::accept_without_demand as fn(Arrived)), (NEAR, NEAR, Arrived::accept as fn(Arrived))]
+    {
+        let [_commit] = Session::committing(round_trip, pause, accept).await.arrivals(NEAR).await;
+    }
+    let mut session = Session::begun(Some(1), FAR).await;
+    session.target.peers.commit_demand().record(NODE, true);
+    session.commit(1);
+    session.write(2..3);
+    session.commit(2);
+    let [_, _, _] = session.arrivals(NEAR).await;
 }
 
 /// The requests stay with openraft meanwhile, where they become one batch.
