@@ -32,6 +32,8 @@ const SERVICES: &[&str] = &[
     "quorate/peer/peer.proto",
 ];
 
+const OTHER_CODE: &str = "this version of tonic generates other code than src/wire/build.rs expects";
+
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={PROTO}");
     let descriptors = protox::compile(SERVICES, [PROTO])?;
@@ -54,5 +56,37 @@ fn main() -> Result<(), Box<dyn Error>> {
         .codec_path("crate::codec::MessageCodec")
         .emit_rerun_if_changed(false)
         .compile_fds(descriptors)?;
+
+    for package in ["authzed.api.v1", "openfga.v1", "quorate.v1", "quorate.peer"] {
+        let path = out.join(format!("{package}.rs"));
+        let code = std::fs::read_to_string(&path)?;
+        std::fs::write(&path, with_shared_calls(&code).ok_or(OTHER_CODE)?)?;
+    }
     Ok(())
+}
+
+/// Makes generated clients and servers share tonic's code between their calls: see `server.rs`. The few calls with a stream
+/// of requests keep a copy of their own.
+fn with_shared_calls(code: &str) -> Option<String> {
+    const CALL: &str = "self.inner.unary(req, path, codec).await";
+    const SHARED_CALL: &str = "codec.typed(self.inner.unary(codec.encoded(req), path, codec.erased()).await)";
+    const SERVER: &str = "let mut grpc = tonic::server::Grpc::new(codec)";
+    const SETTINGS: &str = "crate::server::Settings { accept_compression_encodings, send_compression_encodings, \
+                            max_decoding_message_size, max_encoding_message_size }";
+    if !code.contains(CALL) || !code.contains(SERVER) {
+        return None;
+    }
+    let code = code.replace(CALL, SHARED_CALL);
+    let mut parts = code.split(SERVER);
+    let mut shared = parts.next()?.to_owned();
+    for part in parts {
+        let (kind, rest) = part.split_once("let res = grpc.")?.1.split_once("(method, req)")?;
+        shared.push_str(&match kind {
+            "unary" | "server_streaming" => {
+                format!("let res = crate::server::{kind}({SETTINGS}, codec, method, req){rest}")
+            }
+            _ => format!("{SERVER}{part}"),
+        });
+    }
+    Some(shared)
 }

@@ -5,6 +5,9 @@
 #![allow(unreachable_pub, clippy::all)] // Generated; the documentation is the comments of `proto/`.
 
 mod codec;
+mod server;
+
+pub use codec::CallMessage;
 
 /// The protocol of SpiceDB.
 pub mod authzed {
