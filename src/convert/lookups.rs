@@ -1,5 +1,7 @@
 //! Lookups: from messages to questions, and from results to messages.
 
+use prost::Message as _;
+use prost::bytes::Bytes;
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{ExcludedSubject, FoundSubject, ResourceQuestion, SubjectQuestion};
 use quorate_core::model::{Decision, Error, Language, ObjectId, RelationName, TypeName};
@@ -11,6 +13,11 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 
 use crate::checks::{from_missing, to_request_context};
 use crate::relationships::{required, to_permission, to_resource, to_subject};
+
+/// Room for a result with its zookie, its cursor and an id of a usual length.
+const USUAL_MESSAGE_BYTES: usize = 192;
+/// Why encoding cannot fail.
+const GROWS: &str = "a vector grows as needed";
 
 /// The question of a lookup of resources in a store of this language.
 pub fn to_resource_question(
@@ -41,26 +48,101 @@ pub fn to_subject_question(
     Ok((question, to_request_context(request.context.as_ref())?, wildcards))
 }
 
-/// One message of the answer to a lookup of resources. `zookie` is the token, which all messages share.
-pub fn from_found_resource(
+/// Encodes one message for each of `items`. The messages share one buffer.
+pub fn encode_batch<T>(items: Vec<T>, encode: impl Fn(T, &mut Vec<u8>)) -> Vec<Bytes> {
+    let mut buffer = Vec::with_capacity(items.len() * USUAL_MESSAGE_BYTES);
+    let mut lengths = Vec::with_capacity(items.len());
+    for item in items {
+        let start = buffer.len();
+        encode(item, &mut buffer);
+        lengths.push(buffer.len() - start);
+    }
+    let mut buffer = Bytes::from(buffer);
+    lengths.into_iter().map(|length| buffer.split_to(length)).collect()
+}
+
+/// Appends a `LookupResourcesResponse` to `out`. The usual result, an unconditional permission, is written without building the
+/// message, whose strings would be copies.
+pub fn encode_found_resource(
     zookie: &str,
     id: &ObjectId,
     decision: &Decision,
-    cursor: Option<String>,
+    cursor: Option<&str>,
+    out: &mut Vec<u8>,
+) {
+    if !matches!(decision, Decision::Allowed) {
+        return from_found_resource(zookie, id, decision, cursor).encode(out).expect(GROWS);
+    }
+    put_token(1, zookie, out); // looked_up_at
+    put_text(2, id.as_str(), out); // resource_object_id
+    out.extend(has_permission(3)); // permissionship
+    if let Some(cursor) = cursor {
+        put_token(5, cursor, out); // after_result_cursor
+    }
+}
+
+/// Appends a `LookupSubjectsResponse` to `out`, as [`encode_found_resource`] does.
+pub fn encode_found_subject(zookie: &str, found: FoundSubject, cursor: Option<&str>, out: &mut Vec<u8>) {
+    if !matches!(found.decision, Decision::Allowed) || !found.excluded.is_empty() {
+        return from_found_subject(zookie, found, cursor).encode(out).expect(GROWS);
+    }
+    let id = found.id.as_str();
+    put_token(1, zookie, out); // looked_up_at
+    put_text(2, id, out); // subject_object_id
+    out.extend(has_permission(4)); // permissionship
+    begin_field(6, text_bytes(id) + has_permission(2).len(), out); // subject
+    put_text(1, id, out); // subject.subject_object_id
+    out.extend(has_permission(2)); // subject.permissionship
+    if let Some(cursor) = cursor {
+        put_token(8, cursor, out); // after_result_cursor
+    }
+}
+
+/// Writes the tag and the length of a string or a message. `number` is below 16, so the tag is one byte.
+fn begin_field(number: u8, length: usize, out: &mut Vec<u8>) {
+    const LENGTH_DELIMITED: u8 = 2;
+    out.push((number << 3) | LENGTH_DELIMITED);
+    prost::encode_length_delimiter(length, out).expect(GROWS);
+}
+
+fn put_text(number: u8, text: &str, out: &mut Vec<u8>) {
+    begin_field(number, text.len(), out);
+    out.extend_from_slice(text.as_bytes());
+}
+
+/// How many bytes [`put_text`] writes.
+fn text_bytes(text: &str) -> usize {
+    1 + prost::length_delimiter_len(text.len()) + text.len()
+}
+
+/// Writes a `ZedToken` or a `Cursor`.
+fn put_token(number: u8, token: &str, out: &mut Vec<u8>) {
+    begin_field(number, text_bytes(token), out);
+    put_text(1, token, out);
+}
+
+/// The bytes of a field with the value `LOOKUP_PERMISSIONSHIP_HAS_PERMISSION`.
+fn has_permission(number: u8) -> [u8; 2] {
+    [number << 3, LookupPermissionship::HasPermission as u8]
+}
+
+fn from_found_resource(
+    zookie: &str,
+    id: &ObjectId,
+    decision: &Decision,
+    cursor: Option<&str>,
 ) -> wire::LookupResourcesResponse {
     wire::LookupResourcesResponse {
         looked_up_at: Some(wire::ZedToken { token: zookie.to_owned() }),
         resource_object_id: id.as_str().to_owned(),
         permissionship: to_permissionship(decision).into(),
         partial_caveat_info: from_missing(decision),
-        after_result_cursor: cursor.map(|token| wire::Cursor { token }),
+        after_result_cursor: cursor.map(|token| wire::Cursor { token: token.to_owned() }),
     }
 }
 
-/// One message of the answer to a lookup of subjects, the fields of earlier versions included. `zookie` is the token,
-/// which all messages share.
 #[allow(deprecated, reason = "clients of earlier versions read these fields")]
-pub fn from_found_subject(zookie: &str, found: FoundSubject, cursor: Option<String>) -> wire::LookupSubjectsResponse {
+fn from_found_subject(zookie: &str, found: FoundSubject, cursor: Option<&str>) -> wire::LookupSubjectsResponse {
     let excluded: Vec<wire::ResolvedSubject> = found.excluded.into_iter().map(to_excluded).collect();
     let subject = to_resolved(&found.id, &found.decision);
     wire::LookupSubjectsResponse {
@@ -71,7 +153,7 @@ pub fn from_found_subject(zookie: &str, found: FoundSubject, cursor: Option<Stri
         partial_caveat_info: subject.partial_caveat_info.clone(),
         subject: Some(subject),
         excluded_subjects: excluded,
-        after_result_cursor: cursor.map(|token| wire::Cursor { token }),
+        after_result_cursor: cursor.map(|token| wire::Cursor { token: token.to_owned() }),
     }
 }
 
@@ -116,4 +198,39 @@ pub fn with_known_objects<T>(mut answer: Response<T>, is_of_known_objects: bool)
         answer.metadata_mut().insert(KNOWN_OBJECTS, MetadataValue::from_static("true"));
     }
     answer
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Ids and cursors have each length around 128, where a length takes a second byte.
+    #[test]
+    fn a_batch_has_the_bytes_that_prost_gives_its_messages() {
+        let decisions = [Decision::Allowed, Decision::Denied, Decision::Conditional { missing: vec!["ip".to_owned()] }];
+        let mut results = Vec::new();
+        for length in (1..140).chain([1024]) {
+            let id = ObjectId::new(&"a".repeat(length)).expect("valid");
+            let exclusion = ExcludedSubject { id: id.clone(), missing: Vec::new() };
+            for decision in &decisions {
+                for excluded in [Vec::new(), vec![exclusion.clone()]] {
+                    let found = FoundSubject { id: id.clone(), decision: decision.clone(), excluded, position: None };
+                    results.extend([(found.clone(), None), (found, Some("c".repeat(length)))]);
+                }
+            }
+        }
+        let resources = encode_batch(results.clone(), |(found, cursor), out| {
+            encode_found_resource("zookie", &found.id, &found.decision, cursor.as_deref(), out);
+        });
+        let subjects = encode_batch(results.clone(), |(found, cursor), out| {
+            encode_found_subject("zookie", found, cursor.as_deref(), out);
+        });
+        assert_eq!((resources.len(), subjects.len()), (results.len(), results.len()));
+        for (at, (found, cursor)) in results.into_iter().enumerate() {
+            let resource = from_found_resource("zookie", &found.id, &found.decision, cursor.as_deref());
+            assert_eq!(resources[at], resource.encode_to_vec(), "{resource:?}");
+            let subject = from_found_subject("zookie", found, cursor.as_deref());
+            assert_eq!(subjects[at], subject.encode_to_vec(), "{subject:?}");
+        }
+    }
 }

@@ -60,7 +60,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     for package in ["authzed.api.v1", "openfga.v1", "quorate.v1", "quorate.peer"] {
         let path = out.join(format!("{package}.rs"));
         let code = std::fs::read_to_string(&path)?;
-        std::fs::write(&path, with_shared_calls(&code).ok_or(OTHER_CODE)?)?;
+        std::fs::write(&path, with_encoded_lists(with_shared_calls(&code).ok_or(OTHER_CODE)?))?;
     }
     Ok(())
 }
@@ -89,4 +89,15 @@ fn with_shared_calls(code: &str) -> Option<String> {
         });
     }
     Some(shared)
+}
+
+/// Makes the handlers of lists return encoded messages, so that a handler can encode a whole batch into one buffer.
+fn with_encoded_lists(code: String) -> String {
+    const MODULE: &str = "pub mod permissions_service_server";
+    let Some((before, server)) = code.split_once(MODULE) else { return code };
+    let mut server = server.to_owned();
+    for list in ["LookupResources", "LookupSubjects", "ReadRelationships"] {
+        server = server.replace(&format!("super::{list}Response"), "::prost::bytes::Bytes");
+    }
+    format!("{before}{MODULE}{server}")
 }

@@ -6,8 +6,13 @@ use std::time::Instant;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt as _};
 use http::{Extensions, HeaderMap, HeaderName};
+use prost::Message as _;
+use prost::bytes::Bytes;
 use quorate_audit::{AnswerSummary, RequestSummary};
-use quorate_convert::{ProofForm, ProofRecipient, to_check_item, to_check_items, with_known_objects};
+use quorate_convert::{
+    ProofForm, ProofRecipient, encode_batch, encode_found_resource, encode_found_subject, to_check_item,
+    to_check_items, with_known_objects,
+};
 use quorate_core::model::{Error, KeyBinding};
 use quorate_runtime::request_attributes::{note_answer, note_what};
 use quorate_service::{Call, Explain, QuestionState, Services};
@@ -16,9 +21,8 @@ use quorate_wire::authzed::v1::{
     CheckBulkPermissionsRequest, CheckBulkPermissionsResponse, CheckPermissionRequest, CheckPermissionResponse,
     DeleteRelationshipsRequest, DeleteRelationshipsResponse, ExpandPermissionTreeRequest, ExpandPermissionTreeResponse,
     ExportBulkRelationshipsRequest, ExportBulkRelationshipsResponse, ImportBulkRelationshipsRequest,
-    ImportBulkRelationshipsResponse, LookupResourcesRequest, LookupResourcesResponse, LookupSubjectsRequest,
-    LookupSubjectsResponse, ReadRelationshipsRequest, ReadRelationshipsResponse, WriteRelationshipsRequest,
-    WriteRelationshipsResponse,
+    ImportBulkRelationshipsResponse, LookupResourcesRequest, LookupSubjectsRequest, ReadRelationshipsRequest,
+    WriteRelationshipsRequest, WriteRelationshipsResponse,
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -37,6 +41,9 @@ use crate::to_status;
 static TRACE_HEADER: HeaderName = HeaderName::from_static("io.spicedb.requestdebuginfo");
 /// Metadata in the answer to an export: the zookie of the exported state. The messages have no field for it.
 const EXPORTED_AT: &str = "quorate-exported-at";
+
+/// The messages of a list, each encoded as the response type that the protocol names for the call.
+type EncodedList = BoxStream<'static, Result<Bytes, Status>>;
 
 /// Serves relationships and checks.
 pub(crate) struct Permissions {
@@ -83,7 +90,7 @@ impl Permissions {
 
 #[tonic::async_trait]
 impl PermissionsService for Permissions {
-    type ReadRelationshipsStream = BoxStream<'static, Result<ReadRelationshipsResponse, Status>>;
+    type ReadRelationshipsStream = EncodedList;
 
     async fn read_relationships(
         &self,
@@ -95,9 +102,11 @@ impl PermissionsService for Permissions {
         note_what(|| summary::read(&read.filter));
         binding.require_named(read.filter.resource_type.as_ref()).map_err(to_status)?;
         let answer = self.services.tuples.read_tuples(call, read).await.map_err(to_status)?;
-        let zookie = answer.zookie;
-        let rows = answer.pages;
-        Ok(respond(flatten_batches(rows, binding, move |row| convert::from_read(zookie, row)), answer.raised.as_ref()))
+        let zookie = answer.zookie.encode();
+        let rows = encode_batches(answer.pages, binding, move |row, out| {
+            convert::from_read(&zookie, row).encode(out).expect("a vector grows as needed");
+        });
+        Ok(respond(rows, answer.raised.as_ref()))
     }
 
     async fn write_relationships(
@@ -182,7 +191,7 @@ impl PermissionsService for Permissions {
         Ok(respond(convert::from_expand(answer), raised.as_ref()))
     }
 
-    type LookupResourcesStream = BoxStream<'static, Result<LookupResourcesResponse, Status>>;
+    type LookupResourcesStream = EncodedList;
 
     async fn lookup_resources(
         &self,
@@ -198,12 +207,13 @@ impl PermissionsService for Permissions {
         let mut answer = self.services.lookups.lookup_resources(call, lookup).await.map_err(redacted(&binding))?;
         let is_of_known_objects = answer.is_of_known_objects().await;
         let zookie = answer.zookie.encode();
-        let found = answer.batches;
-        let results = flatten_batches(found, binding, move |found| convert::from_lookup_resources(&zookie, found));
+        let results = encode_batches(answer.batches, binding, move |found, out| {
+            encode_found_resource(&zookie, &found.id, &found.decision, Some(found.cursor.as_str()), out);
+        });
         Ok(with_known_objects(respond(results, answer.raised.as_ref()), is_of_known_objects))
     }
 
-    type LookupSubjectsStream = BoxStream<'static, Result<LookupSubjectsResponse, Status>>;
+    type LookupSubjectsStream = EncodedList;
 
     async fn lookup_subjects(
         &self,
@@ -219,11 +229,10 @@ impl PermissionsService for Permissions {
         let answer =
             self.services.lookups.page_of_subjects(call, lookup, limit, cursor).await.map_err(redacted(&binding))?;
         let zookie = answer.zookie.encode();
-        let found = answer.batches;
         let cursors = answer.cursors;
-        let results = flatten_batches(found, binding, move |found| {
+        let results = encode_batches(answer.batches, binding, move |found, out| {
             let cursor = cursors.after(&found);
-            convert::from_lookup_subjects(&zookie, found, Some(cursor))
+            encode_found_subject(&zookie, found, Some(cursor.as_str()), out);
         });
         Ok(respond(results, answer.raised.as_ref()))
     }
@@ -281,18 +290,15 @@ fn redacted(binding: &KeyBinding) -> impl FnOnce(Error) -> Status {
     move |error| to_status(redact_error(binding, error))
 }
 
-/// Converts a stream of batches to a stream of single messages, each made when it is sent.
-fn flatten_batches<T: Send + 'static, M: Send + 'static>(
+/// Encodes each batch when the client has room for its first message.
+fn encode_batches<T: Send + 'static>(
     batches: mpsc::Receiver<Result<Vec<T>, Error>>,
     binding: KeyBinding,
-    to_message: impl Fn(T) -> M + Clone + Send + 'static,
-) -> BoxStream<'static, Result<M, Status>> {
+    encode: impl Fn(T, &mut Vec<u8>) + Send + 'static,
+) -> EncodedList {
     let messages = ReceiverStream::new(batches).flat_map(move |batch| match batch {
-        Ok(batch) => {
-            let to_message = to_message.clone();
-            stream::iter(batch.into_iter().map(move |item| Ok::<M, Status>(to_message(item)))).left_stream()
-        }
-        Err(error) => stream::iter([Err::<M, Status>(redacted(&binding)(error))]).right_stream(),
+        Ok(batch) => stream::iter(encode_batch(batch, &encode).into_iter().map(Ok::<Bytes, Status>)).left_stream(),
+        Err(error) => stream::iter([Err::<Bytes, Status>(redacted(&binding)(error))]).right_stream(),
     });
     messages.boxed()
 }

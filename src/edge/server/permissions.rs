@@ -6,21 +6,22 @@ use std::sync::Arc;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt as _, StreamExt as _};
 use http::{HeaderMap, HeaderName};
+use prost::bytes::Bytes;
 use quorate_convert::{
-    ProofForm, RequiredFreshness, from_found_resource, from_found_subject, is_of_known_objects, to_check_item,
-    to_check_items, to_resource_question, to_status, to_subject_question, with_known_objects,
+    ProofForm, RequiredFreshness, encode_batch, encode_found_resource, encode_found_subject, is_of_known_objects,
+    to_check_item, to_check_items, to_resource_question, to_status, to_subject_question, with_known_objects,
 };
-use quorate_core::engine::FoundResource;
 use quorate_core::model::{Error, ErrorCode, limits};
 use quorate_gate::authzen::{CONSISTENCY, ZOOKIE};
+use quorate_wire::CallMessage;
 use quorate_wire::authzed::v1::permissions_service_server::PermissionsService;
 use quorate_wire::authzed::v1::{
     CheckBulkPermissionsRequest, CheckBulkPermissionsResponse, CheckPermissionRequest, CheckPermissionResponse,
     Consistency, DeleteRelationshipsRequest, DeleteRelationshipsResponse, ExpandPermissionTreeRequest,
     ExpandPermissionTreeResponse, ExportBulkRelationshipsRequest, ExportBulkRelationshipsResponse,
     ImportBulkRelationshipsRequest, ImportBulkRelationshipsResponse, LookupResourcesRequest, LookupResourcesResponse,
-    LookupSubjectsRequest, LookupSubjectsResponse, ReadRelationshipsRequest, ReadRelationshipsResponse,
-    WriteRelationshipsRequest, WriteRelationshipsResponse,
+    LookupSubjectsRequest, LookupSubjectsResponse, ReadRelationshipsRequest, WriteRelationshipsRequest,
+    WriteRelationshipsResponse,
 };
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -45,8 +46,12 @@ fn refuse_unsupported<T>() -> Result<T, Status> {
     Err(to_status(Error::new(ErrorCode::Unsupported, MESSAGE)))
 }
 
-fn listed<T: Send + 'static>(all: Vec<T>) -> Response<Answers<T>> {
+fn listed(all: Vec<Bytes>) -> Response<Answers<Bytes>> {
     Response::new(stream::iter(all.into_iter().map(Ok)).boxed())
+}
+
+fn relayed<T: CallMessage>(list: NodeStream<T>) -> Response<Answers<Bytes>> {
+    Response::new(list.into_inner().map(|message| message.map(T::into_bytes)).boxed())
 }
 
 /// The request for a list without its time limit: [`Shared::forward`] limits the time until the list begins, but a node
@@ -136,9 +141,9 @@ impl Permissions {
 
 #[tonic::async_trait]
 impl PermissionsService for Permissions {
-    type ReadRelationshipsStream = Answers<ReadRelationshipsResponse>;
-    type LookupResourcesStream = Answers<LookupResourcesResponse>;
-    type LookupSubjectsStream = Answers<LookupSubjectsResponse>;
+    type ReadRelationshipsStream = Answers<Bytes>;
+    type LookupResourcesStream = Answers<Bytes>;
+    type LookupSubjectsStream = Answers<Bytes>;
     type ExportBulkRelationshipsStream = Answers<ExportBulkRelationshipsResponse>;
 
     async fn check_permission(
@@ -191,12 +196,11 @@ impl PermissionsService for Permissions {
         match handlers::lookup_resources(&self.shared, question, context, lookup).await? {
             LookupResult::Local(ListResult { all, zookie, .. }) => {
                 let zookie = zookie.encode();
-                let to_message = |found: FoundResource| from_found_resource(&zookie, &found.id, &found.decision, None);
-                Ok(listed(all.into_iter().map(to_message).collect()))
+                Ok(listed(encode_batch(all, |it, out| encode_found_resource(&zookie, &it.id, &it.decision, None, out))))
             }
             LookupResult::Forwarded(response) => {
                 let is_of_known_objects = is_of_known_objects(response.metadata());
-                Ok(with_known_objects(Response::new(response.into_inner().boxed()), is_of_known_objects))
+                Ok(with_known_objects(relayed(response), is_of_known_objects))
             }
         }
     }
@@ -219,9 +223,10 @@ impl PermissionsService for Permissions {
             LookupResult::Local(ListResult { all, zookie, .. }) => {
                 let zookie = zookie.encode();
                 let wanted = all.into_iter().filter(|found| wildcards || !found.id.is_wildcard());
-                Ok(listed(wanted.map(|found| from_found_subject(&zookie, found, None)).collect()))
+                let wanted: Vec<_> = wanted.collect();
+                Ok(listed(encode_batch(wanted, |found, out| encode_found_subject(&zookie, found, None, out))))
             }
-            LookupResult::Forwarded(response) => Ok(Response::new(response.into_inner().boxed())),
+            LookupResult::Forwarded(response) => Ok(relayed(response)),
         }
     }
 

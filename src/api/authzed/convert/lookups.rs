@@ -1,13 +1,10 @@
 //! Lookups and expansion: from messages to questions, and from results to messages.
 
 use quorate_convert::{
-    from_found_resource, from_object, from_subject, to_consistency, to_permission, to_resource, to_resource_question,
-    to_subject_question,
+    from_object, from_subject, to_consistency, to_permission, to_resource, to_resource_question, to_subject_question,
 };
 use quorate_core::model::{Error, Language, ObjectRef, RelationName, Tuple};
-use quorate_service::{
-    Consistency, ExpandAnswer, ExpandedBody, ExpandedTree, LookupResources, LookupSubjects, ResourceWithCursor,
-};
+use quorate_service::{Consistency, ExpandAnswer, ExpandedBody, ExpandedTree, LookupResources, LookupSubjects};
 use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::algebraic_subject_set::Operation;
 use quorate_wire::authzed::v1::permission_relationship_tree::TreeType;
@@ -49,14 +46,6 @@ pub(in crate::authzed) fn to_lookup_subjects(
     let lookup =
         LookupSubjects { consistency: to_consistency(request.consistency)?, question, context, wildcards, contextual };
     Ok((lookup, to_limit(request.optional_concrete_limit), request.optional_cursor.map(|cursor| cursor.token)))
-}
-
-/// One message of the answer to a lookup of resources. `zookie` is the token, which all messages share.
-pub(in crate::authzed) fn from_lookup_resources(
-    zookie: &str,
-    found: ResourceWithCursor,
-) -> wire::LookupResourcesResponse {
-    from_found_resource(zookie, &found.id, &found.decision, Some(found.cursor))
 }
 
 pub(in crate::authzed) fn from_expand(answer: ExpandAnswer) -> wire::ExpandPermissionTreeResponse {

@@ -177,9 +177,9 @@ pub(in crate::authzed) fn from_delete(answer: DeleteAnswer) -> wire::DeleteRelat
 }
 
 /// One message of the answer to a read.
-pub(in crate::authzed) fn from_read(zookie: Zookie, row: TupleWithCursor) -> wire::ReadRelationshipsResponse {
+pub(in crate::authzed) fn from_read(zookie: &str, row: TupleWithCursor) -> wire::ReadRelationshipsResponse {
     wire::ReadRelationshipsResponse {
-        read_at: Some(to_zed_token(zookie)),
+        read_at: Some(wire::ZedToken { token: zookie.to_owned() }),
         relationship: Some(from_tuple(&row.tuple)),
         after_result_cursor: Some(wire::Cursor { token: row.cursor }),
     }
@@ -264,7 +264,7 @@ mod tests {
                 expires_at: Some(TimestampMs(1500)),
             },
         };
-        let response = from_read(ZOOKIE, TupleWithCursor { tuple, cursor: "next".to_owned() });
+        let response = from_read(&ZOOKIE.encode(), TupleWithCursor { tuple, cursor: "next".to_owned() });
         let relationship = response.relationship.expect("given");
         let subject = relationship.subject.expect("given");
         assert_eq!(relationship.resource.expect("given").object_id, "a");
