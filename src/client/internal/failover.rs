@@ -4,12 +4,13 @@
 //! A frozen machine still accepts connections, and a request that is sent there stays without an answer. So nothing is
 //! sent to a node that has not answered a probe of its health, and a node is probed while a call waits for it.
 
-use std::ops::ControlFlow;
+use std::ops::Range;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either, select};
 use futures::stream::FuturesUnordered;
 use quorate_core::model::Effect;
 use tokio::time::Instant;
@@ -181,6 +182,10 @@ struct CallState {
     timeout: Timeout,
     /// The end of the retry window.
     deadline: Instant,
+    /// The nodes that this round has not probed yet, as positions modulo the number of nodes.
+    unprobed: Range<usize>,
+    /// The nodes that have not answered their probe in this round.
+    silent: Vec<usize>,
     /// The endpoints that certainly received nothing.
     unsent: Vec<(String, CallError)>,
     /// The last answer with an error.
@@ -193,9 +198,9 @@ struct CallState {
 
 impl CallState {
     /// The error that says the most. `silent` are endpoints that accept connections and answered nothing.
-    fn summary(mut self, silent: impl Iterator<Item = String>) -> CallError {
+    fn summary(&mut self, silent: impl Iterator<Item = String>) -> CallError {
         // A node that answered knows more than one that could not be reached.
-        if let Some(error) = self.unknown.or(self.answered) {
+        if let Some(error) = self.unknown.take().or(self.answered.take()) {
             return error.after_attempts(self.may_have_effect);
         }
         let (kind, timeout) = (self.kind, self.timeout.retry_window());
@@ -203,7 +208,7 @@ impl CallState {
             let error = CallError::silent(kind, &endpoint, timeout);
             (endpoint, error)
         }));
-        let (endpoints, errors): (Vec<String>, Vec<CallError>) = self.unsent.into_iter().unzip();
+        let (endpoints, errors): (Vec<String>, Vec<CallError>) = self.unsent.drain(..).unzip();
         let last = errors.into_iter().last().expect("there is a node, and every one that did not answer left an error");
         last.at_all(&endpoints)
     }
@@ -258,54 +263,88 @@ impl Failover {
         F: Fn(Attempt) -> Answer,
         Answer: Future<Output = Result<Response<T>, Status>>,
     {
-        let deadline = Instant::now() + timeout.retry_window();
-        let mut call = CallState {
+        // Each caller compiles its own copy of this function, so all else is in functions that are not generic.
+        let mut call = self.begin(timeout, kind);
+        loop {
+            let at = self.next_node(&mut call).await?;
+            let attempt =
+                Attempt { channel: self.nodes[at].channel.clone(), timeout: timeout.for_attempt(call.deadline) };
+            let answer = async {
+                let answer = send(attempt.clone()).await;
+                // Servers close old connections: SpiceDB after half a minute.
+                if answer.as_ref().is_err_and(came_too_late) { send(attempt).await } else { answer }
+            };
+            let error = match select(pin!(answer), self.wait_for_loss(at, &call)).await {
+                Either::Left((Ok(response), _)) => {
+                    self.preferred.store(at, Ordering::Relaxed);
+                    self.nodes[at].is_responsive.store(timeout != Timeout::Streams, Ordering::Relaxed);
+                    return Ok(response);
+                }
+                Either::Left((Err(status), _)) => CallError::new(kind, &self.nodes[at].endpoint, status),
+                Either::Right((error, _)) => error,
+            };
+            if let Some(error) = self.record_failure(at, error, &mut call) {
+                return Err(error);
+            }
+        }
+    }
+
+    fn begin(&self, timeout: Timeout, kind: CallKind) -> CallState {
+        CallState {
             kind,
             timeout,
-            deadline,
+            deadline: Instant::now() + timeout.retry_window(),
+            unprobed: self.round(),
+            silent: Vec::new(),
             unsent: Vec::new(),
             answered: None,
             unknown: None,
             may_have_effect: false,
-        };
-        loop {
-            let first = self.preferred.load(Ordering::Relaxed);
-            let mut silent = Vec::new();
-            for offset in 0..self.nodes.len() {
-                let at = (first + offset) % self.nodes.len();
-                match self.nodes[at].probe(kind, self.probe_timeout(timeout, deadline)).await {
-                    Ok(()) => {
-                        if let ControlFlow::Break(result) = self.attempt(at, &send, &mut call).await {
-                            return result;
-                        }
-                    }
-                    Err(ProbeError::Unreachable(error)) => call.unsent.push((self.nodes[at].endpoint.clone(), error)),
-                    Err(ProbeError::Silent) => silent.push(at),
-                }
-            }
-            // The silent nodes may be far away, or busy.
-            while !silent.is_empty() && call.unknown.is_none() {
-                let (at, probed) = self.first_to_react(&silent, kind, deadline).await;
-                match probed {
-                    Ok(()) => {
-                        if let ControlFlow::Break(result) = self.attempt(at, &send, &mut call).await {
-                            return result;
-                        }
-                    }
-                    Err(ProbeError::Unreachable(error)) => call.unsent.push((self.nodes[at].endpoint.clone(), error)),
-                    Err(ProbeError::Silent) => break,
-                }
-                silent.retain(|other| *other != at);
-            }
-            // With its key, the write takes effect once. So a leader that fell silent is no reason to give up.
-            let is_repeated = kind == CallKind::KeyedWrite && call.unknown.is_some();
-            if !is_repeated || Instant::now() + RETRY_PAUSE >= deadline {
-                let silent = silent.into_iter().map(|at| self.nodes[at].endpoint.clone());
-                return Err(call.summary(silent));
-            }
-            call.unsent.clear();
-            tokio::time::sleep(RETRY_PAUSE).await;
         }
+    }
+
+    /// All nodes, the preferred one first: see [`CallState::unprobed`].
+    fn round(&self) -> Range<usize> {
+        let first = self.preferred.load(Ordering::Relaxed);
+        first..first + self.nodes.len()
+    }
+
+    /// The node for the next attempt, or the error of the call if no node is left.
+    fn next_node<'a>(&'a self, call: &'a mut CallState) -> BoxFuture<'a, Result<usize, CallError>> {
+        Box::pin(async move {
+            let (kind, timeout, deadline) = (call.kind, call.timeout, call.deadline);
+            loop {
+                for position in call.unprobed.by_ref() {
+                    let at = position % self.nodes.len();
+                    match self.nodes[at].probe(kind, self.probe_timeout(timeout, deadline)).await {
+                        Ok(()) => return Ok(at),
+                        Err(ProbeError::Unreachable(error)) => {
+                            call.unsent.push((self.nodes[at].endpoint.clone(), error))
+                        }
+                        Err(ProbeError::Silent) => call.silent.push(at),
+                    }
+                }
+                // The silent nodes may be far away, or busy.
+                while !call.silent.is_empty() && call.unknown.is_none() {
+                    let (at, probed) = self.first_to_react(&call.silent, kind, deadline).await;
+                    if matches!(probed, Err(ProbeError::Silent)) {
+                        break;
+                    }
+                    call.silent.retain(|other| *other != at);
+                    let Err(ProbeError::Unreachable(error)) = probed else { return Ok(at) };
+                    call.unsent.push((self.nodes[at].endpoint.clone(), error));
+                }
+                let silent = std::mem::take(&mut call.silent);
+                // With its key, the write takes effect once. So a leader that fell silent is no reason to give up.
+                let is_repeated = kind == CallKind::KeyedWrite && call.unknown.is_some();
+                if !is_repeated || Instant::now() + RETRY_PAUSE >= deadline {
+                    return Err(call.summary(silent.into_iter().map(|at| self.nodes[at].endpoint.clone())));
+                }
+                call.unsent.clear();
+                tokio::time::sleep(RETRY_PAUSE).await;
+                call.unprobed = self.round();
+            }
+        })
     }
 
     fn probe_timeout(&self, timeout: Timeout, deadline: Instant) -> Duration {
@@ -314,54 +353,36 @@ impl Failover {
         PROBE_TIMEOUT.min(timeout.for_attempt(deadline) / u32::try_from(shares).unwrap_or(u32::MAX))
     }
 
-    /// Makes a call on one node. Continues if another node may serve it.
-    async fn attempt<T, F, Answer>(
-        &self,
-        at: usize,
-        send: &F,
-        call: &mut CallState,
-    ) -> ControlFlow<Result<Response<T>, CallError>>
-    where
-        F: Fn(Attempt) -> Answer,
-        Answer: Future<Output = Result<Response<T>, Status>>,
-    {
-        let CallState { kind, timeout, deadline, .. } = *call;
-        let node = &self.nodes[at];
-        let attempt = Attempt { channel: node.channel.clone(), timeout: timeout.for_attempt(deadline) };
-        let answer = async {
-            let answer = send(attempt.clone()).await;
-            // Servers close old connections: SpiceDB after half a minute.
-            if answer.as_ref().is_err_and(came_too_late) { send(attempt).await } else { answer }
-        };
+    /// Returns the error of an attempt once the call should no longer wait for the answer.
+    fn wait_for_loss<'a>(&'a self, at: usize, call: &CallState) -> BoxFuture<'a, CallError> {
+        let (node, kind, deadline) = (&self.nodes[at], call.kind, call.deadline);
         // A call that may be sent twice does not wait for a node that fell silent meanwhile.
         let may_move = self.nodes.len() > 1 && kind != CallKind::Write;
         // The timeout of an attempt does not include connecting.
-        let has_deadline = matches!(timeout, Timeout::Total(_));
-        let answer = tokio::select! {
-            answer = answer => answer.map_err(|status| CallError::new(kind, &node.endpoint, status)),
-            status = node.wait_for_silence(), if may_move => Err(CallError::lost(kind, &node.endpoint, status)),
-            () = tokio::time::sleep_until(deadline), if has_deadline => {
-                Err(CallError::lost(kind, &node.endpoint, Status::deadline_exceeded("the deadline has passed")))
-            }
-        };
-        let error = match answer {
-            Ok(response) => {
-                self.preferred.store(at, Ordering::Relaxed);
-                node.is_responsive.store(timeout != Timeout::Streams, Ordering::Relaxed);
-                return ControlFlow::Break(Ok(response));
-            }
-            Err(error) => error,
-        };
+        let has_deadline = matches!(call.timeout, Timeout::Total(_));
+        Box::pin(async move {
+            let status = tokio::select! {
+                status = node.wait_for_silence(), if may_move => status,
+                () = tokio::time::sleep_until(deadline), if has_deadline => Status::deadline_exceeded("the deadline has passed"),
+                else => std::future::pending::<Status>().await,
+            };
+            CallError::lost(kind, &node.endpoint, status)
+        })
+    }
+
+    /// Records a failed attempt. Returns the error of the call, unless another node may serve the call.
+    fn record_failure(&self, at: usize, error: CallError, call: &mut CallState) -> Option<CallError> {
+        let node = &self.nodes[at];
         if !error.is_answer() {
             node.is_responsive.store(false, Ordering::Relaxed);
         }
         // This settles what earlier attempts left open.
         if error.is_not_enforced() {
-            return ControlFlow::Break(Err(error));
+            return Some(error);
         }
         if !error.another_may_answer() {
             // A refusal by one node does not undo what another one may have done.
-            return ControlFlow::Break(Err(call.unknown.take().unwrap_or(error).after_attempts(call.may_have_effect)));
+            return Some(call.unknown.take().unwrap_or(error).after_attempts(call.may_have_effect));
         }
         call.may_have_effect |= error.effect() != Effect::None;
         if error.outcome_unknown() {
@@ -371,7 +392,7 @@ impl Failover {
         } else {
             call.answered = Some(error);
         }
-        ControlFlow::Continue(())
+        None
     }
 
     /// The first of these nodes that answers or turns out to be unreachable; any of them if none does before `deadline`.
