@@ -7,9 +7,7 @@
 //! forget to wait for the holders of read leases. What the leader proposes for its own upkeep tells no client anything, and
 //! does not wait: a read that sees its effect does.
 
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
@@ -24,7 +22,6 @@ use quorate_runtime::telemetry::{METRICS, part_of_trace, seconds};
 use quorate_state_machine::apply::ClusterSettings;
 use quorate_state_machine::codec::RECORD_BYTES;
 use quorate_state_machine::{Applied, Command, CommandBody, FeatureLevel, codec};
-use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tracing::{Instrument as _, field};
 
@@ -41,6 +38,7 @@ use crate::overload::OverloadDetector;
 use crate::proposal::{Propose, ProposeError};
 use crate::read_leases::StableIndex;
 use crate::state_machine::Raft;
+use crate::tasks::Unattended;
 
 /// Pause before asking the same leader again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -385,64 +383,5 @@ impl Propose for Proposer {
 
     fn disk_shortage(&self) -> Option<DiskShortage> {
         self.peers.disks().shortage(self.peers.node_id(), || self.leader.voters())
-    }
-}
-
-// Work that is completed even if nobody waits for it any more.
-
-/// Runs `W` where it is awaited, without the cost of a task of its own. If the waiting side goes away, a task takes
-/// over.
-pub(crate) struct Unattended<W>(Option<Pin<Box<W>>>)
-where
-    W: Future<Output: Send> + Send + 'static;
-
-impl<W: Future<Output: Send> + Send + 'static> Unattended<W> {
-    pub(crate) fn new(work: W) -> Self {
-        Self(Some(Box::pin(work)))
-    }
-}
-
-impl<W: Future<Output: Send> + Send + 'static> Future for Unattended<W> {
-    type Output = W::Output;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<W::Output> {
-        let work = self.0.as_mut().expect("nobody awaits what has ended");
-        let outcome = ready!(work.as_mut().poll(cx));
-        self.0 = None;
-        Poll::Ready(outcome)
-    }
-}
-
-impl<W: Future<Output: Send> + Send + 'static> Drop for Unattended<W> {
-    fn drop(&mut self) {
-        // Without a runtime, the node is being torn down.
-        if let Some(work) = self.0.take()
-            && let Ok(runtime) = Handle::try_current()
-        {
-            runtime.spawn(work);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use tokio::sync::oneshot;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn it_ends_with_and_without_somebody_who_waits() {
-        assert_eq!(Unattended::new(async { 7 }).await, 7);
-        let (begin, begun) = oneshot::channel::<()>();
-        let (end, ended) = oneshot::channel();
-        let work = Unattended::new(async move {
-            begun.await.expect("it begins");
-            end.send(()).expect("somebody listens");
-        });
-        assert!(tokio::time::timeout(Duration::from_millis(1), work).await.is_err(), "it has not begun");
-        begin.send(()).expect("it goes on");
-        ended.await.expect("it comes to its end");
     }
 }

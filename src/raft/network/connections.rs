@@ -41,6 +41,7 @@ use super::message_stream::MessageStream;
 use super::peers::PEER_MESSAGE_BYTES;
 use super::resolver::Resolver;
 use super::transport::{CallError, OrderedStream, Rpc, Transport};
+use crate::tasks::Unattended;
 
 /// Longer than the one second after which TCP retries when the first packet was lost.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -172,11 +173,11 @@ impl Transport for Connections {
         if rpc != Rpc::Heartbeat {
             return call.boxed();
         }
-        // In a task of its own: the caller may not need a late answer, but the connection does.
+        // The caller may not need a late answer, but the connection does.
         async move {
-            let heard = tokio::spawn(tokio::time::timeout(LATE_HEARTBEAT, call)).await;
+            let heard = Unattended::new(tokio::time::timeout(LATE_HEARTBEAT, call)).await;
             let late = || Err(CallError::Lost { address: lost, reason: format!("no reply within {LATE_HEARTBEAT:?}") });
-            heard.ok().and_then(Result::ok).unwrap_or_else(late)
+            heard.unwrap_or_else(|_| late())
         }
         .boxed()
     }

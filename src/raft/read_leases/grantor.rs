@@ -23,8 +23,7 @@ use super::messages::{LeaseMessage, RenewalAnswer};
 use super::notifier::keep_informed;
 use super::{CALL_TIMEOUT, HolderProgress, HolderStatus, RETRY_PAUSE, ReadLeases};
 use crate::attempt::Attempt;
-use crate::propose::Unattended;
-use crate::tasks;
+use crate::tasks::{self, Unattended};
 
 /// A holder that lacks an entry of this age gets no lease. So a write waits at most for this time, for a lease with its margin,
 /// and for the entry that fences.

@@ -19,7 +19,7 @@ use super::grantor::{MAX_LAG, RELAPSE};
 use super::messages::{LeaseMessage, RenewalAnswer};
 use super::notifier::keep_informed;
 use super::{CALL_TIMEOUT, RETRY_PAUSE, ReadLeases};
-use crate::propose::Unattended;
+use crate::tasks::Unattended;
 use crate::{Propose as _, ProposeError};
 
 /// The interval between two renewals. A lease outlasts one that fails.
