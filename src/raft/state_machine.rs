@@ -38,9 +38,9 @@ const BATCH_ENTRIES: usize = 512;
 /// The number of tuples at which a batch ends: an import, or the removal of expired tuples, has hundreds in each entry.
 const BATCH_TUPLES: usize = limits::IMPORT_ENTRY_TUPLES;
 
-/// Batches that take no longer than this are applied on the current thread: handing its other tasks to another thread
-/// costs as much, on each node and for each batch.
-const MAX_INLINE_TIME: Duration = Duration::from_millis(1);
+/// After a batch that took longer, the disk may be slow, so even a brief batch hands this thread's other tasks to another
+/// thread. That costs as much as applying it, so the limit is above the time for which a busy CPU preempts a thread.
+const MAX_INLINE_TIME: Duration = Duration::from_millis(10);
 
 /// The position up to which this node has applied. Published only after the effects are visible to readers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
