@@ -13,7 +13,7 @@ const CHECK: &[u8] = include_bytes!("../s2/check.s2");
 /// The server's answer to one message compressed with `encoding`.
 async fn call(server: &Server, path: &str, encoding: &str, message: &[u8]) -> (HeaderMap, Vec<u8>) {
     let length = u32::try_from(message.len()).expect("short").to_be_bytes();
-    let body = tonic::body::Body::new(Full::from([&[1], &length[..], message].concat()));
+    let body = tonic::body::Body::new(Full::from([&[u8::from(encoding != "identity")], &length[..], message].concat()));
     let request = http::Request::post(format!("/{path}"))
         .header("content-type", "application/grpc")
         .header("te", "trailers")
@@ -27,6 +27,19 @@ async fn call(server: &Server, path: &str, encoding: &str, message: &[u8]) -> (H
     let mut headers = parts.headers;
     headers.extend(collected.trailers().cloned().unwrap_or_default());
     (headers, collected.to_bytes().to_vec())
+}
+
+#[tokio::test]
+async fn a_message_that_cannot_be_decoded_is_refused_with_the_name_of_its_type() {
+    let (_, server) = Server::member().await;
+    // Field 1 as a number, where both requests have a message.
+    for method in ["CheckPermission", "LookupResources"] {
+        let path = format!("authzed.api.v1.PermissionsService/{method}");
+        let (headers, body) = call(&server, &path, "identity", &[0x08, 0x01]).await;
+        let status = tonic::Status::from_header_map(&headers).expect("the call has ended");
+        assert_eq!((status.code(), body.len()), (tonic::Code::Internal, 0), "{status}");
+        assert!(status.message().contains(&format!("{method}Request.consistency")), "{status}");
+    }
 }
 
 #[tokio::test]
