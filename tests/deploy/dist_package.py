@@ -1,6 +1,7 @@
 """What `make dist` packs, from the binary of the tests: the files, where they belong. `make test-dist` installs and runs them."""
 
 import os
+import platform
 import re
 import tarfile
 import tempfile
@@ -29,7 +30,9 @@ WANTED = {
 def check_packages(product):
     need("objcopy")
     with tempfile.TemporaryDirectory() as folder:
-        code, out, err = run("deploy/dist/make", product.binary, folder, env=os.environ | {"QUICK": "yes"})
+        # The tests also run on systems that are too new to build a release.
+        settings = {"QUICK": "yes", "GLIBC": platform.libc_ver()[1]}
+        code, out, err = run("deploy/dist/make", product.binary, folder, env=os.environ | settings)
         assert code == 0, out + err
         assert re.search(r"glibc 2\.\d+ or later", out), out
         [tarball] = [path for path in Path(folder).glob("*.tar.gz") if "-debug." not in path.name]
@@ -50,6 +53,19 @@ def check_packages(product):
         names = {line.split()[5] for line in succeed("dpkg-deb", "--contents", str(package)).splitlines()}
         wanted = {f"./usr/{name}".replace("/site-functions/", "/vendor-completions/") for name in WANTED}
         assert names >= wanted | {"./etc/quorate.toml"}, names
+
+
+def check_binary_that_needs_a_later_glibc_is_not_packed(*_: object) -> None:
+    need("cc")
+    with tempfile.TemporaryDirectory() as folder:
+        versions, library, program, packages = (Path(folder, name) for name in ("versions", "libnew.so", "program", "dist"))
+        versions.write_text("GLIBC_2.35 { global: too_new; };")
+        compile_c = ["cc", "-x", "c", "-", "-x", "none", "-o"]
+        succeed(*compile_c, str(library), "-shared", f"-Wl,--version-script={versions}", stdin="void too_new(void) {}")
+        succeed(*compile_c, str(program), str(library), stdin="void too_new(void); int main(void) { too_new(); }")
+        code, _out, err = run("deploy/dist/make", str(program), str(packages))
+        assert code == 1 and "needs glibc 2.35 (for too_new), but the packages must run with glibc 2.34" in err, err
+        assert not packages.exists()
 
 
 def check_version_names_a_commit_or_why_not(product):
