@@ -9,9 +9,12 @@ permissions:
 
 jobs:
   packages:
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 150
-    # The packages need the C library of the system that builds them, or a later one.
+    # A binary that is built on a later Debian needs a later glibc than `make dist` accepts.
     container: rust:1.95-bookworm
     steps:
       - uses: actions/checkout@v4
@@ -21,33 +24,64 @@ jobs:
         run: grep -qx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: make doc dist
       - uses: actions/upload-artifact@v4
-        with: { name: dist, path: dist, if-no-files-found: error }
+        with: { name: "dist-${{ matrix.runner }}", path: dist, if-no-files-found: error }
 
-  draft:
+  image:
     needs: packages
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        include:
+          - { runner: ubuntu-24.04, image: image }
+          - { runner: ubuntu-24.04-arm, image: image-aarch64 }
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 30
-    permissions:
-      contents: write
     steps:
       - uses: actions/checkout@v4
         with: { persist-credentials: false }
       - uses: actions/download-artifact@v4
-        with: { name: dist, path: dist }
-      - name: Image and chart
+        with: { name: "dist-${{ matrix.runner }}", path: dist }
+      - name: The binary starts on RHEL 9
+        run: |
+          chmod +x dist/image/quorate
+          docker run --rm --volume "$PWD/dist/image:/dist:ro" redhat/ubi9-minimal /dist/quorate --version
+      - name: Image
+        shell: bash # with pipefail
+        env:
+          IMAGE: ${{ matrix.image }}
         run: |
           version=${GITHUB_REF_NAME#v}
-          chmod +x dist/image/quorate
           docker build --file deploy/docker/Dockerfile --build-context build=dist/image --tag "quorate:$version" .
           docker run --rm "quorate:$version" --version
-          docker save "quorate:$version" | gzip >"dist/quorate-$version-image.tar.gz"
-          rm -r dist/image
-          helm package deploy/helm --destination dist
+          docker save "quorate:$version" | gzip >"dist/quorate-$version-$IMAGE.tar.gz"
+      - uses: actions/upload-artifact@v4
+        with: { name: "release-${{ matrix.runner }}", path: dist/quorate*, if-no-files-found: error }
+
+  draft:
+    needs: image
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions:
+      contents: write
+      # To sign the provenance, and to store it.
+      id-token: write
+      attestations: write
+    steps:
+      - uses: actions/checkout@v4
+        with: { persist-credentials: false }
+      - uses: actions/download-artifact@v4
+        with: { pattern: release-*, merge-multiple: true, path: dist }
+      - run: helm package deploy/helm --destination dist
       - uses: anchore/sbom-action@v0
         with: { file: Cargo.lock, format: spdx-json, output-file: dist/quorate.spdx.json, upload-artifact: false, upload-release-assets: false }
-      - name: Checksums, and the draft
+      - name: Checksums
+        run: cd dist && sha256sum quorate* >SHA256SUMS
+      - id: provenance
+        uses: actions/attest-build-provenance@v3
+        with: { subject-path: dist/* }
+      - name: The draft
         env:
           GH_TOKEN: ${{ github.token }}
+          PROVENANCE: ${{ steps.provenance.outputs.bundle-path }}
         run: |
-          (cd dist && sha256sum quorate* >SHA256SUMS)
+          cp "$PROVENANCE" dist/quorate.provenance.jsonl
           gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." dist/*
