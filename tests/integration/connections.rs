@@ -123,7 +123,7 @@ async fn thousands_that_say_nothing_keep_nobody_out() {
     let more = node.open_files() - files;
     say(&format!("5000 silent connections: {open} held on the clients' listener, {more} more files open in the node"));
     assert!(more <= 2 * MOST + 128 + 50, "{more} more files are open");
-    assert!(node.log().contains("there is no room for more connections"));
+    node.logs("there is no room for more connections").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -151,7 +151,7 @@ async fn those_who_have_shown_a_key_stay_and_the_next_one_is_told() {
         "{error:?}"
     );
     assert!(metric(node, refused).await > before);
-    assert!(node.log().contains("connections are refused: there is no room for more"));
+    node.logs("connections are refused: there is no room for more").await;
     let written = held[1].1.write([touch("document:other#viewer@user:tom")]).await.expect("it has a connection");
     for (watch, _) in &mut held {
         loop {

@@ -109,7 +109,7 @@ async fn a_leader_with_a_damaged_file_hands_over_and_gives_it_to_nobody() {
     .await;
     cluster.nodes[absent].start().await;
     cluster.assert_same_state().await;
-    assert!(cluster.nodes[absent].log().contains("installed a snapshot"));
+    cluster.nodes[absent].logs("installed a snapshot").await;
     let read = async || cluster.client(absent).read(filter("document"), fully()).await;
     assert_eq!(eventually("it reads all", SETTLE_LIMIT, read).await.0.len(), DOCUMENTS);
 }

@@ -34,7 +34,7 @@ async fn bulk_writes_outlast_a_transfer_and_a_frozen_voter() {
     for round in 1..3 {
         write_in_bulk(&cluster.client(leader), round).await;
     }
-    assert!(cluster.nodes[leader].log().contains(NOT_AWAITED), "it has waited for the voter, and given up");
+    cluster.nodes[leader].logs(NOT_AWAITED).await;
     cluster.nodes[frozen].inflict(Fault::Resume);
     cluster.assert_same_state().await;
 }

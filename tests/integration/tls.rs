@@ -173,7 +173,7 @@ async fn only_who_can_prove_it_is_let_in_and_certificates_can_be_replaced() {
     cluster.write("client.pem", "nothing that makes sense");
     cluster.renew("client").await;
     cluster.assert_works("new.pem", "damaged").await;
-    assert!(cluster.nodes[0].log().contains("stays in use"));
+    cluster.nodes[0].logs("stays in use").await;
     assert!(get(&cluster.nodes[0].gateway_address(), &new, "/healthz").await.starts_with("HTTP/1.1 200"));
 }
 

@@ -336,7 +336,7 @@ async fn what_is_taken_from_the_end_under_a_running_node_is_copied_again() {
     assert_eq!(whole(node).await, before, "emptied");
     fs::rename(folder(node), node.data.with_extension("moved")).unwrap();
     assert_eq!(whole(node).await, before, "moved");
-    assert!(node.log().contains("was deleted, moved or shortened"), "{}", node.log());
+    node.logs("was deleted, moved or shortened").await;
     assert!(fs::File::open(folder(node)).unwrap().try_lock().is_err(), "the new folder is locked, too");
     must(&cluster, 0, &["audit", "verify", "--cluster", folder(node).to_str().unwrap()]).await;
 }

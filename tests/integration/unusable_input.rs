@@ -108,6 +108,9 @@ async fn a_failed_line_keeps_its_restrictions_below_and_at_the_level() {
         assert!(!allows(&cluster, "document:dan#view@user:dan").await, "what is lost may be a ban");
         let listed = async || must(&cluster, &["connect", "sources", "rows", "hr", "--json"]).await.out.lines().count();
         assert_eq!(listed().await, if max_level.is_some() { 0 } else { 5 });
+        if max_level.is_some() {
+            cluster.nodes[0].logs("rows failed in part").await;
+        }
         assert_eq!(cluster.nodes[0].log().contains("rows failed in part"), max_level.is_some());
         must(&cluster, &["connect", "sources", "retry", "hr"]).await;
         assert!(!allows(&cluster, "document:all#view@user:dan").await, "also while it is tried again");
@@ -137,7 +140,7 @@ async fn a_row_that_waits_for_a_schema_keeps_its_ban_and_is_completed_below_and_
         assert_eq!(stored(&cluster, "document").await, ["document:a#banned@user:ann"]);
         cluster.client(0).write_schema(&SCHEMA.replace("owner: user", "owner: user | user:*")).await.expect("valid");
         if max_level.is_some() {
-            assert!(cluster.nodes[0].log().contains("only when they are read again"));
+            cluster.nodes[0].logs("only when they are read again").await;
             connect.push("--full");
             must(&cluster, &connect).await;
         } else {

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::process::{Child, Stdio};
 
 use super::{Bench, EXPECTED, stop};
-use crate::harness::{Ran, SETTLE_LIMIT, eventually, filter, fully, metric, run_at};
+use crate::harness::{Ran, SETTLE_LIMIT, eventually, filter, fully, logged, metric, run_at};
 
 /// Begins a session whose changes the stream leaves out: they claim to be Quorate's own.
 const UNSEEN: &str = "SELECT pg_replication_origin_session_setup('quorate');";
@@ -92,8 +92,10 @@ async fn what_the_stream_did_not_bring_is_right_after_one_pass() {
          UPDATE documents SET secret = true WHERE id = 5; DELETE FROM grants WHERE id IN (3, 20)"
     ));
     bench.heals("what the stream did not bring").await;
+    for words in ["public.folders: ", "are repaired"] {
+        logged(words, || bench.log()).await;
+    }
     let log = bench.log();
-    assert!(log.contains("public.folders: ") && log.contains("are repaired"), "{log}");
     let compared = bench.compared().await;
     assert_eq!((&compared["differences"], &compared["unconfirmed"]), (&0.into(), &0.into()), "{log}");
     assert!(compared["compared_rows"].as_u64() > Some(400), "{compared}");

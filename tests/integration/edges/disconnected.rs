@@ -90,7 +90,7 @@ async fn an_edge_says_what_the_schema_lacks_and_answers_everything_else() {
         other => Err(other),
     })
     .await;
-    assert!(edge.log().contains("ship#sail"), "{}", edge.log());
+    edge.logs("ship#sail").await;
     let ships = format!("{SCHEMA}\ndefinition ship {{ relation crew: user\n permission sail = crew }}");
     node.write_schema(&ships).await.expect("valid");
     node.write([touch("ship:ark#crew@user:tom")]).await.expect("valid");

@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 use tempfile::TempDir;
 use tonic::Code;
 
-use crate::harness::{Client, Cluster, Fault, KEY, SETTLE_LIMIT, binary, eventually, exchange};
+use crate::harness::{Client, Cluster, Fault, KEY, SETTLE_LIMIT, binary, eventually, exchange, logged};
 
 const RULES: &str = r#"
 subject = "user:{header:x-user}"
@@ -91,6 +91,10 @@ impl Edge {
     /// Its output on standard error.
     pub(crate) fn log(&self) -> String {
         self.read("log")
+    }
+
+    pub(crate) async fn logs(&self, words: &str) {
+        logged(words, || self.log()).await;
     }
 
     /// Stops it cleanly, and returns its folder for the next edge.

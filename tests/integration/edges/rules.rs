@@ -64,7 +64,7 @@ async fn without_an_origin_two_descriptions_of_a_request_are_none() {
     assert!(edge.get("/auth", forged).await.starts_with("HTTP/1.1 200 "));
     let refused = edge.get("/auth", &format!("{forged}{caddy}")).await;
     assert!(refused.starts_with("HTTP/1.1 503 "), "{refused}");
-    assert!(edge.log().contains("--origin x-forwarded-uri"), "{}", edge.log());
+    edge.logs("--origin x-forwarded-uri").await;
 
     // AuthZEN's description has the address of the edge, whatever a client calls it.
     let request = "GET /.well-known/authzen-configuration HTTP/1.1\r\nhost: evil.example\r\nconnection: close\r\n\r\n";

@@ -38,7 +38,7 @@ pub(crate) use provider::Provider;
 pub(crate) use proxy::Proxy;
 pub(crate) use seed::seed;
 pub(crate) use turn::turn;
-pub(crate) use wait::{eventually, say, within};
+pub(crate) use wait::{eventually, logged, say, within};
 
 /// The generated messages and clients, by the names of their protocols.
 pub(crate) mod wire {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::client::{Client, KEY};
 use super::faults::Fault;
-use super::wait::eventually;
+use super::wait::{eventually, logged};
 
 /// The longest that a node may take from the start of its process until it accepts connections.
 const START_LIMIT: Duration = Duration::from_secs(30);
@@ -254,6 +254,10 @@ impl Node {
     /// All that the node logged, over all its processes.
     pub(crate) fn log(&self) -> String {
         fs::read_to_string(self.log_path()).unwrap_or_default()
+    }
+
+    pub(crate) async fn logs(&self, words: &str) {
+        logged(words, || self.log()).await;
     }
 
     fn log_path(&self) -> PathBuf {

@@ -28,6 +28,12 @@ pub(crate) async fn eventually<T, E: Debug>(
     }
 }
 
+/// Waits until the log contains the words. A thread of its own writes a program's log, so a line can come after the response
+/// to the request that caused it.
+pub(crate) async fn logged(words: &str, log: impl Fn() -> String) {
+    eventually(words, super::SETTLE_LIMIT, async || if log().contains(words) { Ok(()) } else { Err(log()) }).await;
+}
+
 /// The future's value, which must be there within `limit`.
 pub(crate) async fn within<T>(what: &str, limit: Duration, future: impl Future<Output = T>) -> T {
     tokio::time::timeout(limit, future).await.unwrap_or_else(|_| panic!("{what}: not within {limit:?}"))
