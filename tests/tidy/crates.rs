@@ -87,6 +87,44 @@ fn every_crate_is_called_as_its_folder_and_is_built_like_the_others() {
     report(complaints);
 }
 
+/// The sources of the package in `folder`, without those of packages below it.
+fn sources_of(folder: &str, packages: &[String]) -> String {
+    let owner =
+        |file: &str| packages.iter().filter(|package| file.starts_with(*package)).max_by_key(|package| package.len());
+    let all = ["src", "tests", "benches", "jepsen"].into_iter().flat_map(|top| files(top, "rs"));
+    all.filter(|file| owner(file).is_some_and(|owner| owner == folder)).map(|file| read(&file)).collect()
+}
+
+/// The dependencies that the sources do not name. One that is there for its features, or has its reason in a comment, passes.
+fn unused_dependencies(manifest: &str, sources: &str) -> Vec<String> {
+    let sections = manifest.split("\n[").filter(|section| section.lines().next().is_some_and(is_dependencies));
+    let lines = sections.flat_map(|section| section.lines().skip(1)).filter(|line| !line.contains('#'));
+    let names = lines.filter(|line| !line.contains("features")).filter_map(|line| line.split([' ', '.']).next());
+    let is_named = |name: &str| {
+        let library = if name == "quorate-server" { "quorate".to_owned() } else { name.replace('-', "_") };
+        ["::", " as "].iter().any(|next| sources.contains(&format!("{library}{next}")))
+    };
+    names.filter(|name| !name.is_empty() && !is_named(name)).map(str::to_owned).collect()
+}
+
+fn is_dependencies(heading: &str) -> bool {
+    ["dependencies]", "dev-dependencies]", "build-dependencies]"].contains(&heading)
+}
+
+#[test]
+fn no_dependency_is_unused() {
+    let mut packages: Vec<String> = crates().into_iter().map(|(folder, _)| format!("src/{folder}/")).collect();
+    packages.extend(["", "benches/engine/", "jepsen/"].map(str::to_owned));
+    let mut complaints = Vec::new();
+    for folder in &packages {
+        let unused = unused_dependencies(&read(&format!("{folder}Cargo.toml")), &sources_of(folder, &packages));
+        complaints.extend(unused.iter().map(|name| format!("{folder}Cargo.toml: no source names {name}")));
+    }
+    report(complaints);
+    let manifest = "\n[dependencies]\nrand.workspace = true\nserde-json = \"1\"\nprost = \"1\" # for generated code";
+    assert_eq!(unused_dependencies(manifest, "serde_json::Value"), ["rand"]);
+}
+
 #[test]
 fn no_release_has_the_code_that_tests_share() {
     let names_testing = |features: &Value| features.to_string().contains("testing\"");
