@@ -6,8 +6,9 @@ use prost::Message as _;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::harness::http;
 use crate::harness::{Cluster, KEY, Settings, run_at, touch};
-use crate::key_bindings::{create, http};
+use crate::key_bindings::create;
 
 const PATH: &str = "/quorate/v1/permissions/filter";
 const SCHEMA: &str = "definition user {}

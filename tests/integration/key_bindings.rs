@@ -13,7 +13,9 @@ use crate::harness::wire::cluster::{
     IngestRequest, ListSourcesRequest, OpenSourceRequest, ReadSourceRowsRequest, RegisterSourceRequest,
     RemoveSourceRequest, RowChange, RowGives, SourceRelation,
 };
-use crate::harness::{Client, Cluster, KEY, SETTLE_LIMIT, Settings, filter, fully, relationship, run, run_at, touch};
+use crate::harness::{
+    Client, Cluster, KEY, SETTLE_LIMIT, Settings, filter, fully, http, relationship, run, run_at, touch,
+};
 
 const SCHEMA: &str = "
 definition user {}
@@ -35,16 +37,6 @@ pub(crate) async fn create(file: &Path, flags: &str) -> String {
     let ran = run(&words.collect::<Vec<_>>(), SETTLE_LIMIT).await;
     assert_eq!(ran.code, Some(0), "{ran:?}");
     ran.out.trim().to_owned()
-}
-
-/// The code and the text of the answer to a POST, or to a GET if the body is null.
-pub(crate) fn http(address: &str, key: &str, path: &str, body: &Value) -> (u16, String) {
-    let agent = ureq::Agent::config_builder().http_status_as_error(false).timeout_global(Some(SETTLE_LIMIT));
-    let (verb, body) = if body.is_null() { ("GET", String::new()) } else { ("POST", body.to_string()) };
-    let request = http::Request::builder().method(verb).uri(format!("http://{address}{path}"));
-    let request = request.header("authorization", format!("Bearer {key}")).header("content-type", "application/json");
-    let mut answer = agent.build().new_agent().run(request.body(body).unwrap()).expect("it answers");
-    (answer.status().as_u16(), answer.body_mut().read_to_string().expect("text"))
 }
 
 /// The requests of AuthZEN about objects of a type.

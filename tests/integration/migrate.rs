@@ -236,7 +236,7 @@ async fn a_read_only_target_takes_only_the_migration_until_it_is_promoted() {
 async fn a_read_only_target_refuses_the_writes_of_openfga_too() {
     use serde_json::{Value, json};
 
-    use crate::key_bindings::http;
+    use crate::harness::http;
 
     let gateway = Settings { gateway: true, ..Settings::default() };
     let here = Cluster::form_with(1, gateway).await;

@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tonic::Code;
 
+use crate::api::serve_testing::Server;
 use crate::harness::wire::cluster::ReplaceSchemaRequest;
 use crate::harness::{Cluster, Ran, SCHEMA, Settings, eventually, exchange, run, run_at};
-use crate::serve_testing::Server;
 
 const LIMIT: Duration = Duration::from_secs(60);
 

@@ -8,11 +8,12 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 use tonic::Code;
 
+use crate::harness::http;
 use crate::harness::wire::authzed::{ImportBulkRelationshipsRequest, WatchRequest};
 use crate::harness::{
     Client, Cluster, Provider, SETTLE_LIMIT, Settings, eventually, fully, run, run_at, touch, within,
 };
-use crate::key_bindings::{authzen_requests, http};
+use crate::key_bindings::authzen_requests;
 
 const CHECK: &str = "document:plan#view@user:tom";
 const HOUR: u64 = 3600;

@@ -8,8 +8,8 @@ use quorate_audit::ChainVerifier;
 use serde_json::{Value, json};
 
 use super::{LIMIT, TUPLE, last, lines};
+use crate::harness::http;
 use crate::harness::{Authority, Cluster, Fault, KEY, Provider, Ran, Settings, eventually, run, run_at, touch};
-use crate::key_bindings::http;
 use crate::tokens::write_key_file;
 
 /// A cluster of one node whose log samples no read.

@@ -5,8 +5,8 @@ use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use super::{DONE, Folder, LIMIT, USAGE};
+use crate::api::serve_testing::Server;
 use crate::harness::{Ran, binary, run, within};
-use crate::serve_testing::Server;
 
 const SCHEMA: &str = "use attributes\ndefinition user {\n attribute active: bool\n attribute since: timestamp\n \
                       attribute unit: string\n attribute level: int\n attribute share: double\n relation boss: user\n}";

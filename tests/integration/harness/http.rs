@@ -1,4 +1,4 @@
-//! Plain HTTP/1.1 by hand: for what a well-behaved client would not send, and for a node's metrics.
+//! Plain HTTP/1.1: requests to the gateway, what a well-behaved client would not send, and a node's metrics.
 
 use std::io;
 use std::sync::Arc;
@@ -55,4 +55,14 @@ pub(crate) async fn metric(node: &Node, name: &str) -> f64 {
     let text = scraped.expect("the metrics are served");
     let line = text.lines().find(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(' ')));
     line.map_or(0.0, |line| line.rsplit(' ').next().and_then(|value| value.parse().ok()).expect("a number"))
+}
+
+/// The code and the text of the answer to a POST, or to a GET if the body is null.
+pub(crate) fn http(address: &str, key: &str, path: &str, body: &serde_json::Value) -> (u16, String) {
+    let agent = ureq::Agent::config_builder().http_status_as_error(false).timeout_global(Some(super::SETTLE_LIMIT));
+    let (verb, body) = if body.is_null() { ("GET", String::new()) } else { ("POST", body.to_string()) };
+    let request = ::http::Request::builder().method(verb).uri(format!("http://{address}{path}"));
+    let request = request.header("authorization", format!("Bearer {key}")).header("content-type", "application/json");
+    let mut answer = agent.build().new_agent().run(request.body(body).unwrap()).expect("it answers");
+    (answer.status().as_u16(), answer.body_mut().read_to_string().expect("text"))
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
+use crate::api::serve_testing::Server;
 use crate::harness::{Ran, run};
-use crate::serve_testing::Server;
 
 const SCHEMA: &str =
     "use expiration\ndefinition user {}\ndefinition page { relation viewer: user | user with expiration }\n";

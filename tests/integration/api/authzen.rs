@@ -5,8 +5,8 @@
 use serde_json::{Value, json};
 use ureq::Agent;
 
+use crate::api::serve_testing::Server;
 use crate::harness::touch;
-use crate::serve_testing::Server;
 
 /// A server with a store for each scenario, which its key names.
 struct Node {
@@ -81,7 +81,7 @@ async fn the_published_searches_come_out_right_with_attributes() {
     };
     let data: Vec<String> = include_str!("authzen/search.txt").lines().filter_map(as_attribute).collect();
     let node = Node::start();
-    node.fill("search", include_str!("../../docs/examples/attributes/authzen.zed"), &data.join("\n")).await;
+    node.fill("search", include_str!("../../../docs/examples/attributes/authzen.zed"), &data.join("\n")).await;
     node.replay("search", include_str!("authzen/search.jsonl"));
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use crate::api::serve_testing::Server;
 use crate::harness::{binary, eventually, exchange, run};
-use crate::serve_testing::Server;
 
 /// For all files of a folder, on a busy machine.
 const LIMIT: Duration = Duration::from_secs(120);

@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 use tonic::{Code, Request};
 use ureq::Agent;
 
+use crate::api::serve_testing::Server;
 use crate::harness::wire::openfga::open_fga_service_client::OpenFgaServiceClient;
 use crate::harness::wire::openfga::{
     CheckRequest, CheckRequestTupleKey, GetStoreRequest, ListObjectsRequest, StreamedListObjectsRequest,
 };
 use crate::harness::{Cluster, KEY, Settings, run};
-use crate::serve_testing::Server;
 
 /// A migration of a few tuples, on a machine that is busy with other tests.
 const SOON: Duration = Duration::from_secs(60);
@@ -378,7 +378,7 @@ fn keyed<T>(message: T) -> Request<T> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_tuple_that_brings_its_own_condition_is_a_stated_difference() {
     let cluster = Cluster::form_with(1, Settings { gateway: true, ..Settings::default() }).await;
-    let post = |path: &str, body| crate::key_bindings::http(&cluster.nodes[0].gateway_address(), KEY, path, &body);
+    let post = |path: &str, body| crate::harness::http(&cluster.nodes[0].gateway_address(), KEY, path, &body);
     let store: Value = serde_json::from_str(&post("/stores", json!({ "name": "bots" })).1).expect("JSON");
     let runner = json!({ "directly_related_user_types": [{ "type": "bot", "condition": "$expression" }] });
     let action = json!({
@@ -387,5 +387,5 @@ async fn a_tuple_that_brings_its_own_condition_is_a_stated_difference() {
     let model = json!({ "schema_version": "1.1", "type_definitions": [{ "type": "bot" }, action] });
     let (code, text) = post(&format!("/stores/{}/authorization-models", store["id"].as_str().expect("an id")), model);
     assert!(code == 400 && text.contains("is experimental in OpenFGA and not supported"), "{code} {text}");
-    assert!(include_str!("../../docs/reference/openfga.md").contains("with $expression]"));
+    assert!(include_str!("../../../docs/reference/openfga.md").contains("with $expression]"));
 }

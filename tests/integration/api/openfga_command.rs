@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::api::serve_testing::Server;
 use crate::harness::{Ran, run};
-use crate::serve_testing::Server;
 
 const SOON: Duration = Duration::from_secs(30);
 
