@@ -38,16 +38,25 @@ impl Tree {
         self.bytes
     }
 
-    /// Adds an entry, or replaces that of the same relationship and returns the old one.
-    pub(super) fn insert(&mut self, entry: Entry, sorter: EntryOrder<'_>) -> Option<Entry> {
-        let (replaced, split) = insert(&mut self.root, entry, sorter, &mut self.bytes);
-        if let Some((first, right)) = split {
-            let left = Child { first, node: self.root.clone() };
-            self.root = Node::inner(Children::from_iter([left, right]));
-            self.bytes += self.root.bytes();
+    /// Adds entries, and visits the old entries that they replace. Of several for one relationship, the last counts. Sorts
+    /// `new`, so that each node is visited once.
+    pub(super) fn insert(&mut self, new: &mut [Entry], sorter: EntryOrder<'_>, mut visit: impl FnMut(Entry)) {
+        if new.is_empty() {
+            return;
         }
-        self.len += usize::from(replaced.is_none());
-        replaced
+        new.sort_by(|a, b| sorter.compare(a, b));
+        let mut right =
+            insert(&mut self.root, new, sorter, &mut self.bytes, &mut |replaced: Option<Entry>| match replaced {
+                Some(replaced) => visit(replaced),
+                None => self.len += 1,
+            });
+        while !right.is_empty() {
+            let left = Child::of(self.root.clone());
+            let mut children: Children = std::iter::once(left).chain(right).collect();
+            right = split_inner(&mut children, true);
+            self.root = Node::inner(children);
+            self.bytes += self.root.bytes() + bytes_of(&right);
+        }
     }
 
     /// Removes the entries of the same relationships as `wanted`, as far as they exist, and visits them. Sorts `wanted`,
@@ -113,76 +122,101 @@ impl Tree {
     }
 }
 
-/// The replaced entry; and if the node was split, its first entry and the new node to the right of it.
-type Inserted = (Option<Entry>, Option<(Entry, Child)>);
-
-fn insert(node: &mut Node, entry: Entry, sorter: EntryOrder<'_>, bytes: &mut usize) -> Inserted {
+/// Adds sorted entries, and visits what each of them replaces. Returns the new nodes to the right if the node was split.
+fn insert(
+    node: &mut Node,
+    mut new: &[Entry],
+    sorter: EntryOrder<'_>,
+    bytes: &mut usize,
+    visit: &mut impl FnMut(Option<Entry>),
+) -> Vec<Child> {
     node.own(bytes);
-    let before = node.bytes();
-    let (replaced, right, first) = match node {
+    let bytes_before = node.bytes();
+    let mut is_append = true;
+    let right = match node {
         Node::Leaf(leaf) => {
             let leaf = owned(leaf);
-            let (replaced, right) = match sorter.search(&leaf.entries, &entry) {
-                Ok(at) => (Some(std::mem::replace(&mut leaf.entries[at], entry)), None),
-                Err(at) => (None, insert_into_leaf(&mut leaf.entries, at, entry)),
-            };
+            let entries = &mut leaf.entries;
+            let mut from = 0;
+            for entry in new.chunk_by(is_same).filter_map(|same| same.last()) {
+                let found = sorter.search(&entries[from..], entry);
+                let at = from + found.unwrap_or_else(|at| at);
+                if found.is_ok() {
+                    visit(Some(std::mem::replace(&mut entries[at], *entry)));
+                } else {
+                    if entries.len() == entries.capacity() {
+                        entries.reserve_exact(new.len().next_multiple_of(STEP));
+                    }
+                    is_append &= at == entries.len();
+                    entries.insert(at, *entry);
+                    visit(None);
+                }
+                from = at + 1;
+            }
+            let right = split_leaf(entries, is_append);
             leaf.mark();
-            (replaced, right, leaf.entries[0])
+            right
         }
         Node::Inner(inner) => {
             let inner = owned(inner);
-            let begun = inner.begun(&entry, sorter);
-            if begun == 0 {
-                inner.children[0].first = entry;
-                inner.mark();
+            // From the last to the first, so that the marks stay right for the children that are yet to be searched.
+            while let Some((at, own)) = inner.take_last_run(&mut new, sorter) {
+                if at == 0 && sorter.compare(&own[0], &inner.children[0].first).is_lt() {
+                    inner.children[0].first = own[0];
+                }
+                let more = insert(&mut inner.children[at].node, own, sorter, bytes, visit);
+                if !more.is_empty() {
+                    is_append &= at + 1 == inner.children.len();
+                    inner.children.insert_many(at + 1, more);
+                }
             }
-            let at = begun.saturating_sub(1);
-            let (replaced, split) = insert(&mut inner.children[at].node, entry, sorter, bytes);
-            let right = split.and_then(|(_, right)| {
-                let right = insert_into_inner(&mut inner.children, at + 1, right);
-                inner.mark();
-                right
-            });
-            (replaced, right, inner.children[0].first)
+            let right = split_inner(&mut inner.children, is_append);
+            inner.mark();
+            right
         }
     };
-    *bytes = (*bytes + node.bytes()).saturating_sub(before) + right.as_ref().map_or(0, |right| right.node.bytes());
-    (replaced, right.map(|right| (first, right)))
-}
-
-/// Returns the new leaf to the right if this one was full. An entry behind the last one begins the new leaf, so that
-/// entries that arrive in order fill their leaves.
-fn insert_into_leaf(entries: &mut Vec<Entry>, at: usize, entry: Entry) -> Option<Child> {
-    let right = (entries.len() == LEAF).then(|| {
-        let middle = if at == LEAF { LEAF } else { LEAF / 2 };
-        let mut right = Vec::with_capacity((LEAF - middle).next_multiple_of(STEP) + STEP);
-        right.extend(entries.drain(middle..));
-        entries.shrink_to(entries.len() + STEP);
-        if at > middle || middle == LEAF {
-            right.insert(at - middle, entry);
-        } else {
-            entries.insert(at, entry);
-        }
-        Child { first: right[0], node: Node::leaf(right) }
-    });
-    if right.is_none() {
-        if entries.len() == entries.capacity() {
-            entries.reserve_exact(STEP);
-        }
-        entries.insert(at, entry);
-    }
+    *bytes = (*bytes + node.bytes()).saturating_sub(bytes_before) + bytes_of(&right);
     right
 }
 
-fn insert_into_inner(children: &mut Children, at: usize, child: Child) -> Option<Child> {
-    children.insert(at, child);
-    let middle = match children.len() {
-        ..=INNER => return None,
-        len if at + 1 == len => INNER,
-        len => len / 2,
-    };
-    let right: Children = children.drain(middle..).collect();
-    Some(Child { first: right[0].first, node: Node::inner(right) })
+/// The length of the parts into which a node of `len` is split. A node that grew only at its end is split into full parts, so
+/// that entries that arrive in order fill their nodes.
+fn part_len(len: usize, capacity: usize, is_append: bool) -> usize {
+    if is_append { capacity } else { len.div_ceil(len.div_ceil(capacity)) }
+}
+
+/// Moves what does not fit into one leaf to new leaves.
+fn split_leaf(entries: &mut Vec<Entry>, is_append: bool) -> Vec<Child> {
+    if entries.len() <= LEAF {
+        return Vec::new();
+    }
+    let all = std::mem::take(entries);
+    let mut parts = all.chunks(part_len(all.len(), LEAF, is_append)).map(with_room);
+    *entries = parts.next().expect("there are entries");
+    parts.map(|part| Child::of(Node::leaf(part))).collect()
+}
+
+/// Moves what does not fit into one inner node to new nodes.
+fn split_inner(children: &mut Children, is_append: bool) -> Vec<Child> {
+    if children.len() <= INNER {
+        return Vec::new();
+    }
+    let part = part_len(children.len(), INNER, is_append);
+    let right = children[part..].chunks(part).map(Child::parent_of).collect();
+    children.truncate(part);
+    children.shrink_to_fit();
+    right
+}
+
+/// A copy of a leaf's entries with room for one more, unless the leaf is full.
+fn with_room(entries: &[Entry]) -> Vec<Entry> {
+    let mut copy = Vec::with_capacity(((entries.len() / STEP + 1) * STEP).min(LEAF));
+    copy.extend_from_slice(entries);
+    copy
+}
+
+fn bytes_of(children: &[Child]) -> usize {
+    children.iter().map(|child| child.node.bytes()).sum()
 }
 
 /// Removes those of the sorted entries that exist. From the last to the first, so that few entries of a leaf move.
@@ -208,12 +242,8 @@ fn remove(
         }
         Node::Inner(inner) => {
             let inner = owned(inner);
-            while let Some((last, before)) = wanted.split_last() {
-                let at = inner.child_of(last, sorter);
-                let first = inner.children[at].first;
-                let earlier = before.partition_point(|entry| at > 0 && sorter.compare(entry, &first).is_lt());
-                remove(&mut inner.children[at].node, &wanted[earlier..], sorter, bytes, visit);
-                wanted = &wanted[..earlier];
+            while let Some((at, own)) = inner.take_last_run(&mut wanted, sorter) {
+                remove(&mut inner.children[at].node, own, sorter, bytes, visit);
                 merge(&mut inner.children, at, bytes);
                 inner.mark();
             }
@@ -311,15 +341,11 @@ impl BtreeBuilder {
         if !self.entries.is_empty() {
             self.end_leaf();
         }
-        let mut bytes: usize = self.leaves.iter().map(|leaf| leaf.node.bytes()).sum();
+        let mut bytes = bytes_of(&self.leaves);
         let mut level = self.leaves;
         while level.len() > 1 {
-            let parents = level.chunks(INNER).map(|children| {
-                let node = Node::inner(children.iter().cloned().collect());
-                bytes += node.bytes();
-                Child { first: children[0].first, node }
-            });
-            level = parents.collect();
+            level = level.chunks(INNER).map(Child::parent_of).collect();
+            bytes += bytes_of(&level);
         }
         let root = level.pop().map_or_else(|| Node::leaf(Vec::new()), |child| child.node);
         Tree { bytes: bytes.max(root.bytes()), root, len: self.len }
@@ -384,6 +410,21 @@ pub(super) struct Child {
     pub(super) node: Node,
 }
 
+impl Child {
+    /// `node` must not be empty.
+    fn of(node: Node) -> Self {
+        let first = match &node {
+            Node::Leaf(leaf) => leaf.entries[0],
+            Node::Inner(inner) => inner.children[0].first,
+        };
+        Self { first, node }
+    }
+
+    fn parent_of(children: &[Self]) -> Self {
+        Self::of(Node::inner(children.iter().cloned().collect()))
+    }
+}
+
 impl Leaf {
     fn new(entries: Vec<Entry>) -> Self {
         let mut leaf = Self { marks: marks(std::iter::empty()), entries };
@@ -401,13 +442,6 @@ impl Leaf {
         let from = below(&self.marks, of).saturating_sub(1) * STRIDE;
         let more = self.entries[from..].iter().take(STRIDE).take_while(|entry| entry.of < of);
         from + more.count()
-    }
-
-    /// A copy with room for one more.
-    fn copy(&self) -> Self {
-        let mut entries = Vec::with_capacity(((self.entries.len() / STEP + 1) * STEP).min(LEAF));
-        entries.extend_from_slice(&self.entries);
-        Self { marks: self.marks, entries }
     }
 }
 
@@ -437,6 +471,17 @@ impl Inner {
     pub(super) fn child_of(&self, wanted: &Entry, sorter: EntryOrder<'_>) -> usize {
         self.begun(wanted, sorter).saturating_sub(1)
     }
+
+    /// Takes the entries that belong into one child from the end of `sorted`, and returns them with that child's position.
+    fn take_last_run<'e>(&self, sorted: &mut &'e [Entry], sorter: EntryOrder<'_>) -> Option<(usize, &'e [Entry])> {
+        let all = *sorted;
+        let (last, before) = all.split_last()?;
+        let at = self.child_of(last, sorter);
+        let first = &self.children[at].first;
+        let earlier = before.partition_point(|entry| at > 0 && sorter.compare(entry, first).is_lt());
+        *sorted = &all[..earlier];
+        Some((at, &all[earlier..]))
+    }
 }
 
 impl Node {
@@ -464,11 +509,22 @@ impl Node {
             }
     }
 
+    fn owners(&self) -> usize {
+        match self {
+            Self::Leaf(leaf) => Arc::strong_count(leaf),
+            Self::Inner(inner) => Arc::strong_count(inner),
+        }
+    }
+
     /// Copies the node if another state shares it, so that it can be changed.
     pub(super) fn own(&mut self, bytes: &mut usize) {
         let copy = match self {
-            Self::Leaf(leaf) if Arc::strong_count(leaf) > 1 => Self::Leaf(Arc::new(leaf.copy())),
+            Self::Leaf(leaf) if Arc::strong_count(leaf) > 1 => {
+                Self::Leaf(Arc::new(Leaf { marks: leaf.marks, entries: with_room(&leaf.entries) }))
+            }
             Self::Inner(inner) if Arc::strong_count(inner) > 1 => {
+                // Plain reads wait for memory all at once, and the increments of the counters would wait one after the other.
+                std::hint::black_box(inner.children.iter().map(|child| child.node.owners()).sum::<usize>());
                 Self::Inner(Arc::new(Inner { marks: inner.marks, children: inner.children.clone() }))
             }
             Self::Leaf(_) | Self::Inner(_) => return,

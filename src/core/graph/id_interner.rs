@@ -5,6 +5,7 @@
 //! hash table moves a few slots to a larger one with every new id, and both are searched until all have moved.
 
 use std::hash::BuildHasher;
+use std::hint::black_box;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -82,9 +83,14 @@ impl Slots {
         segment.map_or(0, |segment| segment[at % (1 << SEGMENT_BITS)].load(Ordering::Acquire))
     }
 
-    /// The slots in the order in which a hash is searched. Only its upper half is needed.
+    /// The slot at which the search for a hash begins. Only its upper half is needed.
+    fn home(&self, hash: u64) -> usize {
+        (hash >> (u64::BITS - self.bits)) as usize
+    }
+
+    /// The slots in the order in which a hash is searched.
     fn probe(&self, hash: u64) -> impl Iterator<Item = usize> {
-        let begin = (hash >> (u64::BITS - self.bits)) as usize;
+        let begin = self.home(hash);
         let last = self.len() - 1;
         (0..=last).map(move |step| (begin + step) & last)
     }
@@ -153,6 +159,15 @@ impl Ids {
         let is_it = |id| self.texts.get(id).as_str() == text;
         let before = || self.moving.as_ref().and_then(|(before, _)| before.find(hash, is_it));
         self.slots.find(hash, is_it).or_else(before)
+    }
+
+    /// Brings what [`Self::number`] reads for `ids` into the CPU's cache. In a large table, each search waits twice for
+    /// memory; in these short loops, many of those waits overlap.
+    pub(super) fn prefetch<'a>(&self, ids: impl Iterator<Item = &'a ObjectId>) {
+        let hashes: Vec<u64> = ids.map(|id| self.hasher.hash_one(id.as_str())).collect();
+        black_box(hashes.iter().fold(0_u64, |all, hash| all ^ self.slots.load(self.slots.home(*hash))));
+        let known: Vec<Id> = hashes.iter().filter_map(|hash| self.slots.find(*hash, |_| true)).collect();
+        black_box(known.iter().map(|id| self.texts.get(*id).as_str().len()).sum::<usize>());
     }
 
     /// The number of an id, a new one if it has none. Only the one writer may call this.

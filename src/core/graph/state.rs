@@ -11,7 +11,7 @@ use super::btree::{EntryOrder, Tree};
 use super::entry::{Entry, EntryKey, GraphFull, Id, KindId};
 use super::id_interner::Ids;
 use super::relationship_kinds::{RelationshipKinds, names_of};
-use crate::model::{ObjectId, Qualifiers, RelationName, Revision, Tuple, TupleKey, TypeName};
+use crate::model::{Qualifiers, RelationName, Revision, Tuple, TupleKey, TypeName};
 use crate::store::{Probe, ProbeHint, ScanOrder};
 
 /// Approximate bytes of a qualified relationship, without its entries and the text of its caveat.
@@ -20,6 +20,8 @@ const QUALIFIED_BYTES: usize = 256;
 const LOADED_BYTES: usize = 40;
 /// Approximate bytes of an empty state.
 const EMPTY_BYTES: usize = 8 << 10;
+/// Relationships whose subjects are brought into the CPU's cache together.
+const PREFETCHED_TUPLES: usize = 128;
 
 pub(super) static UNQUALIFIED: Qualifiers = Qualifiers { caveat: None, expires_at: None };
 
@@ -46,8 +48,14 @@ pub(super) struct State {
 pub(super) struct BulkLoad {
     /// From the resource's end.
     pub(super) entries: Vec<Entry>,
-    /// The resource of the last one.
-    resource: Option<(ObjectId, Id)>,
+    previous: Previous,
+}
+
+/// The numbers of the previous relationship of a run: most have the same kind and resource.
+#[derive(Debug, Clone, Copy, Default)]
+struct Previous {
+    kind: Option<KindId>,
+    resource: Option<Id>,
 }
 
 impl State {
@@ -106,27 +114,31 @@ impl State {
         }
     }
 
+    /// The entry of a relationship, with new numbers where it needs them.
+    fn entry(&mut self, tuple: &Tuple, written_at: Revision, previous: &mut Previous) -> Result<Entry, GraphFull> {
+        let Tuple { key, qualifiers } = tuple;
+        let kind = match previous.kind {
+            Some(kind) if self.kinds.is_called(kind, names_of(Probe::of(key))) => kind,
+            Some(_) | None => self.kind(key)?,
+        };
+        let resource = match previous.resource {
+            Some(number) if *self.ids.text(number) == key.resource.object_id => number,
+            Some(_) | None => self.ids.number(&key.resource.object_id)?,
+        };
+        *previous = Previous { kind: Some(kind), resource: Some(resource) };
+        let subject = self.ids.number(&key.subject.object.object_id)?;
+        Entry::new((resource, subject, kind), written_at, !qualifiers.is_empty())
+    }
+
     /// Adds a relationship that is not there yet. All are to be loaded in the store's order, before any other change;
     /// [`State::pack`] puts them into their places.
     pub(super) fn load(&mut self, tuple: &Tuple, written_at: Revision) -> Result<(), GraphFull> {
-        let Tuple { key, qualifiers } = tuple;
-        // Most relationships have the same kind and resource as the previous one.
-        let kind = match self.loaded.entries.last() {
-            Some(last) if self.kinds.is_called(last.kind, names_of(Probe::of(key))) => last.kind,
-            Some(_) | None => self.kind(key)?,
-        };
-        let resource = match &self.loaded.resource {
-            Some((id, number)) if *id == key.resource.object_id => *number,
-            Some(_) | None => {
-                let number = self.ids.number(&key.resource.object_id)?;
-                self.loaded.resource = Some((key.resource.object_id.clone(), number));
-                number
-            }
-        };
-        let entry_key = (resource, self.ids.number(&key.subject.object.object_id)?, kind);
-        self.loaded.entries.push(Entry::new(entry_key, written_at, !qualifiers.is_empty())?);
-        if !qualifiers.is_empty() {
-            self.qualify(entry_key, qualifiers);
+        let mut previous = self.loaded.previous;
+        let entry = self.entry(tuple, written_at, &mut previous)?;
+        self.loaded.previous = previous;
+        self.loaded.entries.push(entry);
+        if entry.is_qualified() {
+            self.qualify(entry.key(), &tuple.qualifiers);
         }
         Ok(())
     }
@@ -136,29 +148,42 @@ impl State {
         self.qualified.insert_mut(entry_key, Arc::new(qualifiers.clone()));
     }
 
-    /// Adds a relationship, or replaces it.
-    pub(super) fn put(&mut self, tuple: &Tuple, written_at: Revision) -> Result<(), GraphFull> {
-        let Tuple { key, qualifiers } = tuple;
-        let kind = self.kind(key)?;
-        let resource = self.ids.number(&key.resource.object_id)?;
-        let entry_key = (resource, self.ids.number(&key.subject.object.object_id)?, kind);
-        let entry = Entry::new(entry_key, written_at, !qualifiers.is_empty())?;
+    /// Adds relationships, or replaces them. Of several versions of one, the last counts.
+    pub(super) fn put(&mut self, tuples: &[&Tuple], written_at: Revision) -> Result<(), GraphFull> {
+        let mut entries: SmallVec<[Entry; 1]> = SmallVec::with_capacity(tuples.len());
+        let mut previous = Previous::default();
+        for some in tuples.chunks(PREFETCHED_TUPLES) {
+            if some.len() > 1 {
+                self.ids.prefetch(some.iter().map(|tuple| &tuple.key.subject.object.object_id));
+            }
+            for tuple in some {
+                entries.push(self.entry(tuple, written_at, &mut previous)?);
+            }
+        }
+        // An unqualified relationship may replace a qualified one of the same run.
+        let from_first_qualified = entries.iter().zip(tuples).skip_while(|(entry, _)| !entry.is_qualified());
+        let new: Vec<_> = from_first_qualified.map(|(entry, tuple)| (entry.key(), &tuple.qualifiers)).collect();
+        let mut turned: SmallVec<[Entry; 1]> = entries.iter().map(|entry| entry.turned()).collect();
         let Self { ids, kinds, by_resource, by_subject, .. } = self;
         let sorter = |order| EntryOrder { order, ids, kinds };
-        let replaced = by_resource.insert(entry, sorter(ScanOrder::ByResource));
-        by_subject.insert(entry.turned(), sorter(ScanOrder::BySubject));
-        if replaced.is_some_and(|replaced| replaced.is_qualified()) {
+        let mut old = Vec::new();
+        by_resource.insert(&mut entries, sorter(ScanOrder::ByResource), |replaced| {
+            old.extend(replaced.is_qualified().then(|| replaced.key()));
+        });
+        by_subject.insert(&mut turned, sorter(ScanOrder::BySubject), |_| {});
+        old.iter().for_each(|entry_key| self.unqualify(entry_key));
+        for (entry_key, qualifiers) in new {
             self.unqualify(&entry_key);
-        }
-        if entry.is_qualified() {
-            self.qualify(entry_key, qualifiers);
+            if !qualifiers.is_empty() {
+                self.qualify(entry_key, qualifiers);
+            }
         }
         Ok(())
     }
 
-    /// Removes the qualifiers of a relationship.
+    /// Removes the qualifiers of a relationship, if it has any.
     fn unqualify(&mut self, entry_key: &EntryKey) {
-        let bytes = self.qualified.get(entry_key).map_or(0, |qualifiers| bytes_of(qualifiers));
+        let Some(bytes) = self.qualified.get(entry_key).map(|qualifiers| bytes_of(qualifiers)) else { return };
         self.qualified_bytes = self.qualified_bytes.saturating_sub(bytes);
         self.qualified.remove_mut(entry_key);
     }
@@ -185,7 +210,7 @@ impl State {
 
     /// Packs the relationships into as little memory as they need.
     pub(super) fn pack(&mut self) {
-        let BulkLoad { mut entries, resource: _ } = std::mem::take(&mut self.loaded);
+        let BulkLoad { mut entries, previous: _ } = std::mem::take(&mut self.loaded);
         if entries.is_empty() {
             self.by_resource = self.by_resource.packed();
             self.by_subject = self.by_subject.packed();

@@ -3,10 +3,12 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use super::entry::{Entry, GraphFull};
 use super::recent_states::{Graph, GraphRevision, GraphSize};
 use super::state::{RelationSet, State};
-use crate::model::{Revision, Tuple, TupleKey};
+use crate::model::{Revision, Tuple, TupleKey, TupleUpdate, UpdateKind};
 
 /// The only writer of a graph.
 pub struct GraphWriter {
@@ -47,9 +49,29 @@ impl GraphWriter {
 
     /// Adds a relationship written at `at`. Ignores relationships outside of the scope.
     pub fn put(&mut self, at: Revision, tuple: &Tuple) -> Result<(), GraphFull> {
-        if self.next.scope.holds(&tuple.key.resource.object_type, &tuple.key.relation) {
-            self.next.put(tuple, at)?;
-            self.changed(at, 1);
+        self.put_all(at, std::iter::once(tuple))
+    }
+
+    /// Like [`Self::put`] or [`Self::delete`] for each of `updates`, in their order, which costs less than one by one.
+    pub fn update_all(&mut self, at: Revision, updates: &[TupleUpdate]) -> Result<(), GraphFull> {
+        let deletes = |update: &TupleUpdate| update.kind == UpdateKind::Delete;
+        for run in updates.chunk_by(|a, b| deletes(a) == deletes(b)) {
+            if deletes(&run[0]) {
+                run.iter().for_each(|update| self.delete(at, &update.tuple.key));
+            } else {
+                self.put_all(at, run.iter().map(|update| &update.tuple))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn put_all<'a>(&mut self, at: Revision, tuples: impl Iterator<Item = &'a Tuple>) -> Result<(), GraphFull> {
+        let scope = &self.next.scope;
+        let held: SmallVec<[&Tuple; 1]> =
+            tuples.filter(|tuple| scope.holds(&tuple.key.resource.object_type, &tuple.key.relation)).collect();
+        if !held.is_empty() {
+            self.next.put(&held, at)?;
+            self.changed(at, held.len());
         }
         Ok(())
     }

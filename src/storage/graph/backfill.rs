@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::time::Instant;
 
 use quorate_core::graph::{GraphFull, GraphWriter, RelationSet};
-use quorate_core::model::{Revision, StoreId, TupleFilter, UpdateKind};
+use quorate_core::model::{Revision, StoreId, TupleFilter};
 use quorate_runtime::{log_info, log_warn};
 
 use super::Graphs;
@@ -181,19 +181,9 @@ fn catch_up(
     let mut changes = 0;
     let mut taken = Ok(());
     state.changes(store, after, through, &mut |at, record| {
-        for update in record.updates {
-            changes += 1;
-            match update.kind {
-                UpdateKind::Create | UpdateKind::Touch | UpdateKind::CreateValue | UpdateKind::TouchValue => {
-                    taken = writer.put(at, &update.tuple)
-                }
-                UpdateKind::Delete => writer.delete(at, &update.tuple.key),
-            }
-            if taken.is_err() {
-                return ControlFlow::Break(());
-            }
-        }
-        ControlFlow::Continue(())
+        changes += record.updates.len();
+        taken = writer.update_all(at, &record.updates);
+        if taken.is_err() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
     Ok(taken.map_or_else(CatchUp::Full, |()| CatchUp::Changes(changes)))
 }

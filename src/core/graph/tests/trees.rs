@@ -1,11 +1,11 @@
 //! Trees that grow and shrink: a wide group that spans many leaves, and what remains after many deletions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use super::{Fed, key, plain, qualifiers, rev};
 use crate::graph::RelationSet;
-use crate::model::{SubjectFilter, Tuple, TupleFilter, TupleKey};
+use crate::model::{Qualifiers, SubjectFilter, Tuple, TupleFilter, TupleKey, TupleUpdate, UpdateKind};
 use crate::store::TupleReader;
 
 /// Numbers below `count`, each once, in no order.
@@ -140,4 +140,49 @@ fn many_deletions_at_once_leave_what_they_leave_one_by_one() {
     at_once.publish(rev(6));
     let view = at_once.view(rev(6));
     assert!((0..COUNT).map(tuple).all(|tuple| view.lookup(&tuple.key).unwrap() == Some(tuple.qualifiers)));
+}
+
+#[test]
+fn many_updates_at_once_leave_what_they_leave_one_by_one() {
+    let tuple = |n: u64, way: u64| {
+        let text = match n % 3 {
+            0 => format!("doc:wide#viewer@user:n{n}"),
+            1 => format!("doc:n{n}#viewer@user:eve"),
+            _ => format!("doc:n{}#owner@user:n{}", n / 20, n % 20),
+        };
+        Tuple { key: key(&text), qualifiers: qualifiers((way % 4) as u8) }
+    };
+    let mut at_once = Fed::new(RelationSet::all());
+    let mut expected: BTreeMap<TupleKey, Qualifiers> = BTreeMap::new();
+    let mut states = Vec::new();
+    // Each round names some relationships twice, with other qualifiers. Every so many updates are a deletion.
+    let rounds = [(700, u64::MAX), (3, u64::MAX), (1_500, 400), (200, 2), (1_500, 1), (2_000, u64::MAX)];
+    for (at, (count, deletes_every)) in (1..).zip(rounds) {
+        let update = |(step, n): (u64, u64)| {
+            let kind = if step.is_multiple_of(deletes_every) { UpdateKind::Delete } else { UpdateKind::Touch };
+            TupleUpdate { kind, tuple: tuple(n, step / 3 + at) }
+        };
+        let updates: Vec<TupleUpdate> = (1..).zip(mixed(count).chain(0..count / 2)).map(update).collect();
+        at_once.writer.update_all(rev(at), &updates).unwrap();
+        at_once.publish(rev(at));
+        for TupleUpdate { kind, tuple } in updates {
+            expected.remove(&tuple.key);
+            expected.extend((kind != UpdateKind::Delete).then_some((tuple.key, tuple.qualifiers)));
+        }
+        assert_eq!(at_once.writer.size().relationships, expected.len(), "at {at}");
+        states.push((at_once.view(rev(at)), expected.clone()));
+    }
+    let [wide, eve] = [0, 1].map(|n| tuple(n, 0).key);
+    for (view, expected) in states {
+        for key in (0..2_000).map(|n| tuple(n, 0).key) {
+            assert_eq!(view.lookup(&key).unwrap().as_ref(), expected.get(&key), "{key} at {}", view.revision());
+        }
+        let of_wide = expected.keys().filter(|key| key.resource == wide.resource);
+        assert_eq!(
+            viewers(&view, &wide),
+            of_wide.map(|key| key.subject.object.object_id.to_string()).collect::<Vec<_>>()
+        );
+        let of_eve = expected.keys().filter(|key| key.subject == eve.subject);
+        assert_eq!(seen_by(&view, &eve), of_eve.map(|key| key.resource.object_id.to_string()).collect::<Vec<_>>());
+    }
 }
