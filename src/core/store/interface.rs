@@ -433,6 +433,8 @@ pub enum StoreChange {
     Put(Tuple),
     Delete(TupleKey),
     DeleteAll(Arc<Vec<TupleKey>>),
+    /// Writes and deletions, in their order.
+    Updates(Vec<TupleUpdate>),
     /// The store was deleted, with all of its tuples.
     DeleteStore,
 }
@@ -447,7 +449,8 @@ pub trait CommitObserver: Send + Sync {
     fn replaced(&self, applied: Revision);
 }
 
-/// Changes that become visible and durable together. Reads through a batch see its own writes.
+/// Changes that become visible and durable together. Reads through a batch see its own writes. After an error, a batch must be
+/// dropped.
 pub trait StateBatch: ModelBatch {
     /// The tuple's latest qualifiers, this batch's writes included.
     fn lookup(&mut self, store: StoreId, key: &TupleKey) -> Result<Option<Qualifiers>, StoreError> {
@@ -459,6 +462,11 @@ pub trait StateBatch: ModelBatch {
 
     /// What the key-value table has under `key`, this batch's writes included.
     fn value(&mut self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
+
+    /// Like [`StateBatch::value`], for a record that is read for every write: see [`KeyValues::cached_value`].
+    fn cached_value(&mut self, store: StoreId, key: u8) -> Result<Option<Vec<u8>>, StoreError> {
+        self.value(store, &[key])
+    }
 
     /// Reads the values of `keys` from the key-value table ahead of their use, all at once, which costs less than one by one.
     /// Changes no answer.
@@ -515,10 +523,32 @@ pub trait StateBatch: ModelBatch {
         at: Revision,
         tuple: &Tuple,
         time: Option<TimestampMs>,
-    ) -> Result<(), StoreError>;
+    ) -> Result<(), StoreError> {
+        self.put_unreported(store, at, &tuple.key, Some(&tuple.qualifiers), time)?;
+        self.report(store, at, StoreChange::Put(tuple.clone()));
+        Ok(())
+    }
 
     /// Removes a tuple at `at`; earlier revisions still show it.
-    fn delete(&mut self, store: StoreId, at: Revision, key: &TupleKey) -> Result<(), StoreError>;
+    fn delete(&mut self, store: StoreId, at: Revision, key: &TupleKey) -> Result<(), StoreError> {
+        self.put_unreported(store, at, key, None, None)?;
+        self.report(store, at, StoreChange::Delete(key.clone()));
+        Ok(())
+    }
+
+    /// Writes a tuple, or removes it if `qualifiers` is `None`. The caller must [report](StateBatch::report) the change: a
+    /// caller that has a list of its changes anyway hands that list over, and no tuple is copied.
+    fn put_unreported(
+        &mut self,
+        store: StoreId,
+        at: Revision,
+        key: &TupleKey,
+        qualifiers: Option<&Qualifiers>,
+        time: Option<TimestampMs>,
+    ) -> Result<(), StoreError>;
+
+    /// Notes a change of this batch for the [`CommitObserver`].
+    fn report(&mut self, store: StoreId, at: Revision, change: StoreChange);
 
     /// Like [`StateBatch::delete`] for each of `keys`, which costs less than one by one.
     fn delete_all(&mut self, store: StoreId, at: Revision, keys: Vec<TupleKey>) -> Result<(), StoreError> {
@@ -643,6 +673,12 @@ pub trait KeyValues: Send + Sync {
             ControlFlow::Break(())
         })?;
         Ok(found)
+    }
+
+    /// Like [`KeyValues::stored_value`], for a small record that is read for every write and should stay in memory. Shows
+    /// a commit by the time that [`StateStore::applied`] does, which may be later than other reads.
+    fn cached_value(&self, store: StoreId, key: u8) -> Result<Option<Vec<u8>>, StoreError> {
+        self.stored_value(store, &[key])
     }
 }
 

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::model::{
     Counter, IdempotencyKey, ModelUlid, Qualifiers, Revision, SchemaReleases, StoreId, StoreName, StoreRecord,
-    StoreRef, StoreUlid, TimestampMs, Tuple, TupleKey, WriteRecord,
+    StoreRef, StoreUlid, TimestampMs, TupleKey, WriteRecord,
 };
 
 /// A store that exists as long as the process. Expired revisions are refused, but their data is kept.
@@ -285,29 +285,26 @@ impl StateBatch for MemoryBatch<'_> {
     fn delete_store(&mut self, at: Revision, store: &StoreRecord) -> Result<(), StoreError> {
         self.order.note(at);
         self.staged.directory.insert(store.id, None);
-        self.permit.note(store.id, at, || StoreChange::DeleteStore);
+        self.permit.note(store.id, at, StoreChange::DeleteStore);
         Ok(())
     }
 
-    fn put_at_time(
+    fn put_unreported(
         &mut self,
         store: StoreId,
         at: Revision,
-        tuple: &Tuple,
+        key: &TupleKey,
+        qualifiers: Option<&Qualifiers>,
         time: Option<TimestampMs>,
     ) -> Result<(), StoreError> {
         self.order.note(at);
-        self.staged.tuples.push((store, at, tuple.key.clone(), Some(tuple.qualifiers.clone())));
-        self.permit.note(store, at, || StoreChange::Put(tuple.clone()));
-        self.staged.write_times.extend(time.map(|time| (store, at, tuple.key.clone(), time)));
+        self.staged.tuples.push((store, at, key.clone(), qualifiers.cloned()));
+        self.staged.write_times.extend(time.map(|time| (store, at, key.clone(), time)));
         Ok(())
     }
 
-    fn delete(&mut self, store: StoreId, at: Revision, key: &TupleKey) -> Result<(), StoreError> {
-        self.order.note(at);
-        self.staged.tuples.push((store, at, key.clone(), None));
-        self.permit.note(store, at, || StoreChange::Delete(key.clone()));
-        Ok(())
+    fn report(&mut self, store: StoreId, at: Revision, change: StoreChange) {
+        self.permit.note(store, at, change);
     }
 
     fn index_expirations(&mut self) -> Result<(), StoreError> {

@@ -45,9 +45,9 @@ impl WriterSlot {
 
 impl WriterPermit<'_> {
     /// Notes a change of the open batch for the observer.
-    pub fn note(&mut self, store: StoreId, at: Revision, change: impl FnOnce() -> StoreChange) {
+    pub fn note(&mut self, store: StoreId, at: Revision, change: StoreChange) {
         if self.observer.is_some() {
-            self.changes.push(CommittedChange { store, at, change: change() });
+            self.changes.push(CommittedChange { store, at, change });
         }
     }
 

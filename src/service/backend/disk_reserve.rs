@@ -41,7 +41,7 @@ impl Backend {
     /// The number of relationships that the store of `body` has room for, if `body` may add more; and its limit.
     pub(super) fn lack_of_room(&self, body: &CommandBody) -> Result<Option<(u64, u64)>, Error> {
         let Some(store) = body.store() else { return Ok(None) };
-        let size = StoreSize::read(self.views()?.key_values(), store)?;
+        let size = StoreSize::cached(self.views()?.key_values(), store)?;
         let room = size.limit.zip(size.relationships()).map(|(limit, count)| (limit.saturating_sub(count), limit));
         Ok(room.filter(|(room, _)| added_tuples(body).is_some_and(|tuples| tuples.len() as u64 > *room)))
     }

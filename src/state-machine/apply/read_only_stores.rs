@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::command_context::CommandContext;
 use crate::{CommandBody, FeatureLevel, Outcome, Refusal, codec};
 
-const KEY: &[u8] = b"M";
+const KEY: u8 = b'M';
 
 /// A store that is, or was, the read-only target of a migration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,20 +31,20 @@ impl MigrationTarget {
 
     /// The record of `store`; `None` if the store was never read-only.
     pub fn read(state: &dyn KeyValues, store: StoreId) -> Result<Option<Self>, StoreError> {
-        Self::decode(state.stored_value(store, KEY)?)
+        Self::decode(state.stored_value(store, &[KEY])?)
     }
 }
 
 pub(super) fn make_read_only<B: StateBatch>(batch: &mut B, store: StoreId, writer: &str) -> Result<(), StoreError> {
     let target = MigrationTarget { writer: writer.to_owned(), is_promoted: false };
-    batch.put_value(store, KEY, Some(&codec::encode(&target)))
+    batch.put_value(store, &[KEY], Some(&codec::encode(&target)))
 }
 
 pub(super) fn promote<B: StateBatch>(batch: &mut B, store: StoreId) -> Result<Outcome, StoreError> {
-    let Some(target) = MigrationTarget::decode(batch.value(store, KEY)?)? else {
+    let Some(target) = MigrationTarget::decode(batch.cached_value(store, KEY)?)? else {
         return Ok(Outcome::Refused(Refusal::ValidationOutdated));
     };
-    batch.put_value(store, KEY, Some(&codec::encode(&MigrationTarget { is_promoted: true, ..target })))?;
+    batch.put_value(store, &[KEY], Some(&codec::encode(&MigrationTarget { is_promoted: true, ..target })))?;
     Ok(Outcome::Done)
 }
 
@@ -71,7 +71,8 @@ pub(super) fn refuse<B: StateBatch>(
     if context.level < FeatureLevel::READ_ONLY_STORES {
         return Ok(None);
     }
-    let Some(MigrationTarget { writer, is_promoted }) = MigrationTarget::decode(batch.value(store, KEY)?)? else {
+    let Some(MigrationTarget { writer, is_promoted }) = MigrationTarget::decode(batch.cached_value(store, KEY)?)?
+    else {
         return Ok(None);
     };
     let is_migration = context.author.is_some_and(|author| author.operation == Author::MOVE && author.key == writer);

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec;
 
-const KEY: &[u8] = b"N";
+const KEY: u8 = b'N';
 
 /// The size of a store. Expired relationships count until they are removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -29,7 +29,12 @@ impl StoreSize {
     }
 
     pub fn read(state: &dyn KeyValues, store: StoreId) -> Result<Self, StoreError> {
-        Self::decode(state.stored_value(store, KEY)?)
+        Self::decode(state.stored_value(store, &[KEY])?)
+    }
+
+    /// Like [`Self::read`], from memory: see [`KeyValues::cached_value`].
+    pub fn cached(state: &dyn KeyValues, store: StoreId) -> Result<Self, StoreError> {
+        Self::decode(state.cached_value(store, KEY)?)
     }
 
     /// The number of relationships, if it is known.
@@ -44,9 +49,9 @@ pub(super) fn update<B: StateBatch>(
     store: StoreId,
     change: impl FnOnce(&mut StoreSize),
 ) -> Result<(), StoreError> {
-    let mut size = StoreSize::decode(batch.value(store, KEY)?)?;
+    let mut size = StoreSize::decode(batch.cached_value(store, KEY)?)?;
     change(&mut size);
-    batch.put_value(store, KEY, Some(&codec::encode(&size)))
+    batch.put_value(store, &[KEY], Some(&codec::encode(&size)))
 }
 
 /// Begins the count of a store that has no relationships.

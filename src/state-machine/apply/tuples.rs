@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use quorate_core::model::{Qualifiers, StoreId, Tuple, TupleFilter, TupleKey, TupleUpdate, UpdateKind, limits};
 use quorate_runtime::mutants::Mutant;
-use quorate_storage::store::{ReadView, StateBatch, StateStore, StoreError, TupleReader};
+use quorate_storage::store::{ReadView, StateBatch, StateStore, StoreChange, StoreError, TupleReader};
 
 use super::command_context::CommandContext;
 use super::intents::{self, IdleUpdates};
@@ -70,7 +70,11 @@ pub(super) fn write<S: StateStore>(
         }
     }
     idle.record(batch, context, write.store)?;
-    record_change(batch, write.store, context, changed, &write.metadata_json)?;
+    if !changed.is_empty() {
+        let change = context.change(changed, write.metadata_json.clone());
+        batch.put_change(write.store, context.at, &change)?;
+        batch.report(write.store, context.at, StoreChange::Updates(change.updates));
+    }
     Ok(Outcome::Done)
 }
 
@@ -90,7 +94,7 @@ pub(super) fn other_values(tuples: &dyn TupleReader, key: &TupleKey) -> Result<V
     Ok(others)
 }
 
-/// Applies an update, and returns what to report to watchers; nothing if it changed nothing.
+/// Applies an update, and returns what to report to watchers and to the store's observer; nothing if it changed nothing.
 fn apply_update<B: StateBatch>(
     batch: &mut B,
     store: StoreId,
@@ -104,13 +108,13 @@ fn apply_update<B: StateBatch>(
             if current.as_ref() == Some(&update.tuple.qualifiers) {
                 return Ok(None);
             }
-            batch.put_at_time(store, at, &update.tuple, context.tuple_time())?;
+            batch.put_unreported(store, at, &update.tuple.key, Some(&update.tuple.qualifiers), context.tuple_time())?;
             context.grow(current.is_none().into());
             Ok(Some(TupleUpdate { kind: update.kind.unmarked(), tuple: update.tuple.clone() }))
         }
         UpdateKind::Delete => {
             let Some(current) = current else { return Ok(None) };
-            batch.delete(store, at, &update.tuple.key)?;
+            batch.put_unreported(store, at, &update.tuple.key, None, None)?;
             context.grow(-1);
             Ok(Some(told.deletion(update.tuple.key.clone(), current, &update.tuple.qualifiers)))
         }
@@ -268,7 +272,9 @@ pub(super) fn remove_expired<B: StateBatch>(
     if Mutant::RemoveToldTwice.is_on() {
         updates.extend_from_within(..);
     }
-    record_change(batch, remove.store, context, updates, "")?;
+    if !updates.is_empty() {
+        batch.put_change(remove.store, context.at, &context.change(updates, String::new()))?;
+    }
     Ok(Outcome::Deleted { count, partial: false })
 }
 
@@ -296,19 +302,6 @@ pub(super) fn write_schema<S: StateStore>(
     context.date_schema(batch, write.store)?;
     batch.put_change(write.store, at, &context.schema_change(String::new()))?;
     Ok(Outcome::Done)
-}
-
-fn record_change<B: StateBatch>(
-    batch: &mut B,
-    store: StoreId,
-    context: CommandContext<'_>,
-    updates: Vec<TupleUpdate>,
-    metadata_json: &str,
-) -> Result<(), StoreError> {
-    if updates.is_empty() {
-        return Ok(());
-    }
-    batch.put_change(store, context.at, &context.change(updates, metadata_json.to_owned()))
 }
 
 // How deletions are reported to watchers: from [`FeatureLevel::EXPIRATION`] on, with the qualifiers of the tuple.

@@ -225,6 +225,7 @@ impl CommitObserver for Graphs {
             }
             let taken = match &change {
                 StoreChange::Put(tuple) => writer.put(at, tuple),
+                StoreChange::Updates(updates) => writer.update_all(at, updates),
                 StoreChange::Delete(key) => {
                     writer.delete(at, key);
                     Ok(())

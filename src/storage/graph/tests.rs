@@ -14,7 +14,7 @@ use quorate_core::model::{
 use super::Graphs;
 use crate::store::{
     ChangeRecord, CheckpointStore, MemoryStore, Probe, ProbeHint, ReadView, RocksStore, StateBatch, StateStore,
-    StoreError, StoreOptions, SubjectRow, TupleReader,
+    StoreChange, StoreError, StoreOptions, SubjectRow, TupleReader,
 };
 
 const OTHER: StoreId = StoreId::new(7);
@@ -85,6 +85,7 @@ fn write<S: StateStore>(store: &S, entries: &[Entry]) {
     for (elsewhere, changes) in entries {
         at = rev(at.index() + 1);
         let id = if *elsewhere { OTHER } else { StoreId::DEFAULT };
+        let reports_at_once = at.index().is_multiple_of(3);
         let mut updates = Vec::new();
         for (number, way) in changes {
             let key = key(*number);
@@ -100,6 +101,10 @@ fn write<S: StateStore>(store: &S, entries: &[Entry]) {
                 None => (UpdateKind::Delete, Tuple::unqualified(key)),
             };
             match kind {
+                _ if reports_at_once => {
+                    let qualifiers = way.is_some().then_some(&tuple.qualifiers);
+                    batch.put_unreported(id, at, &tuple.key, qualifiers, None).unwrap()
+                }
                 UpdateKind::Create | UpdateKind::Touch | UpdateKind::CreateValue | UpdateKind::TouchValue => {
                     batch.put(id, at, &tuple).unwrap()
                 }
@@ -110,6 +115,9 @@ fn write<S: StateStore>(store: &S, entries: &[Entry]) {
         }
         let change = ChangeRecord { updates, ..ChangeRecord::default() };
         batch.put_change(id, at, &change).unwrap();
+        if reports_at_once {
+            batch.report(id, at, StoreChange::Updates(change.updates));
+        }
     }
     batch.commit(at).unwrap();
 }

@@ -94,13 +94,16 @@ impl RecentChanges {
     }
 
     fn note(&self, CommittedChange { store, at, change }: &CommittedChange) {
-        let keys = match change {
-            StoreChange::Put(Tuple { key, .. }) | StoreChange::Delete(key) => std::slice::from_ref(key),
-            StoreChange::DeleteAll(keys) if keys.len() <= MAX_TUPLES_OF_COMMIT => keys.as_slice(),
-            StoreChange::DeleteAll(_) | StoreChange::DeleteStore => return self.note_change_of_everything(*at),
+        let note_key = |key: &TupleKey| {
+            for slot in TupleRange::around(key).into_iter().flat_map(|range| self.slots_of(*store, range)) {
+                slot.fetch_max(at.index(), Ordering::Relaxed);
+            }
         };
-        for slot in keys.iter().flat_map(TupleRange::around).flat_map(|range| self.slots_of(*store, range)) {
-            slot.fetch_max(at.index(), Ordering::Relaxed);
+        match change {
+            StoreChange::Put(Tuple { key, .. }) | StoreChange::Delete(key) => note_key(key),
+            StoreChange::Updates(updates) => updates.iter().for_each(|update| note_key(&update.tuple.key)),
+            StoreChange::DeleteAll(keys) if keys.len() <= MAX_TUPLES_OF_COMMIT => keys.iter().for_each(note_key),
+            StoreChange::DeleteAll(_) | StoreChange::DeleteStore => self.note_change_of_everything(*at),
         }
     }
 }
@@ -113,7 +116,9 @@ struct Recorder {
 
 impl CommitObserver for Recorder {
     fn committed(&self, changes: Vec<CommittedChange>, applied: Revision) {
-        if changes.len() > MAX_TUPLES_OF_COMMIT {
+        let tuples =
+            |it: &CommittedChange| if let StoreChange::Updates(updates) = &it.change { updates.len() } else { 1 };
+        if changes.iter().map(tuples).sum::<usize>() > MAX_TUPLES_OF_COMMIT {
             self.record.note_change_of_everything(applied);
         } else {
             changes.iter().for_each(|change| self.record.note(change));

@@ -18,6 +18,8 @@ const RECORDED_FORMAT: u8 = 3;
 const CHANGELOG: &str = "changelog";
 /// The maximum size of a record. The largest deletion of one entry, with all names at maximum length, stays below it.
 const RECORD_BYTES: usize = 512 << 20;
+/// The initial capacity: enough for the record of a small write.
+const USUAL_BYTES: usize = 256;
 
 fn config() -> impl bincode::config::Config {
     bincode::config::standard().with_limit::<RECORD_BYTES>()
@@ -75,7 +77,8 @@ pub(super) fn encode(keyspace: &'static str, record: &impl Serialize) -> Result<
 }
 
 fn encode_as(format: u8, keyspace: &'static str, record: &impl Serialize) -> Result<Vec<u8>, StoreError> {
-    let mut bytes = vec![format];
+    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    bytes.push(format);
     bincode::serde::encode_into_std_write(record, &mut bytes, config())
         .map_err(|e| StoreError::Engine(format!("a record of {keyspace} does not encode: {e}")))?;
     Ok(bytes)

@@ -26,6 +26,10 @@ enum Write {
     Put(usize),
     PutExpiring(usize, u8),
     Delete(usize),
+    /// Deletes this tuple and the previous one at once.
+    DeleteAll(usize),
+    /// Fetches every so many tuples, and some of them twice.
+    Fetch(usize),
     Schema(u8),
     /// Keeps one more schema version, and at most this many.
     Keep(u8),
@@ -57,6 +61,8 @@ fn step() -> impl Strategy<Value = Action> {
         6 => (0..tuples).prop_map(Write::Put),
         3 => (0..tuples, 0..5u8).prop_map(|(tuple, at)| Write::PutExpiring(tuple, at)),
         4 => (0..tuples).prop_map(Write::Delete),
+        1 => (1..tuples).prop_map(Write::DeleteAll),
+        2 => (1..4usize).prop_map(Write::Fetch),
         1 => any::<u8>().prop_map(Write::Schema),
         2 => (0..4u8).prop_map(Write::Keep),
         1 => (0..3u8).prop_map(Write::Counters),
@@ -99,6 +105,17 @@ pub(in crate::store) fn apply<S: StateStore>(
                 batch.put(step.tenant, at, &expiring).unwrap();
             }
             Write::Delete(i) => batch.delete(step.tenant, at, &tuple(*i).key).unwrap(),
+            Write::DeleteAll(i) => {
+                batch.delete_all(step.tenant, at, vec![tuple(*i).key, tuple(*i - 1).key]).unwrap();
+                if i.is_multiple_of(2) {
+                    assert_eq!(batch.lookup(step.tenant, &tuple(*i).key).unwrap(), None);
+                }
+            }
+            Write::Fetch(every) => {
+                let keys: Vec<_> =
+                    universe.iter().step_by(*every).chain(&universe[..4]).map(|text| key(text)).collect();
+                batch.fetch(&mut keys.iter().map(|key| (step.tenant, key))).unwrap();
+            }
             Write::Schema(n) => {
                 let written_at = rev(at.index().saturating_sub((*n % 3).into()));
                 batch.enforce_schema(step.tenant, at, written_at, &format!("schema {n}")).unwrap();

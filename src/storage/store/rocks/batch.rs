@@ -6,7 +6,7 @@ use std::sync::Arc;
 use foldhash::{HashMap, HashMapExt as _};
 use quorate_core::model::{
     Counter, IdempotencyKey, ModelUlid, Qualifiers, Revision, SchemaReleases, StoreId, StoreName, StoreRecord,
-    TimestampMs, Tuple, TupleKey, WriteRecord,
+    TimestampMs, TupleKey, WriteRecord,
 };
 use quorate_runtime::mutants::Mutant;
 use rocksdb::WriteBatch;
@@ -20,21 +20,22 @@ use super::super::{
 use super::database::engine;
 use super::instance::DatabaseInstance;
 use super::keys::{self, MetaRecord};
-use super::mvcc::{self, LATEST, LiveVersion};
+use super::mvcc::{self, LATEST};
 use super::options::Family;
-use super::shared_iterator::SharedIterator;
+use super::tuple_overlay::TupleOverlay;
 use super::values::SchemaValue;
 use super::{
     expiration_index, idempotency, key_values, openfga_models, schema_releases, store_catalog, values, write_times,
 };
 
+/// Room for the records of a small batch.
+const USUAL_BATCH_BYTES: usize = 1000;
+
 /// The open batch of a [`RocksStore`](super::RocksStore).
 pub struct RocksBatch<'a> {
     generation: Arc<DatabaseInstance>,
     batch: WriteBatch,
-    versions: [TupleVersions; 2],
-    /// Tuples read and written so far. Looked up, never iterated: the map's order cannot leak into the state.
-    tuples: HashMap<StoreId, HashMap<TupleKey, Option<LiveVersion>>>,
+    tuples: TupleOverlay,
     /// Deleted tuples that `tuples` may lack. They are added before the batch reads the engine again, which is rare.
     deleted: Vec<(StoreId, Arc<Vec<TupleKey>>)>,
     schemas: BTreeMap<StoreId, Revision>,
@@ -45,8 +46,10 @@ pub struct RocksBatch<'a> {
     requests: HashMap<(StoreId, IdempotencyKey), Option<RequestRecord>>,
     /// The remembered requests among them, in order.
     request_order: BTreeSet<(Revision, StoreId, IdempotencyKey)>,
-    /// Entries of the key-value tables read and written so far, by key; `None` if the key has no value.
-    key_values: HashMap<Vec<u8>, Option<Vec<u8>>>,
+    /// Entries of the key-value tables read so far, by key; `None` if the key has no value.
+    read_values: HashMap<Vec<u8>, Option<Vec<u8>>>,
+    /// Those written so far. The commit writes each once, however many entries of the log have changed it.
+    written_values: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     /// Whether tuples are indexed by expiration time.
     expirations: bool,
     /// The last revision whose time is unknown, if this batch begins to keep the times of writes.
@@ -57,51 +60,12 @@ pub struct RocksBatch<'a> {
     permit: WriterPermit<'a>,
 }
 
-/// The new versions of tuples, with keys in one order.
-struct TupleVersions {
-    order: ScanOrder,
-    /// Keys and values, one after the other.
-    bytes: Vec<u8>,
-    /// Where each key begins, where its value begins, and where that ends.
-    bounds: Vec<[usize; 3]>,
-}
-
-impl TupleVersions {
-    fn new(order: ScanOrder) -> Self {
-        Self { order, bytes: Vec::new(), bounds: Vec::new() }
-    }
-
-    /// Adds a version with `value` for each of `keys`.
-    fn add(&mut self, store: StoreId, at: Revision, keys: &[TupleKey], value: &[u8]) {
-        const USUAL_KEY_BYTES: usize = 64;
-        self.bytes.reserve(keys.len() * (USUAL_KEY_BYTES + value.len()));
-        self.bounds.extend(keys.iter().map(|key| {
-            let begin = self.bytes.len();
-            keys::append_tuple_key(&mut self.bytes, store, self.order, key, at);
-            self.bytes.extend_from_slice(value);
-            [begin, self.bytes.len() - value.len(), self.bytes.len()]
-        }));
-    }
-
-    /// Writes them in the order of their keys: the engine then finds the place of each near that of the previous one.
-    fn write(self, generation: &DatabaseInstance, batch: &mut WriteBatch) {
-        let Self { order, bytes, mut bounds } = self;
-        let key = |[begin, value, _]: &[usize; 3]| &bytes[*begin..*value];
-        // A stable sort: of two writes to one key, the later one counts.
-        bounds.sort_by(|a, b| key(a).cmp(key(b)));
-        let family = generation.handle(Family::of_tuples(order));
-        for [begin, value, end] in bounds {
-            batch.put_cf(family, &bytes[begin..value], &bytes[value..end]);
-        }
-    }
-}
-
 impl<'a> RocksBatch<'a> {
     pub(super) fn new(generation: Arc<DatabaseInstance>, permit: WriterPermit<'a>) -> Self {
         let order = WriteOrder::above(generation.retained());
         let expirations = generation.indexes_expirations();
         let batch = WriteBatch::default();
-        let tuples = HashMap::new();
+        let tuples = std::mem::take(&mut *generation.spare_overlay());
         let schemas = BTreeMap::new();
         let counters = BTreeMap::new();
         let releases = BTreeMap::new();
@@ -110,7 +74,6 @@ impl<'a> RocksBatch<'a> {
         Self {
             generation,
             batch,
-            versions: [ScanOrder::ByResource, ScanOrder::BySubject].map(TupleVersions::new),
             tuples,
             deleted: Vec::new(),
             schemas,
@@ -119,7 +82,8 @@ impl<'a> RocksBatch<'a> {
             releases,
             requests,
             request_order,
-            key_values: HashMap::new(),
+            read_values: HashMap::new(),
+            written_values: BTreeMap::new(),
             expirations,
             write_times: None,
             removes_names: false,
@@ -128,60 +92,38 @@ impl<'a> RocksBatch<'a> {
         }
     }
 
-    fn write(
+    /// Adds a version of the tuple at `position` of the overlay, and notes it there and in the index of expirations.
+    fn add_version(
         &mut self,
+        position: usize,
         store: StoreId,
         at: Revision,
         key: &TupleKey,
         what: Option<&Qualifiers>,
-        time: Option<TimestampMs>,
-    ) -> Result<(), StoreError> {
-        self.add_versions(store, at, std::slice::from_ref(key), &values::encode_version(what, time)?);
-        self.remember(store, at, key, what);
-        Ok(())
-    }
-
-    fn add_versions(&mut self, store: StoreId, at: Revision, keys: &[TupleKey], value: &[u8]) {
-        self.order.note(at);
-        self.versions.iter_mut().for_each(|versions| versions.add(store, at, keys, value));
-    }
-
-    /// Notes a new version in `tuples`, and in the index of expirations.
-    fn remember(&mut self, store: StoreId, at: Revision, key: &TupleKey, what: Option<&Qualifiers>) {
-        let tuples = self.tuples.entry(store).or_default();
-        let known = tuples.get_mut(key);
+        value: &[u8],
+    ) {
+        self.tuples.add_version(Some(position), store, at, key, value);
+        let before = std::mem::replace(self.tuples.live(position), what.map(|qualifiers| (at, qualifiers.clone())));
         if self.expirations {
-            let meta = self.generation.handle(Family::Meta);
             let entry = |(at, qualifiers): (Revision, &Qualifiers)| {
                 let version = || keys::tuple_key(store, ScanOrder::ByResource, key, at);
                 qualifiers.expires_at.map(|expires_at| expiration_index::entry(expires_at, &version()))
             };
             // The replaced version is known here, so its entry can be removed now, and no scan finds it later.
-            if let Some(before) = known.as_deref().and_then(Option::as_ref).and_then(|(at, it)| entry((*at, it))) {
-                self.batch.delete_cf(meta, before);
+            if let Some(before) = before.as_ref().and_then(|(at, it)| entry((*at, it))) {
+                self.batch.delete_cf(self.generation.handle(Family::Meta), before);
             }
             if let Some(entry) = what.and_then(|qualifiers| entry((at, qualifiers))) {
-                self.batch.put_cf(meta, entry, []);
+                self.batch.put_cf(self.generation.handle(Family::Meta), entry, []);
             }
         }
-        let live = what.map(|qualifiers| (at, qualifiers.clone()));
-        match known {
-            Some(own) => *own = live,
-            None => drop(tuples.insert(key.clone(), live)),
-        }
-    }
-
-    fn known(&self, store: StoreId, key: &TupleKey) -> Option<&Option<LiveVersion>> {
-        self.tuples.get(&store)?.get(key)
     }
 
     /// Adds `deleted` to `tuples`. Whatever is there already is as new, or newer.
     fn remember_deleted(&mut self) {
-        for (store, keys) in self.deleted.drain(..) {
-            let tuples = self.tuples.entry(store).or_default();
-            tuples.reserve(keys.len());
+        for (store, keys) in std::mem::take(&mut self.deleted) {
             for key in keys.iter() {
-                tuples.entry(key.clone()).or_default();
+                self.tuples.find_or_add(store, key);
             }
         }
     }
@@ -233,57 +175,58 @@ impl ModelBatch for RocksBatch<'_> {
 
 impl StateBatch for RocksBatch<'_> {
     fn lookup_written(&mut self, store: StoreId, key: &TupleKey) -> Result<Option<(Revision, Qualifiers)>, StoreError> {
-        if !self.deleted.is_empty() && self.known(store, key).is_none() {
+        if !self.deleted.is_empty() && self.tuples.find(store, key).is_none() {
             self.remember_deleted();
         }
-        if let Some(own) = self.known(store, key) {
-            return Ok(own.clone());
+        let (position, is_new) = self.tuples.find_or_add_near(1, store, key);
+        if is_new {
+            *self.tuples.live(position) = mvcc::newest(self.generation.db(), store, key, LATEST, StorageTier::Disk)?;
         }
-        let found = mvcc::newest(self.generation.db(), store, key, LATEST, StorageTier::Disk)?;
-        // Most callers look a tuple up again in order to change it.
-        self.tuples.entry(store).or_default().insert(key.clone(), found.clone());
-        Ok(found)
+        Ok(self.tuples.live(position).clone())
     }
 
     fn value(&mut self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let disk_key = key_values::disk_key(store, key);
-        if let Some(known) = self.key_values.get(&disk_key) {
+        if let Some(known) = self.written_values.get(&disk_key).or_else(|| self.read_values.get(&disk_key)) {
             return Ok(known.clone());
         }
         let found = key_values::get(&self.generation, &disk_key)?;
-        self.key_values.insert(disk_key, found.clone());
+        self.read_values.insert(disk_key, found.clone());
         Ok(found)
+    }
+
+    fn cached_value(&mut self, store: StoreId, key: u8) -> Result<Option<Vec<u8>>, StoreError> {
+        let disk_key = key_values::disk_key(store, &[key]);
+        match self.written_values.get(&disk_key) {
+            Some(own) => Ok(own.clone()),
+            None => self.generation.values().get(&self.generation, disk_key),
+        }
     }
 
     fn prefetch_values(&mut self, store: StoreId, keys: Vec<Vec<u8>>) -> Result<(), StoreError> {
         let disk_keys = keys.iter().map(|key| key_values::disk_key(store, key));
         let mut disk_keys: Vec<Vec<u8>> =
-            disk_keys.filter(|disk_key| !self.key_values.contains_key(disk_key)).collect();
+            disk_keys.filter(|disk_key| !self.read_values.contains_key(disk_key)).collect();
         disk_keys.sort_unstable();
         disk_keys.dedup();
         let found = key_values::get_all(&self.generation, &disk_keys)?;
-        self.key_values.extend(disk_keys.into_iter().zip(found));
+        self.read_values.extend(disk_keys.into_iter().zip(found));
         Ok(())
     }
 
     fn put_value(&mut self, store: StoreId, key: &[u8], value: Option<&[u8]>) -> Result<(), StoreError> {
-        let disk_key = key_values::disk_key(store, key);
-        key_values::put(&self.generation, &mut self.batch, &disk_key, value);
-        self.key_values.insert(disk_key, value.map(<[u8]>::to_vec));
+        self.written_values.insert(key_values::disk_key(store, key), value.map(<[u8]>::to_vec));
         Ok(())
     }
 
     fn fetch(&mut self, keys: &mut dyn Iterator<Item = (StoreId, &TupleKey)>) -> Result<(), StoreError> {
         self.remember_deleted();
-        let wanted: Vec<_> = keys.filter(|&(store, key)| self.known(store, key).is_none()).collect();
-        let Some((first, _)) = wanted.first() else { return Ok(()) };
-        // The tuples nearly always belong to one store.
-        self.tuples.entry(*first).or_default().reserve(wanted.len());
-        let mut seeker = SharedIterator::new(self.generation.db(), ScanOrder::ByResource, StorageTier::Disk);
-        seeker.newest_of_all(&wanted, &mut |number, found| {
-            let (store, key) = wanted[number];
-            self.tuples.entry(store).or_default().insert(key.clone(), found);
-        })
+        self.tuples.fetch(&self.generation, keys)?;
+        if self.batch.is_empty() {
+            // Most tuples are fetched in order to be written: in both orders, and to the changelog.
+            self.batch = WriteBatch::with_capacity_bytes(USUAL_BATCH_BYTES + 3 * self.tuples.key_bytes());
+        }
+        Ok(())
     }
 
     fn schema_revision(&mut self, store: StoreId) -> Result<Option<Revision>, StoreError> {
@@ -345,40 +288,43 @@ impl StateBatch for RocksBatch<'_> {
         self.order.note(at);
         store_catalog::delete(&self.generation, &mut self.batch, at, store);
         self.removes_names = true;
-        self.permit.note(store.id, at, || StoreChange::DeleteStore);
+        self.permit.note(store.id, at, StoreChange::DeleteStore);
         Ok(())
     }
 
-    fn put_at_time(
+    fn put_unreported(
         &mut self,
         store: StoreId,
         at: Revision,
-        tuple: &Tuple,
+        key: &TupleKey,
+        qualifiers: Option<&Qualifiers>,
         time: Option<TimestampMs>,
     ) -> Result<(), StoreError> {
-        self.write(store, at, &tuple.key, Some(&tuple.qualifiers), time)?;
-        self.permit.note(store, at, || StoreChange::Put(tuple.clone()));
+        let value = values::encode_version(qualifiers, time)?;
+        self.order.note(at);
+        let (position, _) = self.tuples.find_or_add_near(0, store, key);
+        self.add_version(position, store, at, key, qualifiers, &value);
         Ok(())
     }
 
-    fn delete(&mut self, store: StoreId, at: Revision, key: &TupleKey) -> Result<(), StoreError> {
-        self.write(store, at, key, None, None)?;
-        self.permit.note(store, at, || StoreChange::Delete(key.clone()));
-        Ok(())
+    fn report(&mut self, store: StoreId, at: Revision, change: StoreChange) {
+        self.permit.note(store, at, change);
     }
 
     fn delete_all(&mut self, store: StoreId, at: Revision, keys: Vec<TupleKey>) -> Result<(), StoreError> {
         if keys.is_empty() {
             return Ok(());
         }
-        self.add_versions(store, at, &keys, &values::encode_version(None, None)?);
+        self.order.note(at);
+        let tombstone = values::encode_version(None, None)?;
         for key in &keys {
-            if self.known(store, key).is_some() {
-                self.remember(store, at, key, None);
+            match self.tuples.find(store, key) {
+                Some(position) => self.add_version(position, store, at, key, None, &tombstone),
+                None => self.tuples.add_version(None, store, at, key, &tombstone),
             }
         }
         let keys = Arc::new(keys);
-        self.permit.note(store, at, || StoreChange::DeleteAll(Arc::clone(&keys)));
+        self.permit.note(store, at, StoreChange::DeleteAll(Arc::clone(&keys)));
         self.deleted.push((store, keys));
         Ok(())
     }
@@ -493,8 +439,10 @@ impl StateBatch for RocksBatch<'_> {
 
     fn commit(mut self, applied: Revision) -> Result<(), StoreError> {
         let retained = self.order.finish(applied);
-        for versions in self.versions {
-            versions.write(&self.generation, &mut self.batch);
+        self.tuples.write(&self.generation, &mut self.batch);
+        *self.generation.spare_overlay() = self.tuples.recycled();
+        for (disk_key, value) in &self.written_values {
+            key_values::put(&self.generation, &mut self.batch, disk_key, value.as_deref());
         }
         let meta = self.generation.handle(Family::Meta);
         self.batch.put_cf(meta, MetaRecord::AppliedRevision.key(), values::encode_revision(applied));
@@ -512,6 +460,7 @@ impl StateBatch for RocksBatch<'_> {
         } else {
             self.generation.db().write(self.batch).map_err(engine)?;
         }
+        self.generation.values().update(self.written_values);
         if self.expirations {
             self.generation.index_expirations();
         }

@@ -16,14 +16,15 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::model::{Revision, StoreId, TimestampMs, TupleKey};
+use quorate_core::model::{Revision, StoreId, TimestampMs};
 use rocksdb::{ReadOptions, WriteBatch};
 
 use super::super::{ExpiredPage, ExpiringTuple, ScanOrder, StorageTier, StoreError};
+use super::byte_list::ByteList;
 use super::database::{engine, read_meta};
 use super::instance::DatabaseInstance;
 use super::keys::{self, MetaRecord};
-use super::mvcc::RawIterator;
+use super::mvcc::{LATEST, RawIterator};
 use super::options::Family;
 use super::shared_iterator::SharedIterator;
 use super::{store_catalog, values};
@@ -137,11 +138,14 @@ pub(super) fn count(
 
 /// For each entry, whether it names the newest version of its tuple, in a store that exists.
 fn are_newest(generation: &DatabaseInstance, looked: &[ExpiringTuple]) -> Result<Vec<bool>, StoreError> {
-    let wanted: Vec<(StoreId, &TupleKey)> = looked.iter().map(|it| (it.store, &it.key)).collect();
+    let mut wanted = ByteList::default();
+    for it in looked {
+        wanted.push(|bytes| keys::append_tuple_key(bytes, it.store, ORDER, &it.key, LATEST));
+    }
     let mut are_newest = vec![false; looked.len()];
     // Opened after the entries were read: a version that is not the newest here will never be the newest again.
     let mut seeker = SharedIterator::new(generation.db(), ORDER, StorageTier::Disk);
-    seeker.newest_of_all(&wanted, &mut |number, live| {
+    seeker.newest_of_all(&wanted, &wanted.sorted(0..looked.len()), &mut |number, live| {
         let ExpiringTuple { expires_at, written_at, .. } = looked[number];
         are_newest[number] = live.is_some_and(|(at, it)| (at, it.expires_at) == (written_at, Some(expires_at)));
     })?;

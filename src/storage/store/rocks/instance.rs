@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use quorate_core::model::{Revision, StoreId};
 use quorate_runtime::log_warn;
 use rocksdb::{Cache, ColumnFamily};
@@ -17,11 +17,13 @@ use super::super::StoreError;
 use super::super::revision_bounds::ReadableRevisions;
 use super::data_folder::{DataFolder, GenerationId};
 use super::database::{Database, engine, handle, read_meta, write_times_unknown_through};
+use super::key_values::ValueCache;
 use super::keys::MetaRecord;
 use super::mvcc::LATEST;
 use super::options::{Family, StoreOptions};
 use super::pins::Pins;
 use super::store_cache::StoreCache;
+use super::tuple_overlay::TupleOverlay;
 use super::{durable_files, mvcc, options, schema_releases, values, wal_repair};
 
 /// The format of the whole database: keys, values, column families. A newer format is refused.
@@ -63,6 +65,9 @@ pub(super) struct DatabaseInstance {
     releases: RwLock<HashMap<StoreId, Option<schema_releases::DatedReleases>>>,
     /// The cache of stores that were looked up.
     stores: StoreCache,
+    values: ValueCache,
+    /// The empty overlay of the last batch, for its buffers.
+    spare_overlay: Mutex<TupleOverlay>,
     files: InstanceFiles,
 }
 
@@ -139,7 +144,22 @@ impl DatabaseInstance {
         let schemas = RwLock::default();
         let releases = RwLock::default();
         let stores = StoreCache::default();
-        Ok(Self { db, applied, oldest, expirations, write_times, pins, schemas, has_releases, releases, stores, files })
+        let (values, spare_overlay) = Default::default();
+        Ok(Self {
+            db,
+            applied,
+            oldest,
+            expirations,
+            write_times,
+            pins,
+            schemas,
+            has_releases,
+            releases,
+            stores,
+            values,
+            spare_overlay,
+            files,
+        })
     }
 
     pub(super) fn id(&self) -> GenerationId {
@@ -192,6 +212,14 @@ impl DatabaseInstance {
     /// The cache of stores that were looked up.
     pub(super) fn stores(&self) -> &StoreCache {
         &self.stores
+    }
+
+    pub(super) fn values(&self) -> &ValueCache {
+        &self.values
+    }
+
+    pub(super) fn spare_overlay(&self) -> MutexGuard<'_, TupleOverlay> {
+        self.spare_overlay.lock()
     }
 
     /// The revision of the newest schema of `store`. It may be newer than the published revision.

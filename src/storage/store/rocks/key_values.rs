@@ -9,6 +9,10 @@
 //! introduces sources has such entries. A column family of their own would keep earlier versions from opening the
 //! database, whatever the level.
 
+use std::collections::BTreeMap;
+
+use foldhash::HashMap;
+use parking_lot::RwLock;
 use quorate_core::model::StoreId;
 use rocksdb::{ReadOptions, WriteBatch};
 
@@ -19,6 +23,45 @@ use super::options::Family;
 
 const KEY_PREFIX: [u8; 4] = [u8::MAX; 4];
 const FAMILY: Family = Family::Requests;
+/// The length of a key on disk whose value may be cached.
+const CACHED_KEY_BYTES: usize = KEY_PREFIX.len() + size_of::<StoreId>() + 1;
+/// The most values in the cache: those of more stores than are written at the same time.
+const MAX_CACHED: usize = 16_384;
+
+/// The values of [`KeyValues::cached_value`](crate::store::KeyValues::cached_value), by their keys on disk. A snapshot that is
+/// installed is another database, with a cache of its own.
+#[derive(Default)]
+pub(super) struct ValueCache(RwLock<HashMap<Vec<u8>, Option<Vec<u8>>>>);
+
+impl ValueCache {
+    pub(super) fn get(&self, generation: &DatabaseInstance, disk_key: Vec<u8>) -> Result<Option<Vec<u8>>, StoreError> {
+        if let Some(known) = self.0.read().get(&disk_key) {
+            return Ok(known.clone());
+        }
+        // Read under the lock: a write that this read misses updates the cache afterwards.
+        let mut cached = self.0.write();
+        let found = get(generation, &disk_key)?;
+        if cached.len() >= MAX_CACHED {
+            cached.clear();
+        }
+        cached.insert(disk_key, found.clone());
+        Ok(found)
+    }
+
+    /// Must be called after `written` is in the database, but before it is published.
+    pub(super) fn update(&self, written: BTreeMap<Vec<u8>, Option<Vec<u8>>>) {
+        for (disk_key, value) in written.into_iter().filter(|(disk_key, _)| disk_key.len() == CACHED_KEY_BYTES) {
+            if let Some(known) = self.0.write().get_mut(&disk_key) {
+                *known = value;
+            }
+        }
+    }
+
+    /// Must be called after the table of a store was removed.
+    pub(super) fn clear(&self) {
+        self.0.write().clear();
+    }
+}
 
 pub(super) fn disk_key(store: StoreId, key: &[u8]) -> Vec<u8> {
     let mut disk_key = Vec::with_capacity(KEY_PREFIX.len() + 4 + key.len());
@@ -110,7 +153,50 @@ pub(super) fn remove_range(
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::model::Revision;
+
     use super::*;
+    use crate::store::rocks::store_catalog;
+    use crate::store::{CheckpointStore, KeyValues, RocksStore, StateBatch, StateStore, StoreOptions};
+
+    #[test]
+    fn a_cached_value_follows_commits_snapshots_and_removed_stores() {
+        const STORE: StoreId = StoreId::new(7);
+        let dir = tempfile::tempdir().unwrap();
+        let [state, other] =
+            ["a", "b"].map(|name| RocksStore::open(&dir.path().join(name), StoreOptions::default()).unwrap());
+        let write = |state: &RocksStore, at: Option<u64>, values: &[Option<u8>]| {
+            let mut batch = state.batch();
+            for value in values {
+                batch.put_value(STORE, b"N", value.as_ref().map(std::slice::from_ref)).unwrap();
+                assert_eq!(batch.cached_value(STORE, b'N').unwrap(), value.map(|value| vec![value]));
+            }
+            if let Some(at) = at {
+                batch.commit(Revision::new(at)).unwrap();
+            }
+        };
+        let shown = || {
+            let stored = state.stored_value(STORE, b"N").unwrap();
+            assert_eq!(state.cached_value(STORE, b'N').unwrap(), stored);
+            assert_eq!(state.batch().cached_value(STORE, b'N').unwrap(), stored);
+            stored
+        };
+        assert_eq!(shown(), None);
+        write(&state, Some(1), &[Some(1), None, Some(2)]);
+        assert_eq!(shown(), Some(vec![2]));
+        write(&state, None, &[Some(3)]);
+        assert_eq!(shown(), Some(vec![2]), "the batch was dropped");
+        write(&state, Some(2), &[None]);
+        assert_eq!(shown(), None);
+
+        write(&other, Some(3), &[Some(4)]);
+        let checkpoint = dir.path().join("checkpoint");
+        other.checkpoint_after(None, &checkpoint).unwrap();
+        state.install(&checkpoint).unwrap();
+        assert_eq!(shown(), Some(vec![4]));
+        store_catalog::remove_data(&state.generation(), STORE).unwrap();
+        assert_eq!(shown(), None);
+    }
 
     #[test]
     fn the_bytes_are_as_documented() {

@@ -257,6 +257,21 @@ pub(super) fn append_tuple_key(bytes: &mut Vec<u8>, store: StoreId, order: ScanO
     *bytes = TupleNames::of(key).in_order(order).into_iter().fold(prefix, Prefix::name).version(at);
 }
 
+/// Appends the key of the version `at` of the tuple that `other` is a key of.
+pub(super) fn append_other_version(bytes: &mut Vec<u8>, other: &[u8], at: Revision) {
+    bytes.extend_from_slice(&other[..other.len() - INDEX_BYTES]);
+    bytes.extend_from_slice(&(!at.index()).to_be_bytes());
+}
+
+/// Whether `disk_key` is the key by resource of some version of this tuple.
+pub(super) fn is_key_by_resource(disk_key: &[u8], store: StoreId, key: &TupleKey) -> bool {
+    let names = TupleNames::of(key).in_order(ScanOrder::ByResource);
+    let rest = disk_key.strip_prefix(&store.get().to_be_bytes()).and_then(|rest| {
+        names.into_iter().try_fold(rest, |rest, name| rest.strip_prefix(name.as_bytes())?.strip_prefix(&[SEPARATOR]))
+    });
+    rest.is_some_and(|version| version.len() == INDEX_BYTES)
+}
+
 /// Decodes the tuple and the revision in a key from [`tuple_key`]; [`StoreError::Corrupt`] if the key is invalid.
 pub fn decode_tuple_key(order: ScanOrder, key: &[u8]) -> Result<(TupleKey, Revision), StoreError> {
     let (tuple, at) = split_version(order, key)?;

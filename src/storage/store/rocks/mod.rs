@@ -1,6 +1,7 @@
 //! The durable store: MVCC over RocksDB. See [`keys`] for the disk format and [`view`] for why views need no snapshot.
 
 mod batch;
+mod byte_list;
 mod changelog;
 mod checkpoint;
 mod checkpoint_install;
@@ -30,6 +31,7 @@ mod store_cache;
 mod store_catalog;
 #[cfg(test)]
 mod tests;
+mod tuple_overlay;
 mod values;
 mod view;
 mod wal_repair;

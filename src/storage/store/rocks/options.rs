@@ -123,6 +123,10 @@ impl Family {
         options.set_max_bytes_for_level_base(LEVEL_BASE_BYTES);
         match self {
             Self::TuplesByResource | Self::TuplesBySubject => {
+                // A batch is sorted. With this hint, the search for a key's place begins at the previous key of its store.
+                options = options
+                    .get_options_from_string("memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.4")
+                    .expect("the engine knows this option");
                 // A key ends in a version that readers do not know, so a filter over whole keys would never be used.
                 table.set_bloom_filter(10.0, false);
                 table.set_whole_key_filtering(false);
@@ -134,7 +138,8 @@ impl Family {
                 options.set_level_zero_file_num_compaction_trigger(NEWEST_TUPLE_FILES);
                 options.set_target_file_size_base(TUPLE_FILE_BYTES);
                 options.set_target_file_size_multiplier(2);
-                options.set_memtable_prefix_bloom_ratio(0.05);
+                // Ten bits or more for each tuple. Every write sets bits, so a larger filter only misses the CPU's cache.
+                options.set_memtable_prefix_bloom_ratio(0.01);
                 options.add_compact_on_deletion_collector_factory(DELETION_WINDOW, DELETIONS, DELETED_PART);
             }
             // Nearly every key that is looked up is new.

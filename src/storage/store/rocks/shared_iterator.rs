@@ -6,9 +6,10 @@
 use quorate_core::model::{Revision, StoreId, TupleKey};
 
 use super::super::{ScanOrder, StorageTier, StoreError};
+use super::byte_list::ByteList;
 use super::database::Database;
 use super::keys::{self, Prefix};
-use super::mvcc::{self, LATEST, LiveVersion, RawIterator, ScanEnd, SeekRange, Visit};
+use super::mvcc::{self, LiveVersion, RawIterator, ScanEnd, SeekRange, Visit};
 
 /// The maximum number of consecutive deletions that the iterator skips.
 const MAX_SKIPPED_DELETIONS: u64 = 32;
@@ -53,30 +54,28 @@ impl<'a> SharedIterator<'a> {
     ) -> Result<Option<LiveVersion>, StoreError> {
         let newest = keys::tuple_key(store, self.order, key, revision);
         self.iterator.seek(&newest);
-        self.found(&self.iterator, &newest, store, key, revision)
+        self.found(&self.iterator, &newest)
     }
 
-    /// Calls `visit` with the newest version of each of `wanted`, and its position there. Seeks in key order. If a seek
-    /// finds nothing between two tuples of a group, it serves both: many new tuples of one resource cost little more
-    /// than one.
+    /// Calls `visit` with the position of each of `disk_keys` that `sorted` lists in key order, and the version that the key
+    /// seeks. If a seek finds nothing between two tuples of a group, it serves both: many new tuples of one resource cost
+    /// little more than one.
     pub(super) fn newest_of_all(
         &mut self,
-        wanted: &[(StoreId, &TupleKey)],
+        disk_keys: &ByteList,
+        sorted: &[usize],
         visit: &mut dyn FnMut(usize, Option<LiveVersion>),
     ) -> Result<(), StoreError> {
-        let disk_key = |(number, &(store, key))| (keys::tuple_key(store, self.order, key, LATEST), number);
-        let mut disk_keys: Vec<(Vec<u8>, usize)> = wanted.iter().enumerate().map(disk_key).collect();
-        disk_keys.sort_unstable();
-        let done = if disk_keys.len() < MIN_BATCH { 0 } else { self.lookup_adjacent(&disk_keys, wanted, visit)? };
+        let done = if sorted.len() < MIN_BATCH { 0 } else { self.lookup_adjacent(disk_keys, sorted, visit)? };
         let mut sought: Option<&[u8]> = None;
-        for (disk_key, number) in &disk_keys[done..] {
+        for &position in &sorted[done..] {
+            let disk_key = disk_keys.get(position);
             let same_group = sought.is_some_and(|sought| keys::group(sought) == keys::group(disk_key));
             if !same_group || !is_behind(&self.iterator, disk_key) {
                 self.iterator.seek(disk_key);
                 sought = Some(disk_key);
             }
-            let (store, key) = wanted[*number];
-            visit(*number, self.found(&self.iterator, disk_key, store, key, LATEST)?);
+            visit(position, self.found(&self.iterator, disk_key)?);
         }
         Ok(())
     }
@@ -85,13 +84,14 @@ impl<'a> SharedIterator<'a> {
     /// one seek serves all tuples in such a gap, whatever their groups. Returns how many tuples were looked up.
     fn lookup_adjacent(
         &self,
-        disk_keys: &[(Vec<u8>, usize)],
-        wanted: &[(StoreId, &TupleKey)],
+        disk_keys: &ByteList,
+        sorted: &[usize],
         visit: &mut dyn FnMut(usize, Option<LiveVersion>),
     ) -> Result<usize, StoreError> {
         let mut iterator = mvcc::iterate_tuples(self.db, self.order, SeekRange::Any, MAX_SKIPPED_DELETIONS, self.reach);
         let mut searches = 0;
-        for (done, (disk_key, number)) in disk_keys.iter().enumerate() {
+        for (done, &position) in sorted.iter().enumerate() {
+            let disk_key = disk_keys.get(position);
             if searches == 0 || !is_behind(&iterator, disk_key) {
                 if searches >= TRIAL_SEEKS && done < searches * MIN_TUPLES_PER_SEEK {
                     return Ok(done);
@@ -99,10 +99,9 @@ impl<'a> SharedIterator<'a> {
                 iterator.seek(disk_key);
                 searches += 1;
             }
-            let (store, key) = wanted[*number];
-            visit(*number, self.found(&iterator, disk_key, store, key, LATEST)?);
+            visit(position, self.found(&iterator, disk_key)?);
         }
-        Ok(disk_keys.len())
+        Ok(sorted.len())
     }
 
     /// Visits the tuples of one group from `from` on, as [`mvcc::pass`] does.
@@ -119,14 +118,7 @@ impl<'a> SharedIterator<'a> {
     }
 
     /// Reads the tuple's version from `iterator`, which is at the first key from `newest` on.
-    fn found(
-        &self,
-        iterator: &RawIterator<'_>,
-        newest: &[u8],
-        store: StoreId,
-        key: &TupleKey,
-        revision: Revision,
-    ) -> Result<Option<LiveVersion>, StoreError> {
+    fn found(&self, iterator: &RawIterator<'_>, newest: &[u8]) -> Result<Option<LiveVersion>, StoreError> {
         let (tuple, _) = keys::split_version(self.order, newest)?;
         match iterator.item() {
             Some((found, value)) => match keys::split_version(self.order, found)? {
@@ -135,7 +127,10 @@ impl<'a> SharedIterator<'a> {
             },
             None if iterator.status().is_ok() => Ok(None),
             // The shared iterator gave up. A bounded iterator gets further, or reports the same error.
-            None => mvcc::newest(self.db, store, key, revision, self.reach),
+            None => {
+                let (key, revision) = keys::decode_tuple_key(self.order, newest)?;
+                mvcc::newest(self.db, keys::store_of(newest)?, &key, revision, self.reach)
+            }
         }
     }
 }

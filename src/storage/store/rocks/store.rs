@@ -129,6 +129,11 @@ impl KeyValues for RocksStore {
     fn stored_value(&self, store: StoreId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         key_values::get(&self.generation(), &key_values::disk_key(store, key))
     }
+
+    fn cached_value(&self, store: StoreId, key: u8) -> Result<Option<Vec<u8>>, StoreError> {
+        let generation = self.generation();
+        generation.values().get(&generation, key_values::disk_key(store, &[key]))
+    }
 }
 
 impl StateStore for RocksStore {

@@ -252,7 +252,9 @@ pub(super) fn remove_data(generation: &DatabaseInstance, store: StoreId) -> Resu
     key_values::remove_data(generation, &mut batch, store)?;
     openfga_models::remove_data(generation, &mut batch, store);
     batch.delete_cf(generation.handle(Family::Meta), numbered(DELETED, store));
-    generation.db().write(batch).map_err(engine)
+    generation.db().write(batch).map_err(engine)?;
+    generation.values().clear();
+    Ok(())
 }
 
 #[cfg(test)]
