@@ -60,8 +60,9 @@ impl Entry {
     }
 }
 
-/// The largest record that is kept. Larger ones are rare, and would double the memory of an entry.
-const KEPT_BYTES: usize = 1 << 20;
+/// The largest record that is kept: that of an import's entry, unless its names are very long. Larger ones are rare, and would
+/// double the memory of an entry.
+const KEPT_BYTES: usize = 4 << 20;
 
 /// The place in a command for the record of its entry. Clones share it.
 #[derive(Clone, Default)]

@@ -149,9 +149,9 @@ fn outline(schema: &str) -> Vec<String> {
 }
 
 async fn import(cluster: &Connection, relationships: Vec<Relationship>) -> Result<(), CallError> {
-    let messages: Vec<ImportBulkRelationshipsRequest> = relationships
-        .chunks(MESSAGE)
-        .map(|part| ImportBulkRelationshipsRequest { relationships: part.to_vec() })
+    let mut rest = relationships.into_iter();
+    let messages: Vec<ImportBulkRelationshipsRequest> = (0..rest.len().div_ceil(MESSAGE))
+        .map(|_| ImportBulkRelationshipsRequest { relationships: rest.by_ref().take(MESSAGE).collect() })
         .collect();
     let imported = cluster
         .write(async |node| node.permissions().import_bulk_relationships(tokio_stream::iter(messages.clone())).await)
@@ -164,6 +164,7 @@ async fn import(cluster: &Connection, relationships: Vec<Relationship>) -> Resul
                 || error.effect() == quorate_client::Effect::Partial
                 || [Code::AlreadyExists, Code::Unimplemented].contains(&error.code()) =>
         {
+            let relationships: Vec<Relationship> = messages.into_iter().flat_map(|part| part.relationships).collect();
             touch(cluster, &relationships).await
         }
         Err(error) => Err(error),

@@ -7,6 +7,7 @@
 //! An entry that is refused for lack of space only grants. The import goes on, since later ones may have bans, and fails
 //! at its end.
 
+use std::hash::BuildHasher as _;
 use std::time::Duration;
 
 use foldhash::HashSet;
@@ -14,7 +15,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
 use quorate_consistency::Zookie;
-use quorate_core::model::{Effect, Error, ErrorCode, Revision, Tuple, TupleKey, TupleUpdate, UpdateKind, limits};
+use quorate_core::model::{Effect, Error, ErrorCode, Revision, Tuple, TupleUpdate, UpdateKind, limits};
 use quorate_runtime::clock::monotonic;
 use tokio::time::timeout;
 
@@ -25,6 +26,8 @@ use crate::backend::is_lack_of_space;
 
 /// An import ends if its client sends nothing for this long.
 const SENDER_TIMEOUT: Duration = Duration::from_secs(60);
+/// A batch with more tuples will probably fill an entry, so it gets that room at once, and is not copied again as it grows.
+const LONG_IMPORT_TUPLES: usize = 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ImportAnswer {
@@ -37,15 +40,20 @@ pub struct ImportAnswer {
 #[derive(Default)]
 struct ImportBatch {
     updates: Vec<TupleUpdate>,
-    keys: HashSet<TupleKey>,
+    /// The hashes of their keys, which take a twelfth of the memory of the keys.
+    hashes: HashSet<u64>,
     bytes: usize,
 }
 
 impl ImportBatch {
     /// Adds a tuple. One that the portion already has counts as existing, as it would with an entry in between.
     fn add(&mut self, tuple: Tuple) -> Result<(), Error> {
-        if !self.keys.insert(tuple.key.clone()) {
+        let hash = self.hashes.hasher().hash_one(&tuple.key);
+        if !self.hashes.insert(hash) && self.updates.iter().any(|update| update.tuple.key == tuple.key) {
             return Err(validation::already_exists(&tuple.key));
+        }
+        if self.updates.len() == LONG_IMPORT_TUPLES {
+            self.updates.reserve_exact(limits::IMPORT_ENTRY_TUPLES - LONG_IMPORT_TUPLES);
         }
         self.bytes += tuple.text_bytes();
         self.updates.push(TupleUpdate { kind: UpdateKind::Create, tuple });
