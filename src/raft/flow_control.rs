@@ -6,6 +6,9 @@
 //! "Few" follows the measured pace, which falls as the store grows and compactions take their share. Small writes never
 //! wait here.
 //!
+//! A write that is larger than the window is followed by the next one shortly before the voters should have applied it. So the
+//! next write is replicated meanwhile, and at most two such writes are unapplied.
+//!
 //! A voter that is down, cut off or catching up must not stop the work. It is not waited for until it keeps up again.
 
 use std::collections::BTreeSet;
@@ -21,6 +24,7 @@ use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
 use quorate_state_machine::{Applied, CommandBody, FeatureLevel, Outcome, TupleChange};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use crate::enforcement::ask_if_applied;
 use crate::leader::LeaderWatch;
@@ -89,10 +93,38 @@ pub(crate) struct FlowControl {
     unapplied: watch::Sender<usize>,
     /// The window in tuples, by the pace of the last bulk write.
     window: AtomicUsize,
+    pace: Mutex<Pace>,
     /// The voters that are not waited for.
     lagging: Mutex<BTreeSet<NodeId>>,
     /// The lagging voters that are being asked whether they keep up again.
     probed: Mutex<BTreeSet<NodeId>>,
+}
+
+/// How fast the voters apply writes that are larger than any window.
+#[derive(Default)]
+struct Pace {
+    /// The tuples of the last admitted write, and when it was admitted.
+    newest: Option<(usize, Instant)>,
+    /// When the voters finished the previous write.
+    finished: Option<Instant>,
+    /// The time for each tuple of the last large write.
+    per_tuple: Option<Duration>,
+}
+
+impl Pace {
+    fn finish(&mut self, tuples: usize, since: Instant, now: Instant) {
+        let begun = self.finished.replace(now).map_or(since, |finished| finished.max(since));
+        if tuples > MAX_TUPLES {
+            self.per_tuple = Some(now.saturating_duration_since(begun).div_f64(tuples as f64));
+        }
+    }
+
+    /// The time until the next write may follow, if the `unapplied` tuples are those of one large write.
+    fn until_next(&self, unapplied: usize, now: Instant) -> Option<Duration> {
+        let (tuples, since) = self.newest.filter(|(tuples, _)| *tuples == unapplied && *tuples > MAX_TUPLES)?;
+        let begun = self.finished.map_or(since, |finished| finished.max(since));
+        Some(self.per_tuple?.mul_f64(tuples as f64).saturating_sub(now.saturating_duration_since(begun) + WINDOW))
+    }
 }
 
 /// The tuples of one write, which count as unapplied while this lives.
@@ -119,6 +151,7 @@ impl Reservation {
         let tuples = self.backlog as u128 * WINDOW.as_micros() / took.as_micros().max(1);
         let tuples = usize::try_from(tuples).unwrap_or(usize::MAX);
         self.flow.window.store(tuples.clamp(MIN_TUPLES, MAX_TUPLES), Ordering::Relaxed);
+        self.flow.pace.lock().finish(self.tuples, self.since, monotonic());
     }
 }
 
@@ -134,8 +167,8 @@ impl FlowControl {
     }
 
     fn of(followers: Arc<dyn Followers>) -> Arc<Self> {
-        let (queue, unapplied, lagging, probed) = Default::default();
-        Arc::new(Self { followers, queue, unapplied, window: AtomicUsize::new(MAX_TUPLES), lagging, probed })
+        let (queue, unapplied, pace, lagging, probed) = Default::default();
+        Arc::new(Self { followers, queue, unapplied, window: AtomicUsize::new(MAX_TUPLES), pace, lagging, probed })
     }
 
     /// Waits until a write of `tuples` may be proposed.
@@ -143,7 +176,21 @@ impl FlowControl {
         let _first = self.queue.lock().await;
         let millis = usize::try_from(self.followers.distance().as_millis()).unwrap_or(usize::MAX);
         let window = || self.window.load(Ordering::Relaxed).saturating_add(millis.saturating_mul(TUPLES_PER_MS));
-        self.unapplied.subscribe().wait_for(|unapplied| *unapplied < window()).await.expect("the sender is here");
+        let mut changes = self.unapplied.subscribe();
+        loop {
+            let unapplied = *changes.borrow_and_update();
+            if unapplied < window() {
+                break;
+            }
+            let until_next = self.pace.lock().until_next(unapplied, monotonic());
+            match until_next {
+                Some(wait) => {
+                    let Ok(_changed) = timeout(wait, changes.changed()).await else { break };
+                }
+                None => changes.changed().await.expect("the sender is here"),
+            }
+        }
+        self.pace.lock().newest = Some((tuples, monotonic()));
         self.reserve(tuples)
     }
 
@@ -227,7 +274,7 @@ pub(crate) fn bulk_tuples(body: &CommandBody) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::{Instant, sleep, timeout};
+    use tokio::time::{Instant, sleep};
 
     use super::*;
 
@@ -316,6 +363,26 @@ mod tests {
             import(&follower, &flow, 10).await;
             assert_eq!(import(&follower, &flow, 20).await.1, entries, "at {apply_ms} ms an entry");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_write_is_replicated_while_the_end_of_the_previous_one_is_applied() {
+        let (follower, flow) = start(Some(ms(200)), Duration::ZERO);
+        let begun = Instant::now();
+        for index in 1..=50_u64 {
+            if index == 49 {
+                let took = begun.elapsed();
+                assert!(took < ms(48 * 205), "the follower always has work: {took:?}");
+                follower.apply.send_replace(Some(ms(900)));
+            }
+            let reserved = flow.admit(20_000).await;
+            assert!(index - *follower.applied.borrow() <= 2, "at most two are unapplied, however slow the follower is");
+            sleep(ms(40)).await;
+            follower.committed.send_replace(index);
+            flow.applied_here(Some(reserved), &Applied::first(Revision::new(index), Outcome::Done));
+        }
+        let _next = flow.admit(20_000).await;
+        assert!(*follower.applied.borrow() >= 49);
     }
 
     #[tokio::test(start_paused = true)]
