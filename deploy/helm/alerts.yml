@@ -247,6 +247,14 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is nearly full. Without a majority that has room, grants are refused."
           runbook_url: docs/runbook.md#a-disk-is-full
+      # A node retries after an hour, so one failure during a backup raises no alert.
+      - alert: QuorateCompactionFailing
+        expr: quorate_compaction_failing == 1
+        for: 3h
+        labels: { severity: ticket }
+        annotations:
+          summary: "Full compactions fail on {{ $labels.instance }}, so deleted data stays on its disk."
+          runbook_url: docs/runbook.md#a-compaction-fails
       - alert: QuorateFileDamaged
         expr: quorate_file_damaged == 1
         for: 1m

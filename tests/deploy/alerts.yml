@@ -101,6 +101,20 @@ tests:
             exp_annotations:
               summary: 7 rows that their source has no longer still grant access, until somebody confirms their removal.
               runbook_url: docs/runbook.md#a-source-waits-for-a-confirmation
+  # The retry of a compaction succeeds on a, and never on b.
+  - interval: 5m
+    input_series:
+      - { series: 'quorate_compaction_failing{instance="a",job="quorate"}', values: "1x12 0x30" }
+      - { series: 'quorate_compaction_failing{instance="b",job="quorate"}', values: "1x43" }
+    alert_rule_test:
+      - { eval_time: 1h, alertname: QuorateCompactionFailing, exp_alerts: [] }
+      - eval_time: 190m
+        alertname: QuorateCompactionFailing
+        exp_alerts:
+          - exp_labels: { severity: ticket, instance: b, job: quorate }
+            exp_annotations:
+              summary: Full compactions fail on b, so deleted data stays on its disk.
+              runbook_url: docs/runbook.md#a-compaction-fails
   # A source exceeds its maximum silence for a moment, and later for good.
   - interval: 15s
     input_series:
