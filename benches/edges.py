@@ -145,8 +145,8 @@ def text(results):
     """What stands in the documentation."""
     setting = results["setting"]
     parts = [
-        (f"Measured on {setting['machine']}, {setting['processors']} CPUs, which three nodes, the points and the client share; "
-        f"{setting['seconds']} s for each row.")
+        (f"Measured on {setting['machine']}, {setting['processors']} CPUs, which three nodes, the enforcement points and the "
+        f"client share; {setting['seconds']} s for each row.")
     ]
     if rows := results.get("writes"):
         lines = ["| enforcement points | p50 of a write | p99 | more than with one point, p50 |", "|---|---|---|---|"]
