@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use futures::FutureExt as _;
 use http::{Request, Response};
-use quorate_runtime::request_attributes::with_notes;
+use quorate_runtime::request_attributes::{RequestName, with_notes};
 use quorate_runtime::telemetry::{CallLabels, LatencyLabels, METRICS, count_latency, seconds};
 use tonic::Code;
 use tonic::body::Body;
@@ -33,6 +33,7 @@ impl CallTimer {
     /// Measures the time until `answer`. What comes with the answer must be told its code, and kept until it was sent.
     pub(crate) fn end<E, F>(
         self,
+        name: Option<RequestName>,
         answer: F,
     ) -> impl Future<Output = Result<(Response<Body>, CallCounter), E>> + Send + 'static
     where
@@ -40,7 +41,7 @@ impl CallTimer {
         F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
     {
         let Self { begin, open } = self;
-        with_notes(answer).map(move |(answer, consistency)| {
+        with_notes(name, answer).map(move |(answer, consistency)| {
             let labels = LatencyLabels { method: open.method, consistency };
             let time = begin.elapsed();
             METRICS.call_duration.get_or_create(&labels).observe(seconds(time));

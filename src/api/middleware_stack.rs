@@ -87,10 +87,10 @@ where
 {
     let metered = CallTimer::begin(&mut request);
     let span = span_of(&mut request);
-    let named = RequestId::begin(&mut request);
+    let (named, name) = RequestId::begin(&mut request);
     let answer = named.end(call(request));
     let answer = if span.is_disabled() { Either::Left(answer) } else { Either::Right(traced(span, answer)) };
-    metered.end(answer)
+    metered.end(name, answer)
 }
 
 /// The steps of calls that need a key, right before the service.

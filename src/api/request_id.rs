@@ -4,8 +4,10 @@
 use futures::TryFutureExt as _;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use quorate_audit::is_request_id;
+use quorate_runtime::request_attributes::RequestName;
 use tonic::body::Body;
-use tracing::{Instrument as _, Span};
+use tracing::level_filters::LevelFilter;
+use tracing::{Instrument as _, Level, Span};
 
 pub(crate) const HEADER: HeaderName = HeaderName::from_static("x-request-id");
 
@@ -15,13 +17,18 @@ pub(crate) struct RequestId {
 }
 
 impl RequestId {
-    /// Gives `request` its id.
-    pub(crate) fn begin<In>(request: &mut Request<In>) -> Self {
+    /// Gives `request` its id. Returns the name for its log lines, unless a span names it.
+    pub(crate) fn begin<In>(request: &mut Request<In>) -> (Self, Option<RequestName>) {
         let id = choose(request.headers());
         // For services that need the id.
         request.headers_mut().insert(HEADER, id.clone());
+        // Only a detailed log needs a real span: its filter may name the span, and work in other tasks logs within it.
+        if LevelFilter::current() < Level::DEBUG {
+            let name = request.uri().path_and_query().map(|path| RequestName { path: path.clone(), id: id.clone() });
+            return (Self { id, span: Span::none() }, name);
+        }
         let span = tracing::info_span!(target: quorate_runtime::log_target!(), "request", method = request.uri().path(), id = id.to_str().unwrap_or_default());
-        Self { id, span }
+        (Self { id, span }, None)
     }
 
     /// Adds the id to the answer and to the log.
@@ -87,7 +94,7 @@ mod tests {
     #[tokio::test]
     async fn http2_does_not_remember_ids() {
         let answer = std::future::ready(Ok::<_, Infallible>(Response::new(Body::empty())));
-        let named = RequestId::begin(&mut Request::new(()));
+        let (named, _) = RequestId::begin(&mut Request::new(()));
         let answered = named.end(answer).await.unwrap_or_else(|never| match never {});
         assert!(answered.headers()[HEADER].is_sensitive());
     }

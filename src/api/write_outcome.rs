@@ -154,6 +154,6 @@ mod tests {
             }
             assert_explained(false, error(ErrorCode::InvalidArgument), Some(Effect::Partial), "");
         };
-        with_notes(after_a_change).await;
+        with_notes(None, after_a_change).await;
     }
 }

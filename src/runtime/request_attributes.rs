@@ -10,6 +10,15 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use quorate_audit::{AnswerSummary, AuditPolicy, Decisions, FurtherItems, MAX_PARTS, RequestSummary};
 use quorate_core::model::{StoreName, StoreUlid};
+use tonic::codegen::http::HeaderValue;
+use tonic::codegen::http::uri::PathAndQuery;
+
+/// What the log lines of a request say about it.
+#[derive(Debug, Clone, PartialEq)]
+pub struct RequestName {
+    pub path: PathAndQuery,
+    pub id: HeaderValue,
+}
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct RequestAttributes {
@@ -44,6 +53,7 @@ pub struct RequestAttributes {
     pub decisions: Option<Box<Decisions>>,
     /// What may be recorded, if the call is.
     recording: Option<Arc<AuditPolicy>>,
+    request: Option<RequestName>,
 }
 
 impl RequestAttributes {
@@ -65,6 +75,7 @@ impl RequestAttributes {
         write_reason: None,
         decisions: None,
         recording: None,
+        request: None,
     };
 
     /// The log index that the call took effect at, or else the one that it was answered from.
@@ -77,11 +88,17 @@ tokio::task_local! {
     static NOTES: RefCell<RequestAttributes>;
 }
 
-/// Runs `call` with notes of its own. Returns its answer and the consistency noted meanwhile.
-pub fn with_notes<F: Future>(call: F) -> impl Future<Output = (F::Output, &'static str)> {
+/// Runs `call` with notes of its own. Returns its answer and the consistency noted meanwhile. The lines that it logs name
+/// `request`.
+pub fn with_notes<F: Future>(request: Option<RequestName>, call: F) -> impl Future<Output = (F::Output, &'static str)> {
     // No async blocks: each would double the size of `call`, and move it once more.
     let noted = call.map(|answer| (answer, NOTES.with(|notes| notes.borrow().consistency)));
-    NOTES.scope(RefCell::new(RequestAttributes::NONE), noted)
+    NOTES.scope(RefCell::new(RequestAttributes { request, ..RequestAttributes::NONE }), noted)
+}
+
+/// The request that this task serves. A line may be logged at any time, even while a note is taken.
+pub(crate) fn current_request() -> Option<RequestName> {
+    NOTES.try_with(|notes| notes.try_borrow().ok().and_then(|notes| notes.request.clone())).ok().flatten()
 }
 
 /// Calls `read` with the notes so far about the call that this task serves; `None` if the task takes no notes.
@@ -223,7 +240,7 @@ mod tests {
     #[tokio::test]
     async fn each_call_has_notes_of_its_own() {
         note_consistency("lost");
-        assert_eq!(with_notes(async { 1 }).await, (1, "none"));
+        assert_eq!(with_notes(None, async { 1 }).await, (1, "none"));
         let change = async |name, index: u64| {
             let call = async {
                 begin_record(&Arc::default());
@@ -236,7 +253,7 @@ mod tests {
                 assert_eq!(noted(RequestAttributes::index), Some(Some(index + 1)), "the effect counts");
                 to_record()
             };
-            with_notes(call).await
+            with_notes(None, call).await
         };
         let both = futures::join!(change("full", 1), change("exact", 5));
         for ((notes, consistency), (name, index)) in [both.0, both.1].into_iter().zip([("full", 1), ("exact", 5)]) {
@@ -257,7 +274,7 @@ mod tests {
             note_answer(|| panic!("nobody records"));
             to_record()
         };
-        assert_eq!(with_notes(silent).await.0, RequestAttributes::NONE);
+        assert_eq!(with_notes(None, silent).await.0, RequestAttributes::NONE);
         note_what::<RequestSummary>(|| panic!("there is no call"));
     }
 
@@ -272,7 +289,7 @@ mod tests {
         }
         let read = Arc::default();
         let last = Last(Arc::clone(&read));
-        let mut call = Box::pin(with_notes(async move {
+        let mut call = Box::pin(with_notes(None, async move {
             let _last = last;
             note_effect(7, true);
             std::future::pending::<()>().await;

@@ -11,9 +11,9 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _};
 
-use super::log_fields::TextFields;
 use super::log_output::LogOutput;
 use super::log_queue::LineQueue;
+use super::log_request::WithRequest;
 use super::traces::Traces;
 use crate::log_warn;
 
@@ -58,8 +58,13 @@ pub fn start_logging(filter: &str, format: LineFormat, traces: Option<&Traces>) 
     let lines = tracing_subscriber::fmt::layer().with_writer(|| &LINES);
     let lines = match format {
         // Logs often go to files, which must have no colour codes.
-        LineFormat::Text => lines.with_ansi(is_terminal).fmt_fields(TextFields).boxed(),
-        LineFormat::Json => lines.json().flatten_event(true).boxed(),
+        LineFormat::Text => lines
+            .with_ansi(is_terminal)
+            .map_event_format(|inner| WithRequest { inner: inner.with_ansi(is_terminal), format })
+            .boxed(),
+        LineFormat::Json => {
+            lines.json().flatten_event(true).map_event_format(|inner| WithRequest { inner, format }).boxed()
+        }
     };
     let registry = tracing_subscriber::registry().with(lines.with_filter(filter));
     registry.with(traces.map(Traces::layer)).try_init().map_err(|_| LoggingError::AlreadyStarted)?;

@@ -3,9 +3,9 @@
 //! A leaf: must not know the logged and counted operations.
 
 mod last_hour;
-mod log_fields;
 mod log_output;
 mod log_queue;
+mod log_request;
 pub mod log_target;
 mod logging;
 mod metrics;
