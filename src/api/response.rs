@@ -5,7 +5,7 @@
 //!
 //! Requests are not split and sent to other nodes, so each counts as one operation, without any cached ones.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body_util::BodyExt as _;
@@ -81,7 +81,6 @@ impl ResponseTrailers {
                         if let Some(code) = code_in(trailers) {
                             ended(code);
                         }
-                        number_instead_of_code(trailers);
                         add_trailers(trailers, id.as_ref(), position);
                         if wants_version {
                             trailers.insert(VERSION, OUR_VERSION);
@@ -96,15 +95,35 @@ impl ResponseTrailers {
         if code == Code::Unimplemented && !headers.contains_key(MESSAGE) {
             headers.insert(MESSAGE, HeaderValue::from_static("this server does not have the method that was called"));
         }
-        number_instead_of_code(headers);
         add_trailers(headers, id.as_ref(), position);
         response
     }
 }
 
+/// The trailers of a successful call, with placeholders. To copy them is cheaper than to hash their names for each call.
+static SUCCESS: LazyLock<HeaderMap> = LazyLock::new(|| {
+    let zero = |name: HeaderName| (name, HeaderValue::from_static("0"));
+    let mut trailers = HeaderMap::from_iter([STATUS, REQUEST_ID, EARLIER_REQUEST_ID, NODE, APPLIED].map(zero));
+    add_counts(&mut trailers);
+    trailers
+});
+
 fn add_trailers(trailers: &mut HeaderMap, id: Option<&HeaderValue>, position: Option<NodePosition>) {
-    // Otherwise the map grows twice.
-    trailers.reserve(6);
+    let is_success = trailers.len() == 1 && trailers.iter().all(|(name, code)| *name == STATUS && code == "0");
+    if let (true, Some(id), Some(NodePosition { node_id, applied })) = (is_success, id, position) {
+        *trailers = SUCCESS.clone();
+        for (name, value) in trailers.iter_mut() {
+            if *name == REQUEST_ID || *name == EARLIER_REQUEST_ID {
+                *value = id.clone();
+            } else if *name == NODE {
+                *value = HeaderValue::from(node_id.0);
+            } else if *name == APPLIED {
+                *value = never_indexed(HeaderValue::from(applied.index()));
+            }
+        }
+        return;
+    }
+    number_instead_of_code(trailers);
     if let Some(id) = id {
         trailers.insert(REQUEST_ID, id.clone());
         trailers.insert(EARLIER_REQUEST_ID, id.clone());
@@ -113,6 +132,10 @@ fn add_trailers(trailers: &mut HeaderMap, id: Option<&HeaderValue>, position: Op
         trailers.insert(NODE, HeaderValue::from(node_id.0));
         trailers.insert(APPLIED, never_indexed(HeaderValue::from(applied.index())));
     }
+    add_counts(trailers);
+}
+
+fn add_counts(trailers: &mut HeaderMap) {
     trailers.insert(DISPATCHED, HeaderValue::from_static("1"));
     trailers.insert(CACHED, HeaderValue::from_static("0"));
 }
