@@ -48,7 +48,8 @@ const SERVING: [&str; 5] =
     ["src/api/", "src/service/", "src/server/node/admin.rs", "src/raft/members/", "src/raft/network/inbound.rs"];
 
 /// Files there whose tasks propose nothing in a caller's name.
-const SPAWN_WITHOUT_AUTHOR: [&str; 8] = [
+const SPAWN_WITHOUT_AUTHOR: [&str; 9] = [
+    "src/api/http2/call.rs", // spawns whole calls, which set their authors themselves
     "src/api/monitoring.rs",
     "src/service/enforcement/",
     "src/service/lookup/",

@@ -2,45 +2,40 @@
 //! Until then, only a few calls may be open on it at the same time: each could occupy memory with an answer that the
 //! client does not read.
 
-use http::{Request, Response};
-use quorate_runtime::security::ConnectionHandle;
+use http::{HeaderMap, Request, Response};
+use quorate_runtime::security::{ConnectionHandle, UnauthenticatedCall};
 use tonic::body::Body;
 
 use crate::auth::RequireKey;
 use crate::middleware::{AnswerFuture, Middleware, MiddlewareLayer, boxed};
-use crate::response::{has_ended, keep_until_sent};
+use crate::response::has_ended;
 
 /// The maximum number of open calls on a connection before its client has authenticated; with one more, the connection
 /// ends. Health checks and reflection need a few.
 const MAX_UNAUTHENTICATED_CALLS: usize = 32;
 
-/// Notes requests, and the client's authentication, at their connection.
-#[derive(Debug, Clone)]
-pub struct ConnectionAuth {
-    proof: Credential,
-}
-
-/// The proof that authenticates the other side.
-#[derive(Debug, Clone)]
-enum Credential {
-    /// A key in the request. It is checked before the request is processed, because many may come at once over a new
-    /// connection.
-    Key(RequireKey),
-    /// A successful answer: only nodes make such calls. The number of open calls is not limited before, since a new
-    /// connection between nodes may begin with many.
-    Answer,
-}
-
-impl ConnectionAuth {
-    /// Creates the layer for clients, which authenticate by a key.
-    pub(crate) fn by_key(key: RequireKey) -> Self {
-        Self { proof: Credential::Key(key) }
+/// Notes a client's request at its connection. The key is checked before the request is processed, because many may come at
+/// once over a new connection. The call of a stranger must keep the result until its answer has been sent.
+pub(crate) fn note_request(
+    handle: &ConnectionHandle,
+    key: &RequireKey,
+    headers: &HeaderMap,
+) -> Option<UnauthenticatedCall> {
+    handle.asked();
+    if !handle.is_proved() && key.knows(headers) {
+        handle.prove();
     }
+    (!handle.is_proved()).then(|| handle.open_call(MAX_UNAUTHENTICATED_CALLS))
 }
+
+/// Notes the requests of a node at their connection. A successful answer authenticates the node: only nodes make such calls. The
+/// number of open calls is not limited before, since a new connection between nodes may begin with many.
+#[derive(Debug, Clone)]
+pub struct ConnectionAuth;
 
 /// Creates the layer for connections from nodes without certificates.
 pub fn proving_nodes() -> MiddlewareLayer<ConnectionAuth> {
-    MiddlewareLayer(ConnectionAuth { proof: Credential::Answer })
+    MiddlewareLayer(ConnectionAuth)
 }
 
 impl<In> Middleware<In> for ConnectionAuth {
@@ -56,28 +51,14 @@ impl<In> Middleware<In> for ConnectionAuth {
         if handle.is_proved() {
             return boxed(call(request));
         }
-        match &self.proof {
-            Credential::Key(key) if key.knows(request.headers()) => {
+        let answer = call(request);
+        Box::pin(async move {
+            let response = answer.await?;
+            if !has_ended(response.headers()) {
                 handle.prove();
-                boxed(call(request))
             }
-            Credential::Key(_) => {
-                // The call is open until its answer has been sent.
-                let open = handle.open_call(MAX_UNAUTHENTICATED_CALLS);
-                let answer = call(request);
-                Box::pin(async move { Ok(keep_until_sent(answer.await?, open)) })
-            }
-            Credential::Answer => {
-                let answer = call(request);
-                Box::pin(async move {
-                    let response = answer.await?;
-                    if !has_ended(response.headers()) {
-                        handle.prove();
-                    }
-                    Ok(response)
-                })
-            }
-        }
+            Ok(response)
+        })
     }
 }
 
@@ -108,34 +89,29 @@ mod tests {
         (listener.accept().await.expect("it is taken"), client)
     }
 
-    async fn ask(
-        step: &ConnectionAuth,
-        over: &Connection,
-        key: Option<&str>,
-        answer: Response<Body>,
-    ) -> Response<Body> {
+    async fn ask_as_node(over: &Connection, answer: Response<Body>) {
         let mut request = Request::new(());
         request.extensions_mut().insert(over.handle().clone());
-        let value = key.map(|key| format!("Bearer {key}").parse::<http::HeaderValue>().expect("ASCII"));
-        request.headers_mut().extend(value.map(|value| (http::header::AUTHORIZATION, value)));
-        let answered = step.handle(request, |_| std::future::ready(Ok::<_, Infallible>(answer))).await;
-        answered.unwrap_or_else(|never| match never {})
+        let answered = ConnectionAuth.handle(request, |_| std::future::ready(Ok::<_, Infallible>(answer))).await;
+        assert!(answered.is_ok());
     }
 
     fn good() -> Response<Body> {
         Response::new(Body::new(Full::new(Bytes::from_static(b"message"))))
     }
 
-    fn by_key() -> ConnectionAuth {
+    fn ask(over: &Connection, key: Option<&str>) -> Option<UnauthenticatedCall> {
         let keyring = Arc::new(Keyring::new(&["key"], None).expect("one key"));
-        ConnectionAuth::by_key(RequireKey::new(keyring, Quotas::default(), Recorder::off()))
+        let value = key.map(|key| format!("Bearer {key}").parse::<http::HeaderValue>().expect("ASCII"));
+        let headers = HeaderMap::from_iter(value.map(|value| (http::header::AUTHORIZATION, value)));
+        note_request(over.handle(), &RequireKey::new(keyring, Quotas::default(), Recorder::off()), &headers)
     }
 
     #[tokio::test]
-    async fn a_key_that_is_known_proves_who_it_is_and_an_answer_does_not() {
+    async fn a_key_that_is_known_proves_who_it_is() {
         let (over, _client) = connect().await;
         for (key, proved) in [(None, false), (Some("other"), false), (Some("key"), true)] {
-            drop(ask(&by_key(), &over, key, good()).await);
+            assert_eq!(ask(&over, key).is_none(), proved, "{key:?}");
             assert_eq!(over.handle().is_proved(), proved, "{key:?}");
         }
     }
@@ -143,27 +119,25 @@ mod tests {
     #[tokio::test]
     async fn between_nodes_a_good_answer_does_and_a_refusal_does_not() {
         let (over, _client) = connect().await;
-        let MiddlewareLayer(step) = proving_nodes();
-        drop(ask(&step, &over, None, Status::failed_precondition("another cluster").into_http()).await);
+        ask_as_node(&over, Status::failed_precondition("another cluster").into_http()).await;
         assert!(!over.handle().is_proved());
-        drop(ask(&step, &over, None, good()).await);
+        ask_as_node(&over, good()).await;
         assert!(over.handle().is_proved());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_stranger_holds_on_to_so_many_answers_and_no_more() {
         let (mut over, _client) = connect().await;
-        let step = by_key();
         for _ in 0..2 * MAX_UNAUTHENTICATED_CALLS {
-            drop(ask(&step, &over, None, good()).await);
+            drop(ask(&over, None));
         }
         let mut held = Vec::new();
         for _ in 0..MAX_UNAUTHENTICATED_CALLS {
-            held.push(ask(&step, &over, None, good()).await);
+            held.push(ask(&over, None));
         }
         let minute = Duration::from_secs(60);
         tokio::time::timeout(minute, over.read(&mut [0])).await.expect_err("it is still there");
-        held.push(ask(&step, &over, None, good()).await);
+        held.push(ask(&over, None));
         tokio::time::timeout(minute, over.read(&mut [0])).await.expect("it has ended").expect_err("with an error");
     }
 }

@@ -37,9 +37,13 @@ fn time_limit(metadata: &MetadataMap, default: Duration) -> Duration {
 }
 
 fn requested_timeout(metadata: &MetadataMap, longest: Duration) -> Option<Duration> {
-    let headers: &HeaderMap = metadata.as_ref();
-    let timeout = headers.get(&TIMEOUT)?.to_str().ok().and_then(parse)?.min(longest);
+    let timeout = client_timeout(metadata.as_ref())?.min(longest);
     Some(timeout - MARGIN.min(timeout / 10))
+}
+
+/// The timeout as the client has sent it.
+pub(crate) fn client_timeout(headers: &HeaderMap) -> Option<Duration> {
+    headers.get(&TIMEOUT)?.to_str().ok().and_then(parse)
 }
 
 /// Parses a timeout of at most eight digits and a unit. An invalid timeout is ignored, as in other servers.

@@ -27,7 +27,7 @@ mod gateway;
 mod headers;
 mod history_metadata;
 mod http1;
-mod issuer_wait;
+mod http2;
 mod key_binding;
 mod methods;
 mod middleware;
@@ -46,5 +46,4 @@ mod shortcut;
 mod store_selector;
 #[cfg(test)]
 mod tests;
-mod write_coalescing;
 mod write_outcome;

@@ -2,7 +2,7 @@
 //!
 //! | step | gRPC | JSON | in |
 //! |---|---|---|---|
-//! | wait for a new key of a token's issuer | all calls | before the key | `issuer_wait.rs` |
+//! | wait for a new key of a token's issuer | all calls | before the key | `auth.rs` |
 //! | state of the connection: is it in use, has its client a key | all calls | | `connection_auth.rs` |
 //! | headers and trailers of the answer | all calls | | `response.rs` |
 //! | metrics | all calls | all calls | `call_metrics.rs` |
@@ -17,47 +17,86 @@
 //! The gateway calls the services in this process, so both ways share the later steps. Each group of steps is one
 //! middleware, because every call pays for each future and each body that is boxed.
 
+use std::convert::Infallible;
+use std::sync::Arc;
+
 use futures::TryFutureExt as _;
 use futures::future::Either;
-use http::{Request, Response};
+use http::{HeaderMap, Request, Response};
+use quorate_runtime::security::{ConnectionHandle, UnauthenticatedCall};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
+use tonic::service::Routes;
+use tower::Service as _;
 
 use crate::auth::RequireKey;
 use crate::call_metrics::{CallCounter, CallTimer};
 use crate::call_trace::{span_of, traced};
-use crate::connection_auth::ConnectionAuth;
+use crate::connection_auth::note_request;
 use crate::decompression::Decompression;
 use crate::headers::{awaits, ensure_operation, refuse_malformed_freshness, refuse_unsupported_names};
 use crate::history_metadata::HistoryMetadata;
+use crate::http2::Handler;
 use crate::methods::{CallKind, Method, Property};
-use crate::middleware::{AnswerFuture, Middleware};
+use crate::middleware::{AnswerFuture, Middleware, boxed};
 use crate::request_id::RequestId;
-use crate::response::{ResponseMeta, STATUS, follow};
+use crate::response::{ResponseMeta, ResponseTrailers, STATUS, follow};
+use crate::shortcut::Shortcut;
 use crate::{openfga, to_status};
 
-/// The steps of every gRPC call.
-#[derive(Clone)]
-pub(crate) struct ServerMiddleware {
-    pub(crate) connection: ConnectionAuth,
+/// What all gRPC connections share.
+pub(crate) struct GrpcServer {
+    pub(crate) key: RequireKey,
     pub(crate) meta: ResponseMeta,
+    pub(crate) routes: Routes,
+    /// Without it, the routes get all calls.
+    pub(crate) shortcut: Option<Shortcut>,
 }
 
-impl<In> Middleware<In> for ServerMiddleware {
-    fn handle<E, F>(&self, request: Request<In>, call: impl FnOnce(Request<In>) -> F) -> AnswerFuture<E>
-    where
-        E: Send + 'static,
-        F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
-    {
-        self.connection.handle(request, |request| -> AnswerFuture<E> {
-            let additions = self.meta.begin(&request);
-            // The additions may replace the code of an answer by one outside of gRPC's, so the code is read before.
-            let answer = observed(request, call)
-                .map_ok(move |(response, mut open)| additions.add(response, move |code| open.ends_with(code)));
-            // This is a boxed future, which the state of the connection does not box again.
-            Box::pin(answer)
-        })
+/// The steps of every gRPC call on one connection.
+pub(crate) struct ClientCalls {
+    pub(crate) server: Arc<GrpcServer>,
+    pub(crate) connection: ConnectionHandle,
+}
+
+pub(crate) struct CallEnding {
+    additions: ResponseTrailers,
+    counter: CallCounter,
+    _stranger: Option<UnauthenticatedCall>,
+}
+
+impl Handler for ClientCalls {
+    type Ending = CallEnding;
+
+    async fn answer(&self, mut request: Request<Body>) -> (Response<Body>, CallEnding) {
+        let server = &*self.server;
+        let headers = request.headers();
+        server.key.await_issuer(headers).await;
+        let stranger = note_request(&self.connection, &server.key, headers);
+        request.extensions_mut().insert(self.connection.clone());
+        let mut additions = server.meta.begin(&request);
+        let answer = observed(request, |request| server.route(request));
+        let (mut response, mut counter) = answer.await.unwrap_or_else(|never| match never {});
+        if let Some(code) = additions.add_to_headers(response.headers_mut()) {
+            counter.ends_with(code);
+        }
+        (response, CallEnding { additions, counter, _stranger: stranger })
+    }
+
+    fn end(mut ending: CallEnding, trailers: &mut HeaderMap) {
+        if let Some(code) = ending.additions.add_to_trailers(trailers) {
+            ending.counter.ends_with(code);
+        }
+    }
+}
+
+impl GrpcServer {
+    fn route(&self, mut request: Request<Body>) -> AnswerFuture<Infallible> {
+        match (&self.shortcut, Method::from_request(&mut request)) {
+            (Some(shortcut), Some(method)) if Shortcut::serves(method) => shortcut.call(request, method),
+            _ => boxed(self.routes.clone().call(request)),
+        }
     }
 }
 
@@ -145,51 +184,5 @@ fn with_own_metadata<E: Send + 'static>(
             }
             response
         })),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::convert::Infallible;
-    use std::sync::Arc;
-
-    use http::{HeaderMap, HeaderValue};
-    use http_body_util::{BodyExt as _, Full};
-    use quorate_runtime::request_attributes::{RequestAttributes, noted};
-    use quorate_runtime::security::Keyring;
-    use tonic::codegen::Bytes;
-
-    use super::*;
-    use crate::audit::Recorder;
-    use crate::auth::RequireKey;
-    use crate::quotas::Quotas;
-    use crate::request_id::HEADER as REQUEST_ID;
-    use crate::tests::TestAdmin;
-
-    #[tokio::test]
-    async fn every_part_takes_its_turn() {
-        let keyring = Arc::new(Keyring::new(&["key"], None).expect("one key"));
-        let key = RequireKey::new(keyring, Quotas::default(), Recorder::off());
-        let outer =
-            ServerMiddleware { connection: ConnectionAuth::by_key(key), meta: ResponseMeta::new(Arc::new(TestAdmin)) };
-        let mut request = Request::new(());
-        request.headers_mut().insert(REQUEST_ID, HeaderValue::from_static("id-1"));
-        let call = |request: Request<()>| async move {
-            assert_eq!(request.headers()[REQUEST_ID], "id-1");
-            assert_eq!(noted(RequestAttributes::index), Some(None), "notes are taken");
-            let status = HeaderMap::from_iter([(STATUS, HeaderValue::from_static("5"))]);
-            let body = Full::new(Bytes::from_static(b"message"));
-            let body = body.with_trailers(std::future::ready(Some(Ok::<_, Infallible>(status))));
-            Ok::<_, Infallible>(Response::new(Body::new(body)))
-        };
-        let answer = outer.handle(request, call).await.unwrap_or_else(|never| match never {});
-        assert_eq!(answer.headers()[REQUEST_ID], "id-1");
-        let answer = answer.into_body().collect().await.expect("whole");
-        let trailers = answer.trailers().expect("there were some");
-        assert_eq!(
-            (&trailers[STATUS], &trailers[REQUEST_ID]),
-            (&HeaderValue::from_static("5"), &HeaderValue::from_static("id-1"))
-        );
-        assert_eq!(answer.to_bytes(), "message");
     }
 }

@@ -21,7 +21,6 @@ use crate::headers::bearer;
 use crate::methods::Method;
 use crate::quotas::RequestLimits;
 use crate::server::{self, ApiServices, Listeners, MakeRoutes, ServeError};
-use crate::shortcut::Shortcut;
 use crate::store_selector::{LanguageLookup, StoreSelector};
 use crate::to_status;
 
@@ -79,7 +78,7 @@ pub fn serve_per_key(
         });
         let front = KeyRouter { open, key, per_key };
         let router = axum::Router::new().fallback(move |request: Request<Body>| front.answer(request));
-        Ok((Routes::from(router), languages, Shortcut(None)))
+        Ok((Routes::from(router), languages, None))
     });
     Box::pin(server::serve_routes(listeners, nobody, keyring, limits, shutdown, make))
 }

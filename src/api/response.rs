@@ -48,7 +48,7 @@ impl ResponseMeta {
     /// The additions to the answer to `request`, which has just arrived.
     pub(crate) fn begin<In>(&self, request: &Request<In>) -> ResponseTrailers {
         let wants_version = request.headers().contains_key(WANTS_VERSION);
-        ResponseTrailers { wants_version, position: self.node.position() }
+        ResponseTrailers { wants_version, position: self.node.position(), id: None }
     }
 }
 
@@ -56,47 +56,33 @@ impl ResponseMeta {
 pub(crate) struct ResponseTrailers {
     wants_version: bool,
     position: Option<NodePosition>,
+    /// Known from the headers of the answer.
+    id: Option<HeaderValue>,
 }
 
 impl ResponseTrailers {
-    /// Adds them to `response`. `ended` is called with the code of the call before that may be replaced, and is dropped
-    /// with the answer. It is an argument so that the body is wrapped only once.
-    pub(crate) fn add(
-        self,
-        mut response: Response<Body>,
-        mut ended: impl FnMut(Code) + Send + 'static,
-    ) -> Response<Body> {
-        let Self { wants_version, position } = self;
-        let id = response.headers().get(REQUEST_ID).cloned();
-        let headers = response.headers_mut();
+    /// Completes the headers of the answer. Returns the code of the call if no body follows.
+    pub(crate) fn add_to_headers(&mut self, headers: &mut HeaderMap) -> Option<Code> {
+        self.id = headers.get(REQUEST_ID).cloned();
         // SpiceDB had the version in the headers for long, and has it in the trailers now. Clients read either.
-        if wants_version {
+        if self.wants_version {
             headers.insert(VERSION, OUR_VERSION);
         }
-        let Some(code) = code_in(headers) else {
-            // The status comes after the body, and so do these trailers.
-            return response.map(|body| {
-                Body::new(body.map_frame(move |mut frame| {
-                    if let Some(trailers) = frame.trailers_mut() {
-                        if let Some(code) = code_in(trailers) {
-                            ended(code);
-                        }
-                        add_trailers(trailers, id.as_ref(), position);
-                        if wants_version {
-                            trailers.insert(VERSION, OUR_VERSION);
-                        }
-                    }
-                    frame
-                }))
-            });
-        };
-        ended(code);
-        // An answer without a body: its headers are its trailers.
-        if code == Code::Unimplemented && !headers.contains_key(MESSAGE) {
+        if code_in(headers)? == Code::Unimplemented && !headers.contains_key(MESSAGE) {
             headers.insert(MESSAGE, HeaderValue::from_static("this server does not have the method that was called"));
         }
-        add_trailers(headers, id.as_ref(), position);
-        response
+        // An answer without a body: its headers are its trailers.
+        self.add_to_trailers(headers)
+    }
+
+    /// Returns the code of the call, which the trailers may then have as one of OpenFGA's numbers.
+    pub(crate) fn add_to_trailers(&self, trailers: &mut HeaderMap) -> Option<Code> {
+        let code = code_in(trailers);
+        add_trailers(trailers, self.id.as_ref(), self.position);
+        if self.wants_version {
+            trailers.insert(VERSION, OUR_VERSION);
+        }
+        code
     }
 }
 
@@ -205,7 +191,16 @@ mod tests {
     const NOT_SERVED: &str = "12";
 
     fn annotate(response: Response<Body>, wants_version: bool, position: Option<NodePosition>) -> Response<Body> {
-        ResponseTrailers { wants_version, position }.add(response, |_| {})
+        let (mut head, body) = response.into_parts();
+        let mut additions = ResponseTrailers { wants_version, position, id: None };
+        additions.add_to_headers(&mut head.headers);
+        let body = body.map_frame(move |mut frame| {
+            if let Some(trailers) = frame.trailers_mut() {
+                additions.add_to_trailers(trailers);
+            }
+            frame
+        });
+        Response::from_parts(head, Body::new(body))
     }
 
     fn answer(headers: &[(HeaderName, &'static str)], body: Body) -> Response<Body> {

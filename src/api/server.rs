@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use futures::TryStreamExt as _;
 use futures::future::BoxFuture;
 use quorate_audit::AuditLog;
 use quorate_core::model::limits;
@@ -36,7 +35,6 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::codec::CompressionEncoding;
 use tonic::service::Routes;
-use tonic::transport::Server;
 use tonic_health::ServingStatus;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
@@ -48,20 +46,16 @@ use crate::admin::{
 };
 use crate::audit::Recorder;
 use crate::auth::RequireKey;
-use crate::authority::AuthorityRewriter;
 use crate::authzed::{Experimental, Permissions, Schema, Watch};
-use crate::connection_auth::ConnectionAuth;
 use crate::decompression::Decompression;
-use crate::issuer_wait::IssuerWait;
 use crate::middleware::{MiddlewareLayer, WithMiddleware};
-use crate::middleware_stack::{ServerMiddleware, ServiceMiddleware};
+use crate::middleware_stack::{ClientCalls, GrpcServer, ServiceMiddleware};
 use crate::openfga::Openfga;
 use crate::quotas::{Quotas, RequestLimits};
 use crate::response::ResponseMeta;
-use crate::shortcut::{CheckServices, Shortcut};
+use crate::shortcut::Shortcut;
 use crate::store_selector::{LanguageLookup, languages};
-use crate::write_coalescing::CoalescingConnection;
-use crate::{console, gateway, http1, monitoring};
+use crate::{console, gateway, http1, http2, monitoring};
 
 /// The names in the health service; `""` is the node as a whole. Administration is not included, since it works before
 /// the node is a member.
@@ -76,18 +70,6 @@ const HEALTH_NAMES: [&str; 5] = [
 /// The maximum size of a message to services that only take a few names, such as those without a key.
 const OPEN_MESSAGE_BYTES: usize = 64 << 10;
 
-/// The maximum number of concurrent requests on one connection.
-const STREAMS_PER_CONNECTION: u32 = 1024;
-/// The maximum size of all headers of a request.
-const HEADER_BYTES: u32 = quorate_core::model::limits::REQUEST_HEADER_BYTES as u32;
-/// The maximum number, on one connection, of streams that the client reset before they were processed, and of streams
-/// that the server reset because of the client's errors. With more, the connection ends (CVE-2023-44487,
-/// CVE-2025-8671). A client resets each call whose deadline passes while this process stands still, and begins the next.
-const PENDING_RESETS: usize = 4 * STREAMS_PER_CONNECTION as usize;
-const LOCAL_RESETS: usize = 1_024;
-/// The interval of pings on an idle connection, and the time limit for the reply, after which it is closed.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for running requests to end after the node is told to stop.
 const GRACE: Duration = Duration::from_secs(10);
 
@@ -98,13 +80,13 @@ pub struct ApiServices {
 }
 
 /// A service with its key check.
-pub(crate) type Guarded<S> = WithMiddleware<ServiceMiddleware, S>;
+type Guarded<S> = WithMiddleware<ServiceMiddleware, S>;
 /// The service of relationships and checks.
 pub(crate) type PermissionsServer = PermissionsServiceServer<Permissions>;
 pub(crate) type OpenfgaServer = OpenFgaServiceServer<Openfga>;
 
 /// The routes of a server, the way to find the languages of its stores, and the shortcut for the busiest routes.
-type Served = (Routes, LanguageLookup, Shortcut<Guarded<PermissionsServer>, Guarded<OpenfgaServer>>);
+type Served = (Routes, LanguageLookup, Option<Shortcut>);
 
 /// Makes what a server serves.
 pub(crate) type MakeRoutes =
@@ -116,8 +98,6 @@ pub enum ServeError {
     /// The descriptors built into the program are invalid.
     #[error("server reflection: {0}")]
     Reflection(#[from] tonic_reflection::server::Error),
-    #[error("the public API stopped: {0}")]
-    Transport(#[from] tonic::transport::Error),
     /// The listener of the gateway failed.
     #[error("the JSON gateway stopped: {0}")]
     Gateway(std::io::Error),
@@ -160,9 +140,12 @@ pub fn serve(
 ) -> BoxFuture<'static, Result<(), ServeError>> {
     let make: MakeRoutes = Box::new(|api, key, reporter| {
         let languages = languages(&api.services);
-        let busiest =
-            CheckServices { permissions: permissions(&api.services, &key), openfga: openfga(&api.services, &key) };
-        Ok((routes(api, key, reporter)?, languages, Shortcut(Some(busiest))))
+        let shortcut = Shortcut {
+            middleware: middleware(&key, limits::MESSAGE_BYTES),
+            permissions: permissions(&api.services),
+            openfga: openfga(&api.services),
+        };
+        Ok((routes(api, key, reporter)?, languages, Some(shortcut)))
     });
     Box::pin(serve_routes(listeners, api, keyring, limits, shutdown, make))
 }
@@ -189,7 +172,6 @@ pub(crate) async fn serve_routes(
         recorder,
     )
     .of_node(Arc::clone(&api.cluster));
-    let outer = ServerMiddleware { connection: ConnectionAuth::by_key(key.clone()), meta };
     let (routes, languages, shortcut) = routes(api, key.clone(), reporter)?;
     let gateway = async {
         let router = || {
@@ -207,25 +189,12 @@ pub(crate) async fn serve_routes(
         let router = || monitoring::router(observed, readiness);
         serve_http(listeners.metrics, router, None, shutdown.clone()).await.map_err(ServeError::Metrics)
     };
-    let server = match listeners.connection_age {
-        // Without a time of grace, which would cut off running requests.
-        Some(age) => Server::builder().max_connection_age(age),
-        None => Server::builder(),
+    let server = Arc::new(GrpcServer { key: key.clone(), meta, routes: routes.clone().prepare(), shortcut });
+    let grpc = async {
+        let calls = move |connection| ClientCalls { server: Arc::clone(&server), connection };
+        http2::serve(listeners.grpc, calls, listeners.connection_age, shutdown.clone()).await;
+        Ok::<(), ServeError>(())
     };
-    let router = server
-        .max_concurrent_streams(STREAMS_PER_CONNECTION)
-        .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
-        .http2_max_header_list_size(HEADER_BYTES)
-        .http2_max_pending_accept_reset_streams(Some(PENDING_RESETS))
-        .http2_max_local_error_reset_streams(Some(LOCAL_RESETS))
-        .layer(IssuerWait(Arc::clone(key.keyring())))
-        .layer(MiddlewareLayer(outer))
-        .layer(shortcut)
-        .add_routes(routes.clone());
-    let stop = shutdown.clone().cancelled_owned();
-    let connections = listeners.grpc.into_stream().map_ok(AuthorityRewriter::new).map_ok(CoalescingConnection::new);
-    let grpc = async { Ok(router.serve_with_incoming_shutdown(connections, stop).await?) };
     let serving = async { tokio::try_join!(grpc, gateway, console, operator).map(|((), (), (), ())| ()) };
     let overdue = async {
         tokio::join!(reporting, shutdown.cancelled());
@@ -258,8 +227,8 @@ pub(crate) fn routes(api: ApiServices, key: RequireKey, reporter: HealthReporter
 
 /// Adds the services that require a key to `open`.
 pub(crate) fn with_services(open: Routes, api: ApiServices, key: &RequireKey) -> Routes {
-    let permissions = permissions(&api.services, key);
-    let openfga = openfga(&api.services, key);
+    let permissions = guarded(permissions(&api.services), key, limits::MESSAGE_BYTES);
+    let openfga = guarded(openfga(&api.services), key, limits::MESSAGE_BYTES);
     let schema = SchemaServiceServer::new(Schema::new(Arc::clone(&api.services)))
         .max_decoding_message_size(limits::MESSAGE_BYTES)
         .accept_compressed(CompressionEncoding::Gzip)
@@ -337,22 +306,18 @@ pub(crate) fn with_services(open: Routes, api: ApiServices, key: &RequireKey) ->
         .add_service(guarded(backup, key, limits::MESSAGE_BYTES))
 }
 
-/// The service of relationships and checks, with its key check.
-fn permissions(services: &Arc<Services>, key: &RequireKey) -> Guarded<PermissionsServer> {
-    let permissions = PermissionsServer::new(Permissions::new(Arc::clone(services)))
+fn permissions(services: &Arc<Services>) -> PermissionsServer {
+    PermissionsServer::new(Permissions::new(Arc::clone(services)))
         .max_decoding_message_size(limits::MESSAGE_BYTES)
         .accept_compressed(CompressionEncoding::Gzip)
-        .send_compressed(CompressionEncoding::Gzip);
-    guarded(permissions, key, limits::MESSAGE_BYTES)
+        .send_compressed(CompressionEncoding::Gzip)
 }
 
-/// The service of OpenFGA's clients, with its key check.
-fn openfga(services: &Arc<Services>, key: &RequireKey) -> Guarded<OpenfgaServer> {
-    let openfga = OpenfgaServer::new(Openfga::new(Arc::clone(services)))
+fn openfga(services: &Arc<Services>) -> OpenfgaServer {
+    OpenfgaServer::new(Openfga::new(Arc::clone(services)))
         .max_decoding_message_size(limits::MESSAGE_BYTES)
         .accept_compressed(CompressionEncoding::Gzip)
-        .send_compressed(CompressionEncoding::Gzip);
-    guarded(openfga, key, limits::MESSAGE_BYTES)
+        .send_compressed(CompressionEncoding::Gzip)
 }
 
 /// Wraps `service` so that it also accepts the compression of AuthZed's clients. `max_bytes` is the maximum size of a
@@ -363,7 +328,11 @@ fn accepting_s2<S>(service: S, max_bytes: usize) -> WithMiddleware<Decompression
 
 /// Wraps `service` so that it needs a key. `max_bytes` is the maximum size of a message in bytes.
 fn guarded<S>(service: S, key: &RequireKey, max_bytes: usize) -> Guarded<S> {
-    MiddlewareLayer(ServiceMiddleware { key: key.clone(), decompression: Decompression { max_bytes } }).layer(service)
+    MiddlewareLayer(middleware(key, max_bytes)).layer(service)
+}
+
+fn middleware(key: &RequireKey, max_bytes: usize) -> ServiceMiddleware {
+    ServiceMiddleware { key: key.clone(), decompression: Decompression { max_bytes } }
 }
 
 /// Serves the result of `router`, if there is a listener.

@@ -4,8 +4,6 @@ use crate::authority::HeaderBlock;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HEAD_BYTES: usize = 9;
-/// The position of a frame's kind in its head.
-const KIND: usize = 3;
 
 const HEADERS: u8 = 1;
 const CONTINUATION: u8 = 9;
@@ -18,8 +16,6 @@ const PRIORITY_BYTES: u8 = 5;
 pub(super) struct Frames {
     at: FrameState,
     fields: HeaderBlock,
-    /// The frames that began a request, since somebody took this number.
-    pub(super) requests: usize,
 }
 
 /// The next element to parse.
@@ -68,7 +64,6 @@ impl Frames {
             FrameState::Preface(passed) => (FrameState::Preface(passed + 1), 1),
             FrameState::Head(mut head, passed) => {
                 head[passed] = bytes[0];
-                self.requests = self.requests.saturating_add(usize::from(passed == KIND && bytes[0] == HEADERS));
                 (if passed + 1 == HEAD_BYTES { begin(head) } else { FrameState::Head(head, passed + 1) }, 1)
             }
             FrameState::Opaque(left) => {

@@ -9,13 +9,11 @@
 //! Must not reject anything: unknown data passes unchanged, and the HTTP library reports its errors.
 
 use std::io;
-use std::io::IoSlice;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use frames::Frames;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tonic::transport::server::Connected;
 
 mod frames;
 
@@ -29,11 +27,6 @@ pub(crate) struct AuthorityRewriter<T> {
 impl<T> AuthorityRewriter<T> {
     pub(super) fn new(connection: T) -> Self {
         Self { connection, received: Frames::default() }
-    }
-
-    /// The number of requests that have begun to arrive since the last call.
-    pub(super) fn take_requests(&mut self) -> usize {
-        std::mem::take(&mut self.received.requests)
     }
 }
 
@@ -52,32 +45,12 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for AuthorityRewriter<T> {
         Pin::new(&mut self.get_mut().connection).poll_write(context, bytes)
     }
 
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().connection).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.connection.is_write_vectored()
-    }
-
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.get_mut().connection).poll_flush(context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.get_mut().connection).poll_shutdown(context)
-    }
-}
-
-impl<T: Connected> Connected for AuthorityRewriter<T> {
-    type ConnectInfo = T::ConnectInfo;
-
-    fn connect_info(&self) -> T::ConnectInfo {
-        self.connection.connect_info()
     }
 }
 

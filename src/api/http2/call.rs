@@ -1,0 +1,209 @@
+//! One call on a connection: reads its request, waits for the handler's answer until the client's deadline, and sends the answer
+//! as fast as the client reads it.
+//!
+//! A call that is dropped before its answer has ended resets its stream. That is also what a client sees of a panic.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use h2::server::SendResponse;
+use h2::{Reason, RecvStream, SendStream};
+use http::header::DATE;
+use http::{HeaderValue, Request, Response};
+use hyper::body::{Body as HttpBody, Bytes, Frame};
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use quorate_runtime::log_debug;
+use tokio::time::{Instant, sleep_until};
+use tonic::body::Body;
+use tonic::{Status, TimeoutExpired};
+
+use super::Handler;
+
+/// What a connection shares with its calls.
+pub(super) struct Shared<H> {
+    pub(super) handler: H,
+    /// When the client last sent a part of a request, or answered a ping.
+    pub(super) last_heard: Arc<Mutex<Instant>>,
+    /// Each task of a call has a clone.
+    tasks: Arc<()>,
+}
+
+impl<H> Shared<H> {
+    pub(super) fn new(handler: H) -> Self {
+        Self { handler, last_heard: Arc::new(Mutex::new(Instant::now())), tasks: Arc::new(()) }
+    }
+
+    pub(super) fn spawn(&self, call: BoxFuture<'static, ()>) {
+        let counted = Arc::clone(&self.tasks);
+        tokio::spawn(async move {
+            call.await;
+            drop(counted);
+        });
+    }
+
+    pub(super) fn has_tasks(&self) -> bool {
+        Arc::strong_count(&self.tasks) > 1
+    }
+}
+
+pub(super) struct Call<H> {
+    pub(super) shared: Arc<Shared<H>>,
+    pub(super) respond: SendResponse<Bytes>,
+    pub(super) arrived: Instant,
+    /// The client's time limit for the headers of the answer. The services keep an earlier one, so this is a last resort.
+    pub(super) timeout: Option<Duration>,
+}
+
+impl<H: Handler> Call<H> {
+    /// Answers on a task of its own. `received` is the part of the body that was read already.
+    pub(super) fn spawn(self, request: Request<RecvStream>, received: Bytes) {
+        let shared = Arc::clone(&self.shared);
+        let last_heard = Arc::clone(&shared.last_heard);
+        let request = request.map(|stream| Body::new(IncomingBody { received, stream, last_heard }));
+        shared.spawn(self.answer(request).boxed());
+    }
+
+    async fn answer(self, request: Request<Body>) {
+        let Self { shared, mut respond, arrived, timeout } = self;
+        let answered = {
+            let mut answer = pin!(shared.handler.answer(request));
+            let mut timer = None;
+            poll_fn(|context| {
+                if let Poll::Ready((response, ending)) = answer.as_mut().poll(context) {
+                    return Poll::Ready(Some((response, Some(ending))));
+                }
+                if respond.poll_reset(context).is_ready() {
+                    return Poll::Ready(None);
+                }
+                let Some(timeout) = timeout else { return Poll::Pending };
+                ready!(timer.get_or_insert_with(|| Box::pin(sleep_until(arrived + timeout))).poll_unpin(context));
+                Poll::Ready(Some((Status::cancelled(TimeoutExpired(()).to_string()).into_http::<Body>(), None)))
+            })
+            .await
+        };
+        let Some((response, ending)) = answered else { return };
+        if let Err(error) = send::<H>(&mut respond, response, ending).await {
+            log_debug!(%error, "an answer was not sent completely");
+        }
+    }
+}
+
+async fn send<H: Handler>(
+    respond: &mut SendResponse<Bytes>,
+    response: Response<Body>,
+    ending: Option<H::Ending>,
+) -> Result<(), h2::Error> {
+    let (mut head, mut body) = response.into_parts();
+    head.headers.insert(DATE, date());
+    if body.is_end_stream() {
+        // So the call is counted before its client knows that it has ended.
+        drop(ending);
+        return respond.send_response(Response::from_parts(head, ()), true).map(drop);
+    }
+    let mut stream = respond.send_response(Response::from_parts(head, ()), false)?;
+    loop {
+        let frame = match poll_fn(|context| poll_next_frame(&mut body, &mut stream, context)).await? {
+            Some(Ok(frame)) => frame,
+            Some(Err(_)) => {
+                stream.send_reset(Reason::INTERNAL_ERROR);
+                return Ok(());
+            }
+            None => return stream.send_data(Bytes::new(), true),
+        };
+        match frame.into_data() {
+            Ok(data) => {
+                // One byte is enough to see that the client reads. More would be missing from the window of other calls.
+                stream.reserve_capacity(1);
+                while stream.capacity() == 0 {
+                    let capacity = poll_fn(|context| stream.poll_capacity(context)).await;
+                    capacity.ok_or_else(|| h2::Error::from(Reason::CANCEL))??;
+                }
+                stream.send_data(data, false)?;
+            }
+            Err(frame) => {
+                let mut trailers = frame.into_trailers().unwrap_or_default();
+                if let Some(ending) = ending {
+                    H::end(ending, &mut trailers);
+                }
+                return stream.send_trailers(trailers);
+            }
+        }
+    }
+}
+
+type NextFrame = Option<Result<Frame<Bytes>, Status>>;
+
+/// Fails if the client resets the stream while the body has nothing to send.
+fn poll_next_frame(
+    body: &mut Body,
+    stream: &mut SendStream<Bytes>,
+    context: &mut Context<'_>,
+) -> Poll<Result<NextFrame, h2::Error>> {
+    match Pin::new(body).poll_frame(context) {
+        Poll::Ready(frame) => Poll::Ready(Ok(frame)),
+        Poll::Pending => stream.poll_reset(context).map(|reset| Err(reset.map_or_else(|error| error, h2::Error::from))),
+    }
+}
+
+/// The value of the header `date` (RFC 9110, 5.6.7).
+fn date() -> HeaderValue {
+    thread_local! {
+        static LAST: RefCell<Option<(i64, HeaderValue)>> = const { RefCell::new(None) };
+    }
+    let now = Timestamp::now();
+    LAST.with_borrow_mut(|last| {
+        last.take_if(|(second, _)| *second != now.as_second());
+        let (_, date) = last.get_or_insert_with(|| {
+            let text = now.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
+            (now.as_second(), HeaderValue::try_from(text).expect("a date is plain text"))
+        });
+        date.clone()
+    })
+}
+
+/// The next bytes of a request. The client may send as many more.
+fn poll_data(stream: &mut RecvStream, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, h2::Error>>> {
+    let data = ready!(stream.poll_data(context));
+    if let Some(Ok(data)) = &data
+        && !data.is_empty()
+    {
+        // It fails only for more bytes than were received.
+        let _ = stream.flow_control().release_capacity(data.len());
+    }
+    Poll::Ready(data)
+}
+
+struct IncomingBody {
+    received: Bytes,
+    stream: RecvStream,
+    last_heard: Arc<Mutex<Instant>>,
+}
+
+impl HttpBody for IncomingBody {
+    type Data = Bytes;
+    type Error = h2::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
+        let this = self.get_mut();
+        if !this.received.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut this.received)))));
+        }
+        if let Some(data) = ready!(poll_data(&mut this.stream, context)) {
+            *this.last_heard.lock() = Instant::now();
+            return Poll::Ready(Some(data.map(Frame::data)));
+        }
+        let trailers = ready!(this.stream.poll_trailers(context));
+        Poll::Ready(trailers.map(|trailers| trailers.map(Frame::trailers)).transpose())
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.received.is_empty() && self.stream.is_end_stream()
+    }
+}

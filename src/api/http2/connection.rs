@@ -1,0 +1,205 @@
+//! The task of one connection: accepts calls, decides when to send, pings the client, and ends the connection.
+//!
+//! Invariant: when the task rests, the socket's buffer is empty, or the task will be woken to send it.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use h2::server::SendResponse;
+use h2::{Ping, PingPong, Reason, RecvStream};
+use http::Request;
+use hyper::body::Bytes;
+use parking_lot::Mutex;
+use quorate_core::model::limits;
+use quorate_runtime::log_debug;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::Handler;
+use super::call::{Call, Shared};
+use super::socket::BufferedSocket;
+use super::wakeups::Wakeups;
+use crate::deadline::client_timeout;
+
+/// The maximum number of concurrent requests on one connection.
+const STREAMS_PER_CONNECTION: u32 = 1024;
+/// The flow-control window for requests, of each stream and of the connection.
+const WINDOW_BYTES: u32 = 1 << 20;
+/// The bytes of one answer that may wait in memory for the socket.
+const SEND_BUFFER_BYTES: usize = 400 << 10;
+/// The maximum number, on one connection, of streams that the client reset before they were processed, and of streams
+/// that the server reset because of the client's errors. With more, the connection ends (CVE-2023-44487,
+/// CVE-2025-8671). A client resets each call whose deadline passes while this process stands still, and begins the next.
+const PENDING_RESETS: usize = 4 * STREAMS_PER_CONNECTION as usize;
+const LOCAL_RESETS: usize = 1_024;
+/// The interval of pings on an idle connection, and the time limit for the reply, after which it is closed.
+pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
+pub(super) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// After so many rounds without rest, a connection lets other tasks run.
+const MAX_ROUNDS: usize = 4;
+
+enum Event {
+    /// The connection is old, or the node stops. Running calls go on, however long they take.
+    Retired,
+    /// The client has not answered a ping.
+    Unresponsive,
+    /// The tasks that were ready have run.
+    OthersRan,
+}
+
+/// When the socket's buffer is sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sending {
+    Undecided,
+    AfterOthers,
+    Now,
+}
+
+struct Connection<T, H> {
+    h2: h2::server::Connection<BufferedSocket<T>, Bytes>,
+    socket: BufferedSocket<T>,
+    sending: Sending,
+    shared: Arc<Shared<H>>,
+    /// Each has its own waker, so a round does not pay for those that have not happened.
+    events: FuturesUnordered<BoxFuture<'static, Event>>,
+}
+
+pub(super) async fn serve<T, H>(socket: T, handler: H, age: Option<Duration>, shutdown: CancellationToken)
+where
+    T: AsyncRead + AsyncWrite + Unpin,
+    H: Handler,
+{
+    let (socket, for_h2) = BufferedSocket::pair(socket);
+    let handshake = h2::server::Builder::new()
+        .initial_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES)
+        .max_send_buffer_size(SEND_BUFFER_BYTES)
+        .max_concurrent_streams(STREAMS_PER_CONNECTION)
+        .max_header_list_size(limits::REQUEST_HEADER_BYTES as u32)
+        .max_pending_accept_reset_streams(PENDING_RESETS)
+        .max_local_error_reset_streams(Some(LOCAL_RESETS))
+        .handshake::<_, Bytes>(for_h2);
+    let shaken = tokio::select! {
+        biased;
+        shaken = handshake => shaken,
+        () = shutdown.cancelled() => return,
+    };
+    let mut h2 = match shaken {
+        Ok(h2) => h2,
+        Err(error) => return log_debug!(%error, "a connection did not begin with HTTP/2"),
+    };
+    socket.ignore_flushes();
+    let shared = Arc::new(Shared::new(handler));
+    let pings = h2.ping_pong().expect("nobody else has taken the pings");
+    let events = FuturesUnordered::new();
+    events.push(keep_alive(pings, Arc::clone(&shared.last_heard)).boxed());
+    events.push(shutdown.cancelled_owned().map(|()| Event::Retired).boxed());
+    if let Some(age) = age {
+        events.push(sleep(age).map(|()| Event::Retired).boxed());
+    }
+    let mut connection = Connection { h2, socket, sending: Sending::Undecided, shared, events };
+    let wakeups = Arc::new(Wakeups::default());
+    let waker = Waker::from(Arc::clone(&wakeups));
+    let served = poll_fn(|task| connection.poll(task, &wakeups, &mut Context::from_waker(&waker))).await;
+    if let Err(error) = served {
+        log_debug!(%error, "a connection was interrupted");
+    }
+}
+
+impl<T: AsyncRead + AsyncWrite + Unpin, H: Handler> Connection<T, H> {
+    /// Ready when the connection has ended. `context` wakes `task` through `wakeups`.
+    fn poll(&mut self, task: &mut Context<'_>, wakeups: &Wakeups, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        for round in 1..=MAX_ROUNDS {
+            wakeups.begin_round();
+            if let Poll::Ready(ended) = self.poll_round(context) {
+                return Poll::Ready(ended.map_err(io::Error::other));
+            }
+            // The next round may have more to send.
+            if wakeups.is_woken() && round < MAX_ROUNDS {
+                continue;
+            }
+            if let Poll::Ready(Err(error)) = self.poll_send(context) {
+                return Poll::Ready(Err(error));
+            }
+            if wakeups.rest(task.waker()) {
+                return Poll::Pending;
+            }
+        }
+        // The first poll has the runtime wake this task once the others have run, also if the future is gone by then.
+        pin!(yield_now()).poll(task).map(Ok)
+    }
+
+    fn poll_round(&mut self, context: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
+        while let Poll::Ready(Some(event)) = self.events.poll_next_unpin(context) {
+            match event {
+                Event::Retired => self.h2.graceful_shutdown(),
+                Event::Unresponsive => self.h2.abrupt_shutdown(Reason::NO_ERROR),
+                Event::OthersRan => self.sending = Sending::Now,
+            }
+        }
+        let mut now = None;
+        while let Poll::Ready(accepted) = self.h2.poll_accept(context) {
+            match accepted {
+                Some(Ok((request, respond))) => self.begin(request, respond, *now.get_or_insert_with(Instant::now)),
+                Some(Err(error)) => return Poll::Ready(Err(error)),
+                None => return Poll::Ready(Ok(())),
+            }
+        }
+        if let Some(now) = now {
+            *self.shared.last_heard.lock() = now;
+        }
+        Poll::Pending
+    }
+
+    fn begin(&mut self, request: Request<RecvStream>, respond: SendResponse<Bytes>, arrived: Instant) {
+        let timeout = client_timeout(request.headers());
+        let call = Call { shared: Arc::clone(&self.shared), respond, arrived, timeout };
+        call.spawn(request, Bytes::new());
+    }
+
+    /// A task that has an answer wakes the connection, which the runtime then runs before all other tasks. So each answer would
+    /// get a write of its own. While other calls are open, the tasks that are ready run first, as in gRPC for Go. A client that
+    /// makes one call at a time is answered at once.
+    fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.sending != Sending::Now && self.shared.has_tasks() {
+            if self.sending == Sending::Undecided && self.socket.has_unsent() {
+                self.sending = Sending::AfterOthers;
+                self.expect(yield_now().map(|()| Event::OthersRan).boxed(), context);
+            }
+            return Poll::Pending;
+        }
+        self.sending = Sending::Now;
+        ready!(self.socket.poll_send(context))?;
+        self.sending = Sending::Undecided;
+        Poll::Ready(Ok(()))
+    }
+
+    fn expect(&mut self, event: BoxFuture<'static, Event>, context: &Context<'_>) {
+        self.events.push(event);
+        // Only a poll starts the wait for the event.
+        context.waker().wake_by_ref();
+    }
+}
+
+/// Pings the client whenever it has sent no part of a request for a while.
+async fn keep_alive(mut pings: PingPong, last_heard: Arc<Mutex<Instant>>) -> Event {
+    loop {
+        let due = *last_heard.lock() + KEEPALIVE_INTERVAL;
+        if Instant::now() < due {
+            sleep_until(due).await;
+        } else if matches!(timeout(KEEPALIVE_TIMEOUT, pings.ping(Ping::opaque())).await, Ok(Ok(_))) {
+            *last_heard.lock() = Instant::now();
+        } else {
+            return Event::Unresponsive;
+        }
+    }
+}

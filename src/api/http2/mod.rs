@@ -1,0 +1,54 @@
+//! The HTTP/2 server of the gRPC API, on the crate `h2`. tonic's server cannot choose the task of a call, nor the moment at which
+//! a connection writes to its socket, and both cost more than a check does.
+//!
+//! Must not know which calls exist, nor who may make them: that is the [`Handler`]'s part.
+
+mod call;
+mod connection;
+mod socket;
+#[cfg(test)]
+mod tests;
+mod wakeups;
+
+use std::time::Duration;
+
+use http::{HeaderMap, Request, Response};
+use quorate_runtime::security::{ConnectionHandle, Listener};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tonic::body::Body;
+
+use crate::authority::AuthorityRewriter;
+
+/// Answers the calls of one connection.
+pub(crate) trait Handler: Send + Sync + 'static {
+    /// What a call keeps from the headers of its answer until the trailers.
+    type Ending: Send;
+
+    fn answer(&self, request: Request<Body>) -> impl Future<Output = (Response<Body>, Self::Ending)> + Send;
+
+    /// Completes the trailers of an answer that has a body.
+    fn end(ending: Self::Ending, trailers: &mut HeaderMap);
+}
+
+/// Serves `listener` until `shutdown`, then lets running calls end. From `age` on, a connection takes no new calls.
+pub(crate) async fn serve<H: Handler>(
+    mut listener: Listener,
+    handler: impl Fn(ConnectionHandle) -> H,
+    age: Option<Duration>,
+    shutdown: CancellationToken,
+) {
+    let mut connections = JoinSet::new();
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            _ = connections.join_next(), if !connections.is_empty() => continue,
+            () = shutdown.cancelled() => break,
+        };
+        let Some(accepted) = accepted else { break };
+        let handler = handler(accepted.handle().clone());
+        connections.spawn(connection::serve(AuthorityRewriter::new(accepted), handler, age, shutdown.clone()));
+    }
+    drop(listener);
+    while connections.join_next().await.is_some() {}
+}

@@ -1,0 +1,190 @@
+//! One connection in memory, with a handler whose paths say how it behaves.
+
+use h2::client::SendRequest;
+use h2::{Reason, SendStream};
+use http::HeaderValue;
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::Bytes;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
+use tokio::sync::{Barrier, watch};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::io::InspectWriter;
+
+use super::connection::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT};
+use super::*;
+
+const TOGETHER: usize = 8;
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// Answers with the request's body.
+struct Echo {
+    together: Barrier,
+    /// Each open call has a receiver.
+    open: watch::Sender<()>,
+}
+
+impl Handler for Echo {
+    type Ending = watch::Receiver<()>;
+
+    async fn answer(&self, request: Request<Body>) -> (Response<Body>, Self::Ending) {
+        let open = self.open.subscribe();
+        let (head, body) = request.into_parts();
+        let body = body.collect().await.expect("the client ends its request").to_bytes();
+        match head.uri.path().rsplit('/').next() {
+            Some("panic") => panic!("as it should"),
+            Some("never") => std::future::pending::<()>().await,
+            Some("together") => _ = self.together.wait().await,
+            _ => {}
+        }
+        let body = Full::new(body).with_trailers(std::future::ready(Some(Ok(HeaderMap::new()))));
+        (Response::new(Body::new(body)), open)
+    }
+
+    fn end(_: Self::Ending, trailers: &mut HeaderMap) {
+        trailers.insert("ended", HeaderValue::from_static("true"));
+    }
+}
+
+struct Served {
+    /// What each write to the socket had.
+    writes: Arc<Mutex<Vec<Vec<u8>>>>,
+    open: watch::Sender<()>,
+}
+
+fn start() -> (DuplexStream, Served) {
+    let (near, far) = tokio::io::duplex(1 << 20);
+    let served = Served { writes: Arc::default(), open: watch::Sender::new(()) };
+    let writes = Arc::clone(&served.writes);
+    let socket = InspectWriter::new(far, move |bytes: &[u8]| writes.lock().push(bytes.to_vec()));
+    let echo = Echo { together: Barrier::new(TOGETHER), open: served.open.clone() };
+    tokio::spawn(connection::serve(socket, echo, None, CancellationToken::new()));
+    (near, served)
+}
+
+/// A client that gives each answer a window of so many bytes.
+async fn connect(window: u32) -> (SendRequest<Bytes>, Served) {
+    let (socket, served) = start();
+    let handshake = h2::client::Builder::new().initial_window_size(window).handshake::<_, Bytes>(socket);
+    let (client, connection) = handshake.await.expect("the server speaks HTTP/2");
+    tokio::spawn(connection);
+    (client, served)
+}
+
+type Answer = h2::client::ResponseFuture;
+
+async fn begin(client: &SendRequest<Bytes>, path: &str, limit: Option<&str>) -> (Answer, SendStream<Bytes>) {
+    let mut request = Request::post(format!("http://node{path}")).body(()).expect("valid");
+    if let Some(limit) = limit {
+        request.headers_mut().insert("grpc-timeout", limit.parse().expect("plain text"));
+    }
+    client.clone().ready().await.expect("it is open").send_request(request, false).expect("it is open")
+}
+
+async fn ask(client: &SendRequest<Bytes>, path: &str, limit: Option<&str>) -> (Answer, SendStream<Bytes>) {
+    let (answer, mut request) = begin(client, path, limit).await;
+    request.send_data(Bytes::from_static(b"message"), true).expect("it is open");
+    (answer, request)
+}
+
+/// The body of an answer that has ended well.
+async fn body(answer: Answer) -> Vec<u8> {
+    let mut stream = answer.await.expect("an answer").into_body();
+    let mut body = Vec::new();
+    while let Some(data) = stream.data().await {
+        let data = data.expect("it is not reset");
+        stream.flow_control().release_capacity(data.len()).expect("they were received");
+        body.extend_from_slice(&data);
+    }
+    assert_eq!(stream.trailers().await.expect("it is not reset").expect("trailers")["ended"], "true");
+    body
+}
+
+/// The beginnings of the paths with which each test runs.
+const WAYS: [&str; 1] = ["/task"];
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn answers_that_are_ready_together_share_a_write() {
+    for way in WAYS {
+        let (client, served) = connect(1 << 16).await;
+        let mut answers = Vec::new();
+        for _ in 0..TOGETHER {
+            answers.push(ask(&client, &format!("{way}/together"), None).await.0);
+        }
+        for answer in answers {
+            assert_eq!(body(answer).await, b"message");
+        }
+        let count = |write: &Vec<u8>| write.windows(7).filter(|bytes| *bytes == b"message").count();
+        let counts: Vec<usize> = served.writes.lock().iter().map(count).collect();
+        // The runtime may end the wait once, when it looks for events.
+        assert!(counts.iter().any(|count| *count >= TOGETHER / 2), "{way}: {counts:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_arrives_whole_however_late_or_large_its_pieces_are() {
+    for way in WAYS {
+        let (client, _served) = connect(1 << 10).await;
+        for (bytes, pause) in [(3, Duration::from_millis(1)), (3, HOUR), (100_000, Duration::ZERO)] {
+            let (answer, mut request) = begin(&client, way, None).await;
+            for piece in 0..3 {
+                request.send_data(vec![piece; bytes].into(), piece == 2).expect("it is open");
+                sleep(pause).await;
+            }
+            assert!(body(answer).await == [0, 1, 2].map(|piece: u8| vec![piece; bytes]).concat(), "{way} {bytes}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_ends_at_its_deadline_and_when_its_client_resets_it() {
+    for way in WAYS {
+        let (client, served) = connect(1 << 16).await;
+        let path = format!("{way}/never");
+        for (limit, milliseconds) in [("20m", 20), ("7S", 7_000)] {
+            let begun = Instant::now();
+            let answer = ask(&client, &path, Some(limit)).await.0.await.expect("an answer");
+            assert_eq!(answer.headers()["grpc-status"], "1");
+            assert!(answer.headers()["date"].as_bytes().ends_with(b" GMT"));
+            assert!((milliseconds..milliseconds + 5).contains(&begun.elapsed().as_millis()), "{way} {limit}");
+        }
+        let (_answer, mut request) = ask(&client, &path, None).await;
+        sleep(Duration::from_millis(1)).await;
+        assert_eq!(served.open.receiver_count(), 1);
+        request.send_reset(Reason::CANCEL);
+        timeout(HOUR, served.open.closed()).await.expect("the call is dropped");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_stays_open_while_its_client_reads_nothing() {
+    for way in WAYS {
+        let (client, served) = connect(0).await;
+        let (_answer, mut request) = ask(&client, way, None).await;
+        sleep(HOUR).await;
+        assert_eq!(served.open.receiver_count(), 1, "{way}");
+        request.send_reset(Reason::CANCEL);
+        timeout(HOUR, served.open.closed()).await.expect("the call is dropped");
+    }
+}
+
+#[tokio::test]
+async fn a_panic_ends_only_its_own_call() {
+    for way in WAYS {
+        let (client, _served) = connect(1 << 16).await;
+        let error = ask(&client, &format!("{way}/panic"), None).await.0.await.expect_err("it is reset");
+        assert_eq!(error.reason(), Some(Reason::CANCEL), "{way}");
+        assert_eq!(body(ask(&client, way, None).await.0).await, b"message");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_answers_no_ping_is_disconnected() {
+    const EMPTY_SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+    let (mut socket, _served) = start();
+    let begun = Instant::now();
+    socket.write_all(&[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".as_slice(), &EMPTY_SETTINGS].concat()).await.expect("room");
+    timeout(HOUR, socket.read_to_end(&mut Vec::new())).await.expect("it ends").expect("without an error");
+    assert_eq!(begun.elapsed().as_secs(), (KEEPALIVE_INTERVAL + KEEPALIVE_TIMEOUT).as_secs());
+}
