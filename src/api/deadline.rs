@@ -9,7 +9,7 @@ use tonic::metadata::MetadataMap;
 /// The header with the client's timeout.
 static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// The maximum timeout for one answer; longer ones are reduced to it.
-const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
+pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The maximum timeout for a stream.
 pub(crate) const MAX_STREAM_DURATION: Duration = Duration::from_secs(30 * 24 * 3600);
 /// The answer leaves this much before the client gives up, or a tenth of its timeout if that is less: an answer that

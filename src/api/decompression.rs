@@ -13,17 +13,17 @@ use prost::bytes::{BufMut as _, Bytes, BytesMut};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::middleware::{AnswerFuture, Middleware};
+use crate::middleware::{AnswerFuture, Middleware, boxed};
 use crate::s2::{self, S2Error};
 
-const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
-/// The accepted encodings, in the answer to a request with an unknown encoding.
-const ACCEPTED: HeaderName = HeaderName::from_static("grpc-accept-encoding");
+pub(crate) const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+/// The accepted encodings: in a request, and in the answer to a request with an unknown encoding.
+pub(crate) const ACCEPTED: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 const S2: &str = "s2";
 
 /// The size of the head of each message: whether it is compressed (u8), and its length (u32, big-endian).
-const HEAD_BYTES: usize = 5;
-const UNCOMPRESSED: u8 = 0;
+pub(crate) const HEAD_BYTES: usize = 5;
+pub(crate) const UNCOMPRESSED: u8 = 0;
 const COMPRESSED: u8 = 1;
 
 /// Decompresses requests in S2.
@@ -40,7 +40,8 @@ impl Middleware<Body> for Decompression {
         F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
     {
         let Self { max_bytes } = *self;
-        if request.headers().get(ENCODING).is_some_and(|value| value.as_bytes() == S2.as_bytes()) {
+        let Some(encoding) = request.headers().get(ENCODING) else { return boxed(call(request)) };
+        if encoding.as_bytes() == S2.as_bytes() {
             request.headers_mut().remove(ENCODING);
             request = request.map(|body| Body::new(DecompressedBody { body, held: BytesMut::new(), max_bytes }));
         }
@@ -195,7 +196,8 @@ mod tests {
             response.headers_mut().insert(ACCEPTED, HeaderValue::from_static("gzip,identity"));
             Ok::<_, Infallible>(response)
         };
-        let answer = Decompression { max_bytes: 9 }.handle(Request::new(Body::empty()), refuse).await;
+        let request = Request::builder().header(ENCODING, "unknown").body(Body::empty()).expect("valid");
+        let answer = Decompression { max_bytes: 9 }.handle(request, refuse).await;
         let response = answer.unwrap_or_else(|never| match never {});
         assert_eq!(response.headers()[ACCEPTED], "s2,gzip,identity");
     }

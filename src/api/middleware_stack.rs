@@ -14,7 +14,8 @@
 //! | the past of a question, the author of a write | needs a key | needs a key | `history_metadata.rs` |
 //! | decompression of AuthZed's clients | all calls | all calls | `decompression.rs` |
 //!
-//! The gateway calls the services in this process, so both ways share the later steps. Each group of steps is one
+//! Calls on the short path (`shortcut.rs`) pass the same functions as all others. The gateway calls the services in this
+//! process, so it shares the later steps. Each group of steps is one
 //! middleware, because every call pays for each future and each body that is boxed.
 
 use std::convert::Infallible;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 use futures::TryFutureExt as _;
 use futures::future::Either;
 use http::{HeaderMap, Request, Response};
+use hyper::body::Bytes;
 use quorate_runtime::security::{ConnectionHandle, UnauthenticatedCall};
 use tonic::Status;
 use tonic::body::Body;
@@ -35,7 +37,7 @@ use crate::call_metrics::{CallCounter, CallTimer};
 use crate::call_trace::{span_of, traced};
 use crate::connection_auth::note_request;
 use crate::decompression::Decompression;
-use crate::headers::{awaits, ensure_operation, refuse_malformed_freshness, refuse_unsupported_names};
+use crate::headers::{awaits, ensure_operation, has_own_names, refuse_malformed_freshness, refuse_unsupported_names};
 use crate::history_metadata::HistoryMetadata;
 use crate::http2::Handler;
 use crate::methods::{CallKind, Method, Property};
@@ -69,14 +71,19 @@ pub(crate) struct CallEnding {
 impl Handler for ClientCalls {
     type Ending = CallEnding;
 
-    async fn answer(&self, mut request: Request<Body>) -> (Response<Body>, CallEnding) {
+    /// A short call waits for its body before any limit counts it, so its client must have authenticated.
+    fn is_short<B>(&self, request: &mut Request<B>) -> bool {
+        self.server.shortcut.is_some() && self.connection.is_proved() && Shortcut::is_short(request)
+    }
+
+    async fn answer(&self, mut request: Request<Body>, whole: Option<Bytes>) -> (Response<Body>, CallEnding) {
         let server = &*self.server;
         let headers = request.headers();
         server.key.await_issuer(headers).await;
         let stranger = note_request(&self.connection, &server.key, headers);
         request.extensions_mut().insert(self.connection.clone());
         let mut additions = server.meta.begin(&request);
-        let answer = observed(request, |request| server.route(request));
+        let answer = observed(request, |request| server.route(request, whole));
         let (mut response, mut counter) = answer.await.unwrap_or_else(|never| match never {});
         if let Some(code) = additions.add_to_headers(response.headers_mut()) {
             counter.ends_with(code);
@@ -92,9 +99,9 @@ impl Handler for ClientCalls {
 }
 
 impl GrpcServer {
-    fn route(&self, mut request: Request<Body>) -> AnswerFuture<Infallible> {
+    fn route(&self, mut request: Request<Body>, whole: Option<Bytes>) -> AnswerFuture<Infallible> {
         match (&self.shortcut, Method::from_request(&mut request)) {
-            (Some(shortcut), Some(method)) if Shortcut::serves(method) => shortcut.call(request, method),
+            (Some(shortcut), Some(method)) if Shortcut::serves(method) => shortcut.call(request, method, whole),
             _ => boxed(self.routes.clone().call(request)),
         }
     }
@@ -162,12 +169,14 @@ fn with_own_metadata<E: Send + 'static>(
 ) -> AnswerFuture<E> {
     let refuse = |status: Status| -> AnswerFuture<E> { Box::pin(std::future::ready(Ok(status.into_http()))) };
     let Some(method) = Method::from_request(&mut request) else { return refuse(Status::unimplemented("")) };
-    if let Err(error) = refuse_unsupported_names(request.headers(), method) {
-        return refuse(to_status(error));
-    }
-    if let Err(error) = refuse_malformed_freshness(request.headers_mut(), method) {
-        let is_of_openfga = method.service.starts_with("openfga.");
-        return refuse(if is_of_openfga { openfga::from_error(error) } else { to_status(error) });
+    if has_own_names(request.headers()) {
+        if let Err(error) = refuse_unsupported_names(request.headers(), method) {
+            return refuse(to_status(error));
+        }
+        if let Err(error) = refuse_malformed_freshness(request.headers_mut(), method) {
+            let is_of_openfga = method.service.starts_with("openfga.");
+            return refuse(if is_of_openfga { openfga::from_error(error) } else { to_status(error) });
+        }
     }
     if method.kind == CallKind::Import {
         ensure_operation(request.headers_mut());

@@ -144,6 +144,8 @@ pub fn serve(
             middleware: middleware(&key, limits::MESSAGE_BYTES),
             permissions: permissions(&api.services),
             openfga: openfga(&api.services),
+            checks: Arc::new(Permissions::new(Arc::clone(&api.services))),
+            openfga_checks: Arc::new(Openfga::new(Arc::clone(&api.services))),
         };
         Ok((routes(api, key, reporter)?, languages, Some(shortcut)))
     });

@@ -1,24 +1,46 @@
 //! A shortcut to the services that answer checks, which get most calls: that of SpiceDB's clients, and that of
 //! OpenFGA's. The router would wrap the bodies of the request and of the answer twice more, copy the service for each
 //! call, and search for it by the path.
+//!
+//! Their most frequent calls take the *short path*: they run on their connection's task, and a plain check goes to its handler
+//! without tonic's streams and buffers.
+//!
+//! Invariant: nothing is refused here. A body that is not one plain, valid message goes to tonic, which words the error.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
-use http::Request;
-use quorate_wire::authzed::v1::permissions_service_server;
-use quorate_wire::openfga::v1::open_fga_service_server;
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, Request, Response};
+use http_body_util::{BodyExt as _, Full};
+use prost::Message;
+use prost::bytes::Bytes;
+use quorate_wire::authzed::v1::CheckPermissionRequest;
+use quorate_wire::authzed::v1::permissions_service_server::{self, PermissionsService as _};
+use quorate_wire::openfga::v1::CheckRequest;
+use quorate_wire::openfga::v1::open_fga_service_server::{self, OpenFgaService as _};
+use tonic::Status;
 use tonic::body::Body;
+use tonic::metadata::GRPC_CONTENT_TYPE;
 use tower::Service as _;
 
-use crate::methods::Method;
+use crate::authzed::Permissions;
+use crate::decompression::{ACCEPTED, ENCODING, HEAD_BYTES, UNCOMPRESSED};
+use crate::methods::{Method, Property};
 use crate::middleware::{AnswerFuture, Middleware as _};
 use crate::middleware_stack::ServiceMiddleware;
+use crate::openfga::Openfga;
+use crate::response::STATUS;
 use crate::server::{OpenfgaServer, PermissionsServer};
+
+const GZIP: &str = "gzip";
 
 pub(crate) struct Shortcut {
     pub(crate) middleware: ServiceMiddleware,
     pub(crate) permissions: PermissionsServer,
     pub(crate) openfga: OpenfgaServer,
+    pub(crate) checks: Arc<Permissions>,
+    pub(crate) openfga_checks: Arc<Openfga>,
 }
 
 impl Shortcut {
@@ -26,14 +48,89 @@ impl Shortcut {
         [permissions_service_server::SERVICE_NAME, open_fga_service_server::SERVICE_NAME].contains(&method.service)
     }
 
-    /// Answers a call that the shortcut [serves](Self::serves).
-    pub(crate) fn call(&self, request: Request<Body>, method: &Method) -> AnswerFuture<Infallible> {
-        self.middleware.handle(request, |request| self.call_admitted(request, method))
+    /// Whether a request may take the short path. Compression is too much work for it.
+    pub(crate) fn is_short<B>(request: &mut Request<B>) -> bool {
+        Method::from_request(request).is_some_and(|method| {
+            method.has(Property::Short)
+                && Self::serves(method)
+                && request.headers().get(ENCODING).is_none_or(|encoding| encoding == "identity")
+                && (method.checks.is_some() || !accepts_gzip(request.headers()))
+        })
     }
 
-    fn call_admitted(&self, request: Request<Body>, method: &Method) -> AnswerFuture<Infallible> {
+    /// Answers a call that the shortcut [serves](Self::serves). On the short path, `whole` is the body.
+    pub(crate) fn call(
+        &self,
+        request: Request<Body>,
+        method: &Method,
+        whole: Option<Bytes>,
+    ) -> AnswerFuture<Infallible> {
+        self.middleware.handle(request, |request| self.call_admitted(request, method, whole))
+    }
+
+    fn call_admitted(
+        &self,
+        mut request: Request<Body>,
+        method: &Method,
+        whole: Option<Bytes>,
+    ) -> AnswerFuture<Infallible> {
         let is_of_openfga = method.service == open_fga_service_server::SERVICE_NAME;
+        if let Some(whole) = whole {
+            let names_gzip = accepts_gzip(request.headers());
+            // The answer with an explanation can be large enough to compress.
+            if method.name == "CheckPermission"
+                && let Some(message) = decode::<CheckPermissionRequest>(&whole).filter(|check| !check.with_tracing)
+            {
+                let (checks, request) = (Arc::clone(&self.checks), tonic::Request::from_http(request.map(|_| message)));
+                return Box::pin(async move { Ok(encode(checks.check_permission(request).await, names_gzip)) });
+            }
+            if method.name == "Check"
+                && let Some(message) = decode::<CheckRequest>(&whole)
+            {
+                let (checks, request) =
+                    (Arc::clone(&self.openfga_checks), tonic::Request::from_http(request.map(|_| message)));
+                return Box::pin(async move { Ok(encode(checks.check(request).await, names_gzip)) });
+            }
+            *request.body_mut() = Body::new(Full::new(whole));
+        }
         // Services of gRPC are always ready.
         if is_of_openfga { self.openfga.clone().call(request) } else { self.permissions.clone().call(request) }
     }
+}
+
+fn accepts_gzip(headers: &HeaderMap) -> bool {
+    let accepted = headers.get(ACCEPTED).and_then(|accepted| accepted.to_str().ok());
+    accepted.is_some_and(|accepted| accepted.split(',').any(|encoding| encoding.trim() == GZIP))
+}
+
+/// `None` unless `body` is exactly one valid message without compression.
+fn decode<M: Message + Default>(body: &[u8]) -> Option<M> {
+    let (head, message) = body.split_first_chunk::<HEAD_BYTES>()?;
+    let [kind, length @ ..] = *head;
+    let is_plain = kind == UNCOMPRESSED && u32::from_be_bytes(length) as usize == message.len();
+    if is_plain { M::decode(message).ok() } else { None }
+}
+
+/// The response that tonic would make, except that the message is never compressed. gRPC lets each message say whether it uses the
+/// encoding in the headers, and gzip would cost more than the check and make its answer longer.
+fn encode<M: Message>(answer: Result<tonic::Response<M>, Status>, names_gzip: bool) -> Response<Body> {
+    let (metadata, message, _) = match answer {
+        Ok(answer) => answer.into_parts(),
+        Err(status) => return status.into_http(),
+    };
+    let length = message.encoded_len();
+    let mut bytes = Vec::with_capacity(HEAD_BYTES + length);
+    bytes.push(UNCOMPRESSED);
+    bytes.extend_from_slice(&u32::try_from(length).expect("the answer to a check has limits").to_be_bytes());
+    message.encode(&mut bytes).expect("a vector grows as needed");
+    let mut trailers = HeaderMap::new();
+    trailers.insert(STATUS, HeaderValue::from_static("0"));
+    let body = Full::new(Bytes::from(bytes)).with_trailers(std::future::ready(Some(Ok::<_, Infallible>(trailers))));
+    let mut response = Response::new(Body::new(body));
+    *response.headers_mut() = metadata.into_headers();
+    response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    if names_gzip {
+        response.headers_mut().insert(ENCODING, HeaderValue::from_static(GZIP));
+    }
+    response
 }

@@ -6,6 +6,7 @@ mod encodings;
 mod filters;
 mod lookups;
 mod metadata;
+mod short_path;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -147,10 +148,13 @@ impl Server {
     }
 
     async fn start_with(services: Arc<Services>, connection_age: Option<Duration>) -> Self {
+        Self::serving(ApiServices { services, cluster: Arc::new(TestAdmin), audit: None }, connection_age).await
+    }
+
+    async fn serving(api: ApiServices, connection_age: Option<Duration>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let endpoint = format!("http://{}", listener.local_addr().expect("bound"));
         let keyring = Arc::new(Keyring::new(&[KEY], None).expect("one key"));
-        let api = ApiServices { services, cluster: Arc::new(TestAdmin), audit: None };
         let shutdown = CancellationToken::new();
         let limits = ConnectionLimits { max_total: 10, max_per_address: None };
         let settings = ListenerSettings { name: "client", protocol: Protocol::Http2, limits, tls: None };

@@ -16,6 +16,7 @@ use quorate_runtime::request_attributes::{
     RequestAttributes, begin_decisions, begin_record, note_key, note_write_reason, noted, to_record, with_decisions,
 };
 use quorate_runtime::security::{ConnectionHandle, TokenIdentity};
+use quorate_runtime::telemetry::may_trace;
 use quorate_service::ClusterAdmin;
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -24,7 +25,7 @@ use tonic_types::StatusExt as _;
 use crate::call_info::CallInfo;
 use crate::headers::{author, is_about_past};
 use crate::methods::{CallKind, Checks, Method};
-use crate::middleware::{AnswerFuture, Middleware};
+use crate::middleware::{AnswerFuture, Middleware, boxed};
 use crate::request_id::HEADER as REQUEST_ID;
 use crate::response::{code_name, has_ended};
 use crate::to_status;
@@ -398,6 +399,10 @@ impl<In> Middleware<In> for Recorder {
         E: Send + 'static,
         F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
     {
+        // Traces name the key too.
+        if self.0.is_none() && !may_trace() {
+            return boxed(call(request));
+        }
         let called = request.extensions().get::<CallInfo>();
         let (method, key) = called.map_or((None, None), |called| (called.method, called.key.clone()));
         if let (Some(inner), Some(checks)) = (&self.0, method.and_then(|method| method.checks)) {

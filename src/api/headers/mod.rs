@@ -14,7 +14,9 @@ pub(crate) use history::{
     author, ensure_operation, is_about_past, needed_scope, parse_operation, past, refuse_past, with_past, with_undo,
 };
 pub(crate) use idempotency::{answer, has_idempotency_key, idempotency_key};
-pub(crate) use names::{NAMES, Treatment, is_read, refuse_malformed_freshness, refuse_unsupported_names};
+pub(crate) use names::{
+    NAMES, Treatment, has_own_names, is_read, refuse_malformed_freshness, refuse_unsupported_names,
+};
 pub(crate) use raised_floor::respond;
 
 /// The key of `authorization: Bearer KEY`; the scheme's case does not matter.

@@ -7,6 +7,7 @@ use std::cell::RefCell;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use http::{HeaderValue, Request, Response};
 use hyper::body::{Body as HttpBody, Bytes, Frame};
 use jiff::Timestamp;
 use parking_lot::Mutex;
+use quorate_core::model::limits;
 use quorate_runtime::log_debug;
 use tokio::time::{Instant, sleep_until};
 use tonic::body::Body;
@@ -26,18 +28,31 @@ use tonic::{Status, TimeoutExpired};
 
 use super::Handler;
 
+/// A short call that is still open after at most this time moves to a task of its own.
+pub(super) const SHORT_TIME: Duration = Duration::from_millis(100);
+/// The largest body of a short call. The memory of a body this small is not counted against any limit.
+const SHORT_BYTES: usize = 4 << 10;
+const _: () = assert!(SHORT_BYTES <= limits::GRPC_FREE_BYTES);
+
 /// What a connection shares with its calls.
 pub(super) struct Shared<H> {
     pub(super) handler: H,
     /// When the client last sent a part of a request, or answered a ping.
     pub(super) last_heard: Arc<Mutex<Instant>>,
+    /// How often the connection has moved all its short calls to tasks.
+    pub(super) moves: AtomicU64,
     /// Each task of a call has a clone.
     tasks: Arc<()>,
 }
 
 impl<H> Shared<H> {
     pub(super) fn new(handler: H) -> Self {
-        Self { handler, last_heard: Arc::new(Mutex::new(Instant::now())), tasks: Arc::new(()) }
+        Self {
+            handler,
+            last_heard: Arc::new(Mutex::new(Instant::now())),
+            moves: AtomicU64::new(0),
+            tasks: Arc::new(()),
+        }
     }
 
     pub(super) fn spawn(&self, call: BoxFuture<'static, ()>) {
@@ -51,6 +66,11 @@ impl<H> Shared<H> {
     pub(super) fn has_tasks(&self) -> bool {
         Arc::strong_count(&self.tasks) > 1
     }
+
+    /// Whether a call with this [`Call::inline_since`] has a task of its own by now.
+    fn has_moved(&self, inline_since: Option<u64>) -> bool {
+        inline_since != Some(self.moves.load(Ordering::Relaxed))
+    }
 }
 
 pub(super) struct Call<H> {
@@ -59,21 +79,40 @@ pub(super) struct Call<H> {
     pub(super) arrived: Instant,
     /// The client's time limit for the headers of the answer. The services keep an earlier one, so this is a last resort.
     pub(super) timeout: Option<Duration>,
+    /// [`Shared::moves`] when the call began on the connection's task; `None` if it began on a task of its own.
+    pub(super) inline_since: Option<u64>,
 }
 
 impl<H: Handler> Call<H> {
     /// Answers on a task of its own. `received` is the part of the body that was read already.
-    pub(super) fn spawn(self, request: Request<RecvStream>, received: Bytes) {
+    pub(super) fn spawn(mut self, request: Request<RecvStream>, received: Bytes) {
+        self.inline_since = None;
         let shared = Arc::clone(&self.shared);
         let last_heard = Arc::clone(&shared.last_heard);
         let request = request.map(|stream| Body::new(IncomingBody { received, stream, last_heard }));
-        shared.spawn(self.answer(request).boxed());
+        shared.spawn(self.answer(request, None).boxed());
     }
 
-    async fn answer(self, request: Request<Body>) {
-        let Self { shared, mut respond, arrived, timeout } = self;
+    /// Waits for the whole body, which many clients send after the headers. If the body is large or late, the call is not short
+    /// after all, and the handler's limits for bodies apply.
+    pub(super) async fn answer_short(self, request: Request<RecvStream>) {
+        let (head, mut stream) = request.into_parts();
+        let mut received = Bytes::new();
+        let is_whole = poll_fn(|context| match poll_whole(&mut stream, &mut received, context) {
+            Poll::Pending if self.shared.has_moved(self.inline_since) => Poll::Ready(false),
+            polled => polled,
+        });
+        if is_whole.await {
+            self.answer(Request::from_parts(head, Body::empty()), Some(received)).await;
+        } else {
+            self.spawn(Request::from_parts(head, stream), received);
+        }
+    }
+
+    async fn answer(self, request: Request<Body>, whole: Option<Bytes>) {
+        let Self { shared, mut respond, arrived, timeout, inline_since } = self;
         let answered = {
-            let mut answer = pin!(shared.handler.answer(request));
+            let mut answer = pin!(shared.handler.answer(request, whole));
             let mut timer = None;
             poll_fn(|context| {
                 if let Poll::Ready((response, ending)) = answer.as_mut().poll(context) {
@@ -82,6 +121,8 @@ impl<H: Handler> Call<H> {
                 if respond.poll_reset(context).is_ready() {
                     return Poll::Ready(None);
                 }
+                // The move to a task polls the call again, in time for a later deadline.
+                let timeout = timeout.filter(|timeout| *timeout <= SHORT_TIME || shared.has_moved(inline_since));
                 let Some(timeout) = timeout else { return Poll::Pending };
                 ready!(timer.get_or_insert_with(|| Box::pin(sleep_until(arrived + timeout))).poll_unpin(context));
                 Poll::Ready(Some((Status::cancelled(TimeoutExpired(()).to_string()).into_http::<Body>(), None)))
@@ -178,6 +219,21 @@ fn poll_data(stream: &mut RecvStream, context: &mut Context<'_>) -> Poll<Option<
         let _ = stream.flow_control().release_capacity(data.len());
     }
     Poll::Ready(data)
+}
+
+/// Adds to `received`. Ready with whether that is the whole body, it is small, and no trailers follow.
+fn poll_whole(stream: &mut RecvStream, received: &mut Bytes, context: &mut Context<'_>) -> Poll<bool> {
+    while received.len() <= SHORT_BYTES {
+        match ready!(poll_data(stream, context)) {
+            Some(Ok(data)) if data.is_empty() => {}
+            Some(Ok(data)) if received.is_empty() => *received = data,
+            Some(Ok(data)) => *received = Bytes::from([&received[..], &data[..]].concat()),
+            // The stream repeats its error to the next reader.
+            Some(Err(_)) => break,
+            None => return Poll::Ready(stream.is_end_stream()),
+        }
+    }
+    Poll::Ready(false)
 }
 
 struct IncomingBody {

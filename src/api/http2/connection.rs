@@ -1,15 +1,17 @@
-//! The task of one connection: accepts calls, decides when to send, pings the client, and ends the connection.
+//! The task of one connection: accepts calls, runs the short ones, decides when to send, pings the client, and ends the connection.
 //!
 //! Invariant: when the task rests, the socket's buffer is empty, or the task will be woken to send it.
 
 use std::future::poll_fn;
 use std::io;
+use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, CatchUnwind};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use h2::server::SendResponse;
@@ -25,10 +27,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Handler;
-use super::call::{Call, Shared};
+use super::call::{Call, SHORT_TIME, Shared};
 use super::socket::BufferedSocket;
 use super::wakeups::Wakeups;
-use crate::deadline::client_timeout;
+use crate::deadline::{MAX_TIMEOUT, client_timeout};
 
 /// The maximum number of concurrent requests on one connection.
 const STREAMS_PER_CONNECTION: u32 = 1024;
@@ -46,6 +48,8 @@ pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// After so many rounds without rest, a connection lets other tasks run.
 const MAX_ROUNDS: usize = 4;
+/// The most calls on the connection's task, which bounds the work of a round. Further short calls get tasks, and so other CPUs.
+pub(super) const MAX_INLINE_CALLS: usize = 64;
 
 enum Event {
     /// The connection is old, or the node stops. Running calls go on, however long they take.
@@ -54,6 +58,8 @@ enum Event {
     Unresponsive,
     /// The tasks that were ready have run.
     OthersRan,
+    /// [`SHORT_TIME`] has passed since a short call was left open.
+    ShortTimeOver,
 }
 
 /// When the socket's buffer is sent.
@@ -71,6 +77,9 @@ struct Connection<T, H> {
     shared: Arc<Shared<H>>,
     /// Each has its own waker, so a round does not pay for those that have not happened.
     events: FuturesUnordered<BoxFuture<'static, Event>>,
+    /// The calls on this task. A panic in one must not end the others.
+    inline: FuturesUnordered<CatchUnwind<AssertUnwindSafe<BoxFuture<'static, ()>>>>,
+    expects_short_time: bool,
 }
 
 pub(super) async fn serve<T, H>(socket: T, handler: H, age: Option<Duration>, shutdown: CancellationToken)
@@ -106,7 +115,15 @@ where
     if let Some(age) = age {
         events.push(sleep(age).map(|()| Event::Retired).boxed());
     }
-    let mut connection = Connection { h2, socket, sending: Sending::Undecided, shared, events };
+    let mut connection = Connection {
+        h2,
+        socket,
+        sending: Sending::Undecided,
+        shared,
+        events,
+        inline: FuturesUnordered::new(),
+        expects_short_time: false,
+    };
     let wakeups = Arc::new(Wakeups::default());
     let waker = Waker::from(Arc::clone(&wakeups));
     let served = poll_fn(|task| connection.poll(task, &wakeups, &mut Context::from_waker(&waker))).await;
@@ -144,6 +161,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin, H: Handler> Connection<T, H> {
                 Event::Retired => self.h2.graceful_shutdown(),
                 Event::Unresponsive => self.h2.abrupt_shutdown(Reason::NO_ERROR),
                 Event::OthersRan => self.sending = Sending::Now,
+                Event::ShortTimeOver => self.move_calls_to_tasks(),
             }
         }
         let mut now = None;
@@ -157,13 +175,37 @@ impl<T: AsyncRead + AsyncWrite + Unpin, H: Handler> Connection<T, H> {
         if let Some(now) = now {
             *self.shared.last_heard.lock() = now;
         }
+        // All that are ready run before the next round queues their frames, so nothing is gained by waiting for others.
+        while let Poll::Ready(Some(_)) = self.inline.poll_next_unpin(context) {
+            self.sending = Sending::Now;
+        }
+        if !self.inline.is_empty() && !self.expects_short_time {
+            self.expects_short_time = true;
+            self.expect(sleep(SHORT_TIME).map(|()| Event::ShortTimeOver).boxed(), context);
+        }
         Poll::Pending
     }
 
-    fn begin(&mut self, request: Request<RecvStream>, respond: SendResponse<Bytes>, arrived: Instant) {
+    fn begin(&mut self, mut request: Request<RecvStream>, respond: SendResponse<Bytes>, arrived: Instant) {
         let timeout = client_timeout(request.headers());
-        let call = Call { shared: Arc::clone(&self.shared), respond, arrived, timeout };
-        call.spawn(request, Bytes::new());
+        let mut call = Call { shared: Arc::clone(&self.shared), respond, arrived, timeout, inline_since: None };
+        // A client that allows more time than one answer can get expects a long stream.
+        if timeout.is_some_and(|timeout| timeout > MAX_TIMEOUT) || !self.shared.handler.is_short(&mut request) {
+            call.spawn(request, Bytes::new());
+        } else if self.inline.len() < MAX_INLINE_CALLS {
+            call.inline_since = Some(self.shared.moves.load(Ordering::Relaxed));
+            self.inline.push(AssertUnwindSafe(call.answer_short(request).boxed()).catch_unwind());
+        } else {
+            self.shared.spawn(call.answer_short(request).boxed());
+        }
+    }
+
+    fn move_calls_to_tasks(&mut self) {
+        self.expects_short_time = false;
+        self.shared.moves.fetch_add(1, Ordering::Relaxed);
+        for call in std::mem::take(&mut self.inline) {
+            self.shared.spawn(call.map(drop).boxed());
+        }
     }
 
     /// A task that has an answer wakes the connection, which the runtime then runs before all other tasks. So each answer would

@@ -1,6 +1,9 @@
 //! The HTTP/2 server of the gRPC API, on the crate `h2`. tonic's server cannot choose the task of a call, nor the moment at which
 //! a connection writes to its socket, and both cost more than a check does.
 //!
+//! A short call runs on its connection's task, without a task or a timer of its own, unless it turns out to take long. Every other
+//! call gets a task at once.
+//!
 //! Must not know which calls exist, nor who may make them: that is the [`Handler`]'s part.
 
 mod call;
@@ -13,6 +16,7 @@ mod wakeups;
 use std::time::Duration;
 
 use http::{HeaderMap, Request, Response};
+use hyper::body::Bytes;
 use quorate_runtime::security::{ConnectionHandle, Listener};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -25,7 +29,15 @@ pub(crate) trait Handler: Send + Sync + 'static {
     /// What a call keeps from the headers of its answer until the trailers.
     type Ending: Send;
 
-    fn answer(&self, request: Request<Body>) -> impl Future<Output = (Response<Body>, Self::Ending)> + Send;
+    /// Whether a call with a small request needs so little work that it may run on the connection's task.
+    fn is_short<B>(&self, request: &mut Request<B>) -> bool;
+
+    /// A short call may come with its `whole` body, which `request` then lacks.
+    fn answer(
+        &self,
+        request: Request<Body>,
+        whole: Option<Bytes>,
+    ) -> impl Future<Output = (Response<Body>, Self::Ending)> + Send;
 
     /// Completes the trailers of an answer that has a body.
     fn end(ending: Self::Ending, trailers: &mut HeaderMap);

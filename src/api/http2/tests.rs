@@ -12,7 +12,8 @@ use tokio::sync::{Barrier, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::io::InspectWriter;
 
-use super::connection::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT};
+use super::call::SHORT_TIME;
+use super::connection::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, MAX_INLINE_CALLS};
 use super::*;
 
 const TOGETHER: usize = 8;
@@ -28,10 +29,15 @@ struct Echo {
 impl Handler for Echo {
     type Ending = watch::Receiver<()>;
 
-    async fn answer(&self, request: Request<Body>) -> (Response<Body>, Self::Ending) {
+    fn is_short<B>(&self, request: &mut Request<B>) -> bool {
+        request.uri().path().starts_with("/short")
+    }
+
+    async fn answer(&self, request: Request<Body>, whole: Option<Bytes>) -> (Response<Body>, Self::Ending) {
         let open = self.open.subscribe();
         let (head, body) = request.into_parts();
-        let body = body.collect().await.expect("the client ends its request").to_bytes();
+        let is_whole = whole.is_some();
+        let body = whole.unwrap_or(body.collect().await.expect("the client ends its request").to_bytes());
         match head.uri.path().rsplit('/').next() {
             Some("panic") => panic!("as it should"),
             Some("never") => std::future::pending::<()>().await,
@@ -39,7 +45,9 @@ impl Handler for Echo {
             _ => {}
         }
         let body = Full::new(body).with_trailers(std::future::ready(Some(Ok(HeaderMap::new()))));
-        (Response::new(Body::new(body)), open)
+        let response =
+            Response::builder().header("whole", is_whole.to_string()).header("task", tokio::task::id().to_string());
+        (response.body(Body::new(body)).expect("valid"), open)
     }
 
     fn end(_: Self::Ending, trailers: &mut HeaderMap) {
@@ -51,16 +59,18 @@ struct Served {
     /// What each write to the socket had.
     writes: Arc<Mutex<Vec<Vec<u8>>>>,
     open: watch::Sender<()>,
+    task: tokio::task::Id,
 }
 
 fn start() -> (DuplexStream, Served) {
     let (near, far) = tokio::io::duplex(1 << 20);
-    let served = Served { writes: Arc::default(), open: watch::Sender::new(()) };
-    let writes = Arc::clone(&served.writes);
-    let socket = InspectWriter::new(far, move |bytes: &[u8]| writes.lock().push(bytes.to_vec()));
-    let echo = Echo { together: Barrier::new(TOGETHER), open: served.open.clone() };
-    tokio::spawn(connection::serve(socket, echo, None, CancellationToken::new()));
-    (near, served)
+    let writes = Arc::new(Mutex::new(Vec::new()));
+    let noted = Arc::clone(&writes);
+    let socket = InspectWriter::new(far, move |bytes: &[u8]| noted.lock().push(bytes.to_vec()));
+    let open = watch::Sender::new(());
+    let echo = Echo { together: Barrier::new(TOGETHER), open: open.clone() };
+    let task = tokio::spawn(connection::serve(socket, echo, None, CancellationToken::new())).id();
+    (near, Served { writes, open, task })
 }
 
 /// A client that gives each answer a window of so many bytes.
@@ -102,7 +112,45 @@ async fn body(answer: Answer) -> Vec<u8> {
 }
 
 /// The beginnings of the paths with which each test runs.
-const WAYS: [&str; 1] = ["/task"];
+const WAYS: [&str; 2] = ["/task", "/short"];
+
+#[tokio::test(start_paused = true)]
+async fn a_short_call_runs_on_its_connections_task_unless_it_is_large_late_or_unhurried() {
+    let (client, served) = connect(1 << 16).await;
+    let pause = Duration::from_millis(1);
+    for (path, bytes, pause, limit, is_short) in [
+        ("/short", 10, pause, None, true),
+        ("/short", 10, pause, Some("1H"), true),
+        ("/short", 10, pause, Some("2H"), false),
+        ("/short", 10_000, pause, None, false),
+        ("/short", 10, 2 * SHORT_TIME, None, false),
+        ("/task", 10, pause, None, false),
+    ] {
+        let (answer, mut request) = begin(&client, path, limit).await;
+        sleep(pause).await;
+        request.send_data(vec![0; bytes].into(), true).expect("it is open");
+        let answer = answer.await.expect("an answer");
+        let found = (answer.headers()["whole"] == "true", answer.headers()["task"] == served.task.to_string());
+        assert_eq!(found, (is_short, is_short), "{path} {bytes} {pause:?} {limit:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_short_calls_is_spread_over_tasks() {
+    let (client, served) = connect(1 << 16).await;
+    let mut calls = Vec::new();
+    for _ in 0..2 * MAX_INLINE_CALLS {
+        calls.push(begin(&client, "/short", None).await);
+    }
+    // Once a later call is answered, the server has accepted all of them.
+    body(ask(&client, "/task", None).await.0).await;
+    let mut inline = 0;
+    for (answer, mut request) in calls {
+        request.send_data(Bytes::new(), true).expect("it is open");
+        inline += usize::from(answer.await.expect("an answer").headers()["task"] == served.task.to_string());
+    }
+    assert_eq!(inline, MAX_INLINE_CALLS);
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn answers_that_are_ready_together_share_a_write() {

@@ -10,7 +10,7 @@ use self::CallKind::{Evaluated, Follow, Import, Reports, Watch};
 use self::Extent::{Cluster, Store};
 use self::Property::{
     AlsoReads, AlsoWrites, AnyWriter, Await, Contextual, DecidesNothing, Idempotency, Kind, ManyChecks, NewId,
-    NoSchema, NoSnapshot, OneCheck, Past, ReadOnly, Repeatable, Unlogged, Unsampled, Version, WriteTimes,
+    NoSchema, NoSnapshot, OneCheck, Past, ReadOnly, Repeatable, Short, Unlogged, Unsampled, Version, WriteTimes,
 };
 use self::TypeRule::{AllTypes, NoObjects, Obeys};
 
@@ -44,6 +44,8 @@ pub(crate) enum Property {
     OneCheck,
     /// The call is a list of checks, for the audit log.
     ManyChecks,
+    /// Most such calls need little work, so they take the short path: see `shortcut.rs`.
+    Short,
     /// A request may have contextual relationships.
     Contextual,
     /// A request may name a schema version to use.
@@ -104,14 +106,14 @@ pub(super) const ADMINISTRATION: &str = "quorate.v1.ClusterService";
 #[rustfmt::skip]
 pub(super) const TABLE: &[(&str, &[Row])] = &[
     ("authzed.api.v1.PermissionsService", &[
-        ("CheckPermission", Read, Store, Obeys, &[OneCheck, Contextual, Version, Past]),
+        ("CheckPermission", Read, Store, Obeys, &[OneCheck, Contextual, Version, Past, Short]),
         ("CheckBulkPermissions", Read, Store, Obeys, &[ManyChecks, Kind(Evaluated), Contextual, Version, Past]),
         ("ExpandPermissionTree", Read, Store, Obeys, &[Kind(Evaluated), Contextual, Version, Past]),
-        ("LookupResources", Read, Store, Obeys, &[Kind(Evaluated), Contextual, Version, Past]),
-        ("LookupSubjects", Read, Store, Obeys, &[Kind(Evaluated), Contextual, Version, Past]),
+        ("LookupResources", Read, Store, Obeys, &[Kind(Evaluated), Contextual, Version, Past, Short]),
+        ("LookupSubjects", Read, Store, Obeys, &[Kind(Evaluated), Contextual, Version, Past, Short]),
         ("ReadRelationships", Read, Store, Obeys, &[Past]),
         ("ExportBulkRelationships", Read, Store, Obeys, &[Past, Unsampled]),
-        ("WriteRelationships", Write, Store, Obeys, &[Version, Await, Idempotency]),
+        ("WriteRelationships", Write, Store, Obeys, &[Version, Await, Idempotency, Short]),
         ("DeleteRelationships", Write, Store, Obeys, &[Await, Idempotency]),
         ("ImportBulkRelationships", Write, Store, Obeys, &[Kind(Import), Await]),
     ]),
@@ -140,19 +142,19 @@ pub(super) const TABLE: &[(&str, &[Row])] = &[
     ]),
     ("openfga.v1.OpenFGAService", &[
         ("Read", Read, Store, Obeys, &[]),
-        ("Check", Read, Store, Obeys, &[OneCheck]),
+        ("Check", Read, Store, Obeys, &[OneCheck, Short]),
         ("BatchCheck", Read, Store, Obeys, &[ManyChecks, Kind(Evaluated)]),
         ("Expand", Read, Store, Obeys, &[Kind(Evaluated)]),
-        ("ListObjects", Read, Store, Obeys, &[Kind(Evaluated)]),
+        ("ListObjects", Read, Store, Obeys, &[Kind(Evaluated), Short]),
         ("StreamedListObjects", Read, Store, Obeys, &[Kind(Evaluated)]),
-        ("ListUsers", Read, Store, Obeys, &[Kind(Evaluated)]),
+        ("ListUsers", Read, Store, Obeys, &[Kind(Evaluated), Short]),
         ("ReadChanges", Read, Store, Obeys, &[Unsampled, NoSnapshot]),
         ("ReadAuthorizationModel", Read, Store, NoObjects, &[]),
         ("ReadAuthorizationModels", Read, Store, NoObjects, &[]),
         ("ReadAssertions", Read, Store, AllTypes, &[]),
         ("GetStore", Read, Store, NoObjects, &[NoSchema]),
         ("ListStores", Read, Cluster, NoObjects, &[]),
-        ("Write", Write, Store, Obeys, &[Await, Idempotency, WriteTimes]),
+        ("Write", Write, Store, Obeys, &[Await, Idempotency, WriteTimes, Short]),
         ("WriteAuthorizationModel", Schema, Store, AllTypes, &[Await, Idempotency, NewId]),
         ("WriteAssertions", Schema, Store, AllTypes, &[DecidesNothing]),
         ("CreateStore", Admin, Cluster, AllTypes, &[DecidesNothing, NewId]),
