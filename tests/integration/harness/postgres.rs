@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, chown};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -159,12 +159,13 @@ impl Postgres {
         if let Some(mut process) = self.process.take() {
             process.wait().expect("a child can be waited for");
         }
-        // The processes of its connections end by themselves, and hold its memory until then.
-        let lock = self.data().join("postmaster.pid");
+        // The processes of its connections end by themselves, and hold its shared memory until then. They run in its directory.
+        let data = self.data().canonicalize().expect("it exists");
         eventually("nobody holds the data", LIMIT, async || {
-            let text = fs::read_to_string(&lock).unwrap_or_default();
-            let pid = text.lines().next().unwrap_or_default().to_owned();
-            if Path::new("/proc").join(&pid).join("stat").exists() && !pid.is_empty() { Err(pid) } else { Ok(()) }
+            let mut processes = fs::read_dir("/proc").expect("readable").flatten().map(|entry| entry.path());
+            processes
+                .find(|process| fs::read_link(process.join("cwd")).is_ok_and(|cwd| cwd == data))
+                .map_or(Ok(()), Err)
         })
         .await;
     }
