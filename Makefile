@@ -50,10 +50,9 @@ MINUTES ?= 15
 CRATE ?=
 TEST ?=
 
-# Tests that put nodes under load need optimised third-party crates: the profile `dev`. `make test` does without, and shares those
-# of `make run`. `make test TEST_PROFILE=dev` shares the build of all other test targets instead.
+# Tests that put nodes under load need optimised third-party crates: the profile `dev`. `make test TEST_PROFILE=quick` does
+# without, and shares those of `make run`.
 TEST_PROFILE ?= dev
-test: TEST_PROFILE = quick
 ifeq ($(TEST_PROFILE),quick)
 # The build directory is that of `make run`, but programs with deliberate bugs must not replace the program there.
 WITH_PROFILE = --profile quick --config build/test.toml --config 'build.build-dir="$(CARGO_TARGET_DIR)"' \
