@@ -32,7 +32,8 @@ TIME ?= 60
 TARGETS ?=
 
 # The benchmark that `make bench` runs, and its arguments: make bench NAME=overload BENCH="--only storm --scale 0.1"
-NAME ?=
+# NAME is not taken from the environment, where some systems have the host's name.
+NAME =
 BENCH ?=
 
 # Arguments of `make chaos`: make chaos CHAOS="--seed 7 --seconds 60 --faults lagging,pause"
@@ -61,7 +62,7 @@ PROGRAM = "$(CARGO_TARGET_DIR)/test/quick/quorate"
 else
 PROGRAM = "$(CARGO_TARGET_DIR)/debug/quorate"
 endif
-# A first build is a fifth faster without this. While you edit, set it to 1 in the environment.
+# A first build is faster without this. While you edit, set it to 1 in the environment.
 export CARGO_INCREMENTAL ?= 0
 
 # Test builds lint while they compile: `cargo clippy` would read everything in a pass of its own, for ten
@@ -254,7 +255,7 @@ test-deny: packages-test
 
 ### Releases, long runs and benchmarks
 
-## build-measure: the same for profiling: a change compiles again in a fraction of the time, and runs a little slower
+## build-measure: `make build` for profiling: a change compiles again in a fraction of the time, and runs a little slower
 build-measure: packages
 	$(RELEASE) --config build/measure.toml
 
