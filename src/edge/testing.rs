@@ -232,7 +232,6 @@ fn nobody_asks<T>() -> Result<T, Status> {
     Err(Status::unimplemented("no test asks for it"))
 }
 
-#[tonic::async_trait]
 impl EdgeService for Scripted {
     type FollowStream = BoxStream<'static, Result<FollowResponse, Status>>;
 

@@ -60,7 +60,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     for package in ["authzed.api.v1", "openfga.v1", "quorate.v1", "quorate.peer"] {
         let path = out.join(format!("{package}.rs"));
         let code = std::fs::read_to_string(&path)?;
-        std::fs::write(&path, with_encoded_lists(with_shared_calls(&code).ok_or(OTHER_CODE)?))?;
+        let code = with_shared_calls(&code).and_then(|code| with_native_async(&code)).ok_or(OTHER_CODE)?;
+        std::fs::write(&path, with_encoded_lists(code))?;
     }
     Ok(())
 }
@@ -89,6 +90,29 @@ fn with_shared_calls(code: &str) -> Option<String> {
         });
     }
     Some(shared)
+}
+
+/// Makes the traits of generated servers return `impl Future`, so that a service implements them with a plain `async fn`.
+///
+/// `#[async_trait]` would box each call once more, and give each method lifetime bounds. With such bounds, the compiler does not
+/// cache which types are `Send`, and proving that again and again took half of the time to compile `quorate-api`.
+fn with_native_async(code: &str) -> Option<String> {
+    let mut parts = code.split("#[async_trait]");
+    let mut native = parts.next()?.to_owned();
+    for part in parts {
+        let (definition, rest) = part.split_once("\n    }\n")?;
+        let mut methods = definition.split(" async fn ");
+        native.push_str(methods.next()?);
+        for method in methods {
+            let (parameters, result) = method.split_once(" -> ")?;
+            let (result, following) = result.split_once(';')?;
+            native.push_str(&format!(
+                " fn {parameters} -> impl std::future::Future<Output = {result}> + Send;{following}"
+            ));
+        }
+        native.push_str(&format!("\n    }}\n{rest}"));
+    }
+    Some(native)
 }
 
 /// Makes the handlers of lists return encoded messages, so that a handler can encode a whole batch into one buffer.

@@ -33,7 +33,6 @@ impl Backup {
     }
 }
 
-#[tonic::async_trait]
 impl BackupService for Backup {
     type CreateBackupStream = BoxStream<'static, Result<wire::BackupPart, Status>>;
 

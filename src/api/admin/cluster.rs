@@ -60,7 +60,6 @@ impl Cluster {
     }
 }
 
-#[tonic::async_trait]
 impl ClusterService for Cluster {
     type JoinStream = BoxStream<'static, Result<wire::JoinProgress, Status>>;
 

@@ -30,7 +30,6 @@ impl Consistency {
     }
 }
 
-#[tonic::async_trait]
 impl ConsistencyService for Consistency {
     async fn content_change_check(
         &self,

@@ -47,7 +47,6 @@ impl Edge {
     }
 }
 
-#[tonic::async_trait]
 impl EdgeService for Edge {
     type FollowStream = BoxStream<'static, Result<wire::FollowResponse, Status>>;
 

@@ -40,7 +40,6 @@ impl Filters {
     }
 }
 
-#[tonic::async_trait]
 impl FilterService for Filters {
     async fn filter_resources(
         &self,

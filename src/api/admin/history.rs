@@ -30,7 +30,6 @@ impl History {
     }
 }
 
-#[tonic::async_trait]
 impl HistoryService for History {
     async fn read_relationship_log(
         &self,

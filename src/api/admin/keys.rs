@@ -22,7 +22,6 @@ impl Keys {
     }
 }
 
-#[tonic::async_trait]
 impl KeyService for Keys {
     async fn list_key_use(
         &self,

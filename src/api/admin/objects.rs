@@ -16,7 +16,6 @@ use crate::to_status;
 
 pub(crate) struct Objects(pub(crate) Arc<Services>);
 
-#[tonic::async_trait]
 impl ObjectService for Objects {
     async fn delete_object(
         &self,

@@ -26,7 +26,6 @@ impl SchemaPlanning {
     }
 }
 
-#[tonic::async_trait]
 impl SchemaPlanService for SchemaPlanning {
     async fn plan_schema(
         &self,
@@ -56,7 +55,6 @@ impl SchemaHistory {
     }
 }
 
-#[tonic::async_trait]
 impl SchemaVersionService for SchemaHistory {
     async fn list_schema_versions(
         &self,

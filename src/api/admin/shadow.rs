@@ -31,7 +31,6 @@ impl Shadows {
     }
 }
 
-#[tonic::async_trait]
 impl SchemaShadowService for Shadows {
     async fn start_shadow(
         &self,

@@ -45,7 +45,6 @@ impl Stores {
     }
 }
 
-#[tonic::async_trait]
 impl StoreService for Stores {
     async fn get_store(
         &self,

@@ -46,7 +46,6 @@ impl Suspensions {
     }
 }
 
-#[tonic::async_trait]
 impl SuspensionService for Suspensions {
     async fn suspend(&self, request: Request<wire::SuspendRequest>) -> Result<Response<wire::SuspendResponse>, Status> {
         let asked = request.get_ref();

@@ -68,7 +68,6 @@ fn transcode_response<A: Message, B: Message + Default>(response: Response<A>) -
     Ok(Response::from_parts(metadata, transcode(&message)?, extensions))
 }
 
-#[tonic::async_trait]
 impl ExperimentalService for Experimental {
     async fn bulk_import_relationships(
         &self,

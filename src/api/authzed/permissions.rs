@@ -88,7 +88,6 @@ impl Permissions {
     }
 }
 
-#[tonic::async_trait]
 impl PermissionsService for Permissions {
     type ReadRelationshipsStream = EncodedList;
 

@@ -31,7 +31,6 @@ impl Schema {
     }
 }
 
-#[tonic::async_trait]
 impl SchemaService for Schema {
     async fn read_schema(&self, request: Request<ReadSchemaRequest>) -> Result<Response<ReadSchemaResponse>, Status> {
         let call = call(&self.services, &request).await?;

@@ -75,7 +75,6 @@ fn with_history_hash(services: &Services, mut response: WatchResponse) -> Result
     Ok(response)
 }
 
-#[tonic::async_trait]
 impl WatchService for Watch {
     type WatchStream = BoxStream<'static, Result<WatchResponse, Status>>;
 

@@ -21,7 +21,6 @@ impl Openfga {
     }
 }
 
-#[tonic::async_trait]
 impl OpenFgaService for Openfga {
     async fn read(&self, request: Request<wire::ReadRequest>) -> Result<Response<wire::ReadResponse>, Status> {
         let store = StoreHeader::by(&request);

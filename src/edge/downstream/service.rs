@@ -80,7 +80,6 @@ impl DownstreamService {
     }
 }
 
-#[tonic::async_trait]
 impl EdgeService for DownstreamService {
     type FollowStream = BoxStream<'static, Result<FollowResponse, Status>>;
 

@@ -14,7 +14,6 @@ use crate::keyring::Keyring;
 /// Serves the use of the keys in a keyring, if there is one.
 pub(super) struct KeyUseService(pub(super) Option<Arc<dyn Keyring>>);
 
-#[tonic::async_trait]
 impl KeyService for KeyUseService {
     async fn list_key_use(&self, _: Request<ListKeyUseRequest>) -> Result<Response<ListKeyUseResponse>, Status> {
         const NO_FILE: &str = "this edge records no use of keys, since it was started without --key-file";

@@ -139,7 +139,6 @@ impl Permissions {
     }
 }
 
-#[tonic::async_trait]
 impl PermissionsService for Permissions {
     type ReadRelationshipsStream = Answers<Bytes>;
     type LookupResourcesStream = Answers<Bytes>;

@@ -389,7 +389,6 @@ fn unexpected(kind: MessageKind) -> Status {
     Status::invalid_argument(format!("a message of kind {kind:?} does not belong here"))
 }
 
-#[tonic::async_trait]
 impl PeerService for PeerServer {
     async fn raft(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
         let envelope = request.into_inner();

@@ -63,7 +63,6 @@ fn named<T>(request: &Request<T>, name: &str) -> Result<SourceName, Status> {
     Ok(source)
 }
 
-#[tonic::async_trait]
 impl ConnectorService for Connectors {
     async fn register_source(
         &self,
