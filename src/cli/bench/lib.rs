@@ -90,7 +90,7 @@ pub struct BenchArgs {
     #[arg(long)]
     no_load: bool,
     /// Number of clients, each with one open request; separate several numbers with commas, to measure one after the other
-    /// [default: 64; with --rate, at most 512]
+    /// [default: 64; with --rate, at most 512; for new-enemy, 1]
     #[arg(long, value_name = "COUNT", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=10_000))]
     clients: Vec<u16>,
     /// Operations per second, started on schedule; separate several rates with commas, to measure one after the other
