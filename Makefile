@@ -6,6 +6,9 @@ export CARGO_TARGET_DIR ?= $(CURDIR)/target
 # The nodes of tests, and of `make run`, keep a small reserve: 2 GiB of free space are enough for them.
 export QUORATE_DISK_RESERVE_PERCENT ?= 1
 
+# Property tests try the same cases in every run, unless you set another seed.
+export PROPTEST_RNG_SEED ?= 1
+
 # Arguments of `quorate dev`: make run ARGS="--nodes 5 --no-example"
 ARGS ?=
 # How many relationships `make test-import` loads.
@@ -51,17 +54,19 @@ MINUTES ?= 15
 CRATE ?=
 TEST ?=
 
-# Tests that put nodes under load need optimised third-party crates: the profile `dev`. `make test TEST_PROFILE=quick` does
-# without, and shares those of `make run`.
-TEST_PROFILE ?= dev
-ifeq ($(TEST_PROFILE),quick)
+# The build that tests use. `quick` shares RocksDB and the third-party crates with `make run`. `dev` optimises them, which tests
+# with nodes under load need. With TEST_PROFILE=dev, all targets share one build.
+QUICK_TESTS = unit tidy reference test-build test-clockless test-units test-api test-conformance test-clients
+TEST_PROFILE ?= $(if $(filter $@,$(QUICK_TESTS)),quick,dev)
+by_profile = $(or $($(1)-$(TEST_PROFILE)),$(error TEST_PROFILE is "$(TEST_PROFILE)", but must be quick or dev))
+WITH_PROFILE = $(call by_profile,options)
+PROGRAM = "$(CARGO_TARGET_DIR)/$(call by_profile,directory)/quorate"
+options-dev = --profile dev
+directory-dev = debug
 # The build directory is that of `make run`, but programs with deliberate bugs must not replace the program there.
-WITH_PROFILE = --profile quick --config build/test.toml --config 'build.build-dir="$(CARGO_TARGET_DIR)"' \
+options-quick = --profile quick --config build/test.toml --config 'build.build-dir="$(CARGO_TARGET_DIR)"' \
 	--target-dir "$(CARGO_TARGET_DIR)/test"
-PROGRAM = "$(CARGO_TARGET_DIR)/test/quick/quorate"
-else
-PROGRAM = "$(CARGO_TARGET_DIR)/debug/quorate"
-endif
+directory-quick = test/quick
 # A first build is faster without this. While you edit, set it to 1 in the environment.
 export CARGO_INCREMENTAL ?= 0
 
@@ -88,7 +93,7 @@ unit = $(CARGO_TEST) --package $(patsubst quorate-cli,quorate,quorate-$(subst /,
 
 # The binaries that tests run, as `cargo test --workspace` makes them: cargo unites features over what is built together, and the
 # tests ask for more of some crates. Without a test among the targets, Tokio and all that stands on it would be compiled twice.
-BINARIES = cargo build --locked $(WITH_PROFILE) --workspace --bins --test tidy
+BINARIES = cargo build --locked $(WITH_PROFILE) --workspace --bin quorate --test tidy
 
 # The crates whose unit tests compute for long and wait for nothing, so they can run on the processor time that others leave.
 CLOCKLESS = quorate-core quorate-jepsen quorate-storage
@@ -119,7 +124,7 @@ build: packages
 
 ## test: formatting, lints, all unit tests, and the API, the command line and official clients against live clusters
 test: packages-test
-	@TEST_PROFILE=$(TEST_PROFILE) .ci/parts test-format test-python test-build test-clockless beside test-units test-api test-conformance test-clients
+	@.ci/parts test-format test-python test-build test-clockless beside test-units test-api test-conformance test-clients
 
 ## test-slow: clusters under faults, edges and connectors, the simulation, the model, filters, the console, dependencies,
 ## a migration from SpiceDB, the files of deploy/, distant nodes, and a short chaos run
@@ -172,7 +177,7 @@ test-lint: test-format test-python test-build-all
 
 ## test-build: compile and lint what `make test` runs
 test-build: packages-test
-	$(CARGO_TEST) --workspace --lib --bins --test tidy --test features --test api --no-run
+	$(CARGO_TEST) --workspace --lib --test tidy --test features --test api --no-run
 	$(BINARIES)
 	$(SLOW)
 
@@ -184,14 +189,14 @@ test-build-all: packages-test
 
 ## test-clockless: the unit tests of evaluation, storage and the checkers of chaos
 test-clockless: packages-test
-	$(CARGO_TEST) $(addprefix --package ,$(CLOCKLESS)) $(AS_ALL_TESTS) --lib --bins
+	$(CARGO_TEST) $(addprefix --package ,$(CLOCKLESS)) $(AS_ALL_TESTS) --lib
 
 ## test-units: the unit tests of all other crates, and the rules of the code
 test-units: packages-test
+	$(CARGO_TEST) --test features
 	tests/peers/gateways "$(CARGO_TARGET_DIR)/tools/gateways" nginx
 	QUORATE_GATEWAYS="$(CARGO_TARGET_DIR)/tools/gateways" QUORATE_GATEWAYS_REQUIRED="$(if $(CI),nginx)" \
-		$(CARGO_TEST) --workspace $(addprefix --exclude ,$(CLOCKLESS)) --features quorate-features/shared \
-		--lib --bins --test tidy --test features
+		$(CARGO_TEST) --workspace $(addprefix --exclude ,$(CLOCKLESS)) --features quorate-features/shared --lib --test tidy
 
 ## test-api: the integration tests of the API and the command line
 test-api: packages-test
@@ -334,12 +339,12 @@ fuzz: packages-test
 ## chaos: run five nodes under load and faults for about three minutes, and verify the history; as root, also with partitions and
 ## power cuts
 chaos: packages-chaos
-	$(BINARIES)
+	$(BINARIES) --bin quorate-jepsen
 	"$(CARGO_TARGET_DIR)/debug/quorate-jepsen" run --binary $(PROGRAM) --expect quick $(CHAOS)
 
 ## chaos-mutants: the same with deliberate bugs, each of which must be found; a few of them, or all with ALL=1
 chaos-mutants: packages-chaos
-	$(BINARIES)
+	$(BINARIES) --bin quorate-jepsen
 	"$(CARGO_TARGET_DIR)/debug/quorate-jepsen" mutants --binary $(PROGRAM) \
 		--clean $(PROGRAM) $(if $(ALL),,--quick) $(CHAOS)
 

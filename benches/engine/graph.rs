@@ -1,7 +1,7 @@
 //! The graph in memory with a million relationships: the memory for each, the speed of filling and writing, and the
 //! cost of a look-up, a check and a list.
 //!
-//! `cargo bench -p quorate-core --bench graph`, or with a part of a name behind `--`.
+//! `cargo bench --bench graph`, or with a part of a name behind `--`.
 
 use std::hint::black_box;
 use std::ops::ControlFlow;
