@@ -38,7 +38,8 @@ fn strict(latest: Option<u64>, deletes: &[[u8; 2]], writes: &[[u8; 2]], ignores:
 
 pub(super) fn any() -> impl Strategy<Value = CommandBody> {
     // The API refuses a write that names a tuple twice.
-    let pair = || prop::collection::btree_set((0..4u8, 0..4u8).prop_map(|(a, b)| [a, b]), 0..3).prop_map(Vec::from_iter);
+    let pair =
+        || prop::collection::btree_set((0..4u8, 0..4u8).prop_map(|(a, b)| [a, b]), 0..3).prop_map(Vec::from_iter);
     prop_oneof![
         1 => (0..3u8).prop_map(model),
         3 => (prop::option::of(1..9u64), pair(), pair(), prop::bool::ANY).prop_map(|(latest, mut gone, new, ignores)| {
