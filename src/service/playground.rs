@@ -150,16 +150,15 @@ mod tests {
     async fn named_files_come_from_the_request_alone() {
         // Without threads there is no time limit, which a busy machine would meet.
         let services = services(0);
-        let folder = tempfile::tempdir_in(".").expect("a folder");
-        std::fs::write(folder.path().join("s.zed"), "definition user {}").expect("writable");
-        let main = format!("schemaFile: {}/s.zed", folder.path().file_name().expect("a name").display());
+        assert!(Path::new("openfga/mod.rs").is_file(), "the server has a file of the name that the request gives");
+        let main = "schemaFile: openfga/mod.rs";
         let report = services
             .playground
-            .validate_files(call(), sent(&[("a.yaml", &main)]), Questions::default())
+            .validate_files(call(), sent(&[("a.yaml", main)]), Questions::default())
             .await
             .expect("validated");
         assert!(report.problems[0].at(Path::new("a.yaml")).ends_with("not among the files that were sent; add it"));
-        let files = sent(&[("a.yaml", &main), ("s.zed", "\ndefinition user { relation own: nobody }")]);
+        let files = sent(&[("a.yaml", main), ("mod.rs", "\ndefinition user { relation own: nobody }")]);
         let problem = services
             .playground
             .validate_files(call(), files, Questions::default())
@@ -167,7 +166,7 @@ mod tests {
             .expect("validated")
             .problems
             .remove(0);
-        assert_eq!((problem.file, problem.line, problem.column), (Some("s.zed".into()), Some(2), Some(33)));
+        assert_eq!((problem.file, problem.line, problem.column), (Some("mod.rs".into()), Some(2), Some(33)));
     }
 
     #[tokio::test]
