@@ -9,6 +9,7 @@ use tempfile::TempDir;
 /// A folder like that of RocksDB's crate, whose list of sources has two files, which make one unit.
 struct Crate {
     home: TempDir,
+    optimisation: &'static str,
 }
 
 impl Crate {
@@ -24,12 +25,12 @@ impl Crate {
         write("crate/rocksdb/unlisted.cc", "int unlisted() { return 3; }");
         write("crate/rocksdb_lib_sources.txt", "first.cc\nabsent.cc\nsecond.cc\n");
         write("out/unit-layout", "1 parallel\n");
-        Self { home }
+        Self { home, optimisation: "-O1" }
     }
 
     fn compile_as(&self, package: &str, name: &str) -> Output {
         let output = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("build/rocksdb/c++"))
-            .args(["-O1", "-I", ".", "-o"])
+            .args([self.optimisation, "-I", ".", "-o"])
             .arg(self.object_path(name))
             .args(["-c", &format!("rocksdb/{name}.cc")])
             .current_dir(self.home.path().join("crate"))
@@ -91,6 +92,27 @@ fn files_that_cannot_share_a_unit_are_compiled_one_by_one() {
     let warning = String::from_utf8(sources.compile("first").stderr).unwrap();
     assert!(warning.contains("file by file"), "{warning}");
     assert!(sources.object_contains("first", "_Z5firstv") && sources.object_contains("first", "_Z6secondv"));
+}
+
+#[test]
+fn an_unoptimised_build_optimises_the_read_path_alone() {
+    let marked =
+        |name: &str| format!("#ifdef __OPTIMIZE__\nvoid fast_{name}() {{}}\n#else\nvoid slow_{name}() {{}}\n#endif\n");
+    let sources = Crate { optimisation: "-O0", ..Crate::new(&marked("first"), &marked("second")) };
+    let root = sources.home.path().join("crate");
+    for name in ["arena", "db_iter"] {
+        fs::write(root.join(format!("rocksdb/{name}.cc")), marked(name)).unwrap();
+    }
+    fs::write(root.join("rocksdb_lib_sources.txt"), "arena.cc\nfirst.cc\ndb_iter.cc\nsecond.cc\n").unwrap();
+    let names = ["arena", "first", "db_iter", "second"];
+    for name in names {
+        sources.compile(name);
+    }
+    let defining =
+        |function: &str| Vec::from_iter(names.into_iter().filter(|name| sources.object_contains(name, function)));
+    assert_eq!([defining("fast_arena"), defining("fast_db_iter")], [["arena"]; 2]);
+    assert_eq!([defining("slow_first"), defining("slow_second")], [["first"]; 2]);
+    assert!(defining("slow_arena").is_empty() && defining("slow_db_iter").is_empty());
 }
 
 #[test]
