@@ -56,7 +56,7 @@ TEST ?=
 
 # The build that tests use. `quick` shares RocksDB and the third-party crates with `make run`. `dev` optimises them, which tests
 # with nodes under load need. With TEST_PROFILE=dev, all targets share one build.
-QUICK_TESTS = unit tidy reference test-build test-clockless test-units test-api test-conformance test-clients
+QUICK_TESTS = unit tidy reference test-build test-clockless test-units test-features test-api test-conformance test-clients
 TEST_PROFILE ?= $(if $(filter $@,$(QUICK_TESTS)),quick,dev)
 by_profile = $(or $($(1)-$(TEST_PROFILE)),$(error TEST_PROFILE is "$(TEST_PROFILE)", but must be quick or dev))
 WITH_PROFILE = $(call by_profile,options)
@@ -124,7 +124,8 @@ build: packages
 
 ## test: formatting, lints, all unit tests, and the API, the command line and official clients against live clusters
 test: packages-test
-	@.ci/parts test-format test-python test-build test-clockless beside test-units test-api test-conformance test-clients
+	@.ci/parts test-format test-python test-build test-clockless beside test-units test-features test-api \
+		test-conformance test-clients
 
 ## test-slow: clusters under faults, edges and connectors, the simulation, the model, filters, the console, dependencies,
 ## a migration from SpiceDB, the files of deploy/, distant nodes, and a short chaos run
@@ -181,9 +182,10 @@ test-build: packages-test
 	$(BINARIES)
 	$(SLOW)
 
-## test-build-all: compile and lint all tests and benchmarks
+## test-build-all: compile and lint all tests and benchmarks, and run any tests in a `main.rs`
 test-build-all: packages-test
 	$(CARGO_TEST) --workspace --all-targets --no-run
+	$(CARGO_TEST) --workspace --bins
 	$(BINARIES)
 	$(SLOW)
 
@@ -193,10 +195,13 @@ test-clockless: packages-test
 
 ## test-units: the unit tests of all other crates, and the rules of the code
 test-units: packages-test
-	$(CARGO_TEST) --test features
 	tests/peers/gateways "$(CARGO_TARGET_DIR)/tools/gateways" nginx
 	QUORATE_GATEWAYS="$(CARGO_TARGET_DIR)/tools/gateways" QUORATE_GATEWAYS_REQUIRED="$(if $(CI),nginx)" \
 		$(CARGO_TEST) --workspace $(addprefix --exclude ,$(CLOCKLESS)) --features quorate-features/shared --lib --test tidy
+
+## test-features: no release has code for tests, and all test builds ask for the same features
+test-features: packages-test
+	$(CARGO_TEST) --test features
 
 ## test-api: the integration tests of the API and the command line
 test-api: packages-test
@@ -340,12 +345,12 @@ fuzz: packages-test
 ## power cuts
 chaos: packages-chaos
 	$(BINARIES) --bin quorate-jepsen
-	"$(CARGO_TARGET_DIR)/debug/quorate-jepsen" run --binary $(PROGRAM) --expect quick $(CHAOS)
+	$(PROGRAM)-jepsen run --binary $(PROGRAM) --expect quick $(CHAOS)
 
 ## chaos-mutants: the same with deliberate bugs, each of which must be found; a few of them, or all with ALL=1
 chaos-mutants: packages-chaos
 	$(BINARIES) --bin quorate-jepsen
-	"$(CARGO_TARGET_DIR)/debug/quorate-jepsen" mutants --binary $(PROGRAM) \
+	$(PROGRAM)-jepsen mutants --binary $(PROGRAM) \
 		--clean $(PROGRAM) $(if $(ALL),,--quick) $(CHAOS)
 
 ## chaos-release: MINUTES of chaos, on the release binary

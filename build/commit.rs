@@ -10,10 +10,13 @@ pub fn name() {
     println!("cargo::rerun-if-env-changed=QUORATE_COMMIT");
     // Packagers without a repository can say it.
     let said = env::var("QUORATE_COMMIT").ok().filter(|commit| !commit.is_empty());
-    let commit = match (said, env::var("PROFILE").as_deref()) {
-        (Some(commit), _) => commit,
-        (None, Ok("release")) => found().unwrap_or_else(|| "built outside of git".to_owned()),
-        (None, _) => "debug build".to_owned(),
+    // The profile of `make test` derives from `release` too, but has assertions.
+    let is_release =
+        env::var("PROFILE").as_deref() == Ok("release") && env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_none();
+    let commit = match said {
+        Some(commit) => commit,
+        None if is_release => found().unwrap_or_else(|| "built outside of git".to_owned()),
+        None => "debug build".to_owned(),
     };
     println!("cargo::rustc-env=QUORATE_COMMIT={commit}");
 }
