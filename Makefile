@@ -54,8 +54,8 @@ MINUTES ?= 15
 CRATE ?=
 TEST ?=
 
-# The build that tests use. `quick` shares RocksDB and the third-party crates with `make run`. `dev` optimises them, which tests
-# with nodes under load need. With TEST_PROFILE=dev, all targets share one build.
+# The build that tests use. `quick` shares RocksDB and the third-party crates with `make run`. `dev` optimises both, for tests
+# that put nodes under load. With TEST_PROFILE=dev, all test targets share one build.
 QUICK_TESTS = unit tidy reference test-build test-clockless test-units test-features test-api test-conformance test-clients
 TEST_PROFILE ?= $(if $(filter $@,$(QUICK_TESTS)),quick,dev)
 by_profile = $(or $($(1)-$(TEST_PROFILE)),$(error TEST_PROFILE is "$(TEST_PROFILE)", but must be quick or dev))
