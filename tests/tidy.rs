@@ -28,9 +28,6 @@ const LINES_PER_PAGE: usize = 400;
 /// Pages in which readers look things up, and which may therefore be longer.
 const LOOKED_UP: [&str; 3] = ["docs/reference/", "docs/runbook.md", "CHANGELOG.md"];
 
-/// Pages that released programs name in their messages. Each only points to its new place.
-const POINTERS: [&str; 4] = ["docs/compatibility.md", "docs/configuration.md", "docs/migration.md", "docs/openfga.md"];
-
 /// A crate that only some files may name, so that it can be replaced there.
 struct Confined {
     name: &'static str,
@@ -312,16 +309,9 @@ fn no_page_is_long() {
 fn the_index_names_every_page() {
     let index = read("docs/README.md");
     let listed: Vec<String> = links(&index).into_iter().map(|(_, path, _)| format!("docs/{path}")).collect();
-    let is_exempt =
-        |name: &str| name == "docs/README.md" || name.starts_with("docs/examples/") || POINTERS.contains(&name);
+    let is_exempt = |name: &str| name == "docs/README.md" || name.starts_with("docs/examples/");
     let unlisted = files("docs", "md").into_iter().filter(|name| !is_exempt(name) && !listed.contains(name));
     report(unlisted.map(|name| format!("docs/README.md has no link to {name}")).collect());
-}
-
-#[test]
-fn pages_that_released_programs_name_point_to_their_new_place() {
-    let lost = POINTERS.into_iter().filter(|name| links(&read(name)).is_empty());
-    report(lost.map(|name| format!("{name}: has no link")).collect());
 }
 
 #[test]
