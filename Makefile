@@ -130,7 +130,7 @@ test: packages-test
 ## test-slow: clusters under faults, edges and connectors, the simulation, the model, filters, the console, dependencies,
 ## a migration from SpiceDB, the files of deploy/, distant nodes, and a short chaos run
 test-slow: packages-test
-	@.ci/parts test-build-all test-sim beside test-clusters test-console then test-deny beside test-migrate test-deploy then \
+	@.ci/parts test-build-all test-sim beside test-clusters test-console then test-deny beside test-migrate test-deploy docs then \
 		test-model beside test-regions then test-filters chaos
 
 ## unit: the unit tests of one crate: make unit CRATE=raft TEST=lease, or CRATE=cli/data
@@ -148,6 +148,14 @@ tidy: packages-test
 ## reference: write docs/reference/cli.md and api.md from the help texts and the comments of proto/quorate/v1
 reference: packages-test
 	QUORATE_WRITE_REFERENCE=1 $(call unit,cli) -- the_reference_of
+
+## docs: build the manual as a static site in target/site; fails on a broken link or anchor
+docs: packages-docs
+	docs/site/run build "$(CARGO_TARGET_DIR)"
+
+## docs-serve: serve that site at http://127.0.0.1:8000, and rebuild it when a page changes
+docs-serve: packages-docs
+	docs/site/run serve "$(CARGO_TARGET_DIR)" $(ARGS)
 
 ## fmt: format the sources
 fmt:
@@ -411,6 +419,9 @@ packages-test:
 
 packages-chaos:
 	@.ci/packages chaos
+
+packages-docs:
+	@.ci/packages docs
 
 packages-dist:
 	@.ci/packages dist
