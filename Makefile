@@ -70,10 +70,10 @@ directory-quick = test/quick
 # A first build is faster without this. While you edit, set it to 1 in the environment.
 export CARGO_INCREMENTAL ?= 0
 
-# Test builds lint while they compile: `cargo clippy` would read everything in a pass of its own, for ten
-# minutes. Cargo compiles our crates again whenever these variables change.
+# Clippy compiles the test builds, which saves the ten minutes of a separate `cargo clippy`. Warnings are errors only in CI, so that
+# a new lint in a later Rust does not stop the tests. Cargo recompiles our crates whenever these variables change.
 export RUSTC_WORKSPACE_WRAPPER = clippy-driver
-export CLIPPY_ARGS ?= -Dwarnings
+export CLIPPY_ARGS ?= $(if $(CI),-Dwarnings)
 # Other builds need no clippy, and their profiles say what is incremental.
 WITHOUT_LINTS = env -u RUSTC_WORKSPACE_WRAPPER -u CARGO_INCREMENTAL
 RELEASE = $(WITHOUT_LINTS) cargo build --locked --release --bin quorate
