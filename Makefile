@@ -1,21 +1,21 @@
-# The commands of the project. Start with `make run`, or `make help`; CI runs `make test`, and then `make test-slow`.
+# Start with `make run` or `make help`. CI runs `make test`, and then `make test-slow`.
 
-# The build folder of cargo; set it in the environment to use another one.
+# Cargo's build directory; override it in the environment.
 export CARGO_TARGET_DIR ?= $(CURDIR)/target
 
-# The nodes of tests, and of `make run`, keep a small reserve: 2 GiB of free space are enough for them.
+# Nodes of tests and of `make run` have a small disk reserve, so that 2 GiB of free space are enough.
 export QUORATE_DISK_RESERVE_PERCENT ?= 1
 
 # Property tests try the same cases in every run, unless you set another seed.
 export PROPTEST_RNG_SEED ?= 1
 
-# Arguments of `quorate dev`: make run ARGS="--nodes 5 --no-example"
+# Arguments of `quorate dev` or `mkdocs serve`: make run ARGS="--nodes 5 --no-example"
 ARGS ?=
 # How many relationships `make test-import` loads.
 IMPORT_SIZE ?= 1000000
 
-# The first seed of `make differential` and `make differential-openfga` (the time, unless given), how many follow, a stored case
-# instead, which kinds of differences to report (a regular expression), a spicedb or openfga binary.
+# For `make differential` and `make differential-openfga`: the first seed (default: the time), the number of seeds, a stored case
+# to run instead, a regular expression for the kinds of differences to report, and the binaries of SpiceDB and OpenFGA.
 SEED ?=
 ROUNDS ?= 50
 CASE ?=
@@ -23,14 +23,14 @@ ONLY ?=
 SPICEDB ?=
 OPENFGA ?=
 
-# The program of an earlier release, for `make test-released` and `make test-kubernetes`.
+# The binary of an earlier release, for `make test-released` and `make test-kubernetes`.
 RELEASED ?=
 
-# How many seeds `make sim` and `make proofs` run, and from which on.
+# The number of seeds that `make sim` and `make proofs` run, and the first seed.
 SEEDS ?= 5000
 FIRST ?= 1
 
-# Seconds for each target of `make fuzz`, and parts of the names of those that are wanted.
+# For `make fuzz`: the seconds for each target, and substrings of the names of the targets to run.
 TIME ?= 60
 TARGETS ?=
 
@@ -48,9 +48,9 @@ MODEL ?=
 # If set, `make chaos-mutants` tries all bugs, not only the quick ones.
 ALL ?=
 
-# How long `make model`, `make chaos-release` and `make chaos-local-reads` last at least.
+# The minimum duration of `make model`, `make chaos-release` and `make chaos-local-reads`.
 MINUTES ?= 15
-# The folder below src/ whose tests `make unit` runs, and a part of the names of the tests that it or `make integration` runs.
+# The directory below src/ that `make unit` tests, and a filter on test names for `make unit` and `make integration`.
 CRATE ?=
 TEST ?=
 
@@ -63,7 +63,7 @@ WITH_PROFILE = $(call by_profile,options)
 PROGRAM = "$(CARGO_TARGET_DIR)/$(call by_profile,directory)/quorate"
 options-dev = --profile dev
 directory-dev = debug
-# The build directory is that of `make run`, but programs with deliberate bugs must not replace the program there.
+# Shares the intermediate files of `make run`, but not its output directory: test binaries contain deliberate bugs.
 options-quick = --profile quick --config build/test.toml --config 'build.build-dir="$(CARGO_TARGET_DIR)"' \
 	--target-dir "$(CARGO_TARGET_DIR)/test"
 directory-quick = test/quick
@@ -74,35 +74,35 @@ export CARGO_INCREMENTAL ?= 0
 # a new lint in a later Rust does not stop the tests. Cargo recompiles our crates whenever these variables change.
 export RUSTC_WORKSPACE_WRAPPER = clippy-driver
 export CLIPPY_ARGS ?= $(if $(CI),-Dwarnings)
-# Other builds need no clippy, and their profiles say what is incremental.
+# Other builds run without clippy, and take `incremental` from their profiles.
 WITHOUT_LINTS = env -u RUSTC_WORKSPACE_WRAPPER -u CARGO_INCREMENTAL
 RELEASE = $(WITHOUT_LINTS) cargo build --locked --release --bin quorate
 
-# Runs tests: all of them, also after one has failed, and each within a time limit.
+# Runs tests with a timeout for each, and continues after a failure.
 CARGO_TEST = cargo test --locked $(WITH_PROFILE) --no-fail-fast \
 	--config 'target."cfg(all())".runner="$(CURDIR)/tests/time_limit.py"'
-# Runs a script of tests within that limit.
+# Runs a test script with that timeout.
 LIMITED = tests/time_limit.py --as $@
-# Most of an integration test is waiting; `tests/integration/harness/turn.rs` decides how many have nodes at a time.
+# Integration tests mostly wait; `tests/integration/harness/turn.rs` limits how many run nodes at once.
 INTEGRATION = QUORATE_RCLONE=$$(tests/peers/rclone "$(CARGO_TARGET_DIR)/tools/rclone") \
 	$(CARGO_TEST) --test integration -- --test-threads 4
-# Compiles third-party crates with the features that all tests together ask for: see `tests/features/`.
+# Enables the union of the features that tests need, so that all test builds share their dependencies: see `tests/features/`.
 AS_ALL_TESTS = --package quorate-features --features quorate-features/shared
 # The unit tests of one crate.
 unit = $(CARGO_TEST) --package $(patsubst quorate-cli,quorate,quorate-$(subst /,-,$(1))) $(AS_ALL_TESTS) --lib
 
-# The binaries that tests run, as `cargo test --workspace` makes them: cargo unites features over what is built together, and the
-# tests ask for more of some crates. Without a test among the targets, Tokio and all that stands on it would be compiled twice.
+# The binaries that tests run, with the features of `cargo test --workspace`. Without a test among the targets, Cargo would
+# resolve other features, and compile Tokio and all its dependents a second time.
 BINARIES = cargo build --locked $(WITH_PROFILE) --workspace --bin quorate --test tidy
 
-# The crates whose unit tests compute for long and wait for nothing, so they can run on the processor time that others leave.
+# Crates whose unit tests are CPU-bound and have no timeouts, so that they can run in the background at a low priority.
 CLOCKLESS = quorate-core quorate-jepsen quorate-storage
 
 # The tests that need SpiceDB's case files.
 CONFORMANCE_TESTS = the_conformance_schemas_are_read the_conformance_schemas_are_compared \
 	cases_of_other_projects_hold files_of_another_project_hold
 
-# Cargo keeps to itself what the compiler script `build/rocksdb/c++` warns of; this warning costs a quarter of an hour, so it is shown.
+# Cargo hides the warnings of the compiler wrapper `build/rocksdb/c++`. Show this one, since it explains 15 more minutes of build.
 SLOW = @ls -t "$(CARGO_TARGET_DIR)"/*/build/librocksdb-sys-*/output 2>/dev/null | head -n 1 | xargs -r \
 	sed -n 's/^cargo::*warning=\(RocksDB is compiled file by file\)/warning: \1/p' >&2
 
@@ -117,7 +117,7 @@ run: packages
 	$(SLOW)
 	@exec "$(CARGO_TARGET_DIR)/quick/quorate" dev $(ARGS)
 
-## build: the optimised program, which takes longer to compile and serves more requests
+## build: build the optimised binary, for production and measurements
 build: packages
 	$(RELEASE)
 	$(SLOW)
@@ -127,8 +127,8 @@ test: packages-test
 	@.ci/parts test-format test-python test-build test-clockless beside test-units test-features test-api \
 		test-conformance test-clients
 
-## test-slow: clusters under faults, edges and connectors, the simulation, the model, filters, the console, dependencies,
-## a migration from SpiceDB, the files of deploy/, distant nodes, and a short chaos run
+## test-slow: clusters under faults, edges and connectors, the simulation, the model test, filters, the console, dependencies,
+## a migration from SpiceDB, the files of deploy/, the site, distant nodes, and a short chaos run
 test-slow: packages-test
 	@.ci/parts test-build-all test-sim beside test-clusters test-console then test-deny beside test-migrate test-deploy docs then \
 		test-model beside test-regions then test-filters chaos
@@ -137,11 +137,11 @@ test-slow: packages-test
 unit: packages-test
 	$(call unit,$(or $(CRATE),$(error name a folder below src/: make unit CRATE=raft))) -- $(TEST)
 
-## integration: tests with real nodes, by a part of their names: make integration TEST=floors
+## integration: tests with real nodes, filtered by name: make integration TEST=floors
 integration: packages-test
 	$(INTEGRATION) $(TEST)
 
-## tidy: the rules of the code and of the documentation
+## tidy: check layering, file lengths, and the links and paths in the documentation
 tidy: packages-test
 	$(CARGO_TEST) --test tidy
 
@@ -161,7 +161,7 @@ docs-serve: packages-docs
 fmt:
 	cargo fmt --all
 
-## clean: remove the build folder
+## clean: remove the build directory
 clean:
 	cargo clean
 
@@ -173,7 +173,7 @@ help:
 
 ### Parts of `make test` and `make test-slow`
 
-## test-format: whether the Rust sources are formatted
+## test-format: check the formatting of the Rust sources
 test-format: packages-test
 	cargo fmt --all --check
 
@@ -201,13 +201,13 @@ test-build-all: packages-test
 test-clockless: packages-test
 	$(CARGO_TEST) $(addprefix --package ,$(CLOCKLESS)) $(AS_ALL_TESTS) --lib
 
-## test-units: the unit tests of all other crates, and the rules of the code
+## test-units: the unit tests of all other crates, and `tidy`
 test-units: packages-test
 	tests/peers/gateways "$(CARGO_TARGET_DIR)/tools/gateways" nginx
 	QUORATE_GATEWAYS="$(CARGO_TARGET_DIR)/tools/gateways" QUORATE_GATEWAYS_REQUIRED="$(if $(CI),nginx)" \
 		$(CARGO_TEST) --workspace $(addprefix --exclude ,$(CLOCKLESS)) --features quorate-features/shared --lib --test tidy
 
-## test-features: no release has code for tests, and all test builds ask for the same features
+## test-features: check that releases have no test code, and that all test builds use the same Cargo features
 test-features: packages-test
 	$(CARGO_TEST) --test features
 
@@ -215,7 +215,7 @@ test-features: packages-test
 test-api: packages-test
 	$(CARGO_TEST) --test api -- --test-threads 4 api::
 
-## test-conformance: SpiceDB's own case files, from the folder QUORATE_CONFORMANCE_DIR; without it, these tests stay ignored
+## test-conformance: SpiceDB's own case files, from the directory QUORATE_CONFORMANCE_DIR; ignored if that is not set
 test-conformance: packages-test
 ifdef QUORATE_CONFORMANCE_DIR
 	$(CARGO_TEST) --lib --test api -- --ignored $(CONFORMANCE_TESTS)
@@ -227,11 +227,11 @@ endif
 test-clusters: packages-test
 	$(INTEGRATION) --skip api::
 
-## test-sim: 200 seeds of the simulation, and those that failed once
+## test-sim: 200 seeds of the simulation, and the regression seeds
 test-sim: packages-test
 	cargo test --locked --test sim
 
-## test-model: two random sequences, compared with a model of who should have what
+## test-model: two random sequences of operations, compared with a reference model of access
 test-model: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/model/run $(PROGRAM)
@@ -256,13 +256,13 @@ test-migrate: packages-test
 	$(BINARIES)
 	SEED="$(SEED)" SPICEDB="$(SPICEDB)" $(LIMITED) tests/migrate/run $(PROGRAM)
 
-## test-deploy: certificates, configurations, manifests and runbooks, checked against the program and each other
+## test-deploy: certificates, configurations, manifests and runbooks, checked against the binary and each other
 test-deploy: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/deploy/run $(PROGRAM)
 
-## test-regions: nodes that are 60 to 250 ms apart: idle, away, behind, joining, another leader, cut off; only as root.
-## REGIONS="--help" says what else there is
+## test-regions: catch-up, joins, failover and partitions with 60 to 250 ms between nodes; as root.
+## REGIONS="--help" lists the options
 test-regions: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/regions/run $(PROGRAM) $(REGIONS)
@@ -273,7 +273,7 @@ test-deny: packages-test
 
 ### Releases, long runs and benchmarks
 
-## build-measure: `make build` for profiling: a change compiles again in a fraction of the time, and runs a little slower
+## build-measure: `make build` for profiling: recompiles much faster, and runs a little slower
 build-measure: packages
 	$(RELEASE) --config build/measure.toml
 
@@ -291,12 +291,12 @@ test-peers: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/peers/run $(PROGRAM)
 
-## test-released: nothing of the program RELEASED is missing, and a cluster of both works. Not in CI: it needs that program
+## test-released: check compatibility with the binary RELEASED, and run a mixed-version cluster. Not in CI
 test-released: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/released/run "$(RELEASED)" $(PROGRAM)
 
-## test-kubernetes: the Helm chart on three real kubelets, from the program RELEASED to a restore; as root. Not in CI
+## test-kubernetes: the Helm chart on three real kubelets, from an upgrade of the binary RELEASED to a restore; as root. Not in CI
 test-kubernetes: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/kubernetes/run $(PROGRAM) "$(RELEASED)" "$(CARGO_TARGET_DIR)/tools/kubernetes"
@@ -307,7 +307,7 @@ test-import: packages-test
 	QUORATE_IMPORT_SIZE=$(IMPORT_SIZE) TEST_PROGRAM="$(CARGO_TARGET_DIR)/release/quorate" \
 		$(CARGO_TEST) --test integration -- --nocapture import::
 
-## differential: compare answers with those of a real SpiceDB, for random schemas, data and questions
+## differential: compare answers with those of a real SpiceDB, for random schemas, data and queries
 differential: packages-test
 	$(BINARIES)
 	SEED="$(SEED)" ROUNDS="$(ROUNDS)" CASE="$(CASE)" ONLY="$(ONLY)" SPICEDB="$(SPICEDB)" \
@@ -323,11 +323,11 @@ differential-openfga: packages-test
 sim: packages-test
 	QUORATE_SIM_SEEDS=$(SEEDS) QUORATE_SIM_FIRST=$(FIRST) $(if $(SEED),QUORATE_SIM_SEED=$(SEED)) cargo test --locked --test sim
 
-## sim-mutants: the same with deliberate bugs, each of which must be found; ONLY=lease,rows takes those with such a word
+## sim-mutants: the same with deliberate bugs, each of which must be caught; ONLY=lease,rows filters them by name
 sim-mutants: packages-test
 	QUORATE_SIM_MUTANTS="$(ONLY)" cargo test --locked --test sim
 
-## proofs: hold the prover against a search of small worlds, on SEEDS random schemas beginning with FIRST
+## proofs: compare the prover with a search of small data sets, on SEEDS random schemas beginning with FIRST
 proofs: packages-test
 	QUORATE_PROOFS_SEEDS=$(SEEDS) QUORATE_PROOFS_FIRST=$(FIRST) $(CARGO_TEST) -p quorate-prover $(AS_ALL_TESTS) --lib no_world -- --nocapture
 
@@ -335,7 +335,7 @@ proofs: packages-test
 proofs-mutants: packages-test
 	$(CARGO_TEST) -p quorate-prover $(AS_ALL_TESTS) --lib tests::mutants -- --include-ignored --nocapture
 
-## model: MINUTES of random sequences of all that gives and takes access, compared with a model; MODEL="--help" says more
+## model: MINUTES of random grants and revocations, compared with a reference model; MODEL="--help" lists the options
 model: packages-test
 	$(BINARIES)
 	tests/model/run $(PROGRAM) --seed $$(date +%s) --seconds $$(($(MINUTES) * 60)) $(MODEL)
@@ -345,7 +345,7 @@ model-mutants: packages-test
 	$(BINARIES)
 	tests/model/run $(PROGRAM) --mutants
 
-## fuzz: fuzz every decoder of outside data by coverage, for TIME seconds each
+## fuzz: coverage-guided fuzzing of every decoder of untrusted input, for TIME seconds each
 fuzz: packages-test
 	$(WITHOUT_LINTS) tests/fuzz/run $(TIME) $(TARGETS)
 
@@ -394,20 +394,20 @@ benchmark-cost = .ci/packages test && TEST_PROGRAM=$(MEASURED) $(CARGO_TEST) --t
 benchmark-distance = tests/regions/run $(MEASURED) --away 0 100 200 --only cost failover $(TABLES) && \
 	tests/regions/run $(MEASURED) --away 0 60 150 0 --only latency $(TABLES)
 
-# The targets that the manual of version 1.0.0 names, with their variables.
+# Aliases for the targets and variables of version 1.0.0.
 cost distance failover overload connector scim edges filter tokens trail growth size size-in-memory bench-backup bench-etcd:
 	@$(MAKE) bench NAME=$(or $(name-$@),$(@:bench-%=%)) BENCH="$(arguments-$@)$(OVERLOAD)$(CONNECTOR)$(EDGES)$(TRAIL)$(SIZE)"
 name-size = beyond_memory
 name-size-in-memory = size
 arguments-failover = $(if $(TIMES),--times $(TIMES)) $(if $(ELECTION_MS),--election-ms $(ELECTION_MS))
 
-## doc: the documentation of all crates, which must have no warnings
+## doc: build the rustdoc of all crates; fails on warnings
 doc: packages
 	$(WITHOUT_LINTS) RUSTDOCFLAGS=-Dwarnings cargo doc --locked --workspace --no-deps --lib
 
-# A mistyped name must not look like success.
+# A filter that matches no test must fail.
 unit integration: export TEST_FILTER = $(TEST)
-# Other time limits than that of tests/time_limit.py.
+# Overrides of the default timeout in tests/time_limit.py.
 proofs proofs-mutants test-peers test-kubernetes: export TEST_TIME_LIMIT ?= 14400
 test-console: export TEST_TIME_LIMIT ?= 600
 
