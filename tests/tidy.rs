@@ -251,6 +251,7 @@ fn wire_names(text: &str) -> impl Iterator<Item = String> + '_ {
 fn pages_and_sources() -> (Vec<String>, Vec<String>) {
     let mut pages = files("docs", "md");
     pages.extend(files("deploy", "md"));
+    pages.push("tests/README.md".to_owned());
     let top =
         fs::read_dir(root()).expect("the root is readable").map(|entry| entry.expect("it has entries").file_name());
     pages.extend(top.map(|name| name.to_string_lossy().into_owned()).filter(|name| name.ends_with(".md")));
