@@ -1,14 +1,20 @@
 # The settings of the chart; docs/operate/kubernetes.md says how to use it.
 
+# For the `condition` of a chart that has this one as a dependency.
+enabled: true
+# The name that all objects begin with. Empty: derived from the release. Set it at the first install: another name is another cluster.
+fullnameOverride: ""
+
 image:
   repository: quorate
-  # Empty: the version of the chart.
+  # In quotes, and perhaps with a digest: "1.10", "1.10@sha256:…". Empty: the version of the chart.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
 # Settings of every pod, jobs included. `voters`, `jobs`, `backup`, and each entry of `learners`, `edges`, `connectors` and
-# `outputs` take the same keys. Their resources, annotations and labels are merged with these, and their other keys replace these.
+# `outputs` take the same keys. Their resources, annotations, labels and `extra` lists are merged with these, and their other keys
+# replace these.
 pod:
   resources: {}
   annotations: {}
@@ -24,6 +30,13 @@ pod:
   securityContext: {}
   # Empty: a read-only root file system, and no capabilities. A value replaces the whole default.
   containerSecurityContext: {}
+  hostAliases: []
+  # Your own variables, Secrets and ConfigMaps, in the syntax of Kubernetes.
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  # With `restartPolicy: Always`, an init container is a sidecar, and does not keep a job from ending.
+  extraInitContainers: []
 
 # Listen on [::], which takes IPv6 and IPv4. Needed where pods have an IPv6 address first, or alone.
 ipv6: false
@@ -38,13 +51,18 @@ voters:
     requests: { cpu: 500m, memory: 512Mi }
   nodeSelector: {}
   tolerations: []
+  # The Service for clients: `annotations`, `labels`, and fields of its spec, such as `type: LoadBalancer`.
+  service: {}
+  # An existing service account.
+  serviceAccount: ""
 
 # Pod settings of the jobs, which have the nodeSelector and tolerations of `voters` by default. The job of a restore or a recovery
-# mounts a voter's volume: it takes annotations and labels from here, and all other pod settings from `voters`.
+# mounts a voter's volume: it takes annotations, labels and the `extra` lists from here, and its other pod settings from `voters`.
+# It also gets the variables, volumes, host aliases and service account of `backup`.
 jobs: {}
 
 # Learners by region, each with a Service of its own. An entry takes the settings of `voters`, and inherits their values, except for
-# nodeSelector and affinity:
+# nodeSelector, affinity and service:
 #   south: { replicas: 2, nodeSelector: { topology.kubernetes.io/region: south } }
 learners: {}
 
@@ -125,7 +143,8 @@ backup:
   resources: {}
 
 # Edges, connectors and outputs by name. Each needs `keySecret`, a Secret with its key as `key`, and can have `replicas`, `args`,
-# `envFromSecret`, `image`, and the keys of `pod`.
+# `envFromSecret`, `image`, `serviceAccount`, and the keys of `pod`. An edge can have `service`, as the voters do. An edge that
+# asks its clients for a key needs `metricsKeySecret`, a Secret with one of those keys as `key`, for the PodMonitor.
 #
 # An edge needs a certificate that is not of the nodes' CA, or `plaintext: true`:
 #   documents: { keySecret: edge-key, questions: [document#view], tlsSecret: edge-tls }
@@ -147,3 +166,6 @@ metrics:
 
 # Admits only nodes to the port of nodes.
 networkPolicy: true
+
+# More objects for the release, such as an Ingress, a ServiceAccount or an ExternalSecret. They may contain templates.
+extraObjects: []

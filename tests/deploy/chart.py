@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -24,7 +25,8 @@ EVERYTHING: Values = {
     "tls": {"issuer": {"kind": "Issuer", "name": "own"}, "names": ["quorate.example.com", "192.0.2.1"]},
     "keys": {"operatorSecret": "key", "fileSecret": "keys"},
     "backup": {"to": "s3://bucket/quorate", "encryptTo": ["age1"], "envFromSecret": "bucket", "serviceAccount": "backup"},
-    "edges": {"docs": CLIENT | {"questions": ["doc#view"], "tlsSecret": "edge"}, "plain": CLIENT | {"plaintext": True}},
+    "edges": {"docs": CLIENT | {"questions": ["doc#view"], "tlsSecret": "edge", "metricsKeySecret": "scrape"},
+              "plain": CLIENT | {"plaintext": True}},
     "connectors": {"crm": CLIENT | {"file": "a"}},
     "outputs": {"db": CLIENT | {"file": "a"}},
     "metrics": {"podMonitor": True, "rules": True, "labels": {"release": "prometheus"}},
@@ -102,6 +104,60 @@ def check_every_pod_takes_the_common_settings(_: Product) -> None:
     assert laptop["spec"]["template"]["spec"]["affinity"] == {"podAntiAffinity": {}}
 
 
+def extras(name: str) -> Values:
+    return {"extraEnv": [{"name": name, "value": "1"}], "extraVolumes": [{"name": name, "secret": {"secretName": name}}],
+            "extraVolumeMounts": [{"name": name, "mountPath": f"/{name}"}]}
+
+
+def check_every_pod_takes_files_of_the_user(_: Product) -> None:
+    values = EVERYTHING | RESTORE | {"pod": extras("x-all") | {"extraInitContainers": [{"name": "proxy", "image": "proxy"}]}}
+    values |= {key: values.get(key, {}) | extras(f"x-{key}") for key in ("voters", "jobs", "backup")}
+    values |= {key: {name: own | extras(f"x-{key}") for name, own in values[key].items()} for key in ("edges", "connectors")}
+    values["outputs"] = {"db": values["outputs"]["db"] | extras("x-all") | {"serviceAccount": "database"}}
+    expected = {"node": ["x-voters"], "job": ["x-jobs"], "backup": ["x-backup"], "edge": ["x-edges"], "connect": ["x-connectors"], "out": []}
+    objects = render(values)
+    for name, pod, containers in pods(objects):
+        own = ["x-all", *["x-backup"] * ("-restore-" in name), *expected[pod["metadata"]["labels"]["app.kubernetes.io/component"]]]
+        for entries in (pod["spec"]["volumes"], containers[0]["volumeMounts"], containers[0]["env"]):
+            assert [entry["name"] for entry in entries if entry["name"].startswith("x-")] == own, (name, entries)
+        assert containers[-1]["name"] == "proxy", name
+        kubernetes_validate.validate({"apiVersion": "v1", "kind": "Pod"} | pod, "1.37", strict=True)
+    assert objects["Deployment", "quorate-out-db"]["spec"]["template"]["spec"]["serviceAccountName"] == "database"
+
+
+def check_services_and_objects_of_the_user(_: Product) -> None:
+    service = {"type": "LoadBalancer", "annotations": {"internal": "true"}}
+    account = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "{{ .Release.Name }}-own"}}
+    objects = render(EVERYTHING | {"voters": {"service": service}, "extraObjects": [account], "fullnameOverride": "authz"}, "shop")
+    voters, learners = objects["Service", "authz"], objects["Service", "authz-south"]
+    assert (voters["spec"]["type"], voters["metadata"]["annotations"]) == ("LoadBalancer", {"internal": "true"}), voters
+    assert "type" not in learners["spec"] and ("ServiceAccount", "shop-own") in objects
+    keys = [each.get("authorization") for each in objects["PodMonitor", "authz"]["spec"]["podMetricsEndpoints"]]
+    assert keys == [None, {"credentials": {"name": "scrape", "key": "key"}}, None], keys
+
+
+def check_chart_is_an_optional_dependency(_: Product) -> None:
+    need("helm")
+    with tempfile.TemporaryDirectory() as folder:
+        shutil.copytree(CHART, Path(folder, "charts/quorate"))
+        dependency = {"name": "quorate", "version": "*", "condition": "quorate.enabled"}
+        Path(folder, "Chart.yaml").write_text(json.dumps({"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": [dependency]}))
+        for enabled in (True, False):
+            text = succeed("helm", "template", "shop", folder, f"--set-json=quorate.enabled={json.dumps(enabled)}", "--set=global.team=a")
+            assert ("kind: StatefulSet" in text) == enabled
+    assert "condition" in template({"enabled": False})[2]
+
+
+def check_numbers_are_rendered_as_written_or_refused(_: Product) -> None:
+    need("helm")
+    for tag in ("1.10", "5359702", "0123", "1.0", "12e3", "0"):
+        code, _text, said = run("helm", "template", str(CHART), "--values", "-", stdin=f"image: {{ tag: {tag} }}")
+        assert code != 0 and "in quotes" in said, tag
+        assert f'"quorate:{tag}"' in template({"image": {"tag": tag}})[1], tag
+    assert '"quorate:5359702"' in template({}, "quorate", "--set=image.tag=5359702")[1]
+    assert '- "1000000"' in template({"connectors": {"crm": CLIENT | {"file": "a", "args": ["--rows", 1_000_000]}}})[1]
+
+
 def check_chart_listens_on_ipv6(product: Product) -> None:
     objects = render(EVERYTHING | {"ipv6": True})
     text = json.dumps([pod for _, pod, _ in pods(objects)])
@@ -168,7 +224,7 @@ def check_values_have_types(_: Product) -> None:
     for wrong in (*leaves(yaml.safe_load((CHART / "values.yaml").read_text())), edge, {"learners": {"south": {"replicas": "a"}}}):
         assert "schema" in template(wrong)[2], f"{wrong} is accepted"
     # What version 1.0.0 has taken.
-    render({"image": {"tag": 1.1}, "voters": {"replicas": "3", "storage": 20_000_000_000},
+    render({"voters": {"replicas": "3", "storage": 20_000_000_000},
             "edges": {"docs": CLIENT | {"plaintext": True, "image": "edge:1", "tolerations": None}}})
     empty: object
     for empty in (None, [], {}):

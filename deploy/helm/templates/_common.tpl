@@ -1,7 +1,7 @@
 {{/* Names, labels, volumes, and the configuration of a node. */}}
 
 {{- define "quorate.name" -}}
-{{ contains "quorate" .Release.Name | ternary .Release.Name (printf "%s-quorate" .Release.Name) }}
+{{ .Values.fullnameOverride | default (contains "quorate" .Release.Name | ternary .Release.Name (printf "%s-quorate" .Release.Name)) }}
 {{- end }}
 
 {{/* The StatefulSet of this generation's voters. */}}

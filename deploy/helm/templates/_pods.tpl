@@ -31,10 +31,13 @@ securityContext:
 {{- with (first .).Values.image.pullSecrets }}
 imagePullSecrets: {{ toJson . }}
 {{- end }}
-{{- range $key := list "nodeSelector" "tolerations" "priorityClassName" "topologySpreadConstraints" }}
+{{- range $key := list "nodeSelector" "tolerations" "priorityClassName" "topologySpreadConstraints" "hostAliases" }}
 {{- with coalesce (get $own $key) (get $common $key) (get $defaults $key) }}
 {{ $key }}: {{ toJson . }}
 {{- end }}
+{{- end }}
+{{- with $own.serviceAccount }}
+serviceAccountName: {{ quote . }}
 {{- end }}
 {{- /* Kind by kind, so that a nodeAffinity does not allow two voters on one machine. */}}
 {{- $affinity := dict }}
@@ -51,7 +54,11 @@ affinity: {{ toJson . }}
 {{- $ := first . }}
 {{- $common := $.Values.pod | default dict }}
 {{- $own := index . 1 }}
-{{- $more := slice . 2 | first | default dict -}}
+{{- $more := slice . 2 | first | default dict }}
+{{- /* YAML has already turned 1.10 into 1.1, and 0123 into 83. Whole numbers of --set are exact, and have another type. */}}
+{{- if kindIs "float64" $.Values.image.tag }}
+{{- fail (printf "image.tag was read as the number %s, which may not be what you wrote: put the tag in quotes" (toJson $.Values.image.tag)) }}
+{{- end -}}
 name: {{ $more.name | default "quorate" }}
 image: {{ $own.image | default (printf "%s:%v" $.Values.image.repository ($.Values.image.tag | default $.Chart.AppVersion)) | quote }}
 imagePullPolicy: {{ $.Values.image.pullPolicy }}
@@ -71,6 +78,60 @@ resources: {{ toJson . }}
 {{- with $sources }}
 envFrom: {{ toJson . }}
 {{- end }}
+{{- end }}
+
+{{/*
+The user's entries of a list, as YAML to append to the chart's. Takes the root, the key of the list, and the settings of one or more
+workloads. An entry replaces an earlier one with the same path or name.
+*/}}
+{{- define "quorate.extra" -}}
+{{- $key := index . 1 }}
+{{- $order := list }}
+{{- $entries := dict }}
+{{- range prepend (slice . 2) (first .).Values.pod }}
+{{- range get (. | default dict) $key | default list }}
+{{- $id := .mountPath | default .name }}
+{{- $order = append $order $id }}
+{{- $_ := set $entries $id . }}
+{{- end }}
+{{- end }}
+{{- range uniq $order }}
+- {{ get $entries . | toJson }}
+{{- end }}
+{{- end }}
+
+{{/* The user's init containers, for a pod without any of the chart. Takes the root and the settings of one or more workloads. */}}
+{{- define "quorate.initContainers" -}}
+{{- with include "quorate.extra" (concat (list (first .) "extraInitContainers") (rest .)) -}}
+initContainers: {{- . | indent 2 }}
+{{- end }}
+{{- end }}
+
+{{/* The user's arguments. `quote` alone would write 1000000 as 1e+06. */}}
+{{- define "quorate.args" -}}
+{{- range . }}
+- {{ kindIs "string" . | ternary . (toJson .) | quote }}
+{{- end }}
+{{- end }}
+
+{{/* The beginning of a Service for clients, up to its selector and ports. Takes its name and the workload's `service`. */}}
+{{- define "quorate.service" -}}
+{{- $own := last . | default dict -}}
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ first . }}
+  {{- range $key, $value := pick $own "annotations" "labels" }}
+  {{- with $value }}
+  {{ $key }}: {{ toJson . }}
+  {{- end }}
+  {{- end }}
+spec:
+  {{- range $key, $value := omit $own "annotations" "labels" }}
+  {{- with $value }}
+  {{ $key }}: {{ toJson . }}
+  {{- end }}
+  {{- end }}
 {{- end }}
 
 {{/* The settings of a job that mounts no data, as JSON. Such a job runs on the machines of the voters by default. */}}

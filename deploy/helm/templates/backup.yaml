@@ -18,9 +18,7 @@ spec:
     spec:
       {{- include "quorate.pod" (list $ $backup (include "quorate.spread" (list "kubernetes.io/hostname" $labels) | fromYaml)) | nindent 6 }}
       automountServiceAccountToken: false
-      {{- with $backup.serviceAccount }}
-      serviceAccountName: {{ quote . }}
-      {{- end }}
+      {{- include "quorate.initContainers" (list $ $backup) | nindent 6 }}
       containers:
         - {{- include "quorate.container" (list $ $backup) | nindent 10 }}
           args:
@@ -33,10 +31,13 @@ spec:
             - {{ print "--encrypt-to=" . | quote }}
             {{- end }}
           env: {{- include "quorate.client" (list $ ($backup.keySecret | default (include "quorate.operatorSecret" $))) | nindent 12 }}
+            {{- include "quorate.extra" (list $ "extraEnv" $backup) | indent 12 }}
           volumeMounts:
             - { name: ca, mountPath: /etc/quorate/ca, readOnly: true }
             - { name: scratch, mountPath: /tmp }
+            {{- include "quorate.extra" (list $ "extraVolumeMounts" $backup) | indent 12 }}
       volumes:
+        {{- include "quorate.extra" (list $ "extraVolumes" $backup) | indent 8 }}
         - {{- include "quorate.caVolume" $ | nindent 10 }}
         - { name: scratch, emptyDir: {} }
 {{- end }}

@@ -26,6 +26,7 @@ spec:
     spec:
       {{- include "quorate.pod" (list $ $own dict) | nindent 6 }}
       automountServiceAccountToken: false
+      {{- include "quorate.initContainers" (list $ $own) | nindent 6 }}
       containers:
         - {{- include "quorate.container" (list $ $own) | nindent 10 }}
           args:
@@ -36,15 +37,16 @@ spec:
             - run
             - /etc/quorate/file/{{ $key }}.toml
             - --metrics={{ include "quorate.anyAddress" $ }}:9464
-            {{- range $own.args }}
-            - {{ quote . }}
-            {{- end }}
+            {{- include "quorate.args" $own.args | indent 12 }}
           env: {{- include "quorate.client" (list $ (required (printf "%s needs keySecret" $key) $own.keySecret)) | nindent 12 }}
+            {{- include "quorate.extra" (list $ "extraEnv" $own) | indent 12 }}
           ports: [{ name: metrics, containerPort: 9464 }]
           volumeMounts:
             - { name: ca, mountPath: /etc/quorate/ca, readOnly: true }
             - { name: file, mountPath: /etc/quorate/file, readOnly: true }
+            {{- include "quorate.extra" (list $ "extraVolumeMounts" $own) | indent 12 }}
       volumes:
+        {{- include "quorate.extra" (list $ "extraVolumes" $own) | indent 8 }}
         - {{- include "quorate.caVolume" $ | nindent 10 }}
         - { name: file, configMap: { name: {{ $name }} } }
 {{- end }}

@@ -4,11 +4,7 @@
 {{- if not (or $edge.tlsSecret $edge.plaintext) }}{{ fail (printf "edges.%s needs tlsSecret, or plaintext: true" $key) }}{{ end }}
 {{- $scheme := $edge.tlsSecret | empty | ternary "HTTP" "HTTPS" }}
 ---
-apiVersion: v1
-kind: Service
-metadata:
-  name: {{ $name }}
-spec:
+{{ include "quorate.service" (list $name $edge.service) }}
   selector: {{- $labels | nindent 4 }}
   ports: [{ name: edge, port: 50201, targetPort: edge }]
 ---
@@ -30,6 +26,7 @@ spec:
     spec:
       {{- include "quorate.pod" (list $ $edge dict) | nindent 6 }}
       automountServiceAccountToken: false
+      {{- include "quorate.initContainers" (list $ $edge) | nindent 6 }}
       containers:
         - {{- include "quorate.container" (list $ $edge) | nindent 10 }}
           args:
@@ -46,10 +43,9 @@ spec:
             {{- else }}
             - --plaintext
             {{- end }}
-            {{- range $edge.args }}
-            - {{ quote . }}
-            {{- end }}
+            {{- include "quorate.args" $edge.args | indent 12 }}
           env: {{- include "quorate.client" (list $ (required (printf "edges.%s needs keySecret" $key) $edge.keySecret)) | nindent 12 }}
+            {{- include "quorate.extra" (list $ "extraEnv" $edge) | indent 12 }}
           ports: [{ name: edge, containerPort: 50201 }]
           readinessProbe:
             httpGet: { path: /readyz, port: edge, scheme: {{ $scheme }} }
@@ -60,7 +56,9 @@ spec:
             {{- if $edge.tlsSecret }}
             - { name: tls, mountPath: /etc/quorate/tls, readOnly: true }
             {{- end }}
+            {{- include "quorate.extra" (list $ "extraVolumeMounts" $edge) | indent 12 }}
       volumes:
+        {{- include "quorate.extra" (list $ "extraVolumes" $edge) | indent 8 }}
         - {{- include "quorate.caVolume" $ | nindent 10 }}
         - { name: copy, emptyDir: {} }
         {{- with $edge.tlsSecret }}

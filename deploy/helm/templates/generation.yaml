@@ -26,11 +26,15 @@ repeat hooks by rules of their own. For them both are plain objects, which Argo 
 {{- $isHook := include "quorate.seesCluster" . }}
 {{- $own := merge (pick (.Values.jobs | default dict) "annotations" "labels") (omit .Values.voters "annotations" "labels") }}
 {{- $_ := set $own "envFromSecret" .Values.backup.envFromSecret }}
+{{- $_ := set $own "serviceAccount" (.Values.backup.serviceAccount | default $own.serviceAccount) }}
+{{- /* What the backup needs to reach its bucket, a restore needs too. */}}
+{{- $bucket := pick (.Values.backup | default dict) "extraEnv" "extraVolumes" "extraVolumeMounts" }}
+{{- $_ := set $own "hostAliases" (.Values.backup.hostAliases | default $own.hostAliases) }}
 {{- $purpose := $restore.from | empty | ternary "recover" "restore" }}
 {{- $pods := (lookup "v1" "Pod" .Release.Namespace "").items | default list }}
 {{- range $pods }}
 {{- $labels := .metadata.labels | default dict }}
-{{- if and (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) (eq (get $labels "app.kubernetes.io/component") "node") }}
+{{- if and (eq (get $labels "app.kubernetes.io/name") "quorate") (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) (eq (get $labels "app.kubernetes.io/component") "node") }}
 {{- fail (printf "the pod %s of the old cluster still exists, and may accept writes that the new one would lack. Delete its StatefulSet (the volumes stay), and wait until the pods are gone" .metadata.name) }}
 {{- end }}
 {{- end }}
@@ -81,14 +85,13 @@ spec:
       {{- include "quorate.pod" (list $ $own dict) | nindent 6 }}
       restartPolicy: Never
       automountServiceAccountToken: false
-      {{- with .Values.backup.serviceAccount }}
-      serviceAccountName: {{ quote . }}
-      {{- end }}
+      {{- include "quorate.initContainers" (list $ .Values.jobs) | nindent 6 }}
       containers:
         - {{- include "quorate.container" (list $ $own) | nindent 10 }}
           env:
             - name: FORM
               valueFrom: { configMapKeyRef: { name: {{ $voters }}-formed, key: form, optional: true } }
+            {{- include "quorate.extra" (list $ "extraEnv" $bucket .Values.jobs) | indent 12 }}
           # Tools that render the chart cannot look for pods, and may repeat this job: so it looks for their names.
           command:
             - sh
@@ -150,7 +153,9 @@ spec:
             {{- else if $restore.identitySecret }}
             - { name: identity, mountPath: /etc/quorate/identity, readOnly: true }
             {{- end }}
+            {{- include "quorate.extra" (list $ "extraVolumeMounts" $bucket .Values.jobs) | indent 12 }}
       volumes:
+        {{- include "quorate.extra" (list $ "extraVolumes" $bucket .Values.jobs) | indent 8 }}
         - { name: data, persistentVolumeClaim: { claimName: {{ $claim }} } }
         - { name: scratch, emptyDir: {} }
         {{- if $recover.claim }}

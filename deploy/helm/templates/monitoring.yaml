@@ -20,6 +20,10 @@ spec:
         - { targetLabel: cluster, replacement: {{ $name }} }
     {{- range $key, $edge := .Values.edges }}
     - port: edge
+      {{- with $edge.metricsKeySecret }}
+      authorization:
+        credentials: { name: {{ quote . }}, key: key }
+      {{- end }}
       {{- with $edge.tlsSecret }}
       scheme: https
       tlsConfig:

@@ -1,3 +1,6 @@
+{{- if eq (toString .Values.enabled) "false" }}
+{{- fail "enabled: false has an effect only as the `condition` of a dependency: name it in the Chart.yaml of the parent chart" }}
+{{- end }}
 {{- $name := include "quorate.name" . }}
 {{- $voters := include "quorate.voters" . }}
 {{- $domain := include "quorate.advertisedDomain" . }}
@@ -63,7 +66,7 @@ spec:
 {{- if or (eq $region "peers") (and (hasPrefix "edge-" $region) (hasKey ($.Values.edges | default dict) (trimPrefix "edge-" $region))) }}
 {{- fail (printf "learners.%s would have the name of another Service: rename the entry, and set its `region`" $region) }}
 {{- end }}
-{{- $_ := set $groups (printf "-%s" $region) (mergeOverwrite (deepCopy (omit $.Values.voters "nodeSelector" "affinity")) (dict "region" $region) ($own | default dict)) }}
+{{- $_ := set $groups (printf "-%s" $region) (mergeOverwrite (deepCopy (omit $.Values.voters "nodeSelector" "affinity" "service")) (dict "region" $region) ($own | default dict)) }}
 {{- end }}
 {{- range $suffix, $group := $groups }}
 {{- $set := include "quorate.nodeSet" (list $ $.Values.generation $suffix) }}
@@ -84,11 +87,7 @@ spec:
 {{- end }}
 ---
 # For clients. It selects the pods of one generation, so it never has two clusters behind it.
-apiVersion: v1
-kind: Service
-metadata:
-  name: {{ $name }}{{ $suffix }}
-spec:
+{{ include "quorate.service" (list (print $name $suffix) $group.service) }}
   selector: {{- $labels | nindent 4 }}
   ports:
     - { name: grpc, port: 50051, targetPort: grpc, appProtocol: tls }
@@ -143,6 +142,7 @@ spec:
             - name: BY
               valueFrom: { configMapKeyRef: { name: {{ $voters }}-abandoned, key: by, optional: true } }
           volumeMounts: [{ name: data, mountPath: /var/lib/quorate }]
+        {{- include "quorate.extra" (list $ "extraInitContainers" $group) | indent 8 }}
       containers:
         - {{- include "quorate.container" (list $ $group $permission) | nindent 10 }}
           args: [serve]
@@ -161,6 +161,7 @@ spec:
             - name: QUORATE_CLUSTER_FORM
               valueFrom: { configMapKeyRef: { name: {{ $voters }}-formed, key: form, optional: true } }
             {{- end }}
+            {{- include "quorate.extra" (list $ "extraEnv" $group) | indent 12 }}
           ports:
             - { name: grpc, containerPort: 50051 }
             - { name: https, containerPort: 8443 }
@@ -189,7 +190,9 @@ spec:
             {{- if $.Values.keys.fileSecret }}
             - { name: keys, mountPath: /etc/quorate/keys, readOnly: true }
             {{- end }}
+            {{- include "quorate.extra" (list $ "extraVolumeMounts" $group) | indent 12 }}
       volumes:
+        {{- include "quorate.extra" (list $ "extraVolumes" $group) | indent 8 }}
         - name: configuration
           downwardAPI:
             items: [{ path: quorate.toml, fieldRef: { fieldPath: "metadata.annotations['configuration']" } }]

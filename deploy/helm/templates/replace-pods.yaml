@@ -48,6 +48,7 @@ spec:
       {{- include "quorate.pod" (list $ $own dict) | nindent 6 }}
       restartPolicy: Never
       serviceAccountName: {{ $name }}
+      {{- include "quorate.initContainers" (list $ $own) | nindent 6 }}
       containers:
         - {{- include "quorate.container" (list $ $own) | nindent 10 }}
           {{- $args := list "cluster" "replace-pods" $voters "--timeout" (toString .Values.podReplacement.timeout) }}
@@ -58,7 +59,15 @@ spec:
           {{- end }}
           args: {{ toJson $args }}
           # A variable and not a flag, so that an image of 1.0.0 still runs.
-          env: [{ name: QUORATE_FORMED_CONFIGMAP, value: {{ $voters }}-formed }]
+          env:
+            - { name: QUORATE_FORMED_CONFIGMAP, value: {{ $voters }}-formed }
+            {{- include "quorate.extra" (list $ "extraEnv" $own) | indent 12 }}
+          {{- with include "quorate.extra" (list $ "extraVolumeMounts" $own) }}
+          volumeMounts: {{- . | indent 12 }}
+          {{- end }}
+      {{- with include "quorate.extra" (list $ "extraVolumes" $own) }}
+      volumes: {{- . | indent 8 }}
+      {{- end }}
 ---
 # Refuses fewer voters where no template can: `helm rollback` renders nothing anew, and Argo CD renders without the cluster.
 apiVersion: batch/v1
@@ -80,6 +89,7 @@ spec:
       {{- include "quorate.pod" (list $ $own dict) | nindent 6 }}
       restartPolicy: Never
       automountServiceAccountToken: false
+      {{- include "quorate.initContainers" (list $ $own) | nindent 6 }}
       containers:
         - {{- include "quorate.container" (list $ $own) | nindent 10 }}
           env:
@@ -87,6 +97,7 @@ spec:
             - { name: QUORATE_CA, value: /etc/quorate/ca/ca.crt }
             - name: QUORATE_KEY
               valueFrom: { secretKeyRef: { name: {{ include "quorate.operatorSecret" $ | quote }}, key: key, optional: true } }
+            {{- include "quorate.extra" (list $ "extraEnv" $own) | indent 12 }}
           # If the membership cannot be read, as before the first sync, every pod that has an address counts as a voter.
           command:
             - sh
@@ -108,8 +119,11 @@ spec:
             {{- range until 4 }}
             - {{ $voters }}-{{ add $.Values.voters.replicas . }}
             {{- end }}
-          volumeMounts: [{ name: ca, mountPath: /etc/quorate/ca, readOnly: true }]
+          volumeMounts:
+            - { name: ca, mountPath: /etc/quorate/ca, readOnly: true }
+            {{- include "quorate.extra" (list $ "extraVolumeMounts" $own) | indent 12 }}
       volumes:
+        {{- include "quorate.extra" (list $ "extraVolumes" $own) | indent 8 }}
         - {{- include "quorate.caVolume" $ | nindent 10 }}
             # Before the first sync, there is neither a Secret nor a node.
             optional: true
