@@ -120,15 +120,15 @@ def main() -> int:
     entries, seconds = restore_time(binary, arguments.size, arguments.entries)
     spread = "{1:.2f} ({0:.2f} to {2:.2f})".format
     rows = [
-        ["writes a second, with the backup beside without", spread(*rate), f"at least {MIN_RATE_RATIO}"],
-        ["the nodes' CPU/op, likewise", spread(*cost), ""],
-        [f"restore of {arguments.size:,} relationships and {entries:,} entries", f"{seconds:.0f} s", f"at most {MAX_RESTORE_S} s"],
+        ["writes a second, with the backup beside without", spread(*rate)],
+        ["the nodes' CPU/op, likewise", spread(*cost)],
+        [f"restore of {arguments.size:,} relationships and {entries:,} entries", f"{seconds:.0f} s"],
     ]
     setting = (
         f"Measured on {platform.system()} {platform.machine()}, {os.cpu_count()} CPUs, which the nodes, 64 writers and the "
         f"backup share. A ratio is the median of {arguments.rounds} rounds of {ROUND_S} s, with the range of their middle half."
     )
-    found = f"{textwrap.fill(setting, tables.WIDTH)}\n\n{tables.lines(['measured', 'goal'], rows)}"
+    found = f"{textwrap.fill(setting, tables.WIDTH)}\n\n{tables.lines(['measured'], rows)}"
     print(found)
     if arguments.write:
         write_into(arguments.write, found, "backup")
