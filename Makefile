@@ -291,6 +291,11 @@ test-peers: packages-test
 	$(BINARIES)
 	$(LIMITED) tests/peers/run $(PROGRAM)
 
+## test-h2spec: the conformance suite of HTTP/2, against the gRPC port of a node. Not in CI: it needs Go
+test-h2spec: packages-test
+	$(BINARIES)
+	$(LIMITED) tests/peers/h2spec $(PROGRAM)
+
 ## test-released: check compatibility with the binary RELEASED, and run a mixed-version cluster. Not in CI
 test-released: packages-test
 	$(BINARIES)

@@ -71,6 +71,10 @@ pub(crate) struct CallEnding {
 impl Handler for ClientCalls {
     type Ending = CallEnding;
 
+    fn is_authenticated(&self) -> bool {
+        self.connection.is_proved()
+    }
+
     /// A short call waits for its body before any limit counts it, so its client must have authenticated.
     fn is_short<B>(&self, request: &mut Request<B>) -> bool {
         self.server.shortcut.is_some() && self.connection.is_proved() && Shortcut::is_short(request)

@@ -21,11 +21,11 @@ use tokio_util::task::TaskTracker;
 use tower::{Service, ServiceExt as _};
 use tracing::Level;
 
-use crate::BoxError;
 use crate::certificate::Certificate;
 use crate::listener::{HandshakeError, ServerStream, TlsListener};
 use crate::public_address::PublicAddress;
 use crate::timed_stream::TimedStream;
+use crate::{BoxError, http2_limits};
 
 /// The name by which filters of the log know this module.
 const LOG_TARGET: &str = "quorate_edge::server::listener";
@@ -34,9 +34,6 @@ const LOG_TARGET: &str = "quorate_edge::server::listener";
 const MAX_CONNECTIONS: usize = 10_000;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_HEAD_BYTES: u32 = 64 << 10;
-/// The most streams of a connection that the client reset before they were read; with more, the connection ends
-/// (CVE-2023-44487). A client resets each call whose deadline passes while this process stands still.
-const PENDING_RESETS: usize = 4_096;
 /// The time between two pings of HTTP/2, and the time limit for each.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 /// The time limit for requests in progress after a stop.
@@ -157,7 +154,13 @@ async fn serve_connection(stream: ServerStream, services: impl HttpService, stop
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
-        .max_pending_accept_reset_streams(PENDING_RESETS)
+        .max_concurrent_streams(http2_limits::STREAMS)
+        .initial_stream_window_size(http2_limits::STREAM_WINDOW_BYTES)
+        // No call of these ports stops reading its request, so the window need not grow.
+        .initial_connection_window_size(http2_limits::INITIAL_WINDOW_BYTES)
+        .max_send_buf_size(http2_limits::SEND_BUFFER_BYTES)
+        .max_pending_accept_reset_streams(http2_limits::PENDING_RESETS)
+        .max_local_error_reset_streams(http2_limits::ERROR_RESETS)
         .max_header_list_size(MAX_HEAD_BYTES);
     let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(services));
     let mut connection = pin!(connection);

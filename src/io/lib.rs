@@ -4,6 +4,8 @@
 //! Must not know any message, key or setting of Quorate.
 
 pub mod atomic_file;
+pub mod http2_limits;
+
 mod certificate;
 mod client_tls;
 mod environment;

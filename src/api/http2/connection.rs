@@ -20,6 +20,7 @@ use http::Request;
 use hyper::body::Bytes;
 use parking_lot::Mutex;
 use quorate_core::model::limits;
+use quorate_io::http2_limits;
 use quorate_runtime::log_debug;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::yield_now;
@@ -32,17 +33,6 @@ use super::socket::BufferedSocket;
 use super::wakeups::Wakeups;
 use crate::deadline::{MAX_TIMEOUT, client_timeout};
 
-/// The maximum number of concurrent requests on one connection.
-const STREAMS_PER_CONNECTION: u32 = 1024;
-/// The flow-control window for requests, of each stream and of the connection.
-const WINDOW_BYTES: u32 = 1 << 20;
-/// The bytes of one answer that may wait in memory for the socket.
-const SEND_BUFFER_BYTES: usize = 400 << 10;
-/// The maximum number, on one connection, of streams that the client reset before they were processed, and of streams
-/// that the server reset because of the client's errors. With more, the connection ends (CVE-2023-44487,
-/// CVE-2025-8671). A client resets each call whose deadline passes while this process stands still, and begins the next.
-const PENDING_RESETS: usize = 4 * STREAMS_PER_CONNECTION as usize;
-const LOCAL_RESETS: usize = 1_024;
 /// The interval of pings on an idle connection, and the time limit for the reply, after which it is closed.
 pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -80,6 +70,7 @@ struct Connection<T, H> {
     /// The calls on this task. A panic in one must not end the others.
     inline: FuturesUnordered<CatchUnwind<AssertUnwindSafe<BoxFuture<'static, ()>>>>,
     expects_short_time: bool,
+    has_large_window: bool,
 }
 
 pub(super) async fn serve<T, H>(socket: T, handler: H, age: Option<Duration>, shutdown: CancellationToken)
@@ -89,13 +80,15 @@ where
 {
     let (socket, for_h2) = BufferedSocket::pair(socket);
     let handshake = h2::server::Builder::new()
-        .initial_window_size(WINDOW_BYTES)
-        .initial_connection_window_size(WINDOW_BYTES)
-        .max_send_buffer_size(SEND_BUFFER_BYTES)
-        .max_concurrent_streams(STREAMS_PER_CONNECTION)
+        .initial_window_size(http2_limits::STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(http2_limits::INITIAL_WINDOW_BYTES)
+        .max_send_buffer_size(http2_limits::SEND_BUFFER_BYTES)
+        .max_concurrent_streams(http2_limits::STREAMS)
         .max_header_list_size(limits::REQUEST_HEADER_BYTES as u32)
-        .max_pending_accept_reset_streams(PENDING_RESETS)
-        .max_local_error_reset_streams(Some(LOCAL_RESETS))
+        .max_pending_accept_reset_streams(http2_limits::PENDING_RESETS)
+        .max_local_error_reset_streams(Some(http2_limits::ERROR_RESETS))
+        .max_concurrent_reset_streams(http2_limits::REMEMBERED_RESETS)
+        .reset_stream_duration(http2_limits::RESET_MEMORY)
         .handshake::<_, Bytes>(for_h2);
     let shaken = tokio::select! {
         biased;
@@ -123,6 +116,7 @@ where
         events,
         inline: FuturesUnordered::new(),
         expects_short_time: false,
+        has_large_window: false,
     };
     let wakeups = Arc::new(Wakeups::default());
     let waker = Waker::from(Arc::clone(&wakeups));
@@ -163,6 +157,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin, H: Handler> Connection<T, H> {
                 Event::OthersRan => self.sending = Sending::Now,
                 Event::ShortTimeOver => self.move_calls_to_tasks(),
             }
+        }
+        if !self.has_large_window && self.shared.handler.is_authenticated() {
+            self.has_large_window = true;
+            self.h2.set_target_window_size(http2_limits::AUTHENTICATED_WINDOW_BYTES);
         }
         let mut now = None;
         while let Poll::Ready(accepted) = self.h2.poll_accept(context) {

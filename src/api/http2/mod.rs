@@ -8,6 +8,8 @@
 
 mod call;
 mod connection;
+#[cfg(test)]
+mod fuzz;
 mod socket;
 #[cfg(test)]
 mod tests;
@@ -28,6 +30,9 @@ use crate::authority::AuthorityRewriter;
 pub(crate) trait Handler: Send + Sync + 'static {
     /// What a call keeps from the headers of its answer until the trailers.
     type Ending: Send;
+
+    /// Whether the client has presented a valid key on this connection.
+    fn is_authenticated(&self) -> bool;
 
     /// Whether a call with a small request needs so little work that it may run on the connection's task.
     fn is_short<B>(&self, request: &mut Request<B>) -> bool;

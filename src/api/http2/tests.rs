@@ -1,5 +1,7 @@
 //! One connection in memory, with a handler whose paths say how it behaves.
 
+pub(super) mod frames;
+
 use h2::client::SendRequest;
 use h2::{Reason, SendStream};
 use http::HeaderValue;
@@ -7,6 +9,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Bytes;
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::{Barrier, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -22,12 +25,18 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// Answers with the request's body.
 struct Echo {
     together: Barrier,
+    /// Whether a call had the header `authorization`.
+    has_key: AtomicBool,
     /// Each open call has a receiver.
     open: watch::Sender<()>,
 }
 
 impl Handler for Echo {
     type Ending = watch::Receiver<()>;
+
+    fn is_authenticated(&self) -> bool {
+        self.has_key.load(Ordering::Relaxed)
+    }
 
     fn is_short<B>(&self, request: &mut Request<B>) -> bool {
         request.uri().path().starts_with("/short")
@@ -36,8 +45,15 @@ impl Handler for Echo {
     async fn answer(&self, request: Request<Body>, whole: Option<Bytes>) -> (Response<Body>, Self::Ending) {
         let open = self.open.subscribe();
         let (head, body) = request.into_parts();
+        self.has_key.fetch_or(head.headers.contains_key("authorization"), Ordering::Relaxed);
+        match head.uri.path() {
+            "/refused" => return (Response::new(Body::empty()), open),
+            "/paused" => std::future::pending::<()>().await,
+            _ => {}
+        }
         let is_whole = whole.is_some();
-        let body = whole.unwrap_or(body.collect().await.expect("the client ends its request").to_bytes());
+        let Ok(body) = body.collect().await else { return (Response::new(Body::empty()), open) };
+        let body = whole.unwrap_or(body.to_bytes());
         match head.uri.path().rsplit('/').next() {
             Some("panic") => panic!("as it should"),
             Some("never") => std::future::pending::<()>().await,
@@ -55,22 +71,23 @@ impl Handler for Echo {
     }
 }
 
-struct Served {
+pub(super) struct Served {
     /// What each write to the socket had.
     writes: Arc<Mutex<Vec<Vec<u8>>>>,
-    open: watch::Sender<()>,
+    pub(super) open: watch::Sender<()>,
     task: tokio::task::Id,
+    pub(super) connection: tokio::task::JoinHandle<()>,
 }
 
-fn start() -> (DuplexStream, Served) {
+pub(super) fn start() -> (DuplexStream, Served) {
     let (near, far) = tokio::io::duplex(1 << 20);
     let writes = Arc::new(Mutex::new(Vec::new()));
     let noted = Arc::clone(&writes);
     let socket = InspectWriter::new(far, move |bytes: &[u8]| noted.lock().push(bytes.to_vec()));
     let open = watch::Sender::new(());
-    let echo = Echo { together: Barrier::new(TOGETHER), open: open.clone() };
-    let task = tokio::spawn(connection::serve(socket, echo, None, CancellationToken::new())).id();
-    (near, Served { writes, open, task })
+    let echo = Echo { together: Barrier::new(TOGETHER), has_key: AtomicBool::new(false), open: open.clone() };
+    let connection = tokio::spawn(connection::serve(socket, echo, None, CancellationToken::new()));
+    (near, Served { writes, open, task: connection.id(), connection })
 }
 
 /// A client that gives each answer a window of so many bytes.
