@@ -1,4 +1,4 @@
-"""More than a cluster can do: three nodes are asked for a half, once, twice and four times what they answer at most; then one
+"""More than a cluster can do: one of three nodes is asked for a half to three times what it answers at most; then one
 node bears thousands of silent connections, a storm of watchers that come and go, readers that do not read, and requests that
 do not end. Throughout, one client writes ten times a second, and terms, memory and open files of the nodes are watched.
 
@@ -6,7 +6,8 @@ What must hold: what is too much is refused with RESOURCE_EXHAUSTED and with not
 the writes go on, but for some that are refused as well; nobody loses its lead; memory stays bounded. Where the leader changed,
 or something failed in another manner, or a node took 1 GiB more, the program says so and exits with 1.
 
-Everything shares this machine, the generator too: figures of different machines do not compare, the ratios do.
+The node under load has one CPU to itself, so that the generator is not the limit. The generator and the other nodes share the
+other CPUs. Figures of different machines do not compare, the ratios do.
 
 Usage: benches/run overload QUORATE [--seconds 10] [--only load|silent|storm|slow|huge] [--scale 1.0] [--json FILE] [--write
 FILE.md]. Standard library only, and the program openssl for a certificate. `--scale` makes the numbers of connections smaller
@@ -27,6 +28,7 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 from harness import KEY, Cluster, end_on_signals, scratch_folder, wait_for
@@ -42,7 +44,7 @@ WORKLOADS = [
     ("100 in a bulk check", "--workload bulk-check --items 100"),
     ("a write", "--workload write"),
 ]
-FACTORS = (0.5, 1, 2, 4)
+FACTORS = (0.5, 1, 2, 3)
 # So many operations of the generator can be open at once: enough for a second at the highest rate that it manages.
 AT_ONCE = 8192
 # What becomes of a watcher: it is told that it watches, or that it does not, or its connection ends, or nothing comes for 30 s.
@@ -222,16 +224,37 @@ class Watch:
 # --- What is done to the cluster.
 
 
+@contextlib.contextmanager
+def cpu_of_its_own(cluster: Cluster, number: int) -> Iterator[None]:
+    """Gives one node the first CPU. The other nodes, this program and what it starts get the rest."""
+    cpus = sorted(os.sched_getaffinity(0))
+    if len(cpus) < 2:
+        raise SystemExit("the node and the load generator need a CPU each")
+
+    def pin(own: list[int], rest: list[int]) -> None:
+        os.sched_setaffinity(0, rest)
+        for each, process in cluster.processes.items():
+            for thread in os.listdir(f"/proc/{process.pid}/task"):
+                with contextlib.suppress(ProcessLookupError):
+                    os.sched_setaffinity(int(thread), own if each == number else rest)
+
+    pin(cpus[:1], cpus[1:])
+    try:
+        yield
+    finally:
+        pin(cpus, cpus)
+
+
 def overload(cluster, title, words, seconds):
-    """The cluster's capacity, and what becomes of more than that."""
+    """The first node's capacity, and what becomes of more than that."""
     spans = f"--seconds {seconds} --warm-up 2s"
-    capacity = cluster.bench(f"{words} --clients 64 {spans}")[-1]["operations_per_second"]
+    capacity = cluster.bench(f"{words} --clients 64 {spans}", [0])[-1]["operations_per_second"]
     rows = [{"title": title, "capacity": capacity}]
     for factor in FACTORS:
         rate = max(1, round(capacity * factor))
         with Watch(cluster) as watch:
             load = f"--rate {rate} --clients {AT_ONCE} --connections 24 --timeout 5s"
-            level = cluster.bench(f"{words} {load} {spans}")[-1]
+            level = cluster.bench(f"{words} {load} {spans}", [0])[-1]
         rows.append({"factor": factor, "rate": rate, "level": level} | watch.found())
         say(f"{title} {factor}", rows[-1])
     return rows
@@ -472,7 +495,7 @@ def text(results):
     setting = results["setting"]
     parts = [
         (f"Measured on {setting['machine']}, {setting['processors']} CPUs, {TUPLES} relationships, {setting['seconds']} s "
-        "for each row. All nodes, the generator and the other clients share the machine. p50 and p99 are those of answered "
+        "for each row. The node under load has one CPU to itself. p50 and p99 are those of answered "
         "operations, from when they were sent. *Not sent* counts the operations that the generator could not send.")
     ]
     if results["load"]:
@@ -513,8 +536,9 @@ def run(folder, arguments):
 
     def plain(cluster):
         if wanted("load"):
-            for title, words in WORKLOADS:
-                results["load"] += overload(cluster, title, words, arguments.seconds)
+            with cpu_of_its_own(cluster, 0):
+                for title, words in WORKLOADS:
+                    results["load"] += overload(cluster, title, words, arguments.seconds)
         for kind, work, count in (("storm", storm, WATCHERS), ("slow", slow, READERS), ("huge", huge, WRITERS)):
             if wanted(kind):
                 found = during(cluster, lambda work=work, count=count: work(cluster, number(count)), 10)

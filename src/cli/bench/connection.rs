@@ -106,7 +106,7 @@ impl NodeConnection {
             Call::Health => verify_health(&self.unary::<HealthResponse>(operation).await?),
             Call::Check => verify_check(expected, &self.unary::<CheckResponse>(operation).await?),
             Call::OpenfgaCheck => verify_openfga_check(expected, &self.unary::<OpenfgaCheckResponse>(operation).await?),
-            Call::BulkCheck => verify_bulk(expected, &self.unary::<BulkCheckResponse>(operation).await?),
+            Call::BulkCheck => verify_bulk(expected, &self.unary::<BulkCheckResponse>(operation).await?)?,
             Call::EtcdRange => verify_range(expected, &self.unary::<RangeResponse>(operation).await?),
             Call::EtcdPut | Call::EtcdTransaction => self.unary::<PutResponse>(operation).await.map(|_| Ok(()))?,
             Call::Import => verify_import(expected, &self.import(operation).await?),

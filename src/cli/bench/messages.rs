@@ -38,6 +38,17 @@ pub(super) struct BulkCheckResponse {
 pub(super) struct BulkCheckPair {
     #[prost(message, optional, tag = "2")]
     pub(super) item: Option<BulkCheckItem>,
+    #[prost(message, optional, tag = "3")]
+    pub(super) error: Option<ItemError>,
+}
+
+/// Of `google.rpc.Status`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct ItemError {
+    #[prost(int32, tag = "1")]
+    pub(super) code: i32,
+    #[prost(string, tag = "2")]
+    pub(super) message: String,
 }
 
 /// Of `CheckBulkPermissionsResponseItem`.

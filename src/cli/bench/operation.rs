@@ -5,6 +5,7 @@ use std::sync::Arc;
 use prost::Message;
 use prost::bytes::Bytes;
 use quorate_wire::authzed::v1::check_permission_response::Permissionship;
+use tonic::Status;
 
 use super::messages::{
     BulkCheckResponse, CheckResponse, HealthResponse, ImportResponse, LookupResponse, OpenfgaCheckResponse,
@@ -111,19 +112,20 @@ pub(super) fn verify_openfga_check(expected: &Expected, answer: &OpenfgaCheckRes
     if answer.allowed == *allowed { Ok(()) } else { Err(format!("wrong answer: {}", words(Some(answer.allowed)))) }
 }
 
-/// What is wrong with the answer to a bulk check, if anything.
-pub(super) fn verify_bulk(expected: &Expected, answer: &BulkCheckResponse) -> Result<(), String> {
-    let Expected::Decisions(allowed) = expected else { return Err("unexpected decisions".to_owned()) };
+/// What is wrong with the answer to a bulk check, if anything. Unless a decision is wrong, the error of an item fails the call.
+pub(super) fn verify_bulk(expected: &Expected, answer: &BulkCheckResponse) -> Result<Result<(), String>, Status> {
+    let Expected::Decisions(allowed) = expected else { return Ok(Err("unexpected decisions".to_owned())) };
     if answer.pairs.len() != allowed.len() {
-        return Err(format!("answered {} of {} items", answer.pairs.len(), allowed.len()));
+        return Ok(Err(format!("answered {} of {} items", answer.pairs.len(), allowed.len())));
     }
     for (at, (pair, allowed)) in answer.pairs.iter().zip(allowed.iter()).enumerate() {
         let actual = pair.item.as_ref().and_then(|item| decision(item.permissionship));
-        if actual != Some(*allowed) {
-            return Err(format!("wrong answer to item {at}: {}", words(actual)));
+        if actual != Some(*allowed) && pair.error.is_none() {
+            return Ok(Err(format!("wrong answer to item {at}: {}", words(actual))));
         }
     }
-    Ok(())
+    let error = answer.pairs.iter().find_map(|pair| pair.error.as_ref());
+    error.map_or(Ok(Ok(())), |error| Err(Status::new(error.code.into(), &error.message)))
 }
 
 fn words(actual: Option<bool>) -> &'static str {
@@ -206,13 +208,19 @@ mod tests {
                 &OpenfgaCheckResponse { allowed: is_right == allowed },
             );
             assert_eq!(verified.is_ok(), is_right, "{actual} {allowed}");
-            let pairs = vec![BulkCheckPair { item: Some(BulkCheckItem { permissionship: actual }) }];
-            let verified = verify_bulk(&Expected::Decisions([allowed].into()), &BulkCheckResponse { pairs });
+            let pairs = vec![BulkCheckPair { item: Some(BulkCheckItem { permissionship: actual }), error: None }];
+            let verified = verify_bulk(&Expected::Decisions([allowed].into()), &BulkCheckResponse { pairs }).unwrap();
             assert_eq!(verified.is_ok(), is_right, "{actual} {allowed}");
         }
-        let missing = BulkCheckResponse { pairs: vec![BulkCheckPair { item: None }] };
-        verify_bulk(&Expected::Decisions([false].into()), &missing).unwrap_err();
-        verify_bulk(&Expected::Decisions([false, true].into()), &missing).unwrap_err();
+        let missing = BulkCheckResponse { pairs: vec![BulkCheckPair::default()] };
+        let error = Some(crate::messages::ItemError { code: 4, message: "late".to_owned() });
+        let allowed = BulkCheckPair { item: Some(BulkCheckItem { permissionship: 2 }), error: None };
+        let late = BulkCheckResponse { pairs: vec![BulkCheckPair { item: None, error }, allowed] };
+        let failed = verify_bulk(&Expected::Decisions([true, true].into()), &late).unwrap_err();
+        assert_eq!(failed.code(), tonic::Code::DeadlineExceeded);
+        verify_bulk(&Expected::Decisions([true, false].into()), &late).unwrap().unwrap_err();
+        verify_bulk(&Expected::Decisions([false].into()), &missing).unwrap().unwrap_err();
+        verify_bulk(&Expected::Decisions([false, true].into()), &missing).unwrap().unwrap_err();
         verify_import(&Expected::Loaded(2), &ImportResponse { count: 1 }).unwrap_err();
         verify_range(&Expected::Value("v".into()), &RangeResponse { found: vec![] }).unwrap_err();
         verify_range(&Expected::Value("v".into()), &RangeResponse { found: vec![KeyValue { value: "w".into() }] })
