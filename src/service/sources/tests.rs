@@ -173,7 +173,7 @@ async fn a_wait_includes_what_a_commit_took_away() {
     assert!(late.code == ErrorCode::DeadlineExceeded && late.message.contains("10 rows"), "{late:?}");
     assert!(late.message.contains("sources confirm"), "{late:?}");
     let position = WaitForSource { position_only: true, ..wait(7) };
-    services.sources.wait_for_source(soon(), position).await.expect("a comparison needs no more");
+    services.sources.wait_for_source(call(), position).await.expect("a comparison needs no more");
     let summary = services.sources.list_sources(call(), None).await.expect("one").remove(0).state.findings();
     assert_eq!(summary.unconfirmed, 10);
 
