@@ -4,7 +4,10 @@
 use std::sync::Arc;
 
 use http::{Extensions, HeaderMap, Request, Response};
+use http_body_util::BodyExt as _;
+use hyper::body::Frame;
 use quorate_core::model::{Error, ErrorCode};
+use quorate_runtime::request_attributes::note_client;
 use quorate_runtime::security::{ConnectionHandle, Denied, KeyHolder, Keyring, Scope};
 use quorate_service::ClusterAdmin;
 use quorate_tokens::{AdmissionCheck, ExpiringBody};
@@ -19,8 +22,7 @@ use crate::methods::{CallKind, Method};
 use crate::middleware::{AnswerFuture, Middleware};
 use crate::quotas::{Quotas, RequestPermit};
 use crate::request_body::{RequestBody, aborted_if_broken};
-use crate::response::keep_until_sent;
-use crate::store_selector::read_store;
+use crate::store_selector::{presumed_store, read_store};
 use crate::write_outcome::WriteCall;
 use crate::{key_binding, to_status};
 
@@ -69,7 +71,8 @@ impl RequireKey {
         if let Some(handle) = extensions.get::<ConnectionHandle>() {
             handle.prove();
         }
-        let admitted = self.quotas.begin(&holder, method).map_err(to_status).map_err(|status| {
+        let store = presumed_store(headers, holder.stores.as_deref());
+        let admitted = self.quotas.begin(&holder, store, method).map_err(to_status).map_err(|status| {
             WriteCall::of(method, headers).and_then(|write| write.explained(&status)).unwrap_or(status)
         })?;
         let rates = self.quotas.stores();
@@ -247,6 +250,7 @@ fn with_permit<E: Send + 'static>(
     end: Option<StreamEnd>,
 ) -> AnswerFuture<E> {
     Box::pin(async move {
+        note_client(admitted.client().clone());
         let mut response = answer.await?;
         if let Some(write) = write {
             write.explain_answer(response.headers_mut());
@@ -254,7 +258,8 @@ fn with_permit<E: Send + 'static>(
         if let Some(StreamEnd { at_s, is_admitted }) = end {
             response = response.map(|body| Body::new(ExpiringBody::answer(body, at_s, ()).while_admitted(is_admitted)));
         }
-        Ok(keep_until_sent(response, admitted))
+        let counted = move |frame: Frame<_>| frame.map_data(|bytes| admitted.count_until_sent(bytes));
+        Ok(response.map(|body| Body::new(body.map_frame(counted))))
     })
 }
 
@@ -263,8 +268,7 @@ mod tests {
     use std::convert::Infallible;
 
     use futures::StreamExt as _;
-    use http_body_util::{BodyExt as _, Full, StreamBody};
-    use hyper::body::Frame;
+    use http_body_util::{Full, StreamBody};
     use quorate_audit::{AuditLog, AuditOptions};
     use quorate_runtime::security::{KeyEntry, RateLimits};
     use tonic::Code;

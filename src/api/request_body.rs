@@ -124,7 +124,7 @@ mod tests {
 
     fn admitted(quotas: &Quotas) -> RequestPermit {
         let holder = KeyHolder::unbound("k", RateLimits::default());
-        quotas.begin(&holder, None).expect("nothing is bounded")
+        quotas.begin(&holder, "default".into(), None).expect("nothing is bounded")
     }
 
     fn pieces(count: usize, bytes: usize) -> Body {

@@ -1,7 +1,7 @@
 //! Headers and trailers of answers. For clients of SpiceDB: the request's id and the count of its work, the version on
 //! request, and an explanation for unknown calls. For diagnosis of a cluster: the node that answered, and its applied
 //! index when the request arrived, which shows whether a read had to wait. For clients of OpenFGA: its error numbers.
-//! Also how middleware reads the status of an outgoing answer, and keeps resources until the answer is sent.
+//! Also how middleware reads the status of an outgoing answer.
 //!
 //! Requests are not split and sent to other nodes, so each counts as one operation, without any cached ones.
 
@@ -126,7 +126,7 @@ fn add_counts(trailers: &mut HeaderMap) {
     trailers.insert(CACHED, HeaderValue::from_static("0"));
 }
 
-// Outgoing answers: reading the status of the call, and holding resources until the answer is sent.
+// Outgoing answers: reading the status of the call.
 //
 // The status of a call is in the headers of an answer without a body, otherwise in the trailers after the body.
 
@@ -157,16 +157,6 @@ pub(crate) fn follow(response: Response<Body>, mut ended: impl FnMut(Code) + Sen
             if let Some(trailers) = frame.trailers_ref() {
                 look(trailers);
             }
-            frame
-        }))
-    })
-}
-
-/// Keeps `held` until the answer has been sent.
-pub(crate) fn keep_until_sent<T: Send + 'static>(response: Response<Body>, held: T) -> Response<Body> {
-    response.map(|body| {
-        Body::new(body.map_frame(move |frame| {
-            let _held = &held;
             frame
         }))
     })
@@ -281,18 +271,5 @@ mod tests {
         response.into_body().collect().await.expect("whole");
         assert_eq!(*codes.lock(), [Code::NotFound, Code::ResourceExhausted]);
         assert_eq!(Arc::strong_count(&codes), 1, "dropped with the answer");
-    }
-
-    #[tokio::test]
-    async fn what_is_held_is_dropped_with_the_answer() {
-        let held = Arc::new(());
-        let response =
-            keep_until_sent(Response::new(Body::new(Full::new(Bytes::from_static(b"message")))), Arc::clone(&held));
-        assert_eq!(Arc::strong_count(&held), 2);
-        let mut body = response.into_body();
-        body.frame().await.expect("the message").expect("whole");
-        assert_eq!(Arc::strong_count(&held), 2, "until it is gone");
-        drop(body);
-        assert_eq!(Arc::strong_count(&held), 1);
     }
 }

@@ -224,6 +224,7 @@ mod tests {
             "cluster repair-time",
             "cluster snapshot",
             "cluster compact",
+            "cluster clients",
             "cluster report",
             "health",
             "schema write",

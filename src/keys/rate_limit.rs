@@ -2,6 +2,8 @@
 //!
 //! Requests per second are limited by a bucket that fills at that rate and holds a burst (GCRA). If it is empty, the
 //! next request is refused with the time after which to retry.
+//!
+//! Changes count against a limit like all requests, but only other changes can get one refused: it may be a revocation.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -41,13 +43,53 @@ pub enum LimitExceeded {
 /// The current use of some [`RateLimits`].
 #[derive(Debug)]
 pub struct Usage {
-    limiter: Option<DefaultDirectRateLimiter>,
-    slots: Option<Arc<Semaphore>>,
+    all: Counters,
+    changes: Counters,
 }
 
 impl Usage {
     /// Creates the state without any use.
     pub fn new(rate_limits: RateLimits) -> Self {
+        Self { all: Counters::new(rate_limits), changes: Counters::new(rate_limits) }
+    }
+
+    /// Reserves a place for one more concurrent request, until dropped; `None` if their number is not limited.
+    pub fn permit(&self) -> Result<Option<OwnedSemaphorePermit>, LimitExceeded> {
+        self.all.permit()
+    }
+
+    /// Like [`Self::permit`], for a request that may be a change.
+    pub fn permit_as(&self, is_change: bool) -> Result<[Option<OwnedSemaphorePermit>; 2], LimitExceeded> {
+        Ok(if is_change {
+            [self.changes.permit()?, self.all.permit().unwrap_or_default()]
+        } else {
+            [self.all.permit()?, None]
+        })
+    }
+
+    /// Counts one more request against the rate.
+    pub fn count(&self) -> Result<(), LimitExceeded> {
+        self.all.count()
+    }
+
+    /// Like [`Self::count`], for a request that may be a change.
+    pub fn count_as(&self, is_change: bool) -> Result<(), LimitExceeded> {
+        if !is_change {
+            return self.all.count();
+        }
+        self.changes.count()?;
+        self.all.count().or(Ok(()))
+    }
+}
+
+#[derive(Debug)]
+struct Counters {
+    limiter: Option<DefaultDirectRateLimiter>,
+    slots: Option<Arc<Semaphore>>,
+}
+
+impl Counters {
+    fn new(rate_limits: RateLimits) -> Self {
         let quota = |rate| Quota::per_second(rate).allow_burst(rate_limits.burst.unwrap_or(rate));
         Self {
             limiter: rate_limits.rate.map(|rate| RateLimiter::direct(quota(rate))),
@@ -55,14 +97,12 @@ impl Usage {
         }
     }
 
-    /// Reserves a place for one more concurrent request, until dropped; `None` if their number is not limited.
-    pub fn permit(&self) -> Result<Option<OwnedSemaphorePermit>, LimitExceeded> {
+    fn permit(&self) -> Result<Option<OwnedSemaphorePermit>, LimitExceeded> {
         let permit = self.slots.as_ref().map(|slots| Arc::clone(slots).try_acquire_owned()).transpose();
         permit.map_err(|_| LimitExceeded::Concurrency)
     }
 
-    /// Counts one more request against the rate.
-    pub fn count(&self) -> Result<(), LimitExceeded> {
+    fn count(&self) -> Result<(), LimitExceeded> {
         let Some(limiter) = &self.limiter else { return Ok(()) };
         limiter.check().map_err(|soon| LimitExceeded::Rate(soon.wait_time_from(DefaultClock::default().now())))
     }
@@ -82,6 +122,18 @@ mod tests {
         assert!(usage.permit().expect("not bounded").is_none());
         let free = Usage::new(RateLimits::default());
         assert!((0..10_000).all(|_| free.count().is_ok()));
+    }
+
+    #[test]
+    fn reads_keep_out_no_change_but_changes_keep_out_both() {
+        let one = NonZeroU32::new(1);
+        for (first_is_change, second_is_change) in [(false, true), (true, true), (true, false)] {
+            let usage = Usage::new(RateLimits { rate: one, burst: one, concurrent: one });
+            let _held = usage.permit_as(first_is_change).expect("room");
+            usage.count_as(first_is_change).expect("the first");
+            let admitted = (usage.permit_as(second_is_change).is_ok(), usage.count_as(second_is_change).is_ok());
+            assert_eq!(admitted, (!first_is_change, !first_is_change));
+        }
     }
 
     #[test]

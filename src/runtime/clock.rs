@@ -86,6 +86,11 @@ fn slept() -> Duration {
     Duration::ZERO
 }
 
+/// The CPU time that this thread has used; zero if the system does not say.
+pub fn thread_cpu_time() -> Duration {
+    nix::time::clock_gettime(nix::time::ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

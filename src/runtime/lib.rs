@@ -7,4 +7,5 @@ pub mod config;
 pub mod mutants;
 pub mod request_attributes;
 pub mod security;
+pub mod sharing;
 pub mod telemetry;

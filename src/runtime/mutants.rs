@@ -48,6 +48,8 @@ pub enum Mutant {
     DoubtEndsSuspensions,
     /// The log's time is set back by the clock of one node, whatever those of the other voters show.
     RepairByOneClock,
+    /// The fair queue charges each evaluation the same, whatever CPU time it took.
+    QueueIgnoresCost,
     /// A watch that resumes after a token skips the next index.
     WatchOffByOne,
     /// The trail of changes skips one entry in fifty.
@@ -225,6 +227,7 @@ impl Mutant {
             "doubt-keeps-grants" => Self::DoubtKeepsGrants,
             "doubt-ends-suspensions" => Self::DoubtEndsSuspensions,
             "repair-by-one-clock" => Self::RepairByOneClock,
+            "queue-ignores-cost" => Self::QueueIgnoresCost,
             "watch-off-by-one" => Self::WatchOffByOne,
             "trail-skips-entry" => Self::TrailSkipsEntry,
             "backup-skips-entry" => Self::BackupSkipsEntry,

@@ -13,6 +13,8 @@ use quorate_core::model::{StoreName, StoreUlid};
 use tonic::codegen::http::HeaderValue;
 use tonic::codegen::http::uri::PathAndQuery;
 
+use crate::sharing::Client;
+
 /// What the log lines of a request say about it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RequestName {
@@ -54,6 +56,8 @@ pub struct RequestAttributes {
     /// What may be recorded, if the call is.
     recording: Option<Arc<AuditPolicy>>,
     request: Option<RequestName>,
+    /// Whom the call counts for, once it is admitted.
+    pub(crate) client: Option<Client>,
 }
 
 impl RequestAttributes {
@@ -76,6 +80,7 @@ impl RequestAttributes {
         decisions: None,
         recording: None,
         request: None,
+        client: None,
     };
 
     /// The log index that the call took effect at, or else the one that it was answered from.
@@ -176,6 +181,11 @@ fn note(write: impl FnOnce(&mut RequestAttributes)) {
 
 pub fn note_consistency(name: &'static str) {
     note(|notes| notes.consistency = name);
+}
+
+/// Notes whom the call counts for.
+pub fn note_client(client: Client) {
+    note(|notes| notes.client = Some(client));
 }
 
 /// Notes the name of the API key in the call.

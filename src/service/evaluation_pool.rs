@@ -5,27 +5,36 @@
 //! ([`EvaluationPool::has_time`]), a check is tried there first, within a budget of microseconds.
 //!
 //! There are limits for running evaluations, for waiting ones (the next one is refused at once), and for the waiting
-//! time (after it, the work is shed). Work whose deadline has passed or whose caller has gone is dropped before it
+//! time (after it, the work is shed). Each applies to the [`Client`] of the calling task by its share: `fair_queue.rs` has the
+//! order, and `load_shedding.rs` the waiting time. The work of a change is never shed.
+//!
+//! Work whose deadline has passed or whose caller has gone is dropped before it
 //! begins; work that may take long must check its [`CancelToken`] for that. The threads have a lower priority than all
 //! others of the process, so that an overloaded node still hears its leader and its clients.
 
-use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{Error, ErrorCode};
-use quorate_runtime::clock::monotonic;
+use quorate_runtime::clock::{monotonic, thread_cpu_time};
+use quorate_runtime::config::buffer_size;
 use quorate_runtime::log_debug;
+use quorate_runtime::sharing::{Claim, Client, FairLimit, count_cpu, count_refusal};
 use quorate_runtime::telemetry::{METRICS, part_of_trace};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
-use crate::load_shedding::{AdmissionControl, LoadShedder};
+use crate::fair_queue::FairQueue;
+use crate::load_shedding::shortest_wait;
 use crate::runtime_lag::RuntimeLag;
 
+/// The memory for answers that their clients have not read, and what a node with little memory keeps of it.
+const UNREAD_BYTES: usize = 128 << 20;
+const LEAST_UNREAD_BYTES: usize = 32 << 20;
 /// Limit of waiting evaluations, besides the running ones: it bounds their memory. Their waiting time is bounded too.
 const WAITING: usize = 4_096;
 /// The lower priority of the threads (a nice value, see sched(7)): a tenth of the share of an equal thread.
@@ -36,29 +45,36 @@ pub(crate) const STACK_BYTES: usize = 24 << 20;
 const LATE: &str = "the deadline passed before the evaluation was done; try again with a longer deadline";
 const BROKEN: &str = "an evaluation ended without an answer";
 
-type Job = Box<dyn FnOnce() + Send>;
+struct Job {
+    client: Client,
+    /// Since when it waits; `None` if it cannot be shed.
+    sheddable_since: Option<Instant>,
+    /// Is told whether to begin; otherwise the job is shed.
+    run: Box<dyn FnOnce(bool) + Send>,
+}
 
 /// Runs evaluations. A clone is the same pool; the threads end with the last one.
 #[derive(Debug, Clone)]
 pub(crate) struct EvaluationPool {
-    /// A permit for each evaluation that runs or waits. So the queue itself needs no limit.
-    admitted: Arc<Semaphore>,
+    /// A claim for each evaluation that runs or waits. So the queue itself needs no limit.
+    admitted: FairLimit,
+    /// The bytes of results that wait for their clients.
+    pub(crate) unread: FairLimit,
     /// `None` if evaluations run on the calling thread.
     queue: Option<Arc<Queue>>,
-    wait: Arc<LoadShedder>,
     network: Arc<RuntimeLag>,
 }
 
 /// The jobs that wait for a thread. No thread sleeps while it holds the lock, so that a job wakes one thread only.
-#[derive(Default)]
 struct Jobs {
     waiting: Mutex<Waiting>,
     changed: Condvar,
+    /// How long a job may wait during a burst.
+    burst: Duration,
 }
 
-#[derive(Default)]
 struct Waiting {
-    jobs: VecDeque<Job>,
+    jobs: FairQueue<Job>,
     /// No more jobs can come.
     closed: bool,
 }
@@ -73,9 +89,27 @@ impl std::fmt::Debug for Queue {
 }
 
 impl Queue {
-    fn push(&self, job: Job) {
-        self.0.waiting.lock().jobs.push_back(job);
-        self.0.changed.notify_one();
+    fn push(&self, client: &Client, job: Job, now: Instant) {
+        let mut waiting = self.0.waiting.lock();
+        waiting.jobs.push(client, job, now);
+        let can_begin = waiting.jobs.can_pop();
+        drop(waiting);
+        if can_begin {
+            self.0.changed.notify_one();
+        }
+    }
+
+    /// How much longer a job of `client` may wait; `None` if it is to be shed.
+    fn time_left(&self, client: &Client, began: Instant, now: Instant) -> Option<Duration> {
+        let mut waiting = self.0.waiting.lock();
+        // Without a backlog, the job has just ended.
+        waiting.jobs.backlog(client).map_or(Some(self.0.burst), |backlog| backlog.time_left(began, now, self.0.burst))
+    }
+
+    /// The error for callers whose work is shed.
+    fn shed(&self, client: &Client) -> Error {
+        METRICS.evaluations_shed.inc();
+        overloaded(client).retry_after(shortest_wait(self.0.burst))
     }
 }
 
@@ -86,12 +120,51 @@ impl Drop for Queue {
     }
 }
 
+fn overloaded(client: &Client) -> Error {
+    count_refusal(client);
+    let who = client.over_share();
+    let message =
+        format!("this node has more evaluations waiting than it can serve in time, and {who}; slow down and try again");
+    Error::new(ErrorCode::ResourceExhausted, message)
+}
+
+/// Refuses requests before they are read, if their client is over its share of an overloaded node.
+#[derive(Debug, Clone)]
+pub struct AdmissionControl(EvaluationPool);
+
+impl AdmissionControl {
+    /// Refuses a request that would surely wait for too long.
+    pub fn enter(&self, client: &Client) -> Result<(), Error> {
+        let Some(queue) = &self.0.queue else { return Ok(()) };
+        let now = Instant::now();
+        let admits =
+            queue.0.waiting.lock().jobs.backlog(client).is_none_or(|backlog| backlog.admits(now, queue.0.burst));
+        if admits { Ok(()) } else { Err(queue.shed(client)) }
+    }
+
+    /// The memory for answers that their clients have not read.
+    pub fn unread_answers(&self) -> &FairLimit {
+        &self.0.unread
+    }
+
+    /// Refuses every request of `client`, whose job has been waiting for long.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn closed_to(client: &Client) -> Self {
+        let mut jobs = FairQueue::new(1);
+        let began = Instant::now().checked_sub(Duration::from_secs(1)).expect("the machine is older than a second");
+        jobs.push(client, Job { client: client.clone(), sheddable_since: None, run: Box::new(drop) }, began);
+        let waiting = Mutex::new(Waiting { jobs, closed: false });
+        let queue = Queue(Arc::new(Jobs { waiting, changed: Condvar::new(), burst: Duration::from_millis(10) }));
+        Self(EvaluationPool { queue: Some(Arc::new(queue)), ..EvaluationPool::new(0, Duration::ZERO) })
+    }
+}
+
 /// Whether work is shed when it has waited for too long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SheddingPolicy {
     /// It is shed: its caller can try again and has lost nothing.
     Bounded,
-    /// It is the next step of something that has begun, and may wait until its deadline.
+    /// It is a change, or the next step of something that has begun, and may wait until its deadline.
     UntilDeadline,
 }
 
@@ -99,12 +172,15 @@ impl EvaluationPool {
     /// A pool that runs `concurrent` evaluations at a time; 0 runs each on the calling thread. An evaluation may wait
     /// for `wait` during a burst, and for a tenth of that under constant load.
     pub(crate) fn new(concurrent: usize, wait: Duration) -> Self {
-        let threads = concurrent;
-        let wait = LoadShedder::new(wait);
-        if threads == 0 {
-            return Self { admitted: Arc::new(Semaphore::new(1)), queue: None, wait, network: Arc::default() };
+        let admitted = FairLimit::new(concurrent + WAITING);
+        let unread = FairLimit::new(buffer_size(UNREAD_BYTES).max(LEAST_UNREAD_BYTES));
+        if concurrent == 0 {
+            return Self { admitted, unread, queue: None, network: Arc::default() };
         }
-        let jobs = Arc::<Jobs>::default();
+        let jobs = FairQueue::new(concurrent);
+        let threads = jobs.threads_with_spares();
+        let waiting = Mutex::new(Waiting { jobs, closed: false });
+        let jobs = Arc::new(Jobs { waiting, changed: Condvar::new(), burst: wait });
         for number in 0..threads {
             let jobs = Arc::clone(&jobs);
             std::thread::Builder::new()
@@ -116,9 +192,7 @@ impl EvaluationPool {
                 })
                 .expect("a node that cannot start its threads at the start of its life cannot serve");
         }
-        let admitted = Arc::new(Semaphore::new(threads + WAITING));
-        let queue = Some(Arc::new(Queue(jobs)));
-        Self { admitted, queue, wait, network: Arc::default() }
+        Self { admitted, unread, queue: Some(Arc::new(Queue(jobs))), network: Arc::default() }
     }
 
     /// Whether the network threads have time for work that needs next to none. If they are late for anything, they have
@@ -129,7 +203,7 @@ impl EvaluationPool {
 
     /// The admission control, which can refuse requests for this pool before they are read.
     pub(crate) fn admission_control(&self) -> AdmissionControl {
-        AdmissionControl::new(Arc::clone(&self.wait))
+        AdmissionControl(self.clone())
     }
 
     /// Runs `work`, which must be short, and waits for its result until `deadline`.
@@ -147,34 +221,27 @@ impl EvaluationPool {
         T: Send + 'static,
         W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
     {
-        const BUSY: &str = "this node has more evaluations waiting than it can serve; slow down and try again";
-        let permit = Arc::clone(&self.admitted).try_acquire_owned();
-        let permit = permit.map_err(|_| {
+        let client = Client::current();
+        let Some(permit) = self.admitted.try_claim(&client, 1) else {
             METRICS.evaluations_refused.inc();
-            Error::new(ErrorCode::ResourceExhausted, BUSY)
-        })?;
-        self.answer(permit, deadline, SheddingPolicy::Bounded, work).await
+            return Err(overloaded(&client));
+        };
+        let policy = if client.is_change { SheddingPolicy::UntilDeadline } else { SheddingPolicy::Bounded };
+        self.answer(permit, deadline, policy, work).await
     }
 
-    /// Runs the next step of a stream that was admitted before: if no permit is free, it waits for one.
+    /// Runs the next step of a stream that was admitted before. That is never refused: a stream takes one step at a time, and the
+    /// number of streams has limits of its own.
     pub(crate) async fn resume_evaluation<T, W>(&self, deadline: Instant, work: W) -> Result<T, Error>
     where
         T: Send + 'static,
         W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
     {
-        let permit = timeout_at(deadline.into(), Arc::clone(&self.admitted).acquire_owned()).await;
-        let permit = permit.map_err(|_| Error::new(ErrorCode::DeadlineExceeded, LATE))?;
-        let permit = permit.map_err(|_| Error::new(ErrorCode::Internal, BROKEN))?;
+        let permit = self.admitted.force_claim(Client::current(), 1);
         self.answer(permit, deadline, SheddingPolicy::UntilDeadline, work).await
     }
 
-    async fn answer<T, W>(
-        &self,
-        permit: OwnedSemaphorePermit,
-        deadline: Instant,
-        policy: SheddingPolicy,
-        work: W,
-    ) -> Result<T, Error>
+    async fn answer<T, W>(&self, permit: Claim, deadline: Instant, policy: SheddingPolicy, work: W) -> Result<T, Error>
     where
         T: Send + 'static,
         W: FnOnce(&CancelToken) -> Result<T, Error> + Send + 'static,
@@ -187,14 +254,17 @@ impl EvaluationPool {
         let cancel_token = waiting.0.clone();
         let (answer, mut answered) = oneshot::channel();
         let began = Instant::now();
-        let queued = self.wait.enter(began);
-        let turn = queued.turn();
+        let client = permit.client().clone();
+        // Whoever takes this first decides: a thread begins the job, or its caller sheds it.
+        let undecided = Arc::new(AtomicBool::new(true));
+        let turn = Arc::clone(&undecided);
+        let decides = |turn: &AtomicBool| turn.swap(false, Ordering::AcqRel);
         let can_be_shed = policy == SheddingPolicy::Bounded;
         // The span begins here: waiting for a thread is a part of it.
         let span = part_of_trace!("evaluate");
-        let job = Box::new(move || {
+        let run = Box::new(move |begins: bool| {
             // If the job is shed here, the sender is dropped without an answer, and the waiting side returns the error.
-            if queued.begin(Instant::now(), can_be_shed) && cancel_token.waits() {
+            if begins && decides(&undecided) && cancel_token.waits() {
                 // What `work` holds is dropped with it, so that nothing half-done can be seen later. If it panics, the
                 // sender is dropped, and that is the caller's answer.
                 if let Ok(result) = catch_unwind(AssertUnwindSafe(|| span.in_scope(|| work(&cancel_token)))) {
@@ -203,27 +273,29 @@ impl EvaluationPool {
             }
             drop((permit, counted, span));
         });
-        queue.push(job);
+        queue.push(&client, Job { client: client.clone(), sheddable_since: can_be_shed.then_some(began), run }, began);
         // If all threads are busy for long, only the waiting callers watch the queue.
-        let mut next_check = began + self.wait.shortest();
+        let mut next_check = began + shortest_wait(queue.0.burst);
         let mut sheddable = can_be_shed;
         loop {
             let until = if sheddable { deadline.min(next_check) } else { deadline };
             match timeout_at(until.into(), &mut answered).await {
                 Ok(Ok(result)) => return result,
-                Ok(Err(_)) if turn.shed() => return Err(self.wait.shed()),
+                Ok(Err(_)) if decides(&turn) => return Err(queue.shed(&client)),
                 Ok(Err(_)) if monotonic() >= deadline => return Err(Error::new(ErrorCode::DeadlineExceeded, LATE)),
                 Ok(Err(_)) => return Err(Error::new(ErrorCode::Internal, BROKEN)),
                 Err(_) if until >= deadline => return Err(Error::new(ErrorCode::DeadlineExceeded, LATE)),
                 Err(_) => {
                     let now = Instant::now();
-                    let allowed = self.wait.allowed(now);
-                    if now.saturating_duration_since(began) < allowed {
-                        next_check = began + allowed;
+                    // A job that has begun no longer waits, however long it runs.
+                    if turn.load(Ordering::Acquire)
+                        && let Some(left) = queue.time_left(&client, began, now)
+                    {
+                        next_check = now + left;
                         continue;
                     }
-                    if turn.shed() {
-                        return Err(self.wait.shed());
+                    if decides(&turn) {
+                        return Err(queue.shed(&client));
                     }
                     sheddable = false;
                 }
@@ -271,8 +343,24 @@ fn lower_priority() {
 fn process_queue(jobs: &Jobs) {
     let mut waiting = jobs.waiting.lock();
     loop {
-        if let Some(job) = waiting.jobs.pop_front() {
-            MutexGuard::unlocked(&mut waiting, job);
+        if let Some((Job { client, sheddable_since, run }, running, backlog)) = waiting.jobs.pop() {
+            let now = Instant::now();
+            let begins = sheddable_since.is_none_or(|began| backlog.time_left(began, now, jobs.burst).is_some());
+            if begins {
+                backlog.serve(now, jobs.burst);
+            }
+            // The end of one job can let two begin: one on a spare thread.
+            if waiting.jobs.can_pop() {
+                jobs.changed.notify_one();
+            }
+            let cpu = MutexGuard::unlocked(&mut waiting, || {
+                let before = thread_cpu_time();
+                run(begins);
+                let cpu = thread_cpu_time().saturating_sub(before);
+                count_cpu(&client, cpu);
+                cpu
+            });
+            waiting.jobs.finish(running, cpu);
         } else if waiting.closed {
             return;
         } else {
@@ -353,30 +441,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_waits_for_a_place_and_a_request_does_not() {
+    async fn a_full_queue_refuses_only_the_new_reads_of_who_filled_it() {
         let pool = EvaluationPool::new(1, LONG);
-        let all = u32::try_from(pool.admitted.available_permits()).expect("small");
-        let taken = pool.admitted.clone().try_acquire_many_owned(all).expect("free");
-        let step = pool.resume_evaluation(Instant::now() + Duration::from_millis(20), |_: &CancelToken| Ok(()));
-        assert_eq!(step.await.expect_err("full").code, ErrorCode::DeadlineExceeded);
-        let step = tokio::spawn({
-            let pool = pool.clone();
-            async move { pool.resume_evaluation(soon(), |_: &CancelToken| Ok(7)).await }
-        });
-        tokio::task::yield_now().await;
-        drop(taken);
-        assert_eq!(step.await.expect("joins"), Ok(7));
-    }
-
-    #[tokio::test]
-    async fn the_queue_is_bounded_and_places_come_back() {
-        let pool = EvaluationPool::new(1, LONG);
-        let all = pool.admitted.available_permits();
-        let taken = pool.admitted.clone().try_acquire_many_owned(u32::try_from(all).expect("small")).expect("free");
-        let error = pool.run(soon(), || Ok(())).await.expect_err("full");
+        let noisy = Client::new("noisy", "app");
+        let taken = pool.admitted.try_claim(&noisy, 1 + WAITING).expect("free");
+        let run_as = |client: &Client| client.clone().serve(pool.run(soon(), || Ok(())));
+        let error = run_as(&noisy).await.expect_err("full");
         assert_eq!(error.code, ErrorCode::ResourceExhausted);
+        assert!(error.message.contains("the key app is over its share in the store noisy"), "{error:?}");
+        assert_eq!(noisy.clone().serve(pool.resume_evaluation(soon(), |_: &CancelToken| Ok(7))).await, Ok(7));
+        assert_eq!(run_as(&Client { is_change: true, ..noisy.clone() }).await, Ok(()));
+        assert_eq!(run_as(&Client::new("quiet", "app")).await, Ok(()));
         drop(taken);
-        assert_eq!(pool.run(soon(), || Ok(())).await, Ok(()));
+        assert_eq!(run_as(&noisy).await, Ok(()));
     }
 
     #[tokio::test]
@@ -397,6 +474,9 @@ mod tests {
         let shed = pool.run(soon(), || Ok(())).await.expect_err("the only thread is held");
         assert_eq!(shed.code, ErrorCode::ResourceExhausted);
         assert!(shed.retry_after.is_some());
+        // Another client has a spare thread.
+        let other = pool.resume_evaluation(soon(), |_: &CancelToken| Ok(()));
+        assert_eq!(Client::new("quiet", "app").serve(other).await, Ok(()));
         // The next step of something that has begun is not shed.
         let step =
             tokio::time::timeout(Duration::from_millis(150), pool.resume_evaluation(soon(), |_: &CancelToken| Ok(())));

@@ -12,6 +12,7 @@
 //!
 //! A request is answered from one view, and every answer carries the zookie of that view.
 
+mod answer_bytes;
 mod backend;
 mod backup;
 mod call;
@@ -23,6 +24,7 @@ mod cursor;
 mod enforcement;
 mod evaluation;
 mod evaluation_pool;
+mod fair_queue;
 mod floors;
 mod history;
 mod load_shedding;
@@ -61,12 +63,12 @@ pub use enforcement::{
     PointMessage, PointPosition, PointStream,
 };
 pub use evaluation::{Explained, ItemAnswer};
+pub use evaluation_pool::AdmissionControl;
 pub use floors::{FloorService, FloorsAnswer};
 pub use history::{
     Deletion, DeletionLog, HistoryService, ListDeleted, LoggedTuple, ReadLog, TrailPage, TupleLog, Undo, UndoAnswer,
     UndoResult, Undone,
 };
-pub use load_shedding::AdmissionControl;
 pub use lookup::{
     ExpandAnswer, FilterAnswer, LookupResources, LookupService, LookupSubjects, ResourceStream, ResourceWithCursor,
     SubjectCursors, SubjectStream,
@@ -103,6 +105,7 @@ pub use sources::{
 pub use stores::{
     CompletedStore, CreatedStore, MissingSuspensions, OriginalStore, StoreList, StoreReader, StoreRecords, StoreService,
 };
+pub use stream_sender::StreamReceiver;
 pub use suspensions::{ListedSuspension, ResumeAnswer, SuspendAnswer, SuspensionPosition, SuspensionService};
 pub use trail::TrailReader;
 pub use tuples::{

@@ -1,226 +1,142 @@
-//! Decides how long work may wait for its turn.
+//! Decides how long the work of a client may wait for its turn.
 //!
-//! A queue that empties now and then has room for bursts: work may wait in it for long. A queue that does not empty for
-//! that long is no burst, and the waiting work only delays everything: from then on work may wait for a tenth of the
-//! time, and what waited longer is shed (after CoDel, RFC 8289, as adaptive queue timeouts use it). So an overloaded
-//! node answers quickly, and refuses the rest quickly.
+//! The queue is fair, so the work of a client below its share leaves it soon. A client whose queue empties now and then has room
+//! for bursts: its work may wait for long. A client whose queue does not empty for that long is over its share, and the waiting
+//! work only delays the client itself: from then on its work may wait for a tenth of the time, and what waited longer is shed (after
+//! CoDel, RFC 8289, as adaptive queue timeouts use it). That lasts until nothing was refused for the time of a burst.
 //!
-//! Refusing a request costs a good part of answering it, once it was read and decoded. So no more are admitted while
-//! the queue stands and the last work to leave it had waited for more than half of the allowed time: see
-//! [`AdmissionControl`].
+//! Refusing a request costs a good part of answering it, once it was read and decoded. So such a client's requests are refused
+//! before they are read, while it has more work waiting than was lately served in half of the allowed time (Little's law).
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
-use quorate_core::model::{Error, ErrorCode};
-use quorate_runtime::telemetry::METRICS;
-
-const TOO_MANY: &str = "this node has more evaluations waiting than it can serve in time; slow down and try again";
-
-/// The divisor of the allowed wait while the queue does not empty.
+/// The divisor of the allowed wait while a client is over its share.
 const STANDING: u32 = 10;
 
-/// How long work waits, and may wait.
-#[derive(Debug)]
-pub(crate) struct LoadShedder {
-    burst: Duration,
-    queue: Mutex<Queue>,
+/// The shortest time that work may wait, if it may wait for `burst` in a burst.
+pub(crate) fn shortest_wait(burst: Duration) -> Duration {
+    burst / STANDING
 }
 
-#[derive(Debug)]
-struct Queue {
+/// The waiting work of one client.
+#[derive(Debug, Default)]
+pub(crate) struct Backlog {
     waiting: usize,
-    /// When the queue was last empty.
-    empty_at: Instant,
-    /// How long the last work to leave the queue had waited.
-    last_wait: Duration,
+    /// Since when work has been waiting without a break.
+    since: Option<Instant>,
+    refused_at: Option<Instant>,
+    /// The start of the current period, which lasts for the shortest wait.
+    period: Option<Instant>,
+    /// The jobs that began in the previous period, and in the current one.
+    served: [usize; 2],
 }
 
-impl Queue {
-    /// Whether the queue has not been empty for longer than a burst takes.
-    fn stands(&self, now: Instant, burst: Duration) -> bool {
-        self.waiting > 0 && now.saturating_duration_since(self.empty_at) > burst
-    }
-}
-
-impl LoadShedder {
-    /// For a queue in which work may wait for `burst` while it comes in bursts.
-    pub(crate) fn new(burst: Duration) -> Arc<Self> {
-        Arc::new(Self {
-            burst,
-            queue: Mutex::new(Queue { waiting: 0, empty_at: Instant::now(), last_wait: Duration::ZERO }),
-        })
+impl Backlog {
+    pub(crate) fn enter(&mut self, now: Instant) {
+        self.waiting += 1;
+        self.since.get_or_insert(now);
     }
 
-    /// The shortest time that work may wait.
-    pub(crate) fn shortest(&self) -> Duration {
-        self.burst / STANDING
+    pub(crate) fn leave(&mut self) {
+        self.waiting -= 1;
+        self.since = self.since.filter(|_| self.waiting > 0);
     }
 
-    /// How long work may wait now.
-    pub(crate) fn allowed(&self, now: Instant) -> Duration {
-        if self.queue.lock().stands(now, self.burst) { self.shortest() } else { self.burst }
+    fn is_over_share(&self, now: Instant, burst: Duration) -> bool {
+        let age = |at: Instant| now.saturating_duration_since(at);
+        self.since.is_some_and(|since| age(since) > burst) || self.refused_at.is_some_and(|at| age(at) <= burst)
     }
 
-    /// The error for callers whose work is shed.
-    pub(crate) fn shed(&self) -> Error {
-        METRICS.evaluations_shed.inc();
-        Error::new(ErrorCode::ResourceExhausted, TOO_MANY).retry_after(self.shortest())
-    }
-
-    pub(crate) fn enter(self: &Arc<Self>, now: Instant) -> QueuedJob {
-        let mut queue = self.queue.lock();
-        if queue.waiting == 0 {
-            queue.empty_at = now;
+    /// How much longer work that has waited since `began` may wait; `None` if it is to be shed.
+    pub(crate) fn time_left(&mut self, began: Instant, now: Instant, burst: Duration) -> Option<Duration> {
+        let allowed = if self.is_over_share(now, burst) { shortest_wait(burst) } else { burst };
+        let left = allowed.checked_sub(now.saturating_duration_since(began));
+        if left.is_none() {
+            self.refused_at = Some(now);
         }
-        queue.waiting += 1;
-        QueuedJob { wait: Arc::clone(self), since: now, turn: Arc::new(JobState(AtomicU8::new(WAITS))) }
+        left
     }
 
-    fn leave(&self, now: Instant) {
-        let mut queue = self.queue.lock();
-        queue.waiting -= 1;
-        if queue.waiting == 0 {
-            queue.empty_at = now;
-            queue.last_wait = Duration::ZERO;
+    /// Counts a job that begins.
+    pub(crate) fn serve(&mut self, now: Instant, burst: Duration) {
+        self.advance(now, burst);
+        self.served[1] += 1;
+    }
+
+    /// Whether a new request of the client may be read.
+    pub(crate) fn admits(&mut self, now: Instant, burst: Duration) -> bool {
+        self.advance(now, burst);
+        let admits = !self.is_over_share(now, burst) || self.waiting <= self.served[0].max(self.served[1]) / 2;
+        if !admits {
+            self.refused_at = Some(now);
         }
-    }
-}
-
-/// Refuses requests before they are read, if the node is overloaded.
-#[derive(Debug, Clone)]
-pub struct AdmissionControl(Arc<LoadShedder>);
-
-impl AdmissionControl {
-    pub(crate) fn new(wait: Arc<LoadShedder>) -> Self {
-        Self(wait)
+        admits
     }
 
-    /// Refuses a request that would surely wait for too long.
-    pub fn enter(&self) -> Result<(), Error> {
-        if self.is_open(Instant::now()) { Ok(()) } else { Err(self.0.shed()) }
-    }
-
-    fn is_open(&self, now: Instant) -> bool {
-        let queue = self.0.queue.lock();
-        !queue.stands(now, self.0.burst) || queue.last_wait <= self.0.shortest() / 2
-    }
-}
-
-const WAITS: u8 = 0;
-const BEGAN: u8 = 1;
-const SHED: u8 = 2;
-
-/// Whether work has begun or was shed: never both.
-#[derive(Debug)]
-pub(crate) struct JobState(AtomicU8);
-
-impl JobState {
-    fn becomes(&self, state: u8) -> bool {
-        self.0.compare_exchange(WAITS, state, Ordering::AcqRel, Ordering::Acquire).is_ok()
-    }
-
-    /// Sheds the work unless it has begun, and returns whether it was shed.
-    pub(crate) fn shed(&self) -> bool {
-        self.becomes(SHED)
-    }
-}
-
-/// Work in the queue. Dropping this removes it.
-#[derive(Debug)]
-pub(crate) struct QueuedJob {
-    wait: Arc<LoadShedder>,
-    since: Instant,
-    turn: Arc<JobState>,
-}
-
-impl QueuedJob {
-    /// The state that decides whether the work begins or is shed.
-    pub(crate) fn turn(&self) -> Arc<JobState> {
-        Arc::clone(&self.turn)
-    }
-
-    /// Ends the wait; returns whether the work may begin. Work that cannot be shed begins however long it waited.
-    pub(crate) fn begin(self, now: Instant, can_be_shed: bool) -> bool {
-        let allowed = self.wait.allowed(now);
-        let waited = now.saturating_duration_since(self.since);
-        self.wait.queue.lock().last_wait = waited;
-        if can_be_shed && waited > allowed {
-            return false;
+    fn advance(&mut self, now: Instant, burst: Duration) {
+        let age = now.saturating_duration_since(*self.period.get_or_insert(now));
+        if age >= shortest_wait(burst) {
+            self.served = [if age < 2 * shortest_wait(burst) { self.served[1] } else { 0 }, 0];
+            self.period = Some(now);
         }
-        self.turn.becomes(BEGAN)
-    }
-}
-
-impl Drop for QueuedJob {
-    fn drop(&mut self) {
-        self.wait.leave(Instant::now());
-    }
-}
-
-#[cfg(any(test, feature = "testing"))]
-impl AdmissionControl {
-    /// Refuses every request.
-    pub fn closed() -> Self {
-        let wait = LoadShedder::new(Duration::from_millis(10));
-        let empty_at = Instant::now().checked_sub(Duration::from_secs(1)).expect("the machine is older than a second");
-        *wait.queue.lock() = Queue { waiting: 1, empty_at, last_wait: Duration::from_secs(1) };
-        Self(wait)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::VecDeque;
+
     use super::*;
 
     const BURST: Duration = Duration::from_millis(1_000);
 
     #[test]
     fn a_burst_may_wait_and_a_queue_that_stands_may_not() {
-        let wait = LoadShedder::new(BURST);
+        let mut backlog = Backlog::default();
         let begin = Instant::now();
         let at = |ms: u64| begin + Duration::from_millis(ms);
-        let first = wait.enter(at(0));
-        let second = wait.enter(at(10));
-        assert_eq!(wait.allowed(at(900)), BURST);
-        assert!(first.begin(at(900), true), "a burst");
-        let third = wait.enter(at(1_100));
-        assert_eq!(wait.allowed(at(1_150)), BURST / 10);
-        assert!(!second.begin(at(1_150), true), "the queue has not been empty for more than a second");
-        let fourth = wait.enter(at(1_160));
-        assert!(third.begin(at(1_180), true), "it waited for a short time only");
-        assert!(fourth.begin(at(1_900), false), "it cannot be shed");
-        assert_eq!(wait.queue.lock().waiting, 0);
+        backlog.enter(at(0));
+        backlog.enter(at(10));
+        assert_eq!(backlog.time_left(at(0), at(900), BURST), Some(BURST / 10), "a burst");
+        assert!(backlog.admits(at(900), BURST));
+        backlog.leave();
+        assert_eq!(backlog.time_left(at(1_100), at(1_180), BURST), Some(BURST / 50), "the queue stands");
+        assert_eq!(backlog.time_left(at(1_000), at(1_180), BURST), None);
+        backlog.leave();
+        assert!(backlog.admits(at(1_200), BURST), "nothing waits");
+        assert_eq!(
+            backlog.time_left(at(2_000), at(2_000), BURST),
+            Some(BURST / 10),
+            "one empty moment ends no overload"
+        );
+        assert_eq!(backlog.time_left(at(2_200), at(2_200), BURST), Some(BURST));
     }
 
+    /// A thread serves one job in each millisecond, and several times as many arrive.
     #[test]
-    fn the_door_is_closed_while_what_comes_out_of_a_standing_queue_is_late() {
-        let wait = LoadShedder::new(BURST);
-        let admission = AdmissionControl::new(Arc::clone(&wait));
-        let begin = Instant::now();
-        let at = |ms: u64| begin + Duration::from_millis(ms);
-        let enter = |ms| wait.enter(at(ms));
-        let mut queue: Vec<QueuedJob> = [0, 10, 1_030, 1_060].map(enter).into();
-        assert!(queue.remove(0).begin(at(900), true) && admission.is_open(at(900)), "a burst");
-        assert!(!queue.remove(0).begin(at(1_090), true) && !admission.is_open(at(1_090)), "it stands");
-        assert_eq!(admission.0.shed().code, ErrorCode::ResourceExhausted);
-        assert!(queue.remove(0).begin(at(1_100), true) && !admission.is_open(at(1_100)), "it waited 70 ms");
-        let last = enter(1_070);
-        assert!(queue.remove(0).begin(at(1_105), true) && admission.is_open(at(1_105)), "it waited 45 ms");
-        assert!(!last.begin(at(1_200), true) && admission.is_open(at(1_200)), "nobody waits");
-    }
-
-    #[test]
-    fn work_begins_or_is_shed_and_never_both() {
-        let wait = LoadShedder::new(BURST);
-        let now = Instant::now();
-        let work = wait.enter(now);
-        assert!(work.turn().shed());
-        assert!(!work.begin(now, true));
-        let work = wait.enter(now);
-        let turn = work.turn();
-        assert!(work.begin(now, true) && !turn.shed());
+    fn under_constant_overload_the_excess_is_refused_before_it_is_read() {
+        for arrivals in [2, 3, 10] {
+            let (mut backlog, mut queue) = (Backlog::default(), VecDeque::new());
+            let begin = Instant::now();
+            for ms in 0..5_000 {
+                let now = begin + Duration::from_millis(ms);
+                for _ in 0..arrivals {
+                    if backlog.admits(now, BURST) {
+                        backlog.enter(now);
+                        queue.push_back(now);
+                    }
+                }
+                let is_settled = ms > 1_500;
+                assert!(!is_settled || !queue.is_empty(), "the thread is idle at {ms} ms");
+                while let Some(began) = queue.pop_front() {
+                    backlog.leave();
+                    assert!(!is_settled || now - began <= BURST / 16, "{:?} at {ms} ms", now - began);
+                    if backlog.time_left(began, now, BURST).is_some() {
+                        backlog.serve(now, BURST);
+                        break;
+                    }
+                }
+            }
+        }
     }
 }

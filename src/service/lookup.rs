@@ -20,12 +20,13 @@ use quorate_core::engine::{
 use quorate_core::model::{Decision, Error, ObjectId, ObjectRef, RelationName, Tuple, limits};
 use quorate_storage::store::TupleReader;
 pub use subject_pages::SubjectCursors;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 use crate::backend::{Backend, QuestionState, ReadPath};
 use crate::cursor::{Digest, LookupCursors, StreamPosition};
 use crate::request_digest::PagedRead;
 use crate::schema_cache::ReadySchema;
+use crate::stream_sender::StreamReceiver;
 use crate::tuples::validation;
 use crate::{Call, Consistency};
 
@@ -65,7 +66,7 @@ pub struct ResourceStream {
     /// The floor that made the request stricter.
     pub raised: Option<RaisedFloor>,
     /// Each resource once. It ends after the last batch, or after an error. Dropping it ends the lookup.
-    pub batches: mpsc::Receiver<Result<Vec<ResourceWithCursor>, Error>>,
+    pub batches: StreamReceiver<Vec<ResourceWithCursor>>,
     is_of_known_objects: watch::Receiver<Option<bool>>,
 }
 
@@ -96,7 +97,7 @@ pub struct SubjectStream {
     /// The floor that made the request stricter.
     pub raised: Option<RaisedFloor>,
     /// Each subject once. It ends after the last batch, or after an error. Dropping it ends the lookup.
-    pub batches: mpsc::Receiver<Result<Vec<FoundSubject>, Error>>,
+    pub batches: StreamReceiver<Vec<FoundSubject>>,
     pub cursors: SubjectCursors,
 }
 

@@ -9,7 +9,7 @@ use quorate_runtime::config::{ForeignZookies, OpenfgaSection};
 use tokio::sync::watch;
 
 use crate::backend::Backend;
-use crate::load_shedding::AdmissionControl;
+use crate::evaluation_pool::AdmissionControl;
 use crate::openfga::OpenfgaService;
 use crate::{
     CheckService, CounterService, EnforcementService, FloorService, HistoryService, LookupService, PlaygroundService,

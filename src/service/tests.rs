@@ -4,9 +4,9 @@
 use std::time::{Duration, Instant};
 
 use quorate_core::caveat::CaveatContext;
-use quorate_core::model::{Error, ErrorCode, TupleFilter, UpdateKind};
-use tokio::sync::mpsc;
+use quorate_core::model::{ErrorCode, TupleFilter, UpdateKind};
 
+use crate::stream_sender::StreamReceiver;
 use crate::testing::{SCHEMA, TestNode, call, key, update};
 use crate::{
     Call, Consistency, ExportTuples, LookupResources, LookupSubjects, ReadTuples, ResourceQuestion, Services,
@@ -17,7 +17,7 @@ use crate::{
 const RESULTS: usize = 4000;
 
 /// The number of items, and the error at the end.
-async fn drain<T>(mut stream: mpsc::Receiver<Result<T, Error>>, count: impl Fn(&T) -> usize) -> End {
+async fn drain<T>(mut stream: StreamReceiver<T>, count: impl Fn(&T) -> usize) -> End {
     let mut items = match stream.recv().await.expect("a first one") {
         Ok(first) => count(&first),
         Err(error) => return End { items: 0, error: Some(error.code) },

@@ -16,8 +16,8 @@ use quorate_core::model::{
     WriteRecord, limits,
 };
 use quorate_runtime::mutants::Mutant;
+use quorate_runtime::sharing::Client;
 use quorate_storage::store::{ChangeRecord, ReadView, history_hashes};
-use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
@@ -26,7 +26,7 @@ use crate::backend::Backend;
 use crate::consistency::lost;
 use crate::evaluation_pool::EvaluationPool;
 use crate::stores::deleted;
-use crate::stream_sender::{StreamError, StreamSender};
+use crate::stream_sender::{StreamError, StreamReceiver, StreamSender};
 use crate::tuples::validation;
 
 /// Messages that wait for the reader.
@@ -99,7 +99,7 @@ pub enum WatchEvent {
 }
 
 /// The messages of a watch. Ends only with an error, or when it is dropped.
-pub type WatchStream = mpsc::Receiver<Result<WatchEvent, Error>>;
+pub type WatchStream = StreamReceiver<WatchEvent>;
 
 /// Streams changes to watchers.
 pub struct WatchService {
@@ -163,10 +163,10 @@ impl WatchService {
                 wanted: watch,
                 views: Arc::clone(self.backend.views()?),
             };
-            tokio::spawn(async move {
+            tokio::spawn(Client::current().serve(async move {
                 let ended = watcher.run(&sender, from, snapshot, first).await;
                 sender.end(ended);
-            });
+            }));
             Ok(events)
         })
     }

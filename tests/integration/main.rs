@@ -49,6 +49,7 @@ mod idempotency;
 mod identity;
 mod idle_watchers;
 mod import;
+mod isolation;
 mod key_bindings;
 mod leader_failover;
 mod listed_peers;

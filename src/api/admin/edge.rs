@@ -22,7 +22,6 @@ use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::edge_service_server::EdgeService;
 use quorate_wire::quorate::v1::follow_request::Message as Word;
 use quorate_wire::quorate::v1::follow_response::Message;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -74,7 +73,7 @@ impl EdgeService for Edge {
         let words = words.filter_map(|word| std::future::ready(word.ok())).map(to_word).boxed();
         let events = self.services.enforcement.follow(call, follow, words).await.map_err(to_status)?;
         let services = Arc::clone(&self.services);
-        let responses = ReceiverStream::new(events).map(move |event| from_event(&services, event?));
+        let responses = events.map(move |event| from_event(&services, event?));
         let responses = responses.map(|response| response.map_err(to_status));
         Ok(Response::new(responses.boxed()))
     }

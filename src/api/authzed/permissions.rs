@@ -15,7 +15,7 @@ use quorate_convert::{
 };
 use quorate_core::model::{Error, KeyBinding};
 use quorate_runtime::request_attributes::{note_answer, note_what};
-use quorate_service::{Call, Explain, QuestionState, Services};
+use quorate_service::{Call, Explain, QuestionState, Services, StreamReceiver};
 use quorate_wire::authzed::v1::permissions_service_server::PermissionsService;
 use quorate_wire::authzed::v1::{
     CheckBulkPermissionsRequest, CheckBulkPermissionsResponse, CheckPermissionRequest, CheckPermissionResponse,
@@ -24,8 +24,6 @@ use quorate_wire::authzed::v1::{
     ImportBulkRelationshipsResponse, LookupResourcesRequest, LookupSubjectsRequest, ReadRelationshipsRequest,
     WriteRelationshipsRequest, WriteRelationshipsResponse,
 };
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -256,7 +254,7 @@ impl PermissionsService for Permissions {
         note_what(|| summary::export(export.filter.as_ref()));
         binding.require_named(export.filter.as_ref().and_then(|it| it.resource_type.as_ref())).map_err(to_status)?;
         let answer = self.services.tuples.export_tuples(call, export).await.map_err(to_status)?;
-        let responses = ReceiverStream::new(answer.pages).map(|page| page.map(convert::from_export).map_err(to_status));
+        let responses = answer.pages.map(|page| page.map(convert::from_export).map_err(to_status));
         let mut response = respond(responses.boxed(), answer.raised.as_ref());
         let zookie = answer.zookie.encode().parse().expect("a zookie is plain text");
         response.metadata_mut().insert(EXPORTED_AT, zookie);
@@ -291,11 +289,11 @@ fn redacted(binding: &KeyBinding) -> impl FnOnce(Error) -> Status {
 
 /// Encodes each batch when the client has room for its first message.
 fn encode_batches<T: Send + 'static>(
-    batches: mpsc::Receiver<Result<Vec<T>, Error>>,
+    batches: StreamReceiver<Vec<T>>,
     binding: KeyBinding,
     encode: impl Fn(T, &mut Vec<u8>) + Send + 'static,
 ) -> EncodedList {
-    let messages = ReceiverStream::new(batches).flat_map(move |batch| match batch {
+    let messages = batches.flat_map(move |batch| match batch {
         Ok(batch) => stream::iter(encode_batch(batch, &encode).into_iter().map(Ok::<Bytes, Status>)).left_stream(),
         Err(error) => stream::iter([Err::<Bytes, Status>(redacted(&binding)(error))]).right_stream(),
     });

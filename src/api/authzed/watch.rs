@@ -11,7 +11,6 @@ use quorate_runtime::request_attributes::note_what;
 use quorate_service::{Services, WatchStart};
 use quorate_wire::authzed::v1::watch_service_server::WatchService;
 use quorate_wire::authzed::v1::{WatchRequest, WatchResponse};
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
@@ -98,7 +97,7 @@ impl WatchService for Watch {
             let response = convert::from_watch(event, with_records);
             if followed.is_some() { with_history_hash(&services, response) } else { Ok(response) }
         };
-        let responses = ReceiverStream::new(events).map(move |event| event.and_then(&to_response).map_err(to_status));
+        let responses = events.map(move |event| event.and_then(&to_response).map_err(to_status));
         Ok(Response::new(responses.boxed()))
     }
 }

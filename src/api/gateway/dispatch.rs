@@ -97,7 +97,8 @@ impl Gateway {
     ) -> Result<ResponseMessages, Status> {
         self.key.await_issuer(&parts.headers).await;
         let admitted = self.key.begin(&parts.headers, &parts.extensions, method.called)?;
-        let question = body::one_as(method.descriptor.input(), body, &self.memory, parse).await?;
+        let memory = self.memory.of(admitted.permit.client());
+        let question = body::one_as(method.descriptor.input(), body, &memory, parse).await?;
         self.call(method, parts, admitted, stream::iter([Ok(question)]).boxed()).await
     }
 
@@ -112,13 +113,14 @@ impl Gateway {
     ) -> Result<(Admission, RequestMessages), Status> {
         self.key.await_issuer(&parts.headers).await;
         let admitted = self.key.begin(&parts.headers, &parts.extensions, method.called)?;
+        let memory = self.memory.of(admitted.permit.client());
         let message = method.descriptor.input();
         if method.descriptor.is_client_streaming() {
             let fault = Arc::clone(fault);
             let note = move |status: &Status| *fault.lock() = Some(status.clone());
-            return Ok((admitted, body::many(message, body, &self.memory).inspect_err(note).boxed()));
+            return Ok((admitted, body::many(message, body, &memory).inspect_err(note).boxed()));
         }
-        let question = body::one(message, body, &self.memory).await?;
+        let question = body::one(message, body, &memory).await?;
         Ok((admitted, stream::iter([Ok(question)]).boxed()))
     }
 

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use quorate_audit::RequestSummary;
-use quorate_core::model::{Error, KeyBinding, ObjectId, ObjectRef, RelationName, TypeName, limits};
+use quorate_core::model::{KeyBinding, ObjectId, ObjectRef, RelationName, TypeName, limits};
 use quorate_runtime::request_attributes::note_what;
 use quorate_service::openfga::{CheckQuery, ModelAnswer, OpenfgaError, QueryOptions};
-use quorate_service::{Call, Consistency, ResourceQuestion, Services, SubjectQuestion};
+use quorate_service::{Call, Consistency, ResourceQuestion, Services, StreamReceiver, SubjectQuestion};
 use quorate_wire::openfga::v1::batch_check_single_result::CheckResult;
 use quorate_wire::openfga::v1::{
     BatchCheckItem, BatchCheckRequest, BatchCheckResponse, BatchCheckSingleResult, CheckError, CheckRequest,
@@ -17,7 +17,6 @@ use quorate_wire::openfga::v1::{
     InternalErrorCode, ListObjectsRequest, ListObjectsResponse, ListUsersRequest, ListUsersResponse,
     StreamedListObjectsRequest, StreamedListObjectsResponse, UsersetTree, check_error,
 };
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::convert::{
@@ -187,7 +186,7 @@ pub(super) async fn expand(
 }
 
 /// A stream of found objects from the services.
-type ObjectStream = ModelAnswer<tokio::sync::mpsc::Receiver<Result<Vec<ObjectId>, Error>>>;
+type ObjectStream = ModelAnswer<StreamReceiver<Vec<ObjectId>>>;
 
 async fn find_objects(
     services: &Arc<Services>,
@@ -213,11 +212,8 @@ async fn find_objects(
     Ok((found, object_type))
 }
 
-fn objects(
-    found: tokio::sync::mpsc::Receiver<Result<Vec<ObjectId>, Error>>,
-    of: TypeName,
-) -> impl Stream<Item = Result<String, Status>> {
-    ReceiverStream::new(found).flat_map(move |batch| {
+fn objects(found: StreamReceiver<Vec<ObjectId>>, of: TypeName) -> impl Stream<Item = Result<String, Status>> {
+    found.flat_map(move |batch| {
         stream::iter(match batch {
             Ok(ids) => ids.into_iter().map(|id| Ok(format!("{of}:{id}"))).collect(),
             Err(error) => vec![Err(refuse_list(error.into()))],

@@ -2,11 +2,9 @@
 //!
 //! Nothing waits for memory: two half-read bodies could wait for each other forever.
 
-use std::sync::Arc;
-
 use quorate_core::model::limits;
 use quorate_runtime::config::buffer_size;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use quorate_runtime::sharing::{Claim, Client, FairLimit};
 use tonic::Status;
 
 use super::refusals;
@@ -16,13 +14,19 @@ const MEMORY_UNIT_BYTES: usize = 4 << 10;
 
 #[derive(Debug, Clone)]
 pub(crate) struct MemoryBudget {
-    pieces: Arc<Semaphore>,
+    pieces: FairLimit,
+    client: Client,
 }
 
 impl MemoryBudget {
     /// Creates a budget of this many bytes.
     pub(crate) fn new(bytes: usize) -> Self {
-        Self { pieces: Arc::new(Semaphore::new(bytes / MEMORY_UNIT_BYTES)) }
+        Self { pieces: FairLimit::new(bytes / MEMORY_UNIT_BYTES), client: Client::default() }
+    }
+
+    /// The same budget, whose shares count for `client`.
+    pub(crate) fn of(&self, client: &Client) -> Self {
+        Self { pieces: self.pieces.clone(), client: client.clone() }
     }
 
     /// The same, but smaller on a node with little memory. The largest message of gRPC always fits.
@@ -31,7 +35,11 @@ impl MemoryBudget {
     }
 
     pub(crate) fn share(&self) -> MemoryShare {
-        MemoryShare { memory: self.clone(), reserved: None, left: 0 }
+        self.share_of(self.client.clone())
+    }
+
+    pub(super) fn share_of(&self, client: Client) -> MemoryShare {
+        MemoryShare { reserved: self.pieces.claim_for(client), left: 0 }
     }
 }
 
@@ -44,8 +52,7 @@ impl Default for MemoryBudget {
 /// The memory of one body, released on drop.
 #[derive(Debug)]
 pub(crate) struct MemoryShare {
-    memory: MemoryBudget,
-    reserved: Option<OwnedSemaphorePermit>,
+    reserved: Claim,
     /// The unused bytes of the last unit.
     left: usize,
 }
@@ -56,22 +63,17 @@ impl MemoryShare {
             self.left = left;
             return Ok(());
         }
-        const FULL: &str = "the requests that the node is reading need more memory than it has for them; send a smaller \
-                            request, or try again later";
         let pieces = (bytes - self.left).div_ceil(MEMORY_UNIT_BYTES);
-        let more = u32::try_from(pieces).ok().and_then(|pieces| {
-            let semaphore = Arc::clone(&self.memory.pieces);
-            semaphore.try_acquire_many_owned(pieces).ok()
-        });
-        let more = more.ok_or_else(|| {
-            refusals::count("memory");
-            Status::resource_exhausted(FULL)
-        })?;
-        self.left = self.left + pieces * MEMORY_UNIT_BYTES - bytes;
-        match &mut self.reserved {
-            Some(reserved) => reserved.merge(more),
-            None => self.reserved = Some(more),
+        if !self.reserved.try_grow(pieces) {
+            let client = self.reserved.client();
+            refusals::count("memory", client);
+            return Err(Status::resource_exhausted(format!(
+                "the requests that the node is reading need more memory than it has for them, and {}; send a smaller request, or \
+                 try again later",
+                client.over_share()
+            )));
         }
+        self.left = self.left + pieces * MEMORY_UNIT_BYTES - bytes;
         Ok(())
     }
 }
@@ -89,10 +91,11 @@ mod tests {
         let mut other = memory.share();
         other.reserve(2 * MEMORY_UNIT_BYTES).expect("the rest");
         assert_eq!(one.reserve(1).expect_err("nothing left").code(), tonic::Code::ResourceExhausted);
+        memory.of(&Client::new("quiet", "app")).share().reserve(1).expect("another client is below its share");
         drop(other);
         one.reserve(2 * MEMORY_UNIT_BYTES).expect("given back");
         assert_eq!(one.reserve(usize::MAX / 2).expect_err("far too much").code(), tonic::Code::ResourceExhausted);
         drop(one);
-        assert_eq!(memory.pieces.available_permits(), 3);
+        assert_eq!(memory.pieces.held(), 0);
     }
 }

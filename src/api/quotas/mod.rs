@@ -2,27 +2,35 @@
 //! watches, and memory for request bodies.
 //!
 //! A request reserves its places before its body is read, and releases them when its answer has been sent. Without a
-//! free place it is refused at once, because waiting in a queue of unknown length helps nobody.
+//! free place it is refused at once, because waiting in a queue of unknown length helps nobody. Each limit that all
+//! clients share is a [`FairLimit`], so only a client that is over its share is refused.
 
 mod memory;
+mod node_rate;
 mod refusals;
 mod store_rates;
 
 use std::sync::Arc;
 
 pub(crate) use memory::{MemoryBudget, MemoryShare};
+use node_rate::NodeRate;
 use parking_lot::Mutex;
+use prost::bytes::Bytes;
 use quorate_core::model::{Error, ErrorCode, limits};
-use quorate_runtime::security::{KeyHolder, RateLimits, Usage};
+use quorate_runtime::security::{KeyHolder, LimitExceeded, RateLimits};
+use quorate_runtime::sharing::{Claim, Client, FairLimit};
 use quorate_runtime::telemetry::METRICS;
 use quorate_service::AdmissionControl;
-use refusals::{QuotaOwner, refused, too_many_watches};
+use refusals::{QuotaOwner, refused, too_many_watches, too_much_unread};
 pub(crate) use store_rates::StoreRates;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
 use crate::methods::{CallKind, Method};
 use crate::to_status;
+
+/// The largest piece of an answer that is not counted as unread. A call has few of them waiting.
+const FREE_ANSWER_BYTES: usize = 1 << 10;
 
 /// The limits of a node for requests.
 #[derive(Debug, Clone, Copy)]
@@ -38,9 +46,10 @@ pub struct RequestLimits {
 /// The current use of the limits.
 #[derive(Debug)]
 pub(crate) struct Quotas {
-    node: Usage,
+    requests: Option<FairLimit>,
+    rate: Option<NodeRate>,
     stores: Option<Arc<StoreRates>>,
-    watches: Arc<Semaphore>,
+    watches: FairLimit,
     max_watches: usize,
     memory: MemoryBudget,
     /// The admission to the evaluation threads.
@@ -53,12 +62,37 @@ pub(crate) struct RequestPermit(Arc<ReservedPermits>);
 
 #[derive(Debug)]
 struct ReservedPermits {
-    _places: [Option<OwnedSemaphorePermit>; 2],
+    client: Client,
+    _of_key: [Option<OwnedSemaphorePermit>; 2],
+    _of_node: Option<Claim>,
     _watch: Option<OpenWatch>,
     share: Mutex<MemoryShare>,
+    unread: Option<FairLimit>,
+}
+
+/// A piece of an answer, which counts as unread until the transport drops it.
+struct UnreadBytes {
+    bytes: Bytes,
+    _memory: Claim,
+}
+
+impl AsRef<[u8]> for UnreadBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 impl RequestPermit {
+    pub(crate) fn client(&self) -> &Client {
+        &self.0.client
+    }
+
+    /// Counts a piece of the answer as unread for as long as it exists, which may be longer than the call.
+    pub(crate) fn count_until_sent(&self, bytes: Bytes) -> Bytes {
+        let Some(unread) = self.0.unread.as_ref().filter(|_| bytes.len() > FREE_ANSWER_BYTES) else { return bytes };
+        Bytes::from_owner(UnreadBytes { _memory: unread.force_claim(self.0.client.clone(), bytes.len()), bytes })
+    }
+
     /// Reserves memory for this many more bytes of the request.
     pub(crate) fn reserve_memory(&self, bytes: usize) -> Result<(), Status> {
         let reserved = self.0.share.lock().reserve(bytes);
@@ -68,11 +102,11 @@ impl RequestPermit {
 
 #[derive(Debug)]
 struct OpenWatch {
-    _place: OwnedSemaphorePermit,
+    _place: Claim,
 }
 
 impl OpenWatch {
-    fn new(permit: OwnedSemaphorePermit) -> Self {
+    fn new(permit: Claim) -> Self {
         METRICS.watches.inc();
         Self { _place: permit }
     }
@@ -87,9 +121,10 @@ impl Drop for OpenWatch {
 impl Quotas {
     pub(crate) fn new(limits: RequestLimits) -> Self {
         Self {
-            node: Usage::new(limits.node),
+            requests: limits.node.concurrent.map(|requests| FairLimit::new(requests.get() as usize)),
+            rate: NodeRate::new(limits.node),
             stores: StoreRates::new(limits.store),
-            watches: Arc::new(Semaphore::new(limits.watches)),
+            watches: FairLimit::new(limits.watches),
             max_watches: limits.watches,
             memory: MemoryBudget::at_most(limits::GRPC_BODIES_BYTES),
             admission_control: None,
@@ -108,41 +143,52 @@ impl Quotas {
 
     /// Reserves the places of one more request of this key. A watch, which is open for hours and costs nothing while it
     /// waits, counts against the limit of watches instead of that of requests.
-    pub(crate) fn begin(&self, holder: &KeyHolder, method: Option<&Method>) -> Result<RequestPermit, Error> {
-        let key = if holder.token.is_some() { QuotaOwner::Token(&holder.name) } else { QuotaOwner::Key(&holder.name) };
+    pub(crate) fn begin(
+        &self,
+        holder: &KeyHolder,
+        store: Arc<str>,
+        method: Option<&Method>,
+    ) -> Result<RequestPermit, Error> {
+        let is_token = holder.token.is_some();
+        let is_change = method.is_some_and(Method::changes);
+        let client = Client { store, key: Arc::clone(&holder.name), is_token, is_change };
+        let key = if is_token { QuotaOwner::Token(&holder.name) } else { QuotaOwner::Key(&holder.name) };
         let kind = method.map_or(CallKind::Plain, |method| method.kind);
         // Operators must have access even to an overloaded node.
-        let node = (!method.is_some_and(Method::is_administration)).then_some(&self.node);
+        let counts_for_node = !method.is_some_and(Method::is_administration);
         if let Some(admission_control) = &self.admission_control
             && kind == CallKind::Evaluated
         {
-            admission_control.enter()?;
+            admission_control.enter(&client)?;
+            if !admission_control.unread_answers().admits(&client, 1) {
+                return Err(too_much_unread(&client));
+            }
         }
-        let mut permits = [None, None];
-        let mut watch = None;
+        let (mut of_key, mut of_node, mut watch) = ([None, None], None, None);
         if matches!(kind, CallKind::Watch | CallKind::Follow) {
-            watch = Some(self.watch()?);
+            let place =
+                self.watches.try_claim(&client, 1).ok_or_else(|| too_many_watches(self.max_watches, &client))?;
+            watch = Some(OpenWatch::new(place));
         } else {
-            permits[0] = holder.usage.permit().map_err(|exceeded| refused(exceeded, key))?;
-            if let Some(node) = node {
-                permits[1] = node.permit().map_err(|exceeded| refused(exceeded, QuotaOwner::Node))?;
+            of_key = holder.usage.permit_as(is_change).map_err(|exceeded| refused(exceeded, key, &client))?;
+            if let Some(requests) = self.requests.as_ref().filter(|_| counts_for_node) {
+                let full = || refused(LimitExceeded::Concurrency, QuotaOwner::Node, &client);
+                of_node = Some(requests.try_claim(&client, 1).ok_or_else(full)?);
             }
         }
         // Counted last, because the rate cannot be given back.
-        holder.usage.count().map_err(|exceeded| refused(exceeded, key))?;
-        if let Some(node) = node {
-            node.count().map_err(|exceeded| refused(exceeded, QuotaOwner::Node))?;
+        holder.usage.count_as(is_change).map_err(|exceeded| refused(exceeded, key, &client))?;
+        if let Some(rate) = self.rate.as_ref().filter(|_| counts_for_node) {
+            rate.count(&client).map_err(|exceeded| refused(exceeded, QuotaOwner::Node, &client))?;
         }
         Ok(RequestPermit(Arc::new(ReservedPermits {
-            _places: permits,
+            _of_key: of_key,
+            _of_node: of_node,
             _watch: watch,
-            share: Mutex::new(self.memory.share()),
+            share: Mutex::new(self.memory.share_of(client.clone())),
+            unread: self.admission_control.as_ref().map(|control| control.unread_answers().clone()),
+            client,
         })))
-    }
-
-    fn watch(&self) -> Result<OpenWatch, Error> {
-        let permit = Arc::clone(&self.watches).try_acquire_owned();
-        permit.map(OpenWatch::new).map_err(|_| too_many_watches(self.max_watches))
     }
 }
 
@@ -163,11 +209,12 @@ mod tests {
     use super::*;
 
     const CHECK: &str = "/authzed.api.v1.PermissionsService/CheckPermission";
+    const BULK: &str = "/authzed.api.v1.PermissionsService/CheckBulkPermissions";
     const WATCH: &str = "/authzed.api.v1.WatchService/Watch";
     const STATUS: &str = "/quorate.v1.ClusterService/Status";
 
     fn begin(quotas: &Quotas, holder: &KeyHolder, path: &str) -> Result<RequestPermit, Error> {
-        quotas.begin(holder, Some(Method::at(path).expect("one of ours")))
+        quotas.begin(holder, "default".into(), Some(Method::at(path).expect("one of ours")))
     }
 
     fn holder(rate_limits: RateLimits) -> KeyHolder {
@@ -230,13 +277,46 @@ mod tests {
             store: RateLimits::default(),
             watches: 1,
         })
-        .with_admission_control(AdmissionControl::closed());
+        .with_admission_control(AdmissionControl::closed_to(&Client::new("default", "billing")));
         let holder = holder(RateLimits::default());
-        let error =
-            begin(&quotas, &holder, "/authzed.api.v1.PermissionsService/CheckBulkPermissions").expect_err("closed");
+        let error = begin(&quotas, &holder, BULK).expect_err("closed");
         assert_eq!(error.code, ErrorCode::ResourceExhausted);
         assert!(error.retry_after.is_some_and(|wait| !wait.is_zero()));
         begin(&quotas, &holder, CHECK).expect("a single check is tried at once");
+        quotas.begin(&holder, "quiet".into(), Method::at(BULK)).expect("another store is below its share");
+    }
+
+    #[test]
+    fn no_shared_limit_keeps_out_another_store_or_a_revocation() {
+        let (none, ten) = (RateLimits::default(), NonZeroU32::new(10));
+        let open = RateLimits { concurrent: ten, ..none };
+        let rate = RateLimits { rate: ten, ..none };
+        for (node, path) in [(open, CHECK), (rate, CHECK), (none, WATCH)] {
+            let quotas = Quotas::new(RequestLimits { node, store: none, watches: 10 });
+            let holder = holder(none);
+            let mut held = Vec::new();
+            let error = std::iter::repeat_with(|| begin(&quotas, &holder, path).map(|permit| held.push(permit)))
+                .find_map(Result::err)
+                .expect("there is a limit");
+            assert!(error.message.contains("the key billing is over its share in the store default"), "{error:?}");
+            quotas.begin(&holder, "quiet".into(), Method::at(path)).expect("another store");
+            begin(&quotas, &KeyHolder::unbound("search", none), path).expect("another key");
+            begin(&quotas, &holder, "/authzed.api.v1.PermissionsService/DeleteRelationships").expect("a revocation");
+            begin(&quotas, &holder, "/quorate.v1.SuspensionService/Suspend").expect("a suspension");
+        }
+    }
+
+    #[test]
+    fn answers_count_as_unread_after_their_call_has_ended() {
+        let quotas = Quotas::default().with_admission_control(AdmissionControl::closed_to(&Client::default()));
+        let holder = holder(RateLimits::default());
+        let answer = Bytes::from(vec![0; 1 << 20]);
+        let answers = std::iter::from_fn(|| Some(begin(&quotas, &holder, BULK).ok()?.count_until_sent(answer.clone())));
+        let unread: Vec<Bytes> = answers.take(1_000).collect();
+        assert!((32..=128).contains(&unread.len()), "{}", unread.len());
+        quotas.begin(&holder, "quiet".into(), Method::at(BULK)).expect("another store");
+        drop(unread);
+        begin(&quotas, &holder, BULK).expect("they were sent");
     }
 
     #[test]

@@ -7,6 +7,7 @@ use foldhash::{HashMap, HashMapExt as _};
 use parking_lot::Mutex;
 use quorate_core::model::{Error, StoreId, StoreRecord};
 use quorate_runtime::security::{RateLimits, Usage};
+use quorate_runtime::sharing::Client;
 
 use super::refusals::{QuotaOwner, refused};
 
@@ -33,7 +34,10 @@ impl StoreRates {
             used.clear();
         }
         let usage = used.entry(store.id).or_insert_with(|| Usage::new(self.each));
-        usage.count().map_err(|exceeded| refused(exceeded, QuotaOwner::Store(store.name.as_str())))
+        let client = Client::current();
+        usage
+            .count_as(client.is_change)
+            .map_err(|exceeded| refused(exceeded, QuotaOwner::Store(store.name.as_str()), &client))
     }
 }
 

@@ -18,6 +18,7 @@ use quorate_core::model::StoreUlid;
 use quorate_io::{SecondsGauge, gauge_value, labels, metrics, metrics_text, zeroed_family};
 
 use super::process;
+use crate::sharing::heaviest_clients;
 
 /// The maximum number of stores with a label of their own. There may be as many stores as tenants.
 const MAX_STORE_LABELS: usize = 100;
@@ -47,7 +48,7 @@ labels! {
     pub struct ConnectionLabels { listener: &'static str }
     /// `reason` is full, address_full, gave_way, silent, stalled or greedy.
     pub struct ConnectionEndLabels { listener: &'static str, reason: &'static str }
-    /// key_rate, store_rate, node_rate, key_concurrency, node_concurrency, watches or memory.
+    /// key_rate, store_rate, node_rate, key_concurrency, node_concurrency, watches, memory or unread_answers.
     pub struct RefusalLabels { limit: &'static str }
     /// same, different or dropped.
     pub struct ShadowLabels { outcome: &'static str }
@@ -67,6 +68,8 @@ labels! {
     struct DifferenceLabels { store: String, r#type: String, permission: String, would: &'static str }
     /// The store's id, or `other`.
     struct StoreLabels { store: String }
+    /// The names of a store and of a key; `token` for all tokens together.
+    struct ClientLabels { store: String, key: String }
     struct BackupLabels { place: String }
     struct ReadPathLabels { by: &'static str }
     struct DatabaseLabels { database: &'static str }
@@ -103,6 +106,10 @@ metrics! {
         pub connections_ended: Family<ConnectionEndLabels, Counter>, "connections_ended";
         /// Requests refused with RESOURCE_EXHAUSTED before they were read, by the limit that they exceeded.
         pub requests_refused: Family<RefusalLabels, Counter>, "requests_refused";
+        /// CPU time of the evaluations of the heaviest clients in the last minute.
+        client_cpu: Family<ClientLabels, SecondsGauge>, "client_recent_cpu" in Seconds;
+        /// Requests of the heaviest clients that were refused for load in the last minute.
+        client_refusals: Family<ClientLabels, Gauge>, "client_recent_refusals";
         /// Watches that are open.
         pub watches: Gauge, "watches";
         /// Time of an fsync of the log.
@@ -208,6 +215,15 @@ impl Metrics {
         self.process_memory.set(process.resident_bytes);
         self.process_files.set(process.open_files);
         self.process_time.set(process.time.as_secs_f64());
+        self.client_cpu.clear();
+        self.client_refusals.clear();
+        for (client, used) in heaviest_clients() {
+            // Metrics need no key, and the subject of a token may be a person.
+            let key = if client.is_token { "token" } else { &client.key };
+            let labels = ClientLabels { store: client.store.to_string(), key: key.to_owned() };
+            self.client_cpu.get_or_create(&labels).inc_by(used.cpu.as_secs_f64());
+            self.client_refusals.get_or_create(&labels).inc_by(gauge_value(used.refusals));
+        }
         metrics_text(Registry::with_prefix("quorate"), |registry| self.register(registry))
     }
 }
@@ -473,6 +489,7 @@ mod tests {
         drop(METRICS.connections.get_or_create(&ConnectionLabels { listener: "client" }));
         drop(METRICS.connections_ended.get_or_create(&ConnectionEndLabels { listener: "client", reason: "full" }));
         drop(METRICS.requests_refused.get_or_create(&RefusalLabels { limit: "watches" }));
+        crate::sharing::count_refusal(&crate::sharing::Client::new("default", "app"));
         let text = METRICS.render();
         let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
         types.map(|line| line.split(' ').next().expect("a name").to_owned()).collect()

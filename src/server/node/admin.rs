@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use quorate_core::model::{Effect, Error, ErrorCode, LocalityName, Revision, StoreRecord, limits};
 use quorate_raft::{Fence, LogExport, Replica, disk_warning_bytes, spawn_for_call};
 use quorate_runtime::security::Validity;
+use quorate_runtime::sharing::{Client, ClientUse, heaviest_clients};
 use quorate_runtime::telemetry::{CertificateLabels, DiskSpace, METRICS, PartLabels, Warning, WarningKind};
 use quorate_service::{
     BackupRequest, BackupStream, ClockSurvey, ClusterAdmin, ContinuousBackup, JoinAs, MemberChange, MemberChangeResult,
@@ -427,8 +428,14 @@ pub(super) fn own_status(node: &Node) -> wire::StatusResponse {
         warning_codes: warnings.iter().map(|warning| warning.kind.code().to_owned()).collect(),
         warnings: warnings.into_iter().map(|warning| warning.text).collect(),
         last_hour: node.last_hour().samples().into_iter().map(from_sample).collect(),
+        heaviest_clients: heaviest_clients().into_iter().map(from_client_use).collect(),
         ..status
     }
+}
+
+fn from_client_use((client, ClientUse { cpu, refusals }): (Client, ClientUse)) -> wire::ClientLoad {
+    let cpu_us = u64::try_from(cpu.as_micros()).unwrap_or(u64::MAX);
+    wire::ClientLoad { store: client.store.to_string(), key: client.key.to_string(), cpu_us, refusals }
 }
 
 fn continuous_backups(replica: &Replica) -> Vec<ContinuousBackup> {

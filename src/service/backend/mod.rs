@@ -101,7 +101,8 @@ impl Backend {
 
     /// The time limits of a stream that answers `call`. A reader that is too slow gets the advice.
     pub(crate) fn stream_limits(&self, call: Call, advice: &'static str) -> StreamLimits {
-        StreamLimits { deadline: call.stream_deadline, reader_timeout: self.reader_timeout, advice }
+        let unread = self.pool.unread.clone();
+        StreamLimits { deadline: call.stream_deadline, reader_timeout: self.reader_timeout, advice, unread }
     }
 
     fn member(&self) -> Result<&Member, Error> {

@@ -27,8 +27,9 @@ use quorate_core::model::{
 use quorate_core::schema::Question;
 use quorate_raft::{AwaitedRevisions, EnforcementPoints, PointConnection, SharedDeliveryState};
 use quorate_runtime::clock::monotonic;
+use quorate_runtime::sharing::Client;
 use quorate_storage::store::{ChangeRecord, history_hashes};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 use super::EnforcementService;
@@ -39,7 +40,7 @@ use super::session::{PointSession, stopping};
 use crate::Call;
 use crate::backend::{Backend, ReadContext};
 use crate::stores::deleted;
-use crate::stream_sender::{StreamError, StreamSender};
+use crate::stream_sender::{StreamError, StreamReceiver, StreamSender};
 
 /// Messages that wait for the reader.
 const MESSAGES_AHEAD: usize = 16;
@@ -51,7 +52,7 @@ const PROGRESS: Duration = Duration::from_secs(1);
 const LOST: &str = "its state is not known to be part of the cluster's history";
 
 /// The messages to a point. Ends with an error, or when either side disconnects.
-pub type PointStream = mpsc::Receiver<Result<PointEvent, Error>>;
+pub type PointStream = StreamReceiver<PointEvent>;
 
 /// What becomes of the state that a point has.
 enum HeldState {
@@ -117,7 +118,7 @@ impl EnforcementService {
             let session = PointSession::new(&self.backend, call, follow, wanted, connected, account);
             let following = PointEvent::Following { lineage: self.backend.lineage()?, store: call.store, continues };
             let end = self.backend.stopping.clone();
-            tokio::spawn(async move {
+            tokio::spawn(Client::current().serve(async move {
                 let ended = {
                     let feed = async {
                         sender.reserve().await?.send(following);
@@ -140,7 +141,7 @@ impl EnforcementService {
                     () = end.cancelled() => {}
                     () = follower.follow_disconnected() => {}
                 }
-            });
+            }));
             Ok(events)
         })
     }

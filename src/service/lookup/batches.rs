@@ -8,16 +8,17 @@ use quorate_consistency::ViewSource;
 use quorate_core::engine::{BatchContext, CancelToken, LookupBudget, LookupError};
 use quorate_core::model::{Error, TimestampMs};
 use quorate_runtime::clock::monotonic;
+use quorate_runtime::sharing::Client;
 use quorate_runtime::telemetry::part_of_trace;
 use quorate_storage::store::{ReadView, StorageTier, TupleReader};
-use tokio::sync::mpsc;
 
 use super::{BATCHES_AHEAD, LookupService};
 use crate::Call;
+use crate::answer_bytes::StreamItem;
 use crate::backend::{ReadContext, SchemaChoice};
 use crate::evaluation_pool::EvaluationPool;
 use crate::schema_cache::ReadySchema;
-use crate::stream_sender::{StreamError, StreamSender};
+use crate::stream_sender::{StreamError, StreamReceiver, StreamSender};
 
 /// The longest time that a lookup takes on a network thread.
 const INLINE_TIME: Duration = Duration::from_micros(300);
@@ -42,9 +43,10 @@ impl LookupService {
         advice: &'static str,
         begin: B,
         next: N,
-    ) -> Result<mpsc::Receiver<Result<Vec<T>, Error>>, Error>
+    ) -> Result<StreamReceiver<Vec<T>>, Error>
     where
         T: Send + 'static,
+        Vec<T>: StreamItem,
         L: Send + 'static,
         B: Fn(&ReadySchema, LookupBudget) -> Result<L, LookupError> + Send + 'static,
         N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError>
@@ -56,9 +58,11 @@ impl LookupService {
         let begun = self.begin_inline(call, &read_context, version, &begin, next.clone());
         let (progress, lookup, next) = match begun {
             Some(InlineLookup { ready, found, left }) => {
-                let sent = send(&sender, found).await;
-                let Some((lookup, next)) = left.filter(|_| sent.is_ok()) else {
-                    sender.end(sent);
+                if !found.is_empty() {
+                    sender.send_first(found);
+                }
+                let Some((lookup, next)) = left else {
+                    sender.end(Ok(()));
                     return Ok(batches);
                 };
                 // The pool does the rest, unless it has too much to do: then it refuses this as any other request.
@@ -71,7 +75,7 @@ impl LookupService {
                 (progress, lookup, next)
             }
         };
-        tokio::spawn(progress.run(sender, lookup, next));
+        tokio::spawn(Client::current().serve(progress.run(sender, lookup, next)));
         Ok(batches)
     }
 
@@ -154,6 +158,7 @@ impl BatchRunner {
     pub(crate) async fn run<T, L, N>(self, batches: StreamSender<Vec<T>>, lookup: L, next: N)
     where
         T: Send + 'static,
+        Vec<T>: StreamItem,
         L: Send + 'static,
         N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError> + Send + 'static,
     {
@@ -164,6 +169,7 @@ impl BatchRunner {
     async fn look_up<T, L, N>(&self, batches: &StreamSender<Vec<T>>, lookup: L, next: N) -> Result<(), StreamError>
     where
         T: Send + 'static,
+        Vec<T>: StreamItem,
         L: Send + 'static,
         N: FnMut(L, &ReadySchema, &dyn TupleReader, &BatchContext) -> Result<Batch<T, L>, LookupError> + Send + 'static,
     {
@@ -189,12 +195,4 @@ impl BatchRunner {
         }
         Ok(())
     }
-}
-
-/// Sends what was found before the stream began.
-async fn send<T>(batches: &StreamSender<Vec<T>>, found: Vec<T>) -> Result<(), StreamError> {
-    if !found.is_empty() {
-        batches.reserve().await?.send(found);
-    }
-    Ok(())
 }

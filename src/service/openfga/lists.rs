@@ -6,9 +6,9 @@ use quorate_core::engine::{
     BatchContext, FoundSubject, LookupBudget, LookupError, ResourceLookup, ResourceQuestion, SubjectLookup,
     SubjectQuestion,
 };
-use quorate_core::model::{Decision, Error, ObjectId, ObjectRef, SubjectRef, TypeName};
+use quorate_core::model::{Decision, ObjectId, ObjectRef, SubjectRef, TypeName};
+use quorate_runtime::sharing::Client;
 use quorate_storage::store::TupleReader;
-use tokio::sync::mpsc;
 
 use super::model_context::ModelContext;
 use super::{ModelAnswer, OpenfgaError, OpenfgaService, QueryOptions, validation};
@@ -16,13 +16,13 @@ use crate::Call;
 use crate::backend::ReadPath;
 use crate::lookup::BATCHES_AHEAD;
 use crate::schema_cache::ReadySchema;
-use crate::stream_sender::StreamSender;
+use crate::stream_sender::{StreamReceiver, StreamSender};
 
 /// Limit of users in one list, which is one message.
 const USERS: usize = 100_000;
 
 /// The ids of a list of objects, in batches.
-pub type ObjectStream = mpsc::Receiver<Result<Vec<ObjectId>, Error>>;
+pub type ObjectStream = StreamReceiver<Vec<ObjectId>>;
 
 impl OpenfgaService {
     /// The objects on which a user has a relation, in batches as they are found. The channel ends after the last one,
@@ -60,7 +60,7 @@ impl OpenfgaService {
                 let batch = batch.collect::<Result<Vec<_>, LookupError>>()?;
                 Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
             };
-            tokio::spawn(progress.run(sender, lookup, next));
+            tokio::spawn(Client::current().serve(progress.run(sender, lookup, next)));
             Ok(model_context.answer(batches))
         })
     }
@@ -105,7 +105,7 @@ impl OpenfgaService {
                     let batch = batch.collect::<Result<Vec<_>, LookupError>>()?;
                     Ok(Some((batch, (!lookup.is_over()).then_some(lookup))))
                 };
-            tokio::spawn(progress.run(sender, lookup, next));
+            tokio::spawn(Client::current().serve(progress.run(sender, lookup, next)));
             let mut users = Vec::new();
             while let Some(batch) = batches.recv().await {
                 let batch = batch?;

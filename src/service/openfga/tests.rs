@@ -260,7 +260,7 @@ async fn conditions_are_unknown_only_where_the_answer_hangs_on_them() {
 }
 
 async fn collect(
-    mut batches: tokio::sync::mpsc::Receiver<Result<Vec<quorate_core::model::ObjectId>, quorate_core::model::Error>>,
+    mut batches: crate::StreamReceiver<Vec<quorate_core::model::ObjectId>>,
 ) -> Result<Vec<String>, quorate_core::model::Error> {
     let mut all = Vec::new();
     while let Some(batch) = batches.recv().await {

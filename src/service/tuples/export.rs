@@ -4,7 +4,7 @@
 use futures::future::BoxFuture;
 use quorate_consistency::{AnswerTypes, RaisedFloor, Zookie};
 use quorate_core::model::{Error, Tuple, TupleFilter, limits};
-use tokio::sync::mpsc;
+use quorate_runtime::sharing::Client;
 
 use super::pages::{Extent, PAGES_AHEAD};
 use super::read::scope;
@@ -12,7 +12,7 @@ use super::{TupleService, pages, validation};
 use crate::backend::ReadContext;
 use crate::cursor::{Cursor, Digest, StreamPosition};
 use crate::request_digest::PagedRead;
-use crate::stream_sender::StreamSender;
+use crate::stream_sender::{StreamReceiver, StreamSender};
 use crate::{Call, Consistency};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -41,7 +41,7 @@ pub struct ExportStream {
     /// The floor that made the request stricter.
     pub raised: Option<RaisedFloor>,
     /// The pages. The stream ends after the last one, or after an error. Dropping it ends the export.
-    pub pages: mpsc::Receiver<Result<ExportPage, Error>>,
+    pub pages: StreamReceiver<ExportPage>,
 }
 
 impl TupleService {
@@ -72,7 +72,11 @@ impl TupleService {
             };
             let (sender, pages) = StreamSender::new(PAGES_AHEAD, self.backend.stream_limits(call, pages::ADVICE));
             let pager = self.pager(call, view, request.filter.unwrap_or_default())?;
-            tokio::spawn(pager.run(sender, Extent { after, page_tuples, limit: usize::MAX }, shape));
+            tokio::spawn(Client::current().serve(pager.run(
+                sender,
+                Extent { after, page_tuples, limit: usize::MAX },
+                shape,
+            )));
             Ok(ExportStream { zookie, raised, pages })
         })
     }

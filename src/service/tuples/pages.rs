@@ -10,6 +10,7 @@ use quorate_core::engine::CancelToken;
 use quorate_core::model::{Error, TimestampMs, Tuple, TupleFilter, TupleKey};
 use quorate_storage::store::ReadView;
 
+use crate::answer_bytes::StreamItem;
 use crate::evaluation_pool::EvaluationPool;
 use crate::stream_sender::{StreamError, StreamSender};
 
@@ -51,12 +52,17 @@ struct Page {
 
 impl Pager {
     /// Reads page by page, and sends what `shape` makes of each.
-    pub(super) async fn run<T>(self, pages: StreamSender<T>, extent: Extent, shape: impl Fn(Vec<Tuple>) -> T) {
+    pub(super) async fn run<T: StreamItem>(
+        self,
+        pages: StreamSender<T>,
+        extent: Extent,
+        shape: impl Fn(Vec<Tuple>) -> T,
+    ) {
         let ended = self.read(&pages, extent, shape).await;
         pages.end(ended);
     }
 
-    async fn read<T>(
+    async fn read<T: StreamItem>(
         &self,
         pages: &StreamSender<T>,
         mut extent: Extent,

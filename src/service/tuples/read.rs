@@ -5,15 +5,15 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use quorate_consistency::{AnswerTypes, RaisedFloor, Zookie};
 use quorate_core::model::{Error, Tuple, TupleFilter, limits};
+use quorate_runtime::sharing::Client;
 use quorate_storage::store::ReadView;
-use tokio::sync::mpsc;
 
 use super::pages::{self, Extent, PAGES_AHEAD, Pager};
 use super::{TupleService, validation};
 use crate::backend::ReadContext;
 use crate::cursor::{Cursor, Digest, StreamPosition};
 use crate::request_digest::PagedRead;
-use crate::stream_sender::StreamSender;
+use crate::stream_sender::{StreamReceiver, StreamSender};
 use crate::{Call, Consistency};
 
 /// Tuples read from the store at once.
@@ -46,7 +46,7 @@ pub struct TupleStream {
     /// The floor that made the request stricter.
     pub raised: Option<RaisedFloor>,
     /// The tuples. The stream ends after the last page, or after an error. Dropping it ends the read.
-    pub pages: mpsc::Receiver<Result<Vec<TupleWithCursor>, Error>>,
+    pub pages: StreamReceiver<Vec<TupleWithCursor>>,
 }
 
 impl TupleService {
@@ -79,7 +79,11 @@ impl TupleService {
                 tuples.into_iter().map(with_cursor).collect()
             };
             let pager = self.pager(call, view, request.filter)?;
-            tokio::spawn(pager.run(sender, Extent { after, page_tuples: PAGE_TUPLES, limit }, shape));
+            tokio::spawn(Client::current().serve(pager.run(
+                sender,
+                Extent { after, page_tuples: PAGE_TUPLES, limit },
+                shape,
+            )));
             Ok(TupleStream { zookie, raised, pages })
         })
     }

@@ -7,7 +7,7 @@ const SHARES: u32 = 4;
 static MACHINE: Semaphore = Semaphore::const_new(SHARES as usize);
 
 /// The modules whose tests are about load or timing, and so have the machine to themselves.
-const ALONE: [&str; 14] = [
+const ALONE: [&str; 15] = [
     "bench",
     "connections",
     "cost",
@@ -15,6 +15,7 @@ const ALONE: [&str; 14] = [
     "flow_control",
     "group_commit",
     "idle_watchers",
+    "isolation",
     "leader_failover",
     "local_reads",
     "members",

@@ -10,6 +10,7 @@ use quorate_gate::{
     Answer, Answers, Cause, Decide, DecisionError, FoundObjects, Freshness, Page, PagedLookup, QuestionContext,
     bulk_check_request, check_request, limit_context,
 };
+use quorate_runtime::sharing::Client;
 use quorate_service::{CheckItem, ResourceQuestion, SubjectQuestion};
 use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
@@ -44,6 +45,7 @@ pub(super) struct GrpcBackend {
     /// The admission of the request when it arrived. It is valid for the first call only; each further call is admitted
     /// again.
     admitted: Mutex<Option<Admission>>,
+    pub(super) client: Client,
 }
 
 impl GrpcBackend {
@@ -55,11 +57,13 @@ impl GrpcBackend {
         extensions: Extensions,
         first: &str,
     ) -> Result<Self, Status> {
-        let admitted = Mutex::new(Some(key.begin(&headers, &extensions, Method::at(first))?));
+        let admission = key.begin(&headers, &extensions, Method::at(first))?;
+        let client = admission.permit.client().clone();
+        let admitted = Mutex::new(Some(admission));
         let services = services.clone();
         let key = key.clone();
         let language = Language::Spicedb;
-        Ok(Self { services, key, headers, extensions, language, model: None, admitted })
+        Ok(Self { services, key, headers, extensions, language, model: None, admitted, client })
     }
 
     /// Looks up the schema language of the store, and sets it, with the model that the request names.

@@ -67,7 +67,7 @@ impl AuthZen {
         }
         self.key.await_issuer(&parts.headers).await;
         let mut refused = match self.begin(endpoint, store, &parts, id) {
-            Ok(asker) => match whole(body, &self.memory).await {
+            Ok(asker) => match whole(body, &self.memory.of(&asker.client)).await {
                 Ok((text, _share)) => match asker.in_language(&self.languages).await {
                     Ok(asker) => {
                         let answer = answer(&asker, &Actions::default(), endpoint, &parts.headers, &text).await;

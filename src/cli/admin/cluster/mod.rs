@@ -1,5 +1,6 @@
 //! `quorate cluster`: forms, changes and shows a cluster.
 
+mod clients;
 mod compact;
 mod dashboard;
 mod join;
@@ -78,6 +79,9 @@ enum ClusterCommand {
     Snapshot,
     /// Remove what history has dropped from the disks of all members
     Compact(compact::CompactArgs),
+    /// Show which stores and keys use the most CPU time, and which are refused
+    #[command(after_help = clients::EXAMPLES)]
+    Clients,
     /// Write a support bundle: status, settings, metrics
     Report(report::ReportArgs),
 }
@@ -88,6 +92,7 @@ impl ClusterArgs {
         match &self.command {
             ClusterCommand::LocalReads(regions) if regions.only_shows() => None,
             ClusterCommand::Status(_)
+            | ClusterCommand::Clients
             | ClusterCommand::Report(_)
             | ClusterCommand::RepairTime(time::RepairArgs { dry_run: true }) => None,
             ClusterCommand::ReplacePods(_) => Some("some pods may have the older template; repeat the command"),
@@ -136,6 +141,7 @@ pub(super) async fn run(args: ClusterArgs) -> Result<Exit, Failure> {
         ClusterCommand::RepairTime(repair) => time::repair(&args.connection, repair).await,
         ClusterCommand::Snapshot => snapshot(&args.connection).await,
         ClusterCommand::Compact(compact) => compact::run(&args.connection, compact).await,
+        ClusterCommand::Clients => clients::run(&args.connection).await,
         ClusterCommand::Report(report) => report::run(&args.connection, report).await,
     }
 }

@@ -1,0 +1,256 @@
+//! A limit that all clients share, such as that of open requests, and that no client can take from the others.
+//!
+//! While there is room, anybody gets it, so a lone client gets all. Once the limit is reached, a client that has less than its
+//! share still gets more, from a reserve. The limit is divided equally among the stores that hold any of it, and a store's part
+//! among its keys. With a limit of 100, for example, a store that holds all 100 is refused, and another store gets up to 20.
+//!
+//! Invariants: the reserve is as large as the limit, and a store gets only a part of what is left of it, however many keys the store
+//! has. Changes can always have a quarter of the limit, whatever reads hold. The state has an entry only for each client with a claim.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::Client;
+
+/// A clone is the same limit.
+#[derive(Debug, Clone)]
+pub struct FairLimit(Arc<Mutex<Ledger>>);
+
+#[derive(Debug, Default)]
+struct Ledger {
+    limit: usize,
+    total: Holding,
+    held_by_changes: usize,
+    stores: HashMap<Arc<str>, StoreHolding>,
+    keys: HashMap<(Arc<str>, Arc<str>), Holding>,
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+struct Holding {
+    held: usize,
+    /// The part of `held` that is from the reserve.
+    borrowed: usize,
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+struct StoreHolding {
+    keys: usize,
+    borrowed: usize,
+}
+
+impl Holding {
+    fn add(&mut self, more: Self) {
+        self.held += more.held;
+        self.borrowed += more.borrowed;
+    }
+
+    fn remove(&mut self, less: Self) {
+        self.held -= less.held;
+        self.borrowed -= less.borrowed;
+    }
+}
+
+impl Ledger {
+    /// What `client` would get of `amount`; `None` if it is refused.
+    fn grant(&self, client: &Client, amount: usize, has_room: bool) -> Option<Holding> {
+        if has_room || (client.is_change && self.held_by_changes.saturating_add(amount) <= self.limit.div_ceil(4)) {
+            return Some(Holding { held: amount, borrowed: 0 });
+        }
+        let key = self.keys.get(&key_of(client)).copied().unwrap_or_default();
+        let store = self.stores.get(&client.store).copied().unwrap_or_default();
+        let stores = self.stores.len() + usize::from(store.keys == 0);
+        let keys = store.keys + usize::from(key.held == 0);
+        let share = (self.limit / stores / keys).max(1);
+        let of_reserve = (self.limit - self.total.borrowed).div_ceil(2).saturating_sub(store.borrowed);
+        let is_below_share = key.held < self.total.held && key.held.saturating_add(amount) <= share;
+        (is_below_share && key.borrowed + amount <= of_reserve).then_some(Holding { held: amount, borrowed: amount })
+    }
+
+    fn has_room(&self, amount: usize) -> bool {
+        self.total.held.saturating_add(amount) <= self.limit
+    }
+
+    fn add(&mut self, client: &Client, more: Holding) {
+        if more.held == 0 {
+            return;
+        }
+        let key = self.keys.entry(key_of(client)).or_default();
+        let store = self.stores.entry(Arc::clone(&client.store)).or_default();
+        store.keys += usize::from(key.held == 0);
+        store.borrowed += more.borrowed;
+        key.add(more);
+        self.total.add(more);
+        self.held_by_changes += if client.is_change { more.held } else { 0 };
+    }
+
+    fn remove(&mut self, client: &Client, less: Holding) {
+        let name = key_of(client);
+        let key = self.keys.get_mut(&name).expect("a claim has an entry");
+        let store = self.stores.get_mut(&client.store).expect("a claim has an entry");
+        key.remove(less);
+        store.borrowed -= less.borrowed;
+        self.total.remove(less);
+        self.held_by_changes -= if client.is_change { less.held } else { 0 };
+        if key.held == 0 {
+            self.keys.remove(&name);
+            store.keys -= 1;
+            if store.keys == 0 {
+                self.stores.remove(&client.store);
+            }
+        }
+    }
+}
+
+fn key_of(client: &Client) -> (Arc<str>, Arc<str>) {
+    (Arc::clone(&client.store), Arc::clone(&client.key))
+}
+
+impl FairLimit {
+    pub fn new(limit: usize) -> Self {
+        Self(Arc::new(Mutex::new(Ledger { limit, ..Ledger::default() })))
+    }
+
+    /// A claim of nothing, which can grow.
+    pub fn claim_for(&self, client: Client) -> Claim {
+        Claim { limit: self.clone(), client, holding: Holding::default() }
+    }
+
+    /// Claims `amount`, unless the limit is reached and `client` is over its share.
+    pub fn try_claim(&self, client: &Client, amount: usize) -> Option<Claim> {
+        let mut claim = self.claim_for(client.clone());
+        claim.try_grow(amount).then_some(claim)
+    }
+
+    /// Claims `amount` of the reserve, if `client` is below its share. For limits whose room something else decides.
+    pub fn try_borrow(&self, client: &Client, amount: usize) -> Option<Claim> {
+        let mut ledger = self.0.lock();
+        let holding = ledger.grant(client, amount, false)?;
+        ledger.add(client, holding);
+        Some(Claim { limit: self.clone(), client: client.clone(), holding })
+    }
+
+    /// Claims `amount` even beyond the limit, for what exists already.
+    pub fn force_claim(&self, client: Client, amount: usize) -> Claim {
+        let mut claim = self.claim_for(client);
+        claim.resize(amount);
+        claim
+    }
+
+    /// Whether [`Self::try_claim`] would succeed.
+    pub fn admits(&self, client: &Client, amount: usize) -> bool {
+        let ledger = self.0.lock();
+        ledger.grant(client, amount, ledger.has_room(amount)).is_some()
+    }
+
+    /// The sum of all claims.
+    pub fn held(&self) -> usize {
+        self.0.lock().total.held
+    }
+}
+
+/// A client's part of a limit, released on drop.
+#[derive(Debug)]
+pub struct Claim {
+    limit: FairLimit,
+    client: Client,
+    holding: Holding,
+}
+
+impl Claim {
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Claims `amount` more, unless the limit is reached and the client is over its share.
+    pub fn try_grow(&mut self, amount: usize) -> bool {
+        if amount == 0 {
+            return true;
+        }
+        let mut ledger = self.limit.0.lock();
+        let Some(more) = ledger.grant(&self.client, amount, ledger.has_room(amount)) else { return false };
+        ledger.add(&self.client, more);
+        self.holding.add(more);
+        true
+    }
+
+    /// Makes this a claim of `amount`, even beyond the limit.
+    pub fn resize(&mut self, amount: usize) {
+        let Holding { held, borrowed } = self.holding;
+        if amount > held {
+            self.limit.0.lock().add(&self.client, Holding { held: amount - held, borrowed: 0 });
+        } else if amount < held {
+            let less = Holding { held: held - amount, borrowed: borrowed.saturating_sub(amount) };
+            self.limit.0.lock().remove(&self.client, less);
+        }
+        self.holding = Holding { held: amount, borrowed: borrowed.min(amount) };
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Claims one after the other, until one is refused.
+    fn take_all(limit: &FairLimit, client: &Client) -> Vec<Claim> {
+        std::iter::from_fn(|| limit.try_claim(client, 1)).collect()
+    }
+
+    #[test]
+    fn a_lone_client_gets_all_and_keeps_nobody_out() {
+        let limit = FairLimit::new(100);
+        let noisy = Client::new("noisy", "app");
+        let mut held = take_all(&limit, &noisy);
+        assert_eq!(held.len(), 100);
+        for (other, expected) in [
+            (Client::new("quiet", "app"), 20),
+            (Client::new("noisy", "other"), 20),
+            (Client { is_change: true, ..noisy.clone() }, 25),
+        ] {
+            assert_eq!(take_all(&limit, &other).len(), expected, "{other:?}");
+        }
+        assert!(!limit.admits(&noisy, 1) && !limit.admits(&Client::new("quiet", "app"), usize::MAX));
+        held.pop();
+        assert!(limit.admits(&noisy, 1));
+    }
+
+    #[test]
+    fn many_keys_gain_a_store_little() {
+        let limit = FairLimit::new(1_000);
+        let held: Vec<_> =
+            (0..5_000).flat_map(|key| take_all(&limit, &Client::new("noisy", &key.to_string()))).collect();
+        assert!(held.len() <= 1_334, "{}", held.len());
+        assert!(take_all(&limit, &Client::new("quiet", "app")).len() > 100);
+    }
+
+    #[test]
+    fn the_reserve_and_the_state_are_bounded_and_changes_get_through() {
+        let limit = FairLimit::new(1_000);
+        let held: Vec<_> =
+            (0..100_000).flat_map(|store| take_all(&limit, &Client::new(&store.to_string(), "app"))).collect();
+        assert_eq!(held.len(), 2_000);
+        assert_eq!(take_all(&limit, &Client { is_change: true, ..Client::new("0", "app") }).len(), 250);
+        drop(held);
+        let ledger = limit.0.lock();
+        assert!(ledger.stores.is_empty() && ledger.keys.is_empty());
+        assert_eq!((ledger.total.held, ledger.total.borrowed, ledger.held_by_changes), (0, 0, 0));
+    }
+
+    #[test]
+    fn a_claim_that_is_resized_gives_back_what_it_has() {
+        let limit = FairLimit::new(100);
+        let _all = limit.force_claim(Client::new("noisy", "app"), 150);
+        let mut claim = limit.try_claim(&Client::new("quiet", "app"), 20).expect("below its share");
+        for (amount, borrowed) in [(60, 20), (30, 20), (5, 5), (0, 0)] {
+            claim.resize(amount);
+            assert_eq!((limit.held(), limit.0.lock().total.borrowed), (150 + amount, borrowed));
+        }
+    }
+}

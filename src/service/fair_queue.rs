@@ -1,0 +1,205 @@
+//! The order in which evaluations get a thread: start-time fair queueing by CPU time (Goyal et al., 1996), first among stores, and
+//! within a store among keys. The changes of a store queue apart from its reads.
+//!
+//! Each store and key has a virtual time, which grows by the CPU time of its jobs, and the lowest goes next. The cost of a job is
+//! known only at its end, so the job is charged an estimate when it begins. Who was idle starts at the virtual time of those that
+//! wait, and so saves up nothing.
+//!
+//! A job cannot be interrupted. So that long ones keep nobody waiting, a client without a running job may use a spare thread.
+//!
+//! Invariant: the state is proportional to the jobs that wait or run. Reads no clock, and must not know what a job is.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::hash::Hash;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_runtime::mutants::Mutant;
+use quorate_runtime::sharing::Client;
+
+use crate::load_shedding::Backlog;
+
+/// The estimate for the first job of a client.
+const FIRST_ESTIMATE: Duration = Duration::from_millis(1);
+/// So many idle stores keep their virtual time, and so many idle keys of each store.
+const IDLE_MEMBERS: usize = 64;
+
+/// The name of a store, and whether the jobs are its changes.
+type Group = (Arc<str>, bool);
+
+pub(crate) struct FairQueue<J> {
+    stores: Level<Group, Level<Arc<str>, ClientJobs<J>>>,
+    threads: usize,
+    running: usize,
+}
+
+struct ClientJobs<J> {
+    jobs: VecDeque<J>,
+    estimate: Duration,
+    backlog: Backlog,
+}
+
+impl<J> Default for ClientJobs<J> {
+    fn default() -> Self {
+        Self { jobs: VecDeque::new(), estimate: FIRST_ESTIMATE, backlog: Backlog::default() }
+    }
+}
+
+/// A job that has a thread, until it is given to [`FairQueue::finish`].
+pub(crate) struct Running {
+    group: Group,
+    key: Arc<str>,
+    charged: Duration,
+}
+
+impl<J> FairQueue<J> {
+    /// A queue that runs `threads` jobs at a time, and some more on spare threads.
+    pub(crate) fn new(threads: usize) -> Self {
+        Self { stores: Level::default(), threads, running: 0 }
+    }
+
+    /// The most jobs that run at a time.
+    pub(crate) fn threads_with_spares(&self) -> usize {
+        self.threads + self.threads.clamp(2, 16)
+    }
+
+    pub(crate) fn push(&mut self, client: &Client, job: J, now: Instant) {
+        let own = self.stores.enter(&group_of(client)).enter(&client.key);
+        own.jobs.push_back(job);
+        own.backlog.enter(now);
+    }
+
+    /// What `client` has waiting; `None` if it has had nothing for long.
+    pub(crate) fn backlog(&mut self, client: &Client) -> Option<&mut Backlog> {
+        let keys = &mut self.stores.members.get_mut(&group_of(client))?.inner;
+        Some(&mut keys.members.get_mut(&client.key)?.inner.backlog)
+    }
+
+    /// Whose job may begin now. The search passes only members with running jobs, and those are few.
+    fn next(&self) -> Option<(&Group, &Arc<str>)> {
+        let is_spare = self.running >= self.threads;
+        // Half of the spare threads are kept for stores without any, so that many keys gain a store little.
+        let is_for_idle_stores = self.running >= self.threads.midpoint(self.threads_with_spares());
+        if self.running >= self.threads_with_spares() {
+            return None;
+        }
+        self.stores
+            .in_turn(is_for_idle_stores)
+            .find_map(|(group, keys)| Some((group, keys.in_turn(is_spare).next()?.0)))
+    }
+
+    pub(crate) fn can_pop(&self) -> bool {
+        self.next().is_some()
+    }
+
+    /// The next job, if it may have a thread, with the backlog that it has left.
+    pub(crate) fn pop(&mut self) -> Option<(J, Running, &mut Backlog)> {
+        let (group, key) = self.next().map(|(group, key)| (group.clone(), Arc::clone(key)))?;
+        let charged = self.stores.members[&group].inner.members[&key].inner.estimate;
+        let own = self.stores.begin(&group, charged).begin(&key, charged);
+        let job = own.jobs.pop_front().expect("a member has a turn only while it has jobs");
+        own.backlog.leave();
+        self.running += 1;
+        Some((job, Running { group, key, charged }, &mut own.backlog))
+    }
+
+    pub(crate) fn finish(&mut self, Running { group, key, charged }: Running, cpu: Duration) {
+        let cpu = if Mutant::QueueIgnoresCost.is_on() { charged } else { cpu };
+        let own = self.stores.end(&group, charged, cpu).end(&key, charged, cpu);
+        own.estimate = (own.estimate * 3 + cpu) / 4;
+        self.running -= 1;
+    }
+}
+
+fn group_of(client: &Client) -> Group {
+    (Arc::clone(&client.store), client.is_change)
+}
+
+/// A virtual time, and a number that orders equal times by arrival.
+type Turn = (Duration, u64);
+
+/// Those that share equally: all stores, or the keys of one.
+struct Level<K, V> {
+    members: HashMap<K, Member<V>>,
+    /// The members that have waiting jobs.
+    turns: BTreeMap<Turn, K>,
+    /// The lowest virtual time of a waiting member, when the last job began.
+    clock: Duration,
+    turns_given: u64,
+    /// The members that were not idle when idle ones were last forgotten.
+    kept: usize,
+}
+
+#[derive(Default)]
+struct Member<V> {
+    time: Duration,
+    turn: Option<Turn>,
+    waiting: usize,
+    running: usize,
+    inner: V,
+}
+
+impl<K, V> Default for Level<K, V> {
+    fn default() -> Self {
+        Self { members: HashMap::new(), turns: BTreeMap::new(), clock: Duration::ZERO, turns_given: 0, kept: 0 }
+    }
+}
+
+impl<K: Clone + Eq + Hash, V: Default> Level<K, V> {
+    /// The members with waiting jobs, in their order; optionally only those that have no thread.
+    fn in_turn(&self, without_thread: bool) -> impl Iterator<Item = (&K, &V)> {
+        let members = self.turns.values().map(|name| (name, &self.members[name]));
+        members
+            .filter(move |(_, member)| !without_thread || member.running == 0)
+            .map(|(name, member)| (name, &member.inner))
+    }
+
+    fn enter(&mut self, name: &K) -> &mut V {
+        if self.members.len() > 2 * self.kept + IDLE_MEMBERS {
+            self.members.retain(|_, member| member.waiting + member.running > 0);
+            self.kept = self.members.len();
+        }
+        let clock = self.clock;
+        self.update(name, |member| {
+            member.time = member.time.max(clock);
+            member.waiting += 1;
+        })
+    }
+
+    fn begin(&mut self, name: &K, estimate: Duration) -> &mut V {
+        if let Some(((lowest, _), _)) = self.turns.first_key_value() {
+            self.clock = self.clock.max(*lowest);
+        }
+        self.update(name, |member| {
+            member.time += estimate;
+            member.waiting -= 1;
+            member.running += 1;
+        })
+    }
+
+    fn end(&mut self, name: &K, estimate: Duration, cpu: Duration) -> &mut V {
+        self.update(name, |member| {
+            member.time = (member.time + cpu).saturating_sub(estimate);
+            member.running -= 1;
+        })
+    }
+
+    /// Changes a member, and its turn accordingly.
+    fn update(&mut self, name: &K, change: impl FnOnce(&mut Member<V>)) -> &mut V {
+        let member = self.members.entry(name.clone()).or_default();
+        change(member);
+        if member.turn.map(|(time, _)| time) != (member.waiting > 0).then_some(member.time) {
+            if let Some(turn) = member.turn.take() {
+                self.turns.remove(&turn);
+            }
+            if member.waiting > 0 {
+                self.turns_given += 1;
+                self.turns.insert(*member.turn.insert((member.time, self.turns_given)), name.clone());
+            }
+        }
+        &mut member.inner
+    }
+}
+
+#[cfg(test)]
+mod tests;

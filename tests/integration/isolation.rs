@@ -1,0 +1,149 @@
+//! A tenant that takes all that it can get is refused, and another tenant is not.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use tempfile::TempDir;
+use tonic::{Code, Status};
+
+use crate::harness::wire::authzed::{CheckBulkPermissionsRequest, ReadRelationshipsRequest};
+use crate::harness::{
+    Client, Cluster, SCHEMA, Settings, check_item, delete, filter, fully, metric, minimize, run, run_at, touch, within,
+};
+
+const LIMIT: Duration = Duration::from_secs(120);
+const GRANT: &str = "document:plan#viewer@user:tom";
+
+/// One node with the stores `noisy` and `quiet`, each with a key of its name.
+struct Tenants {
+    cluster: Cluster,
+    keys: Vec<String>,
+    _home: TempDir,
+}
+
+impl Tenants {
+    async fn start(flags: &[&str]) -> Self {
+        let home = TempDir::new().unwrap();
+        let [file, schema] = ["keys.toml", "schema.zed"].map(|name| home.path().join(name).display().to_string());
+        std::fs::write(&schema, SCHEMA).unwrap();
+        let mut keys = Vec::new();
+        for name in ["noisy", "quiet"] {
+            let create = ["key", "create", name, "--scope", "read,write", "--store", name, "--append-to", &file];
+            keys.push(run(&create, LIMIT).await.out.trim().to_owned());
+        }
+        let own = ["--key-file", &file, "--metrics-listen=127.0.0.1:0", "--request-timeout-ms=60000"];
+        let flags = [&own, flags].concat().into_iter().map(str::to_owned).collect();
+        let cluster = Cluster::form_with(1, Settings { flags, ..Settings::default() }).await;
+        for name in ["noisy", "quiet"] {
+            for command in [&["store", "create", name][..], &["schema", "write", &schema, "--store", name]] {
+                let ran = run_at(&cluster, 0, command).await;
+                assert_eq!(ran.code, Some(0), "{ran:?}");
+            }
+        }
+        Self { cluster, keys, _home: home }
+    }
+
+    fn noisy(&self) -> Client {
+        Client::with_key(&self.cluster.nodes[0].client_address, Some(&self.keys[0]))
+    }
+
+    /// The quiet tenant gets everything, and the noisy one can still revoke.
+    async fn assert_others_are_served(&self) {
+        let quiet = Client::with_key(&self.cluster.nodes[0].client_address, Some(&self.keys[1]));
+        quiet.write([touch(GRANT)]).await.expect("a grant");
+        assert!(quiet.check("document:plan#view@user:tom", fully()).await.expect("a check").allowed);
+        quiet.permissions.clone().check_bulk_permissions(bulk_check(10)).await.expect("a bulk check");
+        let mut list =
+            quiet.permissions.clone().read_relationships(all_documents()).await.expect("a list").into_inner();
+        assert!(list.message().await.expect("its result").is_some());
+        quiet.write([delete(GRANT)]).await.expect("a revocation");
+        self.noisy().write([delete(GRANT)]).await.expect("a revocation by the noisy key");
+    }
+}
+
+fn bulk_check(items: usize) -> CheckBulkPermissionsRequest {
+    let items = (0..items).map(|n| check_item(&format!("document:d{n}#view@user:tom"))).collect();
+    CheckBulkPermissionsRequest { consistency: minimize(), items, ..Default::default() }
+}
+
+fn all_documents() -> ReadRelationshipsRequest {
+    ReadRelationshipsRequest {
+        consistency: fully(),
+        relationship_filter: Some(filter("document")),
+        ..Default::default()
+    }
+}
+
+fn assert_over_share(status: &Status) {
+    let says_so = status.message().contains("the key noisy is over its share in the store noisy");
+    assert!(status.code() == Code::ResourceExhausted && says_so, "{status:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lists_that_a_tenant_does_not_read_shut_out_nobody_and_take_bounded_memory() {
+    let tenants = Tenants::start(&["--concurrent-requests=900"]).await;
+    let noisy = tenants.noisy();
+    for part in 0..3 {
+        noisy.write((0..1_000).map(|n| touch(&format!("document:d{part}-{n:0100}#viewer@user:tom")))).await.unwrap();
+    }
+    let node = &tenants.cluster.nodes[0];
+    let before = node.resident_bytes();
+    let mut leaked = Vec::new();
+    let leak = async {
+        while metric(node, "quorate_requests_refused_total{limit=\"node_concurrency\"}").await == 0.0 {
+            for _ in 0..50 {
+                match noisy.permissions.clone().read_relationships(all_documents()).await {
+                    Ok(stream) => leaked.push(stream),
+                    Err(status) => assert_over_share(&status),
+                }
+            }
+        }
+    };
+    within("the limit of open requests", LIMIT, leak).await;
+    tenants.assert_others_are_served().await;
+    let growth_mib = node.resident_bytes().saturating_sub(before) >> 20;
+    assert!(growth_mib < 384, "{} unread lists take {growth_mib} MiB", leaked.len());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_tenant_that_overloads_a_node_is_refused_alone_and_is_named() {
+    let tenants = Tenants::start(&["--concurrent-evaluations=1"]).await;
+    let noisy = tenants.noisy();
+    // Each check has to look at every group.
+    for part in 0..3 {
+        noisy
+            .write((0..1_000).map(|n| touch(&format!("document:wide#viewer@group:g{part}-{n}#member"))))
+            .await
+            .unwrap();
+    }
+    let items = (0..200).map(|n| check_item(&format!("document:wide#view@user:u{n}"))).collect();
+    let expensive = CheckBulkPermissionsRequest { items, ..bulk_check(0) };
+    let flood = join_all((0..200).map(async |_| {
+        loop {
+            if let Err(status) = noisy.permissions.clone().check_bulk_permissions(expensive.clone()).await {
+                assert_over_share(&status);
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+    }));
+    let node = &tenants.cluster.nodes[0];
+    let serve_others = async {
+        while metric(node, "quorate_client_recent_refusals{store=\"noisy\",key=\"noisy\"}").await < 400.0 {
+            tenants.assert_others_are_served().await;
+        }
+        tenants.assert_others_are_served().await;
+    };
+    tokio::select! {
+        _ = flood => unreachable!("it has no end"),
+        () = within("refusals of the noisy tenant", LIMIT, serve_others) => {}
+    }
+    let listed = run_at(&tenants.cluster, 0, &["cluster", "clients", "--json"]).await.json();
+    let of = |store: &str| {
+        listed["clients"].as_array().unwrap().iter().find(|it| it["key"] == store && it["store"] == store)
+    };
+    let [noisy, quiet] = ["noisy", "quiet"].map(|store| of(store).unwrap_or_else(|| panic!("{store}: {listed}")));
+    assert!(noisy["refusals"].as_u64() > Some(0) && noisy["cpu_us"].as_u64() > quiet["cpu_us"].as_u64(), "{listed}");
+    assert_eq!(quiet["refusals"], 0);
+    let table = run_at(&tenants.cluster, 0, &["cluster", "clients"]).await.out;
+    assert!(table.contains("REFUSED") && table.contains("noisy"), "{table}");
+}
