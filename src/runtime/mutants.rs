@@ -70,6 +70,8 @@ pub enum Mutant {
     StaleSchema,
     /// An installed snapshot lacks the remembered requests.
     SnapshotWithoutKeys,
+    /// A snapshot fills the queue of its link, is cancelled whenever its leader falls silent, and then begins at byte 0.
+    SnapshotStartsOver,
     /// The blocks of table files are never verified: not for snapshots, backups or a restore, nor by the scrubber.
     UnverifiedTables,
     /// While the disks are nearly full, every new relationship counts as a grant, also a ban or an attribute.
@@ -238,6 +240,7 @@ impl Mutant {
             "judged-at-propose" => Self::ValidatedAtPropose,
             "stale-schema" => Self::StaleSchema,
             "snapshot-without-keys" => Self::SnapshotWithoutKeys,
+            "snapshot-starts-over" => Self::SnapshotStartsOver,
             "unverified-tables" => Self::UnverifiedTables,
             "full-disk-refuses-bans" => Self::FullDiskRefusesBans,
             "remove-early" => Self::RemoveEarly,

@@ -200,7 +200,12 @@ impl PeerServer {
             replica.fencing.log.extend_waiver(position_of(last)).await.map_err(stopped)?;
         }
         let snapshot = RaftSnapshot { meta, snapshot: files };
-        Ok(reply(replica, &replica.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?.vote))
+        let own_vote = replica.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?.vote;
+        // After a refusal, the sender may be elected again, and send the same files.
+        if own_vote == vote {
+            blocking::run(|| replica.snapshots.folder.clear_received());
+        }
+        Ok(reply(replica, &own_vote))
     }
 
     /// Refuses a snapshot that this program cannot continue from, before it replaces anything.

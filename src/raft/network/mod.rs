@@ -2,9 +2,9 @@
 //! `transport` (the interface) → `connections` (gRPC), with a `message_stream` for frequent messages → `peers` (calls) →
 //! `outbound` (openraft's network) and `inbound` (the service that answers). `announcement` is what a node says about
 //! itself, `acknowledgements` detects lost logs, `foreign_calls` other clusters, `routes` reach members that have moved, and
-//! `snapshot_sender` and `snapshot_delegation` send snapshots. `append_pipeline` sends the log within `append_limits`, and
-//! `append_order` keeps it in order at the receiver. `foreign_servers` finds other programs at members' addresses, and
-//! `introduction` empty nodes. `resolver` looks up names. `commit_demand` knows which nodes wait for commit indexes.
+//! `snapshot_sender` and `snapshot_delegation` send snapshots, at the pace of `snapshot_pacer`. `append_pipeline` sends the log
+//! within `append_limits`, and `append_order` keeps it in order at the receiver. `foreign_servers` finds other programs at
+//! members' addresses, and `introduction` empty nodes. `commit_demand` knows which nodes wait for commit indexes.
 
 mod acknowledgements;
 mod announcement;
@@ -24,6 +24,7 @@ mod peers;
 mod resolver;
 mod routes;
 pub(crate) mod snapshot_delegation;
+mod snapshot_pacer;
 mod snapshot_sender;
 mod transport;
 

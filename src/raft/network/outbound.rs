@@ -2,10 +2,11 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
-use futures::stream::BoxStream;
+use futures::future::{BoxFuture, Shared};
+use futures::stream::{self, BoxStream};
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -13,13 +14,16 @@ use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use quorate_core::model::NodeId;
 use quorate_runtime::log_warn;
+use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::{NodeAddress, codec};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::append_limits::{AppendSizeLimits, NearNodes};
 use super::append_pipeline::{AppendOutcome, Target, decode_reply};
@@ -29,9 +33,10 @@ use super::snapshot_delegation::{Delegation, delegate};
 use super::snapshot_sender::send_snapshot;
 use super::transport::{CallError, Rpc};
 use crate::formats::{self, TransferRefusal, TransferRequest};
-use crate::log_retention::SnapshotTransfers;
-use crate::openraft_types::{Snapshot, TypeConfig, Vote};
+use crate::log_retention::{SnapshotTransfer, SnapshotTransfers};
+use crate::openraft_types::{LogId, Snapshot, TypeConfig, Vote};
 use crate::snapshot::SnapshotFiles;
+use crate::tasks;
 
 /// The number of interruptions of a snapshot from a nearby member after which the leader sends one itself.
 const INTERRUPTIONS: u32 = 5;
@@ -58,7 +63,7 @@ impl Network {
             limits: Arc::clone(&self.limits),
             near: Arc::clone(&self.near),
         };
-        RaftPeerClient { target, transfers: Arc::clone(&self.transfers), interruptions: 0 }
+        RaftPeerClient { target, transfers: Arc::clone(&self.transfers), interruptions: Arc::default(), transfer: None }
     }
 }
 
@@ -79,7 +84,21 @@ pub(crate) struct RaftPeerClient {
     target: Target,
     transfers: Arc<SnapshotTransfers>,
     /// How often a nearby member began to send a snapshot to the node and failed.
-    interruptions: u32,
+    interruptions: Arc<AtomicU32>,
+    transfer: Option<RunningTransfer>,
+}
+
+/// A snapshot on its way, in a task that ends when this is dropped.
+///
+/// A leader without a quorum falls silent again and again. Each time, openraft drops its call of `full_snapshot`, keeps the
+/// connection, and calls again later. The snapshot may be what restores the quorum, so the transfer goes on meanwhile.
+struct RunningTransfer {
+    /// The leader's vote, and the end of the snapshot.
+    subject: (Vote, Option<LogId>),
+    reply: Shared<BoxFuture<'static, Result<Vec<u8>, CallError>>>,
+    _task: DropGuard,
+    /// The node will need the log after the snapshot.
+    _kept_log: SnapshotTransfer,
 }
 
 impl RaftPeerClient {
@@ -175,42 +194,141 @@ impl NetSnapshot<TypeConfig> for RaftPeerClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let (peers, node_id) = (&self.target.peers, self.target.node_id);
-        let files = snapshot.snapshot.clone();
-        let last = snapshot.meta.last_log_id;
-        // The node will need the log after the snapshot.
-        let _transfer = self.transfers.begin(node_id, last.map_or(0, |id| id.index));
-        let address = self.target.address();
-        let delegation = Delegation { to: node_id, vote, covering: last.map_or(0, |id| id.index) };
-        let interruptions = &mut self.interruptions;
-        let sending = async {
-            // If nearby members fail to reach the node this often, they may not be able to reach it at all.
-            let is_asked = *interruptions < INTERRUPTIONS;
-            let delegated = if is_asked { delegate(peers, &delegation).await } else { Ok(None) };
-            match delegated {
-                Ok(Some(reply)) => Ok(reply),
-                Ok(None) => send_snapshot(peers, delegation.to, &address, vote, &snapshot).await,
-                Err(reason) => {
-                    *interruptions += 1;
-                    Err(CallError::Lost { address: address.clone(), reason })
-                }
-            }
+        let (node_id, last) = (self.target.node_id, snapshot.meta.last_log_id);
+        let bytes: u64 = snapshot.snapshot.list().iter().map(|file| file.bytes).sum();
+        let running = self.transfer.take().filter(|running| running.subject == (vote, last));
+        let is_resumed = running.is_some();
+        let transfer = running.unwrap_or_else(|| self.start_transfer(vote, snapshot));
+        let reply = transfer.reply.clone();
+        let _ends_with_this_call = match Mutant::SnapshotStartsOver.is_on() {
+            true => Some(transfer),
+            false => self.transfer.replace(transfer),
         };
         let reply = tokio::select! {
             closed = cancel => return Err(StreamingError::Closed(closed)),
-            reply = sending => reply,
+            reply = reply => reply,
         };
-        let reply = reply.map_err(|error| {
-            let bytes: u64 = files.list().iter().map(|file| file.bytes).sum();
+        let answer = reply.map_err(|error| {
             log_warn!(target_node = node_id.0, %error, bytes, "sending a snapshot was interrupted; the rest of it \
                                                              is sent again");
             StreamingError::Unreachable(Unreachable::new(&error))
-        })?;
-        let receivers_vote: Vote =
-            codec::decode(&reply).map_err(|error| StreamingError::Network(NetworkError::new(&error)))?;
+        });
+        let answer = answer.and_then(|reply| {
+            codec::decode::<Vote>(&reply).map_err(|error| StreamingError::Network(NetworkError::new(&error)))
+        });
+        let mut receivers_vote = answer.inspect_err(|_| self.transfer = None)?;
         if receivers_vote == vote {
-            peers.acknowledgements().note_snapshot(node_id, vote, last);
+            self.target.peers.acknowledgements().note_snapshot(node_id, vote, last);
+            // openraft takes the answer for proof that the node followed this leader after this call began.
+            if is_resumed {
+                receivers_vote = self.current_vote(vote).await?;
+            }
         }
+        self.transfer = None;
         Ok(SnapshotResponse::new(receivers_vote))
+    }
+}
+
+impl RaftPeerClient {
+    fn start_transfer(&self, vote: Vote, snapshot: Snapshot) -> RunningTransfer {
+        let (to, address, last) = (self.target.node_id, self.target.address(), snapshot.meta.last_log_id);
+        let (peers, interruptions) = (Arc::clone(&self.target.peers), Arc::clone(&self.interruptions));
+        let delegation = Delegation { to, vote, covering: last.map_or(0, |id| id.index) };
+        let _kept_log = self.transfers.begin(to, delegation.covering);
+        let sending = async move {
+            // If nearby members fail to reach the node this often, they may not be able to reach it at all.
+            let is_asked = interruptions.load(Ordering::Relaxed) < INTERRUPTIONS;
+            let delegated = if is_asked { delegate(&peers, &delegation).await } else { Ok(None) };
+            match delegated {
+                Ok(Some(reply)) => Ok(reply),
+                Ok(None) => send_snapshot(&peers, to, &address, vote, &snapshot).await,
+                Err(reason) => {
+                    interruptions.fetch_add(1, Ordering::Relaxed);
+                    Err(CallError::Lost { address, reason })
+                }
+            }
+        };
+        let (reply, ended) = (sending.boxed().shared(), CancellationToken::new());
+        tasks::spawn_until(&ended, reply.clone().map(drop));
+        RunningTransfer { subject: (vote, last), reply, _task: ended.drop_guard(), _kept_log }
+    }
+
+    /// The node's vote after a heartbeat of the leader of `vote`.
+    async fn current_vote(&self, vote: Vote) -> Result<Vote, StreamingError<TypeConfig>> {
+        let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+        match self.target.append_all(stream::iter([heartbeat]).boxed()).next().await {
+            Some(Ok(Ok(_))) => Ok(vote),
+            Some(Ok(Err(AppendError::HigherVote(higher)))) => Ok(higher),
+            Some(Ok(Err(_)) | Err(_)) | None => {
+                let reason = "it has the snapshot, but did not answer a heartbeat".to_owned();
+                let error = CallError::Lost { address: self.target.address(), reason };
+                Err(StreamingError::Unreachable(Unreachable::new(&error)))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use parking_lot::Mutex;
+    use quorate_core::model::{Lineage, NodeIdentity};
+    use quorate_wire::quorate::peer::{Envelope, Reply};
+    use tokio::time::{sleep, timeout};
+
+    use super::*;
+    use crate::Announcement;
+    use crate::formats::AppendResponse;
+    use crate::openraft_types::SnapshotMeta;
+    use crate::testing::Answers;
+
+    /// A transfer takes 5 s, and the leader is silent for 2 s of every 4. The receiver answers heartbeats with `heartbeat`.
+    /// Returns the vote that openraft gets within a minute, and the number of transfers that began.
+    fn send_while_falling_silent(vote: Vote, heartbeat: AppendResponse) -> (Option<Vote>, u32) {
+        let transfers = Arc::new(Mutex::new(0));
+        let (counted, heartbeat) = (Arc::clone(&transfers), codec::encode(&heartbeat));
+        let transport = Answers(move |_, _, envelope: Envelope| {
+            let (seconds, payload) = match MessageKind::of(&envelope) {
+                Ok(MessageKind::SnapshotHave) => (0, codec::encode(&Vec::<u64>::new())),
+                Ok(_) => (0, heartbeat.clone()),
+                Err(_) => {
+                    *counted.lock() += 1;
+                    (5, codec::encode(&vote))
+                }
+            };
+            sleep(Duration::from_secs(seconds)).map(|()| Ok(Reply { payload, ..Reply::default() })).boxed()
+        });
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+        let answer = runtime.block_on(async {
+            let me = NodeIdentity { lineage: Lineage(7), node_id: NodeId(1) };
+            let peers = Arc::new(Peers::new(me, Announcement::none(), Arc::new(transport)));
+            let mut client = Network::new(peers, Arc::default()).new_client(NodeId(2), &NodeAddress::default()).await;
+            for _ in 0..15 {
+                let period = Duration::from_secs(2);
+                let snapshot = Snapshot { meta: SnapshotMeta::default(), snapshot: SnapshotFiles::none() };
+                let call = client.full_snapshot(vote, snapshot, pending(), RPCOption::new(period));
+                if let Ok(response) = timeout(period, call).await {
+                    return Some(response.unwrap().vote);
+                }
+                sleep(period).await;
+            }
+            None
+        });
+        (answer, *transfers.lock())
+    }
+
+    #[test]
+    fn a_transfer_goes_on_while_the_leader_is_silent() {
+        let vote = Vote::new_committed(1, NodeId(1));
+        let send = || send_while_falling_silent(vote, AppendResponse::Success);
+        assert_eq!(send(), (Some(vote), 1));
+        assert_eq!(Mutant::SnapshotStartsOver.during(send), (None, 15));
+    }
+
+    #[test]
+    fn the_answer_to_an_earlier_call_confirms_no_leader() {
+        let (vote, higher) = (Vote::new_committed(1, NodeId(1)), Vote::new(2, NodeId(3)));
+        assert_eq!(send_while_falling_silent(vote, AppendResponse::HigherVote(higher)), (Some(higher), 1));
     }
 }

@@ -5,9 +5,12 @@
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use quorate_core::model::NodeId;
+use quorate_runtime::mutants::Mutant;
 use quorate_runtime::{log_info, log_warn};
 use quorate_state_machine::codec;
 use quorate_wire::quorate::peer::{SnapshotPart, snapshot_part};
@@ -16,13 +19,14 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::envelope::MessageKind;
 use super::peers::Peers;
+use super::snapshot_pacer::{Pacer, Probe};
 use super::transport::{CallError, Rpc};
 use crate::blocking;
 use crate::formats::SnapshotRecord;
 use crate::openraft_types::{Snapshot, Vote};
 use crate::snapshot::SnapshotFiles;
 
-/// Bytes of a snapshot in one message.
+/// The most bytes of a snapshot in one message.
 const CHUNK_BYTES: u64 = 256 << 10;
 /// The transfer ends after this long without a sent message. The slowest link that can carry a snapshot at all sends
 /// one in this time.
@@ -31,6 +35,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const INSTALLING: Duration = Duration::from_secs(600);
 /// The additional time depends on the size, at this many bytes a second.
 const READ_BYTES: u64 = 16 << 20;
+/// Time limit for the answer to a probe of the pacer.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How far the bytes of a snapshot were sent.
 enum Progress {
@@ -40,7 +46,7 @@ enum Progress {
 
 /// Sends `snapshot` to node `to` in the name of `vote`'s leader; returns its answer once it is installed.
 pub(crate) async fn send_snapshot(
-    peers: &Peers,
+    peers: &Arc<Peers>,
     to: NodeId,
     address: &str,
     vote: Vote,
@@ -63,10 +69,11 @@ pub(crate) async fn send_snapshot(
     // At most two chunks ahead of the network: memory use does not depend on the size of the snapshot.
     let (sender, receiver) = mpsc::channel(2);
     let (sent, progress) = watch::channel(0);
+    let mut pacer = Pacer::new(probe(peers, to, address));
     let reading = tokio::spawn(async move {
         let first = SnapshotPart { part: Some(snapshot_part::Part::Header(header)) };
         if sender.send(first).await.is_ok() {
-            read_chunks(&files, &have, &sender, &sent).await
+            read_chunks(&files, &have, &mut pacer, &sender, &sent).await
         } else {
             Ok(Progress::ReceiverGone)
         }
@@ -86,6 +93,19 @@ pub(crate) async fn send_snapshot(
         reading.abort();
     }
     reply
+}
+
+/// Probes the connection of the heartbeats with the cheapest question that there is.
+fn probe(peers: &Arc<Peers>, to: NodeId, address: &str) -> Probe {
+    let (peers, address) = (Arc::clone(peers), address.to_owned());
+    Box::new(move || {
+        let (peers, address) = (Arc::clone(&peers), address.clone());
+        async move {
+            let asked = peers.ask_at(Rpc::Heartbeat, &address, to, MessageKind::ReportVote, Vec::new(), PROBE_TIMEOUT);
+            asked.await.err().is_none_or(|error| error.is_refusal())
+        }
+        .boxed()
+    })
 }
 
 /// Reads the files of a snapshot again, until one is found damaged.
@@ -125,6 +145,7 @@ async fn received_bytes(
 async fn read_chunks(
     files: &SnapshotFiles,
     have: &[u64],
+    pacer: &mut Pacer,
     sender: &mpsc::Sender<SnapshotPart>,
     sent: &watch::Sender<u64>,
 ) -> io::Result<Progress> {
@@ -136,7 +157,9 @@ async fn read_chunks(
         let mut file = blocking::run(|| File::open(files.path().join(&entry.name)))?;
         file.seek(SeekFrom::Start(*have))?;
         while left > 0 {
-            let take = left.min(CHUNK_BYTES);
+            let position = *sent.borrow();
+            let room = if Mutant::SnapshotStartsOver.is_on() { CHUNK_BYTES } else { pacer.room(position).await };
+            let take = left.min(room).min(CHUNK_BYTES);
             let mut chunk = vec![0; usize::try_from(take).expect("a chunk fits into memory")];
             blocking::run(|| file.read_exact(&mut chunk))?;
             left -= take;

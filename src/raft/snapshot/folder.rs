@@ -174,6 +174,13 @@ impl SnapshotFolder {
         self.incoming.receive(files, have, self.root.join(folder_name(self.take_number())))
     }
 
+    /// Removes the received data, once it is not needed any more.
+    pub(crate) fn clear_received(&self) {
+        if let Err(error) = self.incoming.clear() {
+            log_warn!(%error, "the received files of a snapshot stay until the next snapshot");
+        }
+    }
+
     /// The received part of the snapshot that is arriving now.
     pub(crate) fn arrival(&self) -> Option<SnapshotProgress> {
         self.incoming.arrival()

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use quorate_core::model::NodeId;
+use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::{FileEntry, verify_checkpoint, verify_tables};
 
 use super::files::SnapshotFiles;
@@ -59,6 +60,9 @@ impl IncomingFolder {
 
     /// How many bytes of each of these files are here, including those in `own`. Removes the data of other files.
     pub(super) fn have(&self, wanted: &[FileEntry], own: Option<&SnapshotFiles>) -> io::Result<Vec<u64>> {
+        if Mutant::SnapshotStartsOver.is_on() {
+            self.clear()?;
+        }
         fs::create_dir_all(&self.folder)?;
         let needed: BTreeSet<PathBuf> = wanted.iter().flat_map(|file| [self.whole(file), self.part(file)]).collect();
         for entry in fs::read_dir(&self.folder)? {
@@ -212,7 +216,8 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Makes the snapshot from the received data, and checks sizes and checksums.
+    /// Makes the snapshot from the received data, and checks sizes and checksums. Good data also stays as received:
+    /// the transfer may still be interrupted before the snapshot is installed.
     pub(crate) fn finish(mut self) -> io::Result<SnapshotFiles> {
         self.skip_whole();
         if self.open.is_some() || self.next != self.files.len() {
@@ -223,9 +228,9 @@ impl SnapshotReceiver {
         if made.is_err() {
             // Best effort: start-up removes what is left over.
             let _ = fs::remove_dir_all(&self.into);
+            // A damaged file must not count as already received.
+            self.incoming.clear()?;
         }
-        // A damaged file must not count as already received.
-        self.incoming.clear()?;
         made?;
         Ok(SnapshotFiles::new(self.into, self.files, self.incoming.damage))
     }
@@ -288,7 +293,8 @@ mod tests {
         rest.write(b"new").unwrap();
         let made = rest.finish().unwrap();
         assert_eq!(fs::read(made.path().join("b")).unwrap(), b"second");
-        assert!(!at("incoming").exists());
+        assert_eq!(incoming.have(&later, None).unwrap(), [6, 3], "it may never be installed");
+        incoming.clear().unwrap();
 
         // Files in the node's own snapshot need not be sent either.
         assert_eq!(incoming.have(&[entry("x", b"new"), entry("y", b"other")], Some(&made)).unwrap(), [3, 0]);
@@ -306,7 +312,7 @@ mod tests {
             receiver.write(&content).unwrap();
             receiver.finish()
         };
-        let own = quorate_runtime::mutants::Mutant::UnverifiedTables.during(|| receive("unverified")).unwrap();
+        let own = Mutant::UnverifiedTables.during(|| receive("unverified")).unwrap();
         let refused = receive("verified").expect_err("it is no table").to_string();
         assert!(refused.contains("damaged") && refused.contains("000009.sst"), "{refused}");
         assert_eq!(incoming.damage.get(), None, "the damage is the sender's");
