@@ -13,6 +13,7 @@ import java.net.InetSocketAddress;
 import java.net.URI;
 import java.time.Duration;
 import java.util.*;
+import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
 
 public final class QuorateConnection {
@@ -34,7 +35,16 @@ public final class QuorateConnection {
                 // Keepalive pings detect a frozen node, which keeps its connections open but never answers.
                 .keepAliveTime(10, SECONDS).keepAliveTimeout(5, SECONDS).keepAliveWithoutCalls(true)
                 .intercept(header("authorization", "Bearer " + key));
-        return (store.isEmpty() ? channel : channel.intercept(header("quorate-store", store))).build();
+        return limitBackoff((store.isEmpty() ? channel : channel.intercept(header("quorate-store", store))).build());
+    }
+
+    /** After an outage, gRPC would wait up to two minutes before it connects again, and has no setting for that. */
+    private static ManagedChannel limitBackoff(ManagedChannel channel) {
+        if (!channel.isShutdown()) {
+            channel.resetConnectBackoff();
+            CompletableFuture.delayedExecutor(1, SECONDS, Runnable::run).execute(() -> limitBackoff(channel));
+        }
+        return channel;
     }
 
     /**

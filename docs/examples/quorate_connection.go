@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
@@ -55,7 +56,10 @@ func Connect(endpoints, key, store string, ca *x509.CertPool) (*grpc.ClientConn,
 	}
 	// Keepalive pings detect a frozen node, which keeps its connections open but never answers.
 	pings := keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second, PermitWithoutStream: true}
-	return grpc.NewClient(target, grpc.WithResolvers(nodes), grpc.WithKeepaliveParams(pings),
+	// After an outage, gRPC would wait up to two minutes before it connects again.
+	reconnect := grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: 5 * time.Second}
+	reconnect.Backoff.MaxDelay = time.Second
+	return grpc.NewClient(target, grpc.WithResolvers(nodes), grpc.WithKeepaliveParams(pings), grpc.WithConnectParams(reconnect),
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`),
 		grpc.WithTransportCredentials(transport), grpc.WithPerRPCCredentials(always))
 }

@@ -41,6 +41,8 @@ export function channel({ endpoints, key, store, ca }: Settings): [string, Chann
     'grpc.keepalive_time_ms': 10_000,
     'grpc.keepalive_timeout_ms': 5_000,
     'grpc.keepalive_permit_without_calls': 1,
+    // After an outage, gRPC would wait up to two minutes before it connects again.
+    'grpc.max_reconnect_backoff_ms': 1_000,
   }];
 }
 

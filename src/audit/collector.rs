@@ -109,7 +109,8 @@ impl Collector {
         let resource_logs = vec![ResourceLogs { resource, scope_logs, ..ResourceLogs::default() }];
         let mut request = Request::new(ExportLogsServiceRequest { resource_logs });
         *request.metadata_mut() = self.metadata.clone();
-        let client = self.client.get_or_insert_with(|| LogsServiceClient::new(self.endpoint.connect_lazy()));
+        let client =
+            self.client.get_or_insert_with(|| LogsServiceClient::new(quorate_io::lazy_channel(&self.endpoint)));
         let answer = tokio::time::timeout(SEND_TIMEOUT, client.export(request)).await;
         let out_of_range = std::mem::take(&mut self.out_of_range);
         match answer {

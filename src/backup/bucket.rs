@@ -2,14 +2,18 @@
 //! repeats what was throttled or has failed.
 
 use std::env;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::client::{DnsFuture, DnsResolver, HttpClient, HttpConnector, ReqwestConnector};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::prefix::PrefixStore;
 use object_store::{BackoffConfig, Certificate, ClientConfigKey, ClientOptions, ObjectStore, RetryConfig};
+use quorate_io::Resolver;
+use rand::seq::SliceRandom as _;
 
 use crate::BackupError;
 use crate::address::{Bucket, Cloud};
@@ -95,22 +99,47 @@ pub(crate) fn connect(bucket: &Bucket) -> Result<Arc<dyn ObjectStore>, BackupErr
             .with_config(AmazonS3ConfigKey::Client(ClientConfigKey::Timeout), timeout("AWS_TIMEOUT"))
             .with_url(url)
             .with_retry(retry)
+            .with_http_connector(SharedResolver)
             .build()
             .map(|client| within(bucket, client)),
         Cloud::Google => GoogleCloudStorageBuilder::from_env()
             .with_config(GoogleConfigKey::Client(ClientConfigKey::Timeout), timeout("GOOGLE_TIMEOUT"))
             .with_url(url)
             .with_retry(retry)
+            .with_http_connector(SharedResolver)
             .build()
             .map(|client| within(bucket, client)),
         Cloud::Azure => MicrosoftAzureBuilder::from_env()
             .with_config(AzureConfigKey::Client(ClientConfigKey::Timeout), timeout("AZURE_TIMEOUT"))
             .with_url(url)
             .with_retry(retry)
+            .with_http_connector(SharedResolver)
             .build()
             .map(|client| within(bucket, client)),
     };
     client.map_err(|error| failed(error.to_string()))
+}
+
+/// Makes the library's HTTP clients, for buckets and for credentials, look up names as all other connections do.
+#[derive(Debug)]
+struct SharedResolver;
+
+impl HttpConnector for SharedResolver {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        ReqwestConnector::default().connect(&options.clone().with_dns_resolver(Arc::new(Self)))
+    }
+}
+
+impl DnsResolver for SharedResolver {
+    fn resolve(&self, host: &str) -> DnsFuture {
+        let host = host.to_owned();
+        Box::pin(async move {
+            let mut addresses = Resolver::shared().resolve(&host, 0).await?;
+            // As the library does: this spreads the load over a cloud's servers.
+            addresses.shuffle(&mut rand::rng());
+            Ok(addresses.iter().map(SocketAddr::ip).collect())
+        })
+    }
 }
 
 fn within(bucket: &Bucket, client: impl ObjectStore) -> Arc<dyn ObjectStore> {

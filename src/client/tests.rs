@@ -252,3 +252,30 @@ async fn an_awaited_write_that_is_not_enforced_fails_with_its_zookie_even_after_
     assert_eq!((error.kind(), error.zookie(), error.effect()), (ErrorKind::NotEnforced, Some(ZOOKIE), Effect::Unknown));
     assert_eq!(late.received("quorate-await"), ["required"]);
 }
+
+#[test]
+fn the_timeout_of_an_overloaded_node_is_transient() {
+    use crate::internal::{CallError, CallKind};
+    for kind in [CallKind::Read, CallKind::Write, CallKind::KeyedWrite] {
+        assert!(CallError::new(kind, "node:1", Status::cancelled("Timeout expired")).is_transient(), "{kind:?}");
+    }
+}
+
+/// After a partition, TCP may send nothing on the old connection for minutes.
+#[tokio::test]
+async fn a_connection_that_stays_silent_is_replaced() {
+    let node = MockNode::start([Reply::Succeed]).await;
+    let (listener, _) = frozen_node().await;
+    let name = format!("localhost:{}", listener.local_addr().unwrap().port());
+    tokio::spawn(async move {
+        let _silent = listener.accept().await.unwrap();
+        loop {
+            let (mut near, _) = listener.accept().await.unwrap();
+            let mut far = tokio::net::TcpStream::connect(&node.endpoint).await.unwrap();
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut near, &mut far).await });
+        }
+    });
+    let client = client([&name], Duration::from_secs(1));
+    let calls = async { while client.check(&check()).await.is_err() {} };
+    tokio::time::timeout(LONG, calls).await.expect("a later call has a new connection");
+}

@@ -281,7 +281,8 @@ impl Upstream {
         let open = async {
             let endpoint = endpoints.nodes[self.at].clone().connect_timeout(CONNECT_TIMEOUT);
             let endpoint = endpoint.http2_keep_alive_interval(PING_AFTER).keep_alive_timeout(PING_TIMEOUT);
-            let mut node = EdgeServiceClient::new(endpoint.connect().await?).max_decoding_message_size(MESSAGE_BYTES);
+            let channel = quorate_io::connect_channel(&endpoint).await?;
+            let mut node = EdgeServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES);
             let mut request = endpoints.request(ReceiverStream::new(outgoing));
             request.metadata_mut().insert(KEEPS_TO_SCOPE, MetadataValue::from_static("true"));
             let answer = node.follow(request).await;

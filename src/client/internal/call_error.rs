@@ -353,10 +353,8 @@ impl CallError {
         }
         self.delivery != Delivery::Answered
             || self.retry_may_settle()
-            || matches!(
-                self.status.code(),
-                Code::Unavailable | Code::ResourceExhausted | Code::Aborted | Code::DeadlineExceeded
-            )
+            || self.timed_out()
+            || matches!(self.status.code(), Code::Unavailable | Code::ResourceExhausted | Code::Aborted)
     }
 
     /// Whether the server refused the content or the size of the call. It may accept a smaller part.
@@ -370,6 +368,7 @@ impl CallError {
             )
     }
 
+    /// A server that ends a call at its deadline may also answer CANCELLED.
     pub(crate) fn timed_out(&self) -> bool {
         matches!(self.status.code(), Code::DeadlineExceeded | Code::Cancelled)
     }

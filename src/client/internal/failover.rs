@@ -6,6 +6,7 @@
 
 use std::ops::Range;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -14,13 +15,12 @@ use futures::future::{BoxFuture, Either, select};
 use futures::stream::FuturesUnordered;
 use quorate_core::model::Effect;
 use tokio::time::Instant;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 use tonic::{Response, Status};
-use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
-use tonic_health::pb::health_client::HealthClient;
 
 use super::call_error::{CallError, CallKind, came_too_late};
+use super::connection::Connection;
 use super::endpoint::SetupError;
 use super::request_headers::Attempt;
 
@@ -88,7 +88,7 @@ pub enum Health {
     Unreachable,
 }
 
-/// The nodes of one cluster. Connections are made once and kept.
+/// The nodes of one cluster. Connections are kept for as long as they answer.
 #[derive(Debug)]
 pub struct Failover {
     nodes: Vec<Node>,
@@ -100,10 +100,10 @@ pub struct Failover {
 #[derive(Debug)]
 struct Node {
     endpoint: String,
-    channel: Channel,
+    connection: Arc<Connection>,
     probing: Probing,
     /// For probes during a call. On the connection of the call, they would wait behind its data.
-    probe_channel: Channel,
+    probe_connection: Arc<Connection>,
     /// Whether the node has answered, and no request since stayed without an answer.
     is_responsive: AtomicBool,
 }
@@ -131,8 +131,7 @@ impl Node {
             if self.is_responsive.load(Ordering::Relaxed) {
                 return Ok(());
             }
-            let mut health = HealthClient::new(self.channel.clone());
-            let answer = tokio::time::timeout(timeout, health.check(HealthCheckRequest::default())).await;
+            let answer = tokio::time::timeout(timeout, self.connection.probe()).await;
             if let Err(status) = answer.map_err(|_| ProbeError::Silent)? {
                 let may_reconnect = came_too_late(&status);
                 let error = CallError::new(kind, &self.endpoint, status);
@@ -148,7 +147,7 @@ impl Node {
 
     fn health(&self) -> BoxFuture<'_, Health> {
         Box::pin(async move {
-            match HealthClient::new(self.probe_channel.clone()).check(HealthCheckRequest::default()).await {
+            match self.probe_connection.probe().await {
                 Ok(health) if health.get_ref().status() == ServingStatus::Serving => Health::Serving,
                 Ok(_) => Health::NotServing,
                 // Only an error of this side has a source.
@@ -230,9 +229,10 @@ impl Failover {
             return Err(SetupError::NoEndpoint);
         }
         let nodes = endpoints.into_iter().map(|(name, endpoint)| {
-            let channel = endpoint.connect_lazy();
-            let probe_channel = if probing == Probing::Eager { channel.clone() } else { endpoint.connect_lazy() };
-            Node { endpoint: name, channel, probing, probe_channel, is_responsive: AtomicBool::new(false) }
+            let connect = || Arc::new(Connection::new(endpoint.clone()));
+            let connection = connect();
+            let probe_connection = if probing == Probing::Eager { Arc::clone(&connection) } else { connect() };
+            Node { endpoint: name, connection, probing, probe_connection, is_responsive: AtomicBool::new(false) }
         });
         Ok(Self { nodes: nodes.collect(), preferred: AtomicUsize::new(0), timeout })
     }
@@ -268,7 +268,7 @@ impl Failover {
         loop {
             let at = self.next_node(&mut call).await?;
             let attempt =
-                Attempt { channel: self.nodes[at].channel.clone(), timeout: timeout.for_attempt(call.deadline) };
+                Attempt { channel: self.nodes[at].connection.channel(), timeout: timeout.for_attempt(call.deadline) };
             let answer = async {
                 let answer = send(attempt.clone()).await;
                 // Servers close old connections: SpiceDB after half a minute.
@@ -277,6 +277,7 @@ impl Failover {
             let error = match select(pin!(answer), self.wait_for_loss(at, &call)).await {
                 Either::Left((Ok(response), _)) => {
                     self.preferred.store(at, Ordering::Relaxed);
+                    self.nodes[at].connection.note_answer();
                     self.nodes[at].is_responsive.store(timeout != Timeout::Streams, Ordering::Relaxed);
                     return Ok(response);
                 }
@@ -414,6 +415,8 @@ impl Failover {
 #[cfg(test)]
 mod tests {
     use tonic::metadata::MetadataMap;
+    use tonic_health::pb::HealthCheckRequest;
+    use tonic_health::pb::health_client::HealthClient;
 
     use super::*;
     use crate::tests::{MockNode, frozen_node};

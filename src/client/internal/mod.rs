@@ -2,6 +2,7 @@
 //! `quorate-edge` only: nothing here is a part of the crate's interface, and any version may change it.
 
 mod call_error;
+mod connection;
 mod endpoint;
 mod failover;
 mod older_nodes;

@@ -18,7 +18,8 @@ use super::change_batches::Message;
 use crate::error::ConnectorError;
 use crate::tls::TlsMode;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Includes the DNS lookup, which the library makes itself, and which takes 5 s while the first name server is down.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a broker waits for new messages before it responds.
 const FETCH_WAIT: Duration = Duration::from_millis(500);

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_io::client_config;
+use quorate_io::{Resolver, client_config};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
@@ -269,7 +269,7 @@ async fn stream(address: &Address) -> Result<Box<dyn Stream>, ConnectError> {
         }
         Host::Name(name) => name,
     };
-    let mut tcp = TcpStream::connect((name.as_str(), address.port)).await?;
+    let mut tcp = TcpStream::connect(&*Resolver::shared().resolve(name, address.port).await?).await?;
     tcp.set_nodelay(true)?;
     let TlsMode::Verified { ca, client } = &address.tls else { return Ok(Box::new(tcp)) };
     tcp.write_all(&[0, 0, 0, 8, 4, 210, 22, 47]).await?;

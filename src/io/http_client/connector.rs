@@ -14,7 +14,7 @@ use http::uri::Scheme;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
 use hyper_util::client::legacy::connect::proxy::Tunnel;
-use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
+use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
@@ -22,6 +22,7 @@ use tower::{Service, ServiceExt as _};
 
 use crate::BoxError;
 use crate::proxy::ProxyServer;
+use crate::resolver::Resolver;
 
 /// Opens a connection with all its layers, within `timeout`.
 #[derive(Clone)]
@@ -73,9 +74,7 @@ impl Service<Uri> for TcpConnector {
 }
 
 async fn connect(destination: Uri, proxy: Option<ProxyServer>) -> Result<ClientStream, BoxError> {
-    let mut tcp = HttpConnector::new();
-    tcp.enforce_http(false);
-    tcp.set_nodelay(true);
+    let tcp = Resolver::shared().connector();
     let Some(ProxyServer { url, authorization }) = proxy else {
         return Ok(ClientStream { io: tcp.oneshot(destination).await?, is_to_proxy: false });
     };

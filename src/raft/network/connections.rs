@@ -20,9 +20,8 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper::rt::{Read, ReadBufCursor, Write};
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::client::legacy::connect::dns::Name;
 use parking_lot::{Mutex, MutexGuard};
+use quorate_io::Resolver;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::security::{Pem, Tls};
 use quorate_state_machine::codec::RECORD_BYTES;
@@ -39,7 +38,6 @@ use super::envelope::NodeRemoval;
 use super::foreign_servers::is_foreign_server;
 use super::message_stream::MessageStream;
 use super::peers::PEER_MESSAGE_BYTES;
-use super::resolver::Resolver;
 use super::transport::{CallError, OrderedStream, Rpc, Transport};
 use crate::tasks::Unattended;
 
@@ -285,13 +283,8 @@ fn connect(
         .keep_alive_timeout(timeout)
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(8 << 20);
-    let resolver = resolver.clone();
-    let resolve = move |name: Name| resolver.clone().resolve(name.as_str().to_owned()).boxed();
-    let mut tcp = HttpConnector::new_with_resolver(tower::service_fn(resolve));
-    // Encrypted connections have another scheme, which tonic handles.
-    tcp.enforce_http(false);
+    let mut tcp = resolver.connector();
     tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-    tcp.set_nodelay(true);
     let sockets = Sockets::default();
     let counting = sockets.clone();
     let channel = endpoint.connect_with_connector_lazy(MapResponse::new(tcp, move |io| counting.opened(io)));

@@ -21,7 +21,6 @@ mod introduction;
 mod message_stream;
 mod outbound;
 mod peers;
-mod resolver;
 mod routes;
 pub(crate) mod snapshot_delegation;
 mod snapshot_pacer;

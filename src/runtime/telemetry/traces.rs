@@ -98,7 +98,7 @@ impl Traces {
                 }
             })?;
         }
-        let channel = endpoint.connect_timeout(SEND_TIMEOUT).timeout(SEND_TIMEOUT).connect_lazy();
+        let channel = quorate_io::lazy_channel(&endpoint.connect_timeout(SEND_TIMEOUT).timeout(SEND_TIMEOUT));
         let exporter = opentelemetry_otlp::SpanExporter::builder()
             .with_tonic()
             .with_channel(channel)

@@ -4,14 +4,16 @@ Each COMMAND is a driver. It gets the arguments ENDPOINTS KEY STORE CA, and answ
 with one line: `done`, `allowed`, `denied`, or `error CODE MESSAGE`. The drivers run at the same time, against one cluster.
 """
 
+import select
 import shlex
 import signal
+import socket
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import grpc
@@ -48,10 +50,11 @@ class Driver:
 
 
 @contextmanager
-def drivers(folder: Path, endpoints: str, ca: str = "") -> Iterator[list[Driver]]:
+def drivers(folder: Path, endpoints: str | dict[str, str], ca: str = "") -> Iterator[list[Driver]]:
+    """`endpoints` are the same for all drivers, or given by language."""
     with Processes(folder, "driver") as started:
         for language, command in COMMANDS.items():
-            arguments = [*shlex.split(command), endpoints, KEY, STORE, ca]
+            arguments = [*shlex.split(command), endpoints if isinstance(endpoints, str) else endpoints[language], KEY, STORE, ca]
             started.spawn(language, arguments, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
         yield [Driver(language, started.processes[language]) for language in COMMANDS]
 
@@ -123,6 +126,24 @@ def retries_keep_their_key_and_a_revocation_that_is_not_enforced_is_an_error(fol
         server.stop(None).wait()
 
 
+def attempts_to_connect_stay_frequent_during_an_outage(folder: Path) -> None:
+    """The last attempt is due after 11 seconds. With gRPC's own backoff, it would come after more than three minutes."""
+
+    def refuse_attempts(driver: Driver) -> None:
+        assert driver.process.stdin
+        # Each of these calls retries for 20 seconds.
+        driver.process.stdin.write(b"check outage\n" * 4)
+        port, end = ports[driver.language], time.monotonic() + 80
+        for attempt in range(12):
+            assert select.select([port], [], [], max(0, end - time.monotonic()))[0], f"{driver.language}: {attempt} attempts"
+            port.accept()[0].close()
+
+    with ExitStack() as stack:
+        ports = {language: stack.enter_context(socket.create_server(("127.0.0.1", 0))) for language in COMMANDS}
+        endpoints = {language: f"127.0.0.1:{port.getsockname()[1]}" for language, port in ports.items()}
+        together(stack.enter_context(drivers(folder, endpoints)), refuse_attempts)
+
+
 def a_connection_with_a_ca_uses_tls(folder: Path) -> None:
     certificate = folder / "localhost.pem"
     request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost"
@@ -138,6 +159,7 @@ def a_connection_with_a_ca_uses_tls(folder: Path) -> None:
 end_on_signals()
 TESTS = [
     no_call_fails_while_a_follower_is_frozen_or_after_the_leader_is_killed,
+    attempts_to_connect_stay_frequent_during_an_outage,
     a_connection_with_a_ca_uses_tls,
     retries_keep_their_key_and_a_revocation_that_is_not_enforced_is_an_error,
 ]
