@@ -50,8 +50,8 @@ class Output:
         )
         return f"SELECT {self.is_current_sql()}, string_agg(concat_ws(',', d, n, p, c), ' ') FROM ({lists}) lists (d, n, p, c)"
 
-    def compare(self, documents: list[str]) -> None:
-        """Waits until the tables equal the checks, or claim to be current. Only `documents` must be complete."""
+    def compare(self, documents: dict[str, list[str]]) -> None:
+        """Waits until the tables equal the checks, or claim to be current. Only each permission's `documents` must be complete."""
         checks = self.checks()
         allowed = {(*grant, "f") for grant, answer in checks.items() if answer == "PERMISSIONSHIP_HAS_PERMISSION"}
         allowed |= {(*grant, "t") for grant, answer in checks.items() if answer != "PERMISSIONSHIP_NO_PERMISSION"}
@@ -63,7 +63,7 @@ class Output:
                 return False
             is_current, _, rows = result.stdout.partition("|")
             listed = {tuple(row.split(",")) for row in rows.split()}
-            expected = {row for row in allowed if row[0] in documents or row in listed}
+            expected = {row for row in allowed if row[0] in documents[row[1]] or row in listed}
             if is_current == "t":
                 compare("the permission tables", listed, expected)
             return listed == expected
@@ -80,6 +80,7 @@ class Output:
 class PermissionTables:
     def __init__(self, cluster: Cluster, postgres: Postgres) -> None:
         self.mirror = cluster.in_store("mirror")
+        self.view = ""
         self.of_model = Output(cluster, postgres, "default", ["viewer", "banned"])
         self.of_mirror = Output(cluster, postgres, "mirror", ["view", "read"])
 
@@ -89,6 +90,7 @@ class PermissionTables:
         self.of_mirror.start()
 
     def write_schema(self, view: tuple[str, bool]) -> None:
+        self.view = view[0]
         self.mirror.call("/v1/schema/write", {"schema": table_schema_text(*view)})
 
     def copy(self, relationships: set[str]) -> None:
@@ -109,8 +111,10 @@ class PermissionTables:
         self.copy(relationships)
         if choice % 29 == 0 or choice % 3 == 0:
             self.write_schema(TABLE_VIEWS[choice // 3 % len(TABLE_VIEWS)])
-        self.of_model.compare(DOCUMENTS)
-        # An object that no relationship of these names has no rows, even where a default allows it.
+        self.of_model.compare(dict.fromkeys(self.of_model.permissions, DOCUMENTS))
+        # An object without a relationship that the permission reads may have no rows, even where a default allows it.
+        stored = {it.partition("@")[0] for it in relationships}
         names = ["viewer", "owner", "banned", "barred"]
-        known = [d for d in DOCUMENTS if any(it.startswith(f"document:{d}#{name}@") for it in relationships for name in names)]
+        reads = {"view": [name for name in names if name in self.view], "read": names}
+        known = {p: [d for d in DOCUMENTS if any(f"document:{d}#{name}" in stored for name in read)] for p, read in reads.items()}
         self.of_mirror.compare(known)
