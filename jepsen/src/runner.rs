@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use tokio::task::{JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use crate::check::{LocalReads, Property, Record, RecordError, Settings, Thresholds, verify};
+use crate::check::{LocalReads, Property, Record, RecordError, Settings, Shortfall, Thresholds, verify};
 use crate::cluster::{Capabilities, Cluster, ClusterError, NodeStatus, Plan, Postgres, Regions, SourceLocation};
 use crate::history::{FaultKind, FaultRecord, LogEntry, Operation, Outcome, Request, Row, Store, Trail};
 use crate::monitor::Monitor;
@@ -33,6 +33,8 @@ const LOOK_AT_SOURCE: Duration = Duration::from_millis(200);
 /// the faults meanwhile.
 const OVERTIME: Duration = Duration::from_secs(120);
 const LOOK_AT_FAULTS: Duration = Duration::from_millis(200);
+/// The least time between two reports of what a run in overtime waits for.
+const REPORT_EVERY: Duration = Duration::from_secs(15);
 /// How long clients may take to end after the load stops.
 const LAST_ANSWERS: Duration = Duration::from_secs(20);
 /// How many watchers there are. The last of them watches the other store.
@@ -205,6 +207,7 @@ async fn perform(options: &Options, ground: &Capabilities) -> Result<Record, Run
         planned: Duration::from_secs(options.seconds),
         needed: options.thresholds.by_kind.clone(),
         faults: Arc::clone(&faults),
+        turn: Arc::default(),
         overtime: CancellationToken::new(),
         stop: stage.stop.clone(),
     };
@@ -369,45 +372,64 @@ async fn load(stage: &RunContext, options: &Options, lookout: &Monitor, faults: 
 async fn overtime(stage: &RunContext, options: &Options, lookout: &Monitor, progress: &nemesis::Progress) {
     let thresholds = &options.thresholds;
     let so_far = || progress.faults.lock().expect("nothing panics while it holds the faults").clone();
-    let lacks_faults =
-        || thresholds.by_kind.keys().any(|kind| nemesis::is_missing(*kind, &thresholds.by_kind, &so_far()));
+    let missing_faults = || -> Vec<Shortfall> {
+        let faults = so_far();
+        let kinds = thresholds.by_kind.iter().map(|(kind, needed)| Shortfall {
+            what: format!("fault {}", kind.name()),
+            seen: nemesis::effective(*kind, &faults),
+            needed: *needed,
+        });
+        kinds.filter(|kind| kind.seen < kind.needed).collect()
+    };
     let end = Instant::now() + OVERTIME.max(Duration::from_secs(options.seconds));
+    let mut next_report = Instant::now();
+    let mut is_waiting = |missing: Vec<Shortfall>| {
+        if !missing.is_empty() && next_report <= Instant::now() {
+            let all: Vec<String> =
+                missing.iter().map(|it| format!("{}: {} of {}", it.what, it.seen, it.needed)).collect();
+            let left = end.saturating_duration_since(Instant::now()).as_secs();
+            eprintln!("overtime, for at most {left} s more; waiting for {}", all.join("; "));
+            next_report = Instant::now() + REPORT_EVERY;
+        }
+        !missing.is_empty()
+    };
     // A missing kind comes sooner if the other tracks rest. They may, unless the operations of that time are needed.
-    if lacks_faults() && falls_short(stage, options, lookout, thresholds.without_faults(), Vec::new()).await {
+    if !missing_faults().is_empty()
+        && !missing(stage, options, lookout, thresholds.without_faults(), Vec::new()).await.is_empty()
+    {
         progress.overtime.cancel();
     }
-    while lacks_faults() && Instant::now() < end {
+    while is_waiting(missing_faults()) && Instant::now() < end {
         tokio::time::sleep(LOOK_AT_FAULTS).await;
     }
     while *thresholds != Thresholds::default() && Instant::now() < end {
         let began = Instant::now();
-        if !falls_short(stage, options, lookout, thresholds.clone(), so_far()).await {
+        if !is_waiting(missing(stage, options, lookout, thresholds.clone(), so_far()).await) {
             return;
         }
-        eprintln!("too little has happened so far: load and faults go on");
         progress.overtime.cancel();
         // Counting takes the processors from the load, so it gets a small part of the time.
         tokio::time::sleep_until(end.min(Instant::now() + LOOK_EVERY + 5 * began.elapsed()).into()).await;
     }
 }
 
-/// Whether the run so far has less than these thresholds demand.
-async fn falls_short(
+/// What the run so far lacks for these thresholds.
+async fn missing(
     stage: &RunContext,
     options: &Options,
     lookout: &Monitor,
     thresholds: Thresholds,
     faults: Vec<FaultRecord>,
-) -> bool {
+) -> Vec<Shortfall> {
     let local_reads = lookout.local_reads(options.regions.local_reads.clone());
     let (stage, settings) = (stage.clone(), Settings { local_reads, ..settings(options) });
     let counted = tokio::task::spawn_blocking(move || {
         // A history that cannot be read fails the run at its end.
-        let Ok(operations) = stage.recorder.operations() else { return false };
+        let Ok(operations) = stage.recorder.operations() else { return Vec::new() };
         let record = Record { faults, ..Record::new(settings, operations, Vec::new()) }.divided(Vec::new());
-        thresholds.needs_overtime(&record, stage.watched.load(Ordering::Relaxed))
+        thresholds.missing_so_far(&record, stage.watched.load(Ordering::Relaxed))
     });
-    counted.await.unwrap_or(false)
+    counted.await.unwrap_or_default()
 }
 
 /// Whether a property of `looks_for` is broken in what happened so far, up to some index. This only decides when a run

@@ -1,17 +1,12 @@
 //! What had to hold during faults: see [`Expectation`](crate::history::Expectation).
 
 use super::{Property, Record, Verdict};
-use crate::history::FaultRecord;
-
-/// How long after its end a fault may still disturb the cluster.
-const AFTERMATH_NS: u64 = 5_000_000_000;
 
 pub(super) fn check(record: &Record) -> Verdict {
     let mut verdict = Verdict::new(Property::Contained);
     for fault in &record.faults {
-        let overlaps = |other: &&FaultRecord| other.from <= fault.until && fault.from <= other.until + AFTERMATH_NS;
-        // A fault overlaps itself. Nodes of an earlier program are a disturbance, too.
-        let is_alone = record.faults.iter().filter(overlaps).count() == 1 && !record.settings.is_mixed;
+        // Nodes of an earlier program are a disturbance, too.
+        let is_alone = fault.is_alone(&record.faults) && !record.settings.is_mixed;
         for expectation in fault.expectations() {
             if !expectation.held && expectation.only_alone && !is_alone {
                 verdict.undecided += 1;
@@ -32,7 +27,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::history::Expectation;
+    use crate::history::{Expectation, FaultRecord};
     use crate::synthetic_record;
 
     #[test]

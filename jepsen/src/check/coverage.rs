@@ -164,13 +164,13 @@ fn chain_of(operation: &Operation) -> Option<u64> {
 }
 
 impl Thresholds {
-    /// Whether a run that goes on has too few operations, faults, or entries that its watchers got: `watched`. Packets,
-    /// expirations and rows follow the clock, and are known only at the end.
-    pub fn needs_overtime(&self, so_far: &Record, watched: u64) -> bool {
+    /// What a run that goes on has too little of: operations, faults, or entries that its watchers got: `watched`.
+    /// Packets, expirations and rows follow the clock, and are known only at the end.
+    pub fn missing_so_far(&self, so_far: &Record, watched: u64) -> Vec<Shortfall> {
         let known = Self { removals: 0, of_source: 0, late_packets: 0, ..self.clone() };
         let mut counts = counts(so_far);
         counts.insert(WATCH_ENTRIES.to_owned(), watched);
-        !known.shortfalls(&counts, &[]).is_empty()
+        known.shortfalls(&counts, &[])
     }
 
     /// The same, without what only faults bring.

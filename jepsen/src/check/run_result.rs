@@ -176,11 +176,12 @@ mod tests {
         assert_eq!(run_result.valid, Validity::Unknown);
         assert_eq!(run_result.shortfalls.len(), 1, "{:?}", run_result.shortfalls);
         assert_eq!(Validity::Unknown.exit_code(), 2);
-        assert!(record.settings.thresholds.needs_overtime(&record, 0), "the load of such a run goes on");
+        assert_eq!(record.settings.thresholds.missing_so_far(&record, 0), run_result.shortfalls, "the load goes on");
         let met = crate::check::Thresholds { writes: 1, watch_entries: 3, removals: 9, ..Default::default() };
-        assert!(!met.needs_overtime(&record, 3));
-        assert!(met.needs_overtime(&record, 2));
+        assert_eq!(met.missing_so_far(&record, 3), []);
+        assert_eq!(met.missing_so_far(&record, 2).len(), 1);
         let of_faults = crate::check::Thresholds { faults: 9, ..met };
-        assert!(of_faults.needs_overtime(&record, 3) && !of_faults.without_faults().needs_overtime(&record, 3));
+        assert_eq!(of_faults.missing_so_far(&record, 3).len(), 1);
+        assert_eq!(of_faults.without_faults().missing_so_far(&record, 3), []);
     }
 }

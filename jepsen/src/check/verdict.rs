@@ -241,13 +241,17 @@ impl Property {
                 "relationships of a source are those of its newest rows, and what a row took away never comes back"
             }
             Self::Backups => "a backup that reports success can be restored, and has the state of its index",
-            Self::Contained => "a copy takes no part, a node that lost entries is fenced, and slow disks stop no reads",
+            Self::Contained => {
+                "a copy takes no part, a node that lost entries is fenced, slow disks stop no reads, and a slow leader \
+                 hands over"
+            }
             Self::HashChain => "nodes that have applied the same have the same state",
             Self::Processes => {
                 "no node or edge ends by itself, panics, is fenced or differs from the others, unless its disk was harmed"
             }
             Self::Served => {
-                "after a time in which nobody asked, every node takes a write, and every node and edge answers a check"
+                "after a time in which nobody asked, every node takes a write, and every node and edge answers a check; \
+                 beside a slow leader, the other voters serve"
             }
             Self::Footprint => "memory and open files of a node that stays up come to rest",
         }

@@ -65,6 +65,11 @@ impl Cluster {
         self.spare_folder().join("continuous")
     }
 
+    /// Whether a continuous backup runs.
+    pub async fn has_continuous_backup(&self) -> bool {
+        self.shipper.lock().await.is_some()
+    }
+
     /// Kills the process of the continuous backup, and starts another, which runs through the faults that follow.
     async fn replace_shipper(&self) -> Result<(), String> {
         let endpoints: Vec<String> =

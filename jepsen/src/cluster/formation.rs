@@ -327,6 +327,11 @@ impl Cluster {
         statuses.iter().filter(|(_, status)| status.leads).max_by_key(|(_, status)| status.term).map(|(n, _)| *n)
     }
 
+    /// Whether any nodes are far apart.
+    pub fn has_regions(&self) -> bool {
+        self.plan.regions.are_apart()
+    }
+
     /// The regions of the plan that have local reads.
     pub fn local_read_regions(&self) -> &[usize] {
         &self.plan.regions.local_reads

@@ -4,11 +4,12 @@
 //! over the network. Clients, which use the bridge's own address, are never cut off.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::cleanup::Names;
 use super::command::{SystemError, inside, run, run_with};
 use super::formation::PEER_PORT;
-use super::packet_delay::{self, Delay, PacketCounts, Queues};
+use super::packet_delay::{self, Delay, Distance, PacketCounts, Queues};
 use super::regions::Regions;
 
 /// The network of one run. Dropping it removes it.
@@ -125,9 +126,17 @@ impl Network {
 
     /// Makes all packets between nodes late, and lets them overtake each other, until the returned value is dropped.
     pub fn delay(&self) -> Result<Delay, SystemError> {
-        // A queue has one reader.
-        let queues = self.far.clone().map_or_else(|| self.queues().map(Arc::new), Ok)?;
-        Ok(Delay::begin(queues))
+        Ok(Delay::begin(self.shared_queues()?))
+    }
+
+    /// Makes all packets between `node` and the others take `one_way` longer, until the returned value is dropped.
+    pub fn distance(&self, node: usize, one_way: Duration) -> Result<Distance, SystemError> {
+        Ok(Distance::begin(self.shared_queues()?, node, one_way))
+    }
+
+    /// A queue has one reader.
+    fn shared_queues(&self) -> Result<Arc<Queues>, SystemError> {
+        self.far.clone().map_or_else(|| self.queues().map(Arc::new), Ok)
     }
 
     /// From now on drops a quarter of what any of `from` sends to `to`.

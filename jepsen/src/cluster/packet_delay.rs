@@ -7,7 +7,7 @@
 use std::fs::File;
 use std::io::ErrorKind;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -41,6 +41,9 @@ struct Shared {
     over: AtomicBool,
     /// Whether packets overtake each other.
     scattered: AtomicBool,
+    /// The node whose packets take longer, in both directions, and by how many milliseconds.
+    distant: AtomicUsize,
+    distance_ms: AtomicU64,
     late: AtomicU64,
     overtaken: AtomicU64,
     dropped: AtomicU64,
@@ -67,7 +70,7 @@ impl Queues {
     /// the way from their sender. The ways begin with that from node 1.
     pub(super) fn open(nodes: impl Iterator<Item = (String, Vec<Link>)>) -> Result<Self, SystemError> {
         let mut queues = Self { shared: Arc::default(), threads: Vec::new() };
-        for (namespace, ways) in nodes {
+        for (node, (namespace, ways)) in (1..).zip(nodes) {
             let shared = Arc::clone(&queues.shared);
             let (say, heard) = std::sync::mpsc::channel();
             let inside = namespace.clone();
@@ -75,7 +78,7 @@ impl Queues {
             let thread = std::thread::spawn(move || match open(&inside) {
                 Ok(queue) => {
                     let _ = say.send(Ok(()));
-                    hold_back(queue, ways, &shared);
+                    hold_back(queue, node, ways, &shared);
                 }
                 Err(error) => drop(say.send(Err(error))),
             });
@@ -135,6 +138,24 @@ impl Drop for Delay {
     }
 }
 
+/// Delays all packets from and to one node until it is dropped.
+#[derive(Debug)]
+pub struct Distance(Arc<Queues>);
+
+impl Distance {
+    pub(super) fn begin(queues: Arc<Queues>, node: usize, one_way: Duration) -> Self {
+        queues.shared.distant.store(node, Ordering::Relaxed);
+        queues.shared.distance_ms.store(u64::try_from(one_way.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        Self(queues)
+    }
+}
+
+impl Drop for Distance {
+    fn drop(&mut self) {
+        self.0.shared.distance_ms.store(0, Ordering::Relaxed);
+    }
+}
+
 /// Moves this thread into the namespace, and opens the queue there.
 fn open(namespace: &str) -> std::io::Result<Queue> {
     setns(File::open(format!("/run/netns/{namespace}"))?, CloneFlags::CLONE_NEWNET)?;
@@ -150,14 +171,14 @@ fn open(namespace: &str) -> std::io::Result<Queue> {
 
 /// Delays packets until the end, then makes the kernel remove the queue. Closing it is not enough: a node that was
 /// started meanwhile has inherited the socket, and packets would wait for somebody to read it.
-fn hold_back(mut queue: Queue, ways: Vec<Link>, shared: &Shared) {
-    release(&mut queue, ways, shared);
+fn hold_back(mut queue: Queue, node: usize, ways: Vec<Link>, shared: &Shared) {
+    release(&mut queue, node, ways, shared);
     // The answer may be lost among packets; the request takes effect all the same.
     let _ = queue.unbind(QUEUE);
 }
 
 /// Releases each packet when it is due; at the end, all of them at once.
-fn release(queue: &mut Queue, ways: Vec<Link>, shared: &Shared) {
+fn release(queue: &mut Queue, node: usize, ways: Vec<Link>, shared: &Shared) {
     let mut wires = PacketQueue::new(ways);
     let count = |counter: &AtomicU64, more: u64| counter.fetch_add(more, Ordering::Relaxed);
     loop {
@@ -169,7 +190,11 @@ fn release(queue: &mut Queue, ways: Vec<Link>, shared: &Shared) {
                 let sender = packet.get_payload().get(SENDER).copied().map(usize::from);
                 let bytes = packet.get_original_len() as u64;
                 let scattered = shared.scattered.load(Ordering::Relaxed);
-                let arrival = Arrival { now: Instant::now(), sender, bytes, scattered };
+                let distant = shared.distant.load(Ordering::Relaxed);
+                let is_distant = node == distant || sender == Some(distant);
+                let distance = if is_distant { shared.distance_ms.load(Ordering::Relaxed) } else { 0 };
+                let arrival =
+                    Arrival { now: Instant::now() + Duration::from_millis(distance), sender, bytes, scattered };
                 if let Err(mut packet) = wires.take(arrival, packet) {
                     packet.set_verdict(Verdict::Drop);
                     count(&shared.dropped, u64::from(queue.verdict(packet).is_ok()));

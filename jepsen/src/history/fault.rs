@@ -95,11 +95,13 @@ pub enum FaultKind {
     HolderPause,
     /// Some regions, or all, lose their local reads, and get them back.
     LocalReads,
+    /// The leader is far from all others, or is stopped for most of the time, and stays so after it has handed over.
+    SlowLeader,
 }
 
 impl FaultKind {
     /// All of them, in the order of reports.
-    pub const ALL: [Self; 44] = [
+    pub const ALL: [Self; 45] = [
         Self::Kill,
         Self::Pause,
         Self::Restart,
@@ -144,6 +146,7 @@ impl FaultKind {
         Self::HolderCut,
         Self::HolderPause,
         Self::LocalReads,
+        Self::SlowLeader,
     ];
 
     /// Its name in reports.
@@ -193,6 +196,7 @@ impl FaultKind {
             Self::HolderCut => "holder-cut",
             Self::HolderPause => "holder-pause",
             Self::LocalReads => "local-reads",
+            Self::SlowLeader => "slow-leader",
         }
     }
 
@@ -218,7 +222,12 @@ impl FaultKind {
 
     /// Whether earlier programs do not withstand it.
     pub fn needs_present_nodes(self) -> bool {
-        matches!(self, Self::ClockJump | Self::Damage | Self::NodeCopy | Self::OldImage)
+        matches!(self, Self::ClockJump | Self::Damage | Self::NodeCopy | Self::OldImage | Self::SlowLeader)
+    }
+
+    /// Whether all other faults wait for it.
+    pub fn is_exclusive(self) -> bool {
+        self == Self::SlowLeader
     }
 
     /// Whether only a run with local reads can have it.
@@ -282,6 +291,15 @@ impl FaultRecord {
     pub const EXPECTATIONS: &'static str = "expectations";
     /// The field of `detail` with a [`RestoredBackup`].
     pub const BACKUP: &'static str = "backup";
+    /// How long after its end a fault may still disturb the cluster.
+    pub const AFTERMATH_NS: u64 = 5_000_000_000;
+
+    /// Whether none of the others among `all` faults may have disturbed the cluster during this one.
+    pub fn is_alone(&self, all: &[Self]) -> bool {
+        // A fault overlaps itself.
+        all.iter().filter(|other| other.from <= self.until && self.from <= other.until + Self::AFTERMATH_NS).count()
+            == 1
+    }
 
     /// What had to hold during the fault.
     pub fn expectations(&self) -> Vec<Expectation> {

@@ -240,6 +240,9 @@ const INSTALLED: &str = "installed a snapshot";
 
 /// Keeps a node away until all others have purged the log that it needs: it can only come back by a snapshot. The fault
 /// had an effect if the node logs that it did.
+///
+/// A node from which a continuous backup has read keeps its log for up to ten minutes. Beside such a backup, it is enough that
+/// the leader has purged its log.
 pub(super) async fn install(stage: &RunContext, victim: usize) -> Injection {
     let mut node = stage.cluster.node(victim).lock().await;
     if !answers(stage, victim, WELL).await {
@@ -260,6 +263,9 @@ pub(super) async fn install(stage: &RunContext, victim: usize) -> Injection {
         if let Some(others) = others(stage, victim, Duration::from_secs(2)).await {
             purged = others.iter().map(|status| status.purged).min().unwrap_or_default();
             had = had.min(others.iter().map(|status| status.applied).max().unwrap_or(u64::MAX));
+            if stage.cluster.has_continuous_backup().await {
+                purged = purged_by_leader(stage, had).await.unwrap_or(purged);
+            }
         }
         stage.wait(LOOK_EVERY).await;
     }
@@ -270,6 +276,18 @@ pub(super) async fn install(stage: &RunContext, victim: usize) -> Injection {
         by_snapshot = node.log_after(logged).contains(INSTALLED);
         tokio::time::sleep(LOOK_EVERY).await;
     }
-    let detail = json!({ "had at most": had, "purged everywhere": purged, "came by snapshot": by_snapshot });
+    let detail = json!({ "had at most": had, "purged": purged, "came by snapshot": by_snapshot });
     Injection { nodes: vec![victim], effective: Some(ran && started.is_ok() && by_snapshot), detail }
+}
+
+/// How far the leader has purged its log. If it still has what follows `had`, and another voter does not, it hands over.
+async fn purged_by_leader(stage: &RunContext, had: u64) -> Option<u64> {
+    let statuses = stage.cluster.statuses().await;
+    let (leader, status) = statuses.iter().filter(|(_, status)| status.leads).max_by_key(|(_, status)| status.term)?;
+    let successor = statuses.iter().find(|(node, other)| *node <= stage.cluster.voters() && other.purged > had);
+    if let Some((_, successor)) = successor.filter(|_| status.purged <= had) {
+        // The next look shows whether that has worked.
+        let _ = stage.cluster.client(*leader).transfer(successor.id).await;
+    }
+    Some(status.purged)
 }

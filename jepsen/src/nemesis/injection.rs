@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::edges_and_connectors::ProcessFault;
 use super::schedule::Step;
-use super::{disks, edges_and_connectors, local_reads, members, network, processes, volumes};
+use super::{disks, edges_and_connectors, local_reads, members, network, processes, slow_leader, volumes};
 use crate::history::FaultKind;
 use crate::workload::RunContext;
 
@@ -72,6 +72,7 @@ pub(super) async fn inflict(stage: &RunContext, step: Step, leader: Option<usize
         FaultKind::DiskFull => disks::disk_full(stage, victim, step.lasts).await,
         FaultKind::BitFlip => disks::bit_flip(stage, victim, step.lasts, luck).await,
         FaultKind::SlowDisk => disks::slow_disk(stage, led, step.on_leader).await,
+        FaultKind::SlowLeader => slow_leader::slow_leader(stage, step.on_leader).await,
         FaultKind::Replace => members::replace(stage, victim, led, luck).await,
         FaultKind::Damage => volumes::damage(stage, victim, step, luck).await,
         FaultKind::NodeCopy => volumes::copy(stage, victim, step.lasts).await,

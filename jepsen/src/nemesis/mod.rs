@@ -9,6 +9,7 @@ mod members;
 mod network;
 mod processes;
 mod schedule;
+mod slow_leader;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -19,6 +20,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 pub use schedule::{Step, least, least_faults, possible, schedule, spaced};
 use serde_json::json;
+use tokio::sync::RwLock;
 use tokio_util::sync::CancellationToken;
 
 use crate::history::{FaultKind, FaultRecord};
@@ -38,6 +40,8 @@ pub struct Progress {
     pub needed: BTreeMap<FaultKind, u64>,
     /// The faults that have ended.
     pub faults: Arc<Mutex<Vec<FaultRecord>>>,
+    /// Each running fault holds this: an [exclusive](FaultKind::is_exclusive) one for writing.
+    pub turn: Arc<RwLock<()>>,
     /// Is cancelled when the load goes on beyond the schedule for more of anything, which must not come from a calm cluster.
     pub overtime: CancellationToken,
     /// Is cancelled when the load stops.
@@ -57,7 +61,7 @@ async fn follow<F: Future<Output = FaultRecord>>(
     progress: &Progress,
     mut inject: impl FnMut(Step) -> F,
 ) {
-    let Progress { planned, needed, faults, overtime, stop } = progress;
+    let Progress { planned, needed, faults, turn, overtime, stop } = progress;
     let lock = || faults.lock().expect("nothing panics while it holds the faults");
     while !steps.is_empty() {
         let began = tokio::time::Instant::now();
@@ -67,9 +71,16 @@ async fn follow<F: Future<Output = FaultRecord>>(
                 continue;
             }
             let at = (began + step.at).max(tokio::time::Instant::now() + BREATH);
-            if stop.run_until_cancelled(tokio::time::sleep_until(at)).await.is_none() {
-                return;
-            }
+            let due = async {
+                tokio::time::sleep_until(at).await;
+                if !step.kind.is_exclusive() {
+                    return (Some(turn.read().await), None);
+                }
+                let alone = turn.write().await;
+                tokio::time::sleep(Duration::from_nanos(FaultRecord::AFTERMATH_NS) + BREATH).await;
+                (None, Some(alone))
+            };
+            let Some(_turn) = stop.run_until_cancelled(due).await else { return };
             let record = inject(step).await;
             lock().push(record);
         }
@@ -80,9 +91,13 @@ async fn follow<F: Future<Output = FaultRecord>>(
 }
 
 /// Whether a kind of fault has had an effect less often than is needed.
-pub fn is_missing(kind: FaultKind, needed: &BTreeMap<FaultKind, u64>, faults: &[FaultRecord]) -> bool {
-    let effective = faults.iter().filter(|fault| fault.kind == kind && fault.effective == Some(true));
-    needed.get(&kind).is_some_and(|needed| (effective.count() as u64) < *needed)
+fn is_missing(kind: FaultKind, needed: &BTreeMap<FaultKind, u64>, faults: &[FaultRecord]) -> bool {
+    needed.get(&kind).is_some_and(|needed| effective(kind, faults) < *needed)
+}
+
+/// How often a kind of fault has had an effect.
+pub fn effective(kind: FaultKind, faults: &[FaultRecord]) -> u64 {
+    faults.iter().filter(|fault| fault.kind == kind && fault.effective == Some(true)).count() as u64
 }
 
 /// The step of a track to do again. Of several missing kinds, it is the one that was not tried for the longest time.
@@ -153,6 +168,28 @@ mod tests {
         }
         assert_eq!(repetition(&steps, &needed, &faults), None);
         assert!(is_missing(Split, &needed, &faults) && !is_missing(Kill, &needed, &faults));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_leader_is_the_only_fault_at_its_time() {
+        let tracks = schedule(11, 150, 5, &Capabilities::firm(), &[FaultKind::Kill, FaultKind::SlowLeader]);
+        let progress = Progress { planned: Duration::from_secs(150), ..Progress::default() };
+        let began = tokio::time::Instant::now();
+        let now = || u64::try_from(began.elapsed().as_nanos()).unwrap();
+        let inject = async |step: Step| {
+            let from = now();
+            tokio::time::sleep(step.lasts).await;
+            let record = FaultRecord { from, until: now(), ..record(step.kind, true) };
+            // This clock stands still otherwise, and the next fault would begin at the very end of this one.
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            record
+        };
+        let all = futures::future::join_all(tracks.iter().map(|steps| follow(steps, &progress, inject)));
+        tokio::time::timeout(2 * progress.planned, all).await.expect_err("the tracks wait for overtime");
+        let faults = progress.faults.lock().unwrap();
+        let (slow, kills): (Vec<_>, Vec<_>) = faults.iter().partition(|fault| fault.kind.is_exclusive());
+        assert!(slow.len() > 2 && kills.len() > 2, "{faults:?}");
+        assert!(slow.iter().all(|fault| fault.is_alone(&faults)), "{faults:?}");
     }
 
     #[tokio::test(start_paused = true)]

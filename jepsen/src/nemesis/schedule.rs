@@ -93,6 +93,7 @@ const PROCEDURES: Round = &[
     (FaultKind::Backup, 1),
     (FaultKind::EdgeCopy, 1),
     (FaultKind::HistoryEnd, 1),
+    (FaultKind::SlowLeader, 1),
 ];
 
 const TRACKS: [Round; 5] = [NETWORK, NODES, MEANWHILE, BESIDE, PROCEDURES];
@@ -162,7 +163,7 @@ fn need(kind: FaultKind) -> Need {
         | FaultKind::HolderCut
         | FaultKind::RelayMove
         | FaultKind::EdgeCopy => Need::Namespaces,
-        FaultKind::Delay => Need::Queues,
+        FaultKind::Delay | FaultKind::SlowLeader => Need::Queues,
         FaultKind::Clock | FaultKind::ClockJump => Need::Clocks,
         FaultKind::SlowDisk => Need::Tracing,
     }
@@ -182,7 +183,10 @@ pub fn possible(kind: FaultKind, ground: &Capabilities) -> bool {
 /// The fewest nodes for a fault: a ring of three cuts nothing, and two voters cannot spare one.
 fn fewest_nodes(kind: FaultKind) -> usize {
     let four = matches!(kind, FaultKind::Ring | FaultKind::Membership);
-    let three = matches!(kind, FaultKind::Damage | FaultKind::OldImage | FaultKind::Replace | FaultKind::SlowDisk);
+    let three = matches!(
+        kind,
+        FaultKind::Damage | FaultKind::OldImage | FaultKind::Replace | FaultKind::SlowDisk | FaultKind::SlowLeader
+    );
     if four {
         4
     } else if three {
