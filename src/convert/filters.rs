@@ -14,11 +14,14 @@ pub fn to_column_storage(column: &FilterColumn) -> Result<ColumnStorage, Error> 
         Ok(Type::UuidHex) => Some(ColumnType::UuidHex),
         Ok(Type::UuidBytes) => Some(ColumnType::UuidBytes),
         Ok(Type::Timestamp) => Some(ColumnType::Timestamp),
+        Ok(Type::Timestamptz) => Some(ColumnType::TimestampTz),
+        Ok(Type::Boolean) => Some(ColumnType::Boolean),
+        Ok(Type::Double) => Some(ColumnType::Double),
         Err(_) => {
             let message = format!("this version does not know the column type {}; upgrade the node", column.r#type);
             return Err(Error::new(ErrorCode::InvalidArgument, message));
         }
     };
-    let FilterColumn { not_null, lower, trim, .. } = *column;
-    Ok(ColumnStorage { column_type, not_null, lower, trim, prefix: column.prefix.clone() })
+    let FilterColumn { not_null, lower, trim, prefix, true_value, false_value, .. } = column.clone();
+    Ok(ColumnStorage { column_type, not_null, lower, trim, prefix, true_value, false_value })
 }

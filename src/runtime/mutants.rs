@@ -133,7 +133,7 @@ pub enum Mutant {
     FilterNullAsInSql,
     /// A filter forgets the suspensions. The engine looks for it itself.
     FilterIgnoresSuspensions,
-    /// A filter takes the id `007` for the integer 7. The engine looks for it itself.
+    /// A filter takes the id `007` for the integer 7, or compares a cell of the wrong type. The engine looks for it itself.
     FilterReadsAnyNumber,
     /// Permission tables stay open after a failure, or keep their rows after a schema change. The output looks for it itself.
     PermissionTables,
@@ -271,7 +271,7 @@ impl Mutant {
             "object-keeps-usersets" => Self::ObjectKeepsUsersets,
             "filter-null-as-in-sql" => Self::FilterNullAsInSql,
             "filter-ignores-suspensions" => Self::FilterIgnoresSuspensions,
-            "filter-reads-any-number" => Self::FilterReadsAnyNumber,
+            "filter-reads-any-number" | "filter-reads-any-cell" => Self::FilterReadsAnyNumber,
             "tables-stay-open" | "tables-ignore-schema-changes" => Self::PermissionTables,
             "move-without-suspensions" => Self::MoveWithoutSuspensions,
             "move-ignores-rollout" => Self::MoveIgnoresRollout,

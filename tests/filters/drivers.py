@@ -66,6 +66,8 @@ class Databases:
         self.postgres.execute("CREATE COLLATION any_case (provider = icu, locale = 'und-u-ks-level2', deterministic = false)")
         where: Json = {"host": "127.0.0.1", "port": mysql_port} if mysql_port else start_mariadb(stack, folder)
         self.mysql = pymysql.connect(user="root", autocommit=True, **where).cursor()
+        # MySQL's default mode refuses the date 0000-00-00, which older tables have.
+        self.mysql.execute("SET sql_mode = 'STRICT_TRANS_TABLES'")
         self.mysql.execute(f"CREATE DATABASE filters{os.getpid()}")
         stack.callback(self.mysql.execute, f"DROP DATABASE filters{os.getpid()}")
         self.mysql.execute(f"USE filters{os.getpid()}")
@@ -129,7 +131,8 @@ class Databases:
         model = type(
             table.name, (models.Model,), {"__module__": __name__, "n": models.IntegerField(primary_key=True), "Meta": meta}
         )
-        reflected = sqlalchemy.Table(table.name, sqlalchemy.MetaData(), autoload_with=self.sqlalchemy)
+        is_in_postgres = all(column.types[0] for column in table.columns.values())
+        reflected = sqlalchemy.Table(table.name, sqlalchemy.MetaData(), autoload_with=self.sqlalchemy if is_in_postgres else None)
 
         def query(answer: Json, first: str = "") -> str:
             return f"SELECT n FROM {table.name} WHERE {first}{answer['sql']['condition']}"
@@ -158,7 +161,7 @@ class Databases:
         yield "sqlite3", "SQLITE", {"placeholder": "@p1"}, lambda it: self.sqlite.execute(query(it), named(it))
         if all(column.suits_plans for column in table.columns.values()):
             yield "SQLAlchemy", "PLAN", {}, lambda it: self.sqlalchemy.execute(sqlalchemy_by_plan(reflected, it))
-        if not table.name.startswith("random"):
+        if table.name in ("optional", "required"):
             yield "Prisma", "PLAN", {}, lambda it: self.in_node({"table": table.name, "filter": it["filter"]})
 
 

@@ -5,15 +5,13 @@ import random
 import sys
 import tempfile
 from collections import Counter
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
 from drivers import Databases, Driver, Json
 from harness import Cluster, end_on_signals
 from random_tables import CAVEATS, CONTEXT, PERMISSIONS, SCHEMA, Table, tables
-
-MUTANT = "filter-reads-any-number"
 
 
 class WrongRows(Exception):
@@ -148,14 +146,14 @@ def main() -> None:
         numbered = [
             it for it in all_tables if any(column.description.get("type") == "TYPE_INTEGER" for column in it.columns.values())
         ]
-        mutant = Node(stack, options.binary, numbered, MUTANT)
-        try:
-            for table in numbered:
-                compare(mutant, table, drivers[table.name], chance)
-        except WrongRows:
-            print(f"filters: indexes are used, and {MUTANT} is caught")
-            return
-        sys.exit(f"{MUTANT} is not caught; only a debug build of the tests has mutants")
+        odd = [it for it in all_tables if it.name.startswith("odd")]
+        for name, suspects in [("filter-reads-any-number", numbered), ("filter-reads-any-cell", odd)]:
+            mutant = Node(stack, options.binary, suspects, name)
+            with suppress(WrongRows):
+                for table in suspects:
+                    compare(mutant, table, drivers[table.name], chance)
+                sys.exit(f"{name} is not caught; only a debug build of the tests has mutants")
+        print("filters: indexes are used, and both mutants are caught")
 
 
 if __name__ == "__main__":

@@ -28,13 +28,14 @@ definition TABLE/document {
     permission labelled = among(label, ["a", "it's \"b\\", ""]) + (light(weight) - has(level))
     permission unlabelled = subject.admin - (among(label, ["a", "ü"]) + public)
     permission current = subject.admin - over(context.now, ends)
+    permission senior = cleared(level, subject.clearance) + (over(context.now, ends) - light(weight))
 }"""
 CAVEATS = """use attributes
 caveat cleared(have int, need int) { have >= need }
 caveat among(one string, all list<string>) { one in all }
-caveat light(weight double) { weight < 1.5 || weight == 7.25 }
+caveat light(weight double) { weight < 1.5 || weight == 7.25 || (weight > 50.0 && weight < 77.002834) || weight > 99.0 }
 caveat over(now timestamp, ends timestamp) { now >= ends }"""
-PERMISSIONS = ["view", "shared", "elsewhere", "labelled", "unlabelled", "current"]
+PERMISSIONS = ["view", "shared", "elsewhere", "labelled", "unlabelled", "current", "senior"]
 CONTEXT = {"now": "2030-01-01T00:00:00.5Z"}
 
 
@@ -53,7 +54,7 @@ class Column:
     undescribed_is_exact: bool | None = True
     # Whether the database compares cells as the cluster compares ids, which query plans need.
     suits_plans: bool = True
-    # A row with a rare capital may be missing.
+    # If not, allowed rows may be missing: those with a rare capital, or with a cell that is not of the described type.
     is_exact: bool = True
 
     def id(self, value: Any) -> str:
@@ -128,9 +129,55 @@ ATTRIBUTES = {
     "label": Column(
         ["text", "varchar(20) CHARACTER SET latin1", "TEXT COLLATE NOCASE"], {}, ["a", "A", "a ", "it's \"b\\", "ü", "u"]
     ),
-    "weight": Column(["float8", "double", "REAL"], {}, [0.1, 1.5, 7.25]),
+    # SQLite 3.40 reads the last number with an error in the last bit.
+    "weight": Column(["float8", "double", "REAL"], {}, [0.1, 1.5, 7.25, 77.002834]),
     "public": Column(["boolean"] * 3, {}, [True, False, False]),
 }
+
+
+def flag(types: Sequence[str | None], yes: Any, no: Any, description: dict[str, Any], **others: Any) -> Column:
+    return Column(types, description, [True, False], lambda it: [yes if it else no], **{"suits_plans": False, **others})
+
+
+def spoiled(column: Column, types: Sequence[str | None], *cells: Any) -> Column:
+    """Some rows have one of `cells`, whatever value the cluster has for them."""
+    spellings = column.cells
+    return replace(column, types=types, cells=lambda it: [*spellings(it), *cells], suits_plans=False, is_exact=False)
+
+
+def loose(types: Sequence[str | None], name: str, values: Sequence[Any], **others: Any) -> Column:
+    """Ids that are not all of the described type, or not in its spelling."""
+    return Column(types, {"type": f"TYPE_{name}"}, values, strays=["eve"], suits_plans=False, is_exact=False, **others)
+
+
+YES_NO = {"type": "TYPE_TEXT", "trueValue": "Y", "falseValue": "N"}
+ONE_ZERO = {"type": "TYPE_TEXT", "trueValue": "1", "falseValue": "0"}
+DIGITS = [None, "enum('0','1')", "TEXT"]
+STRINGS = [None, "varchar(50)", "TEXT"]
+# Columns that a database compares unlike the cluster. Each gets a table in which all other columns are ordinary.
+ODD_COLUMNS = [
+    ("public", flag(DIGITS, "1", "0", {"type": "TYPE_BOOLEAN"})),
+    ("public", flag(DIGITS, "1", "0", ONE_ZERO)),
+    ("public", flag(DIGITS, "1", "0", {"type": "TYPE_INTEGER"}, is_exact=False)),
+    ("public", flag([None, "bit(1)", "INTEGER"], 1, 0, {})),
+    ("public", flag([None, "enum('Y','N')", "TEXT"], "Y", "N", YES_NO, undescribed_is_exact=False)),
+    ("public", flag(["char(1)"] * 3, "Y", "N", YES_NO, undescribed_is_exact=None, suits_plans=True)),
+    ("public", flag(["smallint"] * 3, 1, 0, {"type": "TYPE_INTEGER"}, undescribed_is_exact=None, suits_plans=True)),
+    ("public", spoiled(flag([], "Y", "N", YES_NO), STRINGS, "y", "")),
+    ("level", spoiled(ATTRIBUTES["level"], STRINGS, "", "high")),
+    ("level", spoiled(ATTRIBUTES["level"], ["numeric", None, None], "NaN")),
+    ("level", Column([None, "enum('2','1','0')", None], {}, [0, 1, 2], lambda it: [str(it)], suits_plans=False, is_exact=False)),
+    ("weight", spoiled(ATTRIBUTES["weight"], ["float8", None, "REAL"], "NaN")),
+    ("weight", spoiled(ATTRIBUTES["weight"], STRINGS, "", "heavy")),
+    ("ends", spoiled(ZONED, [None, "datetime(6)", "TEXT"], "0000-00-00 00:00:00", 0)),
+    ("ends", replace(ZONED, description={"type": "TYPE_TIMESTAMP"}, suits_plans=False)),
+    ("ends", replace(UNZONED, description={"type": "TYPE_TIMESTAMPTZ"}, undescribed_is_exact=True, suits_plans=False)),
+    ("id", loose(["varchar(36)"] * 3, "TEXT", UUIDS, cells=lambda it: [it, it.upper()])),
+    ("id", loose(STRINGS, "UUID", [*UUIDS[:4], *NO_UUIDS])),
+    ("parent", loose(STRINGS, "UUID", UUIDS, cells=lambda it: [it, f"urn:uuid:{it}"], undescribed_is_exact=None)),
+    ("parent", loose(["text", *STRINGS[1:]], "UUID_HEX", NO_UUIDS)),
+    ("parent", loose(STRINGS, "INTEGER", ["0", "7", "007", "7x", "ann", str(LONG), str(LONG + 1)])),
+]
 SUBJECT_TYPES = {"level": "int", "label": "string", "weight": "double", "public": "bool", "ends": "timestamp"}
 
 
@@ -179,7 +226,7 @@ class Table:
 
 
 def tables(seed: int, count: int) -> list[Table]:
-    """The two tables of schema.prisma, and `count` random ones."""
+    """The two tables of schema.prisma, `count` random ones, and one for each odd column."""
     chance = random.Random(seed)
 
     def required(column: Column) -> Column:
@@ -199,4 +246,6 @@ def tables(seed: int, count: int) -> list[Table]:
         columns = {"id": IDS[number % len(IDS)], "parent": chance.choice(kinds), "owner": chance.choice(kinds), **ATTRIBUTES}
         columns["ends"] = chance.choice([ZONED, UNZONED]) if kinds == IDS else ZONED
         found.append(Table(f"random{number}", {name: varied(name, it) for name, it in columns.items()}))
+    ordinary = {**optional, "id": replace(INTEGER, values=range(40))}
+    found += [Table(f"odd{number}", {**ordinary, name: column}) for number, (name, column) in enumerate(ODD_COLUMNS)]
     return [table.fill(chance) for table in found]

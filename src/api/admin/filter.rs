@@ -145,6 +145,11 @@ fn from_filter(
     format: &Format,
     needs_id: bool,
 ) -> FilterResourcesResponse {
+    let condition = match format {
+        Format::Plan(table) => table.within_types(condition, false),
+        Format::Elasticsearch(names) => names.storage().within_types(condition, true),
+        Format::Sql(..) => condition,
+    };
     let condition = if needs_id { condition.with_id() } else { condition };
     let kind = match condition {
         RowCondition::Constant(true) => Kind::AlwaysAllowed,

@@ -137,7 +137,7 @@ impl ColumnNames {
         Self { storage, ..self }
     }
 
-    pub(super) fn storage(&self) -> &TableStorage {
+    pub fn storage(&self) -> &TableStorage {
         &self.storage
     }
 

@@ -13,6 +13,7 @@ mod error;
 mod evaluation;
 mod index;
 mod sql;
+mod sql_guards;
 mod storage;
 
 use std::collections::{BTreeMap, BTreeSet};

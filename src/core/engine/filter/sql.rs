@@ -2,7 +2,8 @@
 //!
 //! Invariants: each parameter is a string, which every driver can bind and none rounds, and the statement converts it to the
 //! column's type. Strings are compared by bytes, whatever the column's collation. The only values in the statement's text are
-//! booleans, and integers and UUIDs where an index needs a literal.
+//! booleans, powers of two, and integers and UUIDs where an index needs a literal. [`super::sql_guards`] keeps cells of the wrong
+//! type from passing.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -10,6 +11,7 @@ use std::sync::LazyLock;
 use super::columns::ColumnNames;
 use super::condition::{Column, ColumnTest, Comparison, Order, RowCondition};
 use super::storage::{ColumnStorage, ColumnType, is_integer, uuid_digits, with_hyphens};
+use super::{has_bug, sql_guards};
 use crate::caveat::ValueType;
 use SqlDialect::{Mysql, Postgresql, Sqlite};
 
@@ -93,7 +95,11 @@ enum Cast {
     Text,
     Integer,
     Double,
-    Time { has_zone: bool },
+    Time {
+        has_zone: bool,
+    },
+    /// A time in PostgreSQL, as seconds since 1970.
+    Epoch,
     Uuid,
     Bytes,
 }
@@ -131,21 +137,47 @@ impl Writer<'_> {
         let quote = if self.options.dialect == Postgresql { '"' } else { '`' };
         let parts: Vec<String> = self.names.of(column).split('.').map(|part| format!("{quote}{part}{quote}")).collect();
         let name = parts.join(".");
+        // In MySQL, `IS NULL` also holds for the date `0000-00-00`.
+        let has_zero_dates = self.options.dialect == Mysql && column.value_type() == ValueType::Timestamp;
+        let is_null = format!("{name} {} NULL", if has_zero_dates { "<=>" } else { "IS" });
         let test = match comparison {
-            Comparison::In(values) if values.is_empty() => return format!("{name} IS NULL"),
-            Comparison::NotIn(values) if values.is_empty() => return format!("{name} IS NOT NULL"),
+            Comparison::In(values) if values.is_empty() => return is_null,
+            Comparison::NotIn(values) if values.is_empty() => format!("{name} IS NOT NULL"),
             Comparison::In(values) => self.list(column, &name, values, true),
             Comparison::NotIn(values) => self.list(column, &name, values, false),
             Comparison::Order(order, value) => self.order(column, &name, *order, value),
         };
-        if *or_null { format!("({test} OR {name} IS NULL)") } else { test }
+        let test = match self.guard(column, &name, comparison) {
+            Some(guard) => format!("({test} AND {guard})"),
+            None => test,
+        };
+        if *or_null { format!("({test} OR {is_null})") } else { test }
+    }
+
+    /// What a cell must satisfy for `comparison` to mean anything.
+    fn guard(&self, column: &Column, name: &str, comparison: &Comparison) -> Option<String> {
+        let (storage, dialect) = (self.names.storage().of(column), self.options.dialect);
+        let of = match column.value_type() {
+            ValueType::Bool => ColumnType::Boolean,
+            ValueType::Int | ValueType::Uint => ColumnType::Integer,
+            ValueType::Double => ColumnType::Double,
+            ValueType::Timestamp => ColumnType::Timestamp,
+            ValueType::String | ValueType::Duration | ValueType::IpAddress => storage.column_type?,
+        };
+        let is_needed = match comparison {
+            Comparison::NotIn(values) => !values.is_empty() || *column != Column::Id,
+            Comparison::In(_) => dialect != Postgresql && of != ColumnType::Boolean,
+            Comparison::Order(order, _) => dialect != Postgresql || matches!(order, Order::Greater | Order::AtLeast),
+        };
+        let guard = sql_guards::guard(dialect, of, name, &self.text(name, storage));
+        guard.filter(|_| is_needed && !has_bug("filter-reads-any-cell"))
     }
 
     fn cast(&self, column: &Column) -> Cast {
         match (column.value_type(), self.names.storage().of(column).column_type) {
             (ValueType::Int | ValueType::Uint, _) | (_, Some(ColumnType::Integer)) => Cast::Integer,
             (ValueType::Double, _) => Cast::Double,
-            (ValueType::Timestamp, described) => Cast::Time { has_zone: described.is_none() },
+            (ValueType::Timestamp, described) => Cast::Time { has_zone: described != Some(ColumnType::Timestamp) },
             (_, Some(ColumnType::Uuid)) if self.options.dialect == Postgresql => Cast::Uuid,
             (_, Some(ColumnType::UuidBytes)) => Cast::Bytes,
             _ => Cast::Text,
@@ -153,11 +185,17 @@ impl Writer<'_> {
     }
 
     fn list(&mut self, column: &Column, name: &str, values: &BTreeSet<String>, is_in: bool) -> String {
+        let (storage, dialect, cast) = (self.names.storage().of(column), self.options.dialect, self.cast(column));
         if column.value_type() == ValueType::Bool {
-            return format!("{name} = {}", if values.contains("true") == is_in { "TRUE" } else { "FALSE" });
+            let flag = values.contains("true") == is_in;
+            return match dialect {
+                Mysql => sql_guards::flag_in_mysql(name, &self.text(name, storage), flag),
+                Postgresql | Sqlite => format!("{name} = {}", if flag { "TRUE" } else { "FALSE" }),
+            };
         }
-        let (names, dialect, cast) = (self.names, self.options.dialect, self.cast(column));
         let is_comparable = |value: &&String| match (dialect, cast) {
+            // The guard excludes the rows that have such a value.
+            _ if !storage.can_hold(value) => false,
             // PostgreSQL refuses a string with a NUL. SQLite may read only what is before the NUL, and let other rows pass.
             (Postgresql, _) => !value.contains('\0'),
             (Sqlite, Cast::Text) => !is_in || !value.contains('\0'),
@@ -170,10 +208,9 @@ impl Writer<'_> {
         if values.is_empty() {
             return if is_in { "1 = 0".to_owned() } else { format!("{name} IS NOT NULL") };
         }
-        let storage = names.storage().of(column);
         let list = List { name, storage, values: &values, is_in };
         let is_uuid = matches!(storage.column_type, Some(ColumnType::Uuid | ColumnType::UuidHex));
-        let is_untyped_id = storage.column_type.is_none() && !matches!(column, Column::Attribute(..));
+        let is_id = !matches!(column, Column::Attribute(..));
         let tests = match cast {
             Cast::Text if is_uuid && is_in => {
                 // Some frameworks store capitals. The usual collations of MySQL ignore case.
@@ -183,12 +220,14 @@ impl Writer<'_> {
             }
             Cast::Text if is_uuid => vec![self.none_of_uuids(list)],
             Cast::Text => {
-                // Unless the request gives the type, a ban must hold however the column stores a UUID.
+                // A ban must hold however the column stores a UUID.
                 let (uuids, others): (Vec<String>, Vec<String>) =
-                    values.iter().cloned().partition(|it| is_untyped_id && !is_in && uuid_digits(it).is_some());
+                    values.iter().cloned().partition(|it| !is_in && uuid_digits(it).is_some());
                 let mut tests = Vec::new();
                 if !others.is_empty() {
-                    let is_native = is_untyped_id && self.options.native_ids && !storage.lower && !storage.trim;
+                    // A description takes nothing from the bans of native ids.
+                    let is_open = !is_in || storage.column_type.is_none();
+                    let is_native = is_id && is_open && self.options.native_ids && !storage.lower && !storage.trim;
                     let others = List { values: &others, ..list };
                     tests = match dialect {
                         Postgresql => self.strings_in_postgresql(others, is_native),
@@ -201,13 +240,14 @@ impl Writer<'_> {
                 }
                 tests
             }
+            Cast::Time { .. } if dialect == Postgresql => vec![self.among(&epoch(name), Cast::Epoch, &values, is_in)],
             _ => vec![self.among(name, cast, &values, is_in)],
         };
         if tests.len() == 1 { tests.concat() } else { format!("({})", tests.join(" AND ")) }
     }
 
     /// The column as a string, trimmed if the cluster has it so.
-    fn text(&self, List { name, storage, .. }: List<'_>) -> String {
+    fn text(&self, name: &str, storage: &ColumnStorage) -> String {
         let text = match self.options.dialect {
             Postgresql => format!("CAST({name} AS text) COLLATE \"default\""),
             Mysql => format!("CONVERT({name} USING utf8mb4)"),
@@ -218,8 +258,7 @@ impl Writer<'_> {
 
     /// The column is none of the UUIDs, whether it has them as bytes or as strings of any spelling.
     fn none_of_uuids(&mut self, list: List<'_>) -> String {
-        let (name, text) = (list.name, self.text(list));
-        let digits = format!("lower(replace(replace(replace({text}, '-', ''), '{{', ''), '}}', ''))");
+        let (name, digits) = (list.name, sql_guards::uuid_digits(&self.text(list.name, list.storage)));
         let digits = match self.options.dialect {
             Postgresql => format!("replace({digits}, chr(92) || 'x', '')"),
             Mysql => format!("IF(length({name}) = 16, CAST(lower(hex({name})) AS BINARY), CAST({digits} AS BINARY))"),
@@ -230,7 +269,7 @@ impl Writer<'_> {
     }
 
     fn strings_in_postgresql(&mut self, list: List<'_>, is_native: bool) -> Vec<String> {
-        let (List { name, storage, values, is_in }, text) = (list, self.text(list));
+        let (List { name, storage, values, is_in }, text) = (list, self.text(list.name, list.storage));
         let are_integers = || values.iter().all(|it| is_integer(it) && it.parse::<i64>().is_ok());
         let are_uuids =
             || values.iter().all(|it| uuid_digits(it).is_some_and(|hex| with_hyphens(&hex).eq_ignore_ascii_case(it)));
@@ -263,7 +302,7 @@ impl Writer<'_> {
     }
 
     fn strings_in_mysql(&mut self, list: List<'_>, is_native: bool) -> Vec<String> {
-        let (List { name, storage, values, is_in }, text) = (list, self.text(list));
+        let (List { name, storage, values, is_in }, text) = (list, self.text(list.name, list.storage));
         let mut tests = Vec::new();
         // The index finds candidates, by the column's collation or even as doubles. The bytes decide. Only ASCII is in every
         // character set.
@@ -293,7 +332,7 @@ impl Writer<'_> {
     }
 
     fn strings_in_sqlite(&mut self, list: List<'_>, is_native: bool) -> Vec<String> {
-        let (List { name, storage, values, is_in }, text) = (list, self.text(list));
+        let (List { name, storage, values, is_in }, text) = (list, self.text(list.name, list.storage));
         // A column of numbers would take `07` for 7, and in one without a type, as in FTS5, 7 would escape a ban of `7`. Only
         // then is the column converted, since that keeps its index from use.
         let is_misread = |text: &String| {
@@ -333,9 +372,9 @@ impl Writer<'_> {
         match self.options.dialect {
             Postgresql => {
                 // A driver must see the parameter as a string. The planner evaluates `string_to_array` once, and sees the values;
-                // a cast of a string to an array, or to a time, would run for each row unless it is a subquery.
+                // a cast of a string to an array would run for each row unless it is a subquery.
                 let is_simple = |value: &String| !value.is_empty() && !value.contains(',');
-                let array = if plain.iter().all(is_simple) && !matches!(cast, Cast::Time { .. }) {
+                let array = if plain.iter().all(is_simple) {
                     format!("string_to_array(CAST({} AS text), ',')", self.parameter(plain.join(",")))
                 } else {
                     let quoted = |value: &String| format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""));
@@ -345,14 +384,14 @@ impl Writer<'_> {
                 };
                 format!("{side} {}(CAST({array} AS {type_name}[]))", if is_in { "= ANY" } else { "<> ALL" })
             }
-            // Under OR, MySQL would run a subquery for each row, and use no index.
-            Mysql => {
+            // Under OR, MySQL would run a subquery for each row, and use no index. In SQLite, each double has its own expression.
+            Mysql | Sqlite if self.options.dialect == Mysql || cast == Cast::Double => {
                 let each: Vec<String> = values.iter().map(|value| self.converted(cast, value)).collect();
                 format!("{side} {not}IN ({})", each.join(", "))
             }
             // `unhex` needs SQLite 3.41.
             Sqlite if cast == Cast::Bytes => format!("{side} {not}IN (x'{}')", plain.join("', x'")),
-            Sqlite => {
+            Mysql | Sqlite => {
                 let list = self.parameter(serde_json::Value::from(plain).to_string());
                 let side = self.comparable(side, cast);
                 format!("{side} {not}IN (SELECT CAST(value AS {type_name}) FROM json_each({list}))")
@@ -368,8 +407,15 @@ impl Writer<'_> {
             Order::AtLeast => ">=",
         };
         let cast = self.cast(column);
-        let value = self.converted(cast, value);
-        format!("{} {operator} {value}", self.comparable(name, cast))
+        let bound = self.converted(cast, value);
+        if self.options.dialect != Postgresql || !matches!(cast, Cast::Time { .. }) {
+            return format!("{} {operator} {bound}", self.comparable(name, cast));
+        }
+        // If the column's type is not the described one, the connection's time zone shifts the comparison that the index serves,
+        // by less than a day. So the seconds decide. The planner must not count the same test twice.
+        let sign = if matches!(order, Order::Less | Order::AtMost) { '+' } else { '-' };
+        let exact = format!("{} {operator} {}", epoch(name), self.converted(Cast::Epoch, value));
+        format!("({name} {operator} {bound} {sign} interval '2 days' AND COALESCE({exact}, FALSE))")
     }
 
     /// A time in SQLite becomes its microseconds since 1970. SQLite's own functions round to milliseconds, so they get no
@@ -385,6 +431,10 @@ impl Writer<'_> {
 
     /// Adds a parameter for one value, and returns the expression that converts it.
     fn converted(&mut self, cast: Cast, value: &str) -> String {
+        if let (Sqlite, Cast::Double, Ok(number)) = (self.options.dialect, cast, value.parse()) {
+            let (integer, scaling) = exact_double(number);
+            return format!("(CAST({} AS INTEGER) * 1.0{scaling})", self.parameter(integer.to_string()));
+        }
         let type_name = self.type_name(cast, std::iter::once(value));
         let parameter = self.parameter(self.value(cast, value));
         match (self.options.dialect, cast) {
@@ -400,7 +450,7 @@ impl Writer<'_> {
     fn type_name<'v>(&self, cast: Cast, values: impl Iterator<Item = &'v str> + Clone) -> &'static str {
         let [postgresql, mysql, sqlite] = match cast {
             Cast::Integer if values.clone().all(|it| it.parse::<i64>().is_ok()) => ["bigint", "SIGNED", "INTEGER"],
-            Cast::Integer => ["numeric", "DECIMAL(65)", "NUMERIC"],
+            Cast::Integer | Cast::Epoch => ["numeric", "DECIMAL(65)", "NUMERIC"],
             Cast::Double => ["float8", "DOUBLE", "REAL"],
             Cast::Time { has_zone: true } => ["timestamptz", "DATETIME(6)", "INTEGER"],
             Cast::Time { has_zone: false } => ["timestamp", "DATETIME(6)", "INTEGER"],
@@ -422,12 +472,8 @@ impl Writer<'_> {
             (Cast::Time { .. }, Mysql) | (Cast::Time { has_zone: false }, Postgresql) => {
                 plain.replace('T', " ").replace('Z', "")
             }
-            (Cast::Time { .. }, Sqlite) => {
-                // The last day of the year 9999 is beyond a `jiff::Timestamp`.
-                let time =
-                    plain.trim_end_matches('Z').parse::<jiff::civil::DateTime>().expect("it was written as a time");
-                time.duration_since(jiff::civil::date(1970, 1, 1).at(0, 0, 0, 0)).as_micros().to_string()
-            }
+            (Cast::Time { .. }, Sqlite) => microseconds(plain).to_string(),
+            (Cast::Epoch, _) => format!("{}e-6", microseconds(plain)),
             (Cast::Bytes, Postgresql) => format!("\\x{plain}"),
             _ => plain.to_owned(),
         }
@@ -446,6 +492,31 @@ impl Writer<'_> {
             (Some(Placeholder::PercentName), _) => format!("%(p{number})s"),
         }
     }
+}
+
+/// The seconds since 1970 of a column in PostgreSQL. For no type do they depend on the connection's time zone.
+fn epoch(name: &str) -> String {
+    format!("extract(epoch FROM {name})")
+}
+
+/// The microseconds since 1970 of a time in UTC.
+fn microseconds(plain: &str) -> i128 {
+    // The last day of the year 9999 is beyond a `jiff::Timestamp`.
+    let time = plain.trim_end_matches('Z').parse::<jiff::civil::DateTime>().expect("it was written as a time");
+    time.duration_since(jiff::civil::date(1970, 1, 1).at(0, 0, 0, 0)).as_micros()
+}
+
+/// A finite `number` as an integer, and the powers of two that scale it: 3 and ` / 2` for 1.5. SQLite computes that exactly,
+/// while it reads some decimal fractions with an error in the last bit.
+fn exact_double(number: f64) -> (i64, String) {
+    let (mut integer, mut exponent) = (number, 0_i32);
+    while integer.is_finite() && (integer.fract() != 0.0 || integer.abs() > 2_f64.powi(53)) {
+        (integer, exponent) =
+            if integer.fract() == 0.0 { (integer / 2.0, exponent + 1) } else { (integer * 2.0, exponent - 1) };
+    }
+    let (operator, bits) = (if exponent < 0 { '/' } else { '*' }, exponent.unsigned_abs());
+    let factors = (0..bits).step_by(62).map(|done| format!(" {operator} {}", 1_u64 << (bits - done).min(62)));
+    (integer as i64, factors.collect::<Vec<_>>().concat())
 }
 
 /// The capitals beyond ASCII that a cell can have if its lower case is among `values`. A database that lowers one of them unlike

@@ -1,9 +1,11 @@
 //! How the application's table stores ids and values, and the conversion between its spelling and the cluster's.
 //!
 //! Invariant: a cell has one id, which [`ColumnStorage::to_id`] gives, and no other id grants its row. Since only tests are
-//! negated, a list of grants may shrink and a list of exclusions may grow without a wrong allow.
+//! negated, a list of grants may shrink and a list of exclusions may grow without a wrong allow. A ban of an id that
+//! the column should not have stays in the condition: the column may have that id all the same.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
 use super::condition::{Column, ColumnTest, Comparison, RowCondition};
 use super::has_bug;
@@ -24,6 +26,10 @@ pub enum ColumnType {
     UuidBytes,
     /// Without a time zone, in UTC.
     Timestamp,
+    TimestampTz,
+    Boolean,
+    /// Or a decimal.
+    Double,
 }
 
 /// What a request says about one column.
@@ -37,6 +43,9 @@ pub struct ColumnStorage {
     pub trim: bool,
     /// What the cluster has before the value.
     pub prefix: String,
+    /// How a column of strings or integers stores a flag; empty if the request does not say.
+    pub true_value: String,
+    pub false_value: String,
 }
 
 /// The columns that a request describes.
@@ -46,8 +55,7 @@ pub struct TableStorage {
     pub columns: BTreeMap<RelationName, ColumnStorage>,
 }
 
-static UNDESCRIBED: ColumnStorage =
-    ColumnStorage { column_type: None, not_null: false, lower: false, trim: false, prefix: String::new() };
+static UNDESCRIBED: LazyLock<ColumnStorage> = LazyLock::new(ColumnStorage::default);
 
 impl TableStorage {
     pub fn of(&self, column: &Column) -> &ColumnStorage {
@@ -58,10 +66,24 @@ impl TableStorage {
         described.unwrap_or(&UNDESCRIBED)
     }
 
-    /// `condition` with the values as the table spells them, and without tests for NULL in columns that have none.
+    /// `condition` with the values as the table spells them.
     pub(super) fn convert(&self, condition: RowCondition, escaped_ids: bool) -> RowCondition {
         condition.with_tests(&|ColumnTest { column, comparison, or_null }| {
             let storage = self.of(&column);
+            let or_null = or_null && !storage.not_null;
+            if let (Column::Attribute(name, ValueType::Bool), Some((of, spellings))) = (&column, storage.flag()) {
+                let is_wanted = |flag: &bool| match &comparison {
+                    Comparison::In(flags) => flags.contains(&flag.to_string()),
+                    Comparison::NotIn(flags) => !flags.contains(&flag.to_string()),
+                    Comparison::Order(..) => false,
+                };
+                let cells = spellings.into_iter().filter(|(flag, _)| is_wanted(flag)).map(|(_, cell)| cell.to_owned());
+                return RowCondition::test(
+                    Column::Attribute(name.clone(), of),
+                    Comparison::In(cells.collect()),
+                    or_null,
+                );
+            }
             let is_escaped = escaped_ids && !matches!(column, Column::Attribute(..));
             let cells = |ids: BTreeSet<String>, grants: bool| -> BTreeSet<String> {
                 ids.iter().filter_map(|id| storage.to_cell(id, is_escaped, grants)).collect()
@@ -71,10 +93,23 @@ impl TableStorage {
                 Comparison::NotIn(ids) => Comparison::NotIn(cells(ids, false)),
                 order @ Comparison::Order(..) => order,
             };
-            if storage.not_null && matches!(&comparison, Comparison::NotIn(cells) if cells.is_empty()) {
-                return RowCondition::Constant(true);
+            RowCondition::test(column, comparison, or_null)
+        })
+    }
+
+    /// A converted `condition` for readers that refuse what a column's type rules out, as ORMs do: without tests for NULL in
+    /// columns that have none, and without bans of ids that are no integers or no UUIDs. If `uuids_are_strings`, the latter stay.
+    pub fn within_types(&self, condition: RowCondition, uuids_are_strings: bool) -> RowCondition {
+        condition.with_tests(&|ColumnTest { column, mut comparison, or_null }| {
+            let storage = self.of(&column);
+            if let Comparison::NotIn(cells) = &mut comparison {
+                let takes_any = uuids_are_strings && storage.column_type != Some(ColumnType::Integer);
+                cells.retain(|cell| takes_any || storage.can_hold(cell));
+                if storage.not_null && cells.is_empty() {
+                    return RowCondition::Constant(true);
+                }
             }
-            RowCondition::test(column, comparison, or_null && !storage.not_null)
+            RowCondition::test(column, comparison, or_null)
         })
     }
 }
@@ -85,7 +120,7 @@ impl ColumnStorage {
         let cell = if self.trim { cell.trim_matches(' ') } else { cell };
         let text = match self.column_type {
             Some(ColumnType::Uuid | ColumnType::UuidHex | ColumnType::UuidBytes) => {
-                with_hyphens(&uuid_digits(cell.strip_prefix("\\x").unwrap_or(cell))?)
+                with_hyphens(&uuid_digits(cell.strip_prefix("\\x").or(cell.strip_prefix("0x")).unwrap_or(cell))?)
             }
             Some(ColumnType::Integer) if !is_integer(cell) => return None,
             _ if self.lower => cell.to_lowercase(),
@@ -110,29 +145,65 @@ impl ColumnStorage {
             Some(ColumnType::Integer) if has_bug("filter-reads-any-number") => {
                 return text.parse::<i64>().ok().map(|number| number.to_string());
             }
-            Some(ColumnType::Integer) if !is_integer(&text) => return None,
+            _ if !self.can_hold(&text) => text,
             Some(ColumnType::Uuid) => with_hyphens(&uuid_digits(&text)?),
             Some(ColumnType::UuidHex | ColumnType::UuidBytes) => uuid_digits(&text)?,
-            Some(ColumnType::Integer | ColumnType::Text | ColumnType::Timestamp) | None => text,
+            Some(_) | None => text,
         };
         (!grants || self.to_id(&cell, is_escaped).is_some_and(|own| own == id)).then_some(cell)
+    }
+
+    /// Whether `cell` is of the column's type, as far as that is a type of ids.
+    pub(super) fn can_hold(&self, cell: &str) -> bool {
+        match self.column_type {
+            Some(ColumnType::Integer) => is_integer(cell),
+            Some(ColumnType::Uuid | ColumnType::UuidHex | ColumnType::UuidBytes) => uuid_digits(cell).is_some(),
+            Some(_) | None => true,
+        }
+    }
+
+    /// For a flag that is stored as a string or an integer: that type, and the cell for each value.
+    pub fn flag(&self) -> Option<(ValueType, [(bool, &str); 2])> {
+        let spellings = [(true, self.true_value.as_str()), (false, self.false_value.as_str())];
+        match self.column_type? {
+            ColumnType::Text => Some((ValueType::String, spellings)),
+            ColumnType::Integer if !self.names_flag_values() => Some((ValueType::Int, [(true, "1"), (false, "0")])),
+            ColumnType::Integer => Some((ValueType::Int, spellings)),
+            _ => None,
+        }
+    }
+
+    fn names_flag_values(&self) -> bool {
+        !self.true_value.is_empty() || !self.false_value.is_empty()
     }
 
     /// Checks that such a column can hold values of the type `of`.
     pub(super) fn check(&self, of: ValueType) -> Result<(), &'static str> {
         let fits = match self.column_type {
             None => true,
-            Some(ColumnType::Timestamp) => of == ValueType::Timestamp,
-            Some(ColumnType::Integer) => matches!(of, ValueType::String | ValueType::Int | ValueType::Uint),
-            Some(_) => of == ValueType::String,
+            Some(ColumnType::Timestamp | ColumnType::TimestampTz) => of == ValueType::Timestamp,
+            Some(ColumnType::Boolean) => of == ValueType::Bool,
+            Some(ColumnType::Double) => matches!(of, ValueType::Double | ValueType::Int | ValueType::Uint),
+            Some(ColumnType::Integer) => {
+                matches!(of, ValueType::String | ValueType::Int | ValueType::Uint | ValueType::Bool)
+            }
+            Some(ColumnType::Text) => matches!(of, ValueType::String | ValueType::Bool),
+            Some(ColumnType::Uuid | ColumnType::UuidHex | ColumnType::UuidBytes) => of == ValueType::String,
         };
-        let is_text = of == ValueType::String && matches!(self.column_type, None | Some(ColumnType::Text));
+        let is_text = self.column_type.map_or(of == ValueType::String, |it| it == ColumnType::Text);
+        let flag = self.flag().filter(|_| of == ValueType::Bool).map(|(_, cells)| cells.map(|(_, cell)| cell));
+        let is_cell = |cell: &str| !cell.is_empty() && self.can_hold(cell);
         if !fits {
             Err("the column type cannot hold the values that the schema gives it; choose another type, or none")
         } else if (self.lower || self.trim) && !is_text {
             Err("`lower` and `trim` are only for text columns")
         } else if !self.prefix.is_empty() && of != ValueType::String {
             Err("a prefix is only for ids and strings")
+        } else if flag.is_none() && self.names_flag_values() {
+            // A node of version 1.1 ignores the values, but refuses these types for a flag.
+            Err("values for true and false are only for a `bool` attribute, and need the type text or integer")
+        } else if flag.is_some_and(|[yes, no]| yes == no || !is_cell(yes) || !is_cell(no)) {
+            Err("give two different values of the column's type for true and false, such as `true=Y:false=N`")
         } else {
             Ok(())
         }

@@ -23,6 +23,8 @@ const SCHEMA: &str = r#"
     caveat before(left string, right string) { left < right }
     caveat over(now timestamp, end timestamp) { now >= end }
     caveat fits(label string, weight double, strict bool) { strict ? label == "a'b" : !(label in ["x", "y"]) && weight < 1.5 }
+    caveat under(weight double, limit double) { weight < limit }
+    caveat exactly(weight double, limit double) { weight == limit }
     caveat at_work(office bool) { office }
     definition user { attribute clearance: int; attribute admin: bool }
     definition folder {
@@ -44,6 +46,10 @@ const SCHEMA: &str = r#"
         attribute weight: double
         attribute end: timestamp
         attribute tags: set<string>
+        attribute hidden: bool
+        permission shown = subject.admin - hidden
+        permission cheap = under(weight, context.limit)
+        permission priced = exactly(weight, context.limit)
         permission view = (viewer + owner + parent->view) - banned
         permission manage = view + subject.admin
         permission read = parent->view & cleared(subject.clearance, level)
@@ -129,12 +135,17 @@ fn what_reads_a_column_stays_a_condition_and_the_rest_becomes_ids() {
         ("filed root parent", "{}", "parent IS NOT NULL"),
         ("filed root", "{}", "id = ANY({a})"),
         ("early ann label", "{}", "id = ANY({a})"),
-        ("light ann label weight", r#"{"strict":true}"#, "(weight IS NOT NULL AND label = ANY({a'b}))"),
+        (
+            "light ann label weight",
+            r#"{"strict":true}"#,
+            "((weight IS NOT NULL AND weight <> CAST('NaN' AS numeric)) AND label = ANY({a'b}))",
+        ),
         ("light ann label weight", r#"{"strict":false}"#, "(label <> ALL({x,y}) AND weight < CAST(1.5 AS float8))"),
         (
             "current root end",
             r#"{"now":"2030-01-01T01:00:00.123456789+01:00"}"#,
-            "end > CAST(2030-01-01T00:00:00.123456Z AS timestamptz)",
+            "(end > CAST(2030-01-01T00:00:00.123456Z AS timestamptz) - interval '2 days' AND \
+             COALESCE(extract(epoch FROM end) > CAST(1893456000123456e-6 AS numeric), FALSE))",
         ),
     ] {
         assert_eq!(shown(&question(asked), json), expected, "{asked}");
@@ -314,16 +325,64 @@ fn an_id_matches_the_row_that_has_it_in_the_spelling_of_its_type() {
         (prefixed, numbers, "n_7 0 n_-07", "1", "023"),
         (of(ColumnType::Integer), "(0), (7)", "007 +7 -0 7x", "", "01"),
         (of(ColumnType::Integer), "(9223372036854775807)", "99999999999999999999", "", "0"),
-        (of(ColumnType::UuidHex), hex.as_str(), uuid, "01", "2"),
-        (of(ColumnType::UuidHex), hex.as_str(), capitals, "", "2"),
-        (of(ColumnType::UuidBytes), bytes.as_str(), uuid, "0", "1"),
+        (of(ColumnType::UuidHex), hex.as_str(), uuid, "01", ""),
+        (of(ColumnType::UuidHex), hex.as_str(), capitals, "", ""),
+        (of(ColumnType::UuidBytes), bytes.as_str(), uuid, "0", ""),
         (ColumnStorage::default(), hex.as_str(), uuid, "", "2"),
         (ColumnStorage::default(), bytes.as_str(), uuid, "", "1"),
+        (of(ColumnType::Text), hex.as_str(), uuid, "", "2"),
+        // A cell that is not of the described type matches no grant and every ban.
+        (of(ColumnType::Integer), "('7'), ('007'), ('x'), (''), ('8')", "7 0", "0", "4"),
+        (of(ColumnType::Integer), "('x'), (8)", "x", "", "1"),
+        (of(ColumnType::UuidHex), hex.as_str(), "0", "", "01"),
+        (of(ColumnType::UuidBytes), hex.as_str(), uuid, "", ""),
         (normalised.clone(), names, "ann Bob", "01", "23"),
         (normalised, names, "=C3=A9mile", "", "013"),
     ] {
         assert_eq!(passing(&storage, cells, "viewer", ids), granted, "{storage:?} {ids:?}");
         assert_eq!(passing(&storage, cells, "banned", ids), not_banned, "{storage:?} {ids:?}");
+    }
+}
+
+fn flag(column_type: ColumnType, yes: &str, no: &str) -> ColumnStorage {
+    let (true_value, false_value) = (yes.to_owned(), no.to_owned());
+    ColumnStorage { column_type: Some(column_type), true_value, false_value, ..ColumnStorage::default() }
+}
+
+#[test]
+fn a_flag_with_a_third_value_matches_every_ban() {
+    let database = Connection::open_in_memory().unwrap();
+    let rows = "('a', 'Y'), ('b', 'N'), ('c', 'n'), ('d', NULL), ('e', 0), ('f', -1), ('g', '')";
+    database.execute_batch(&format!("CREATE TABLE document (id, hidden); INSERT INTO document VALUES {rows}")).unwrap();
+    for (storage, expected) in [
+        (ColumnStorage::default(), "de"),
+        (flag(ColumnType::Boolean, "", ""), "de"),
+        (flag(ColumnType::Integer, "", ""), "de"),
+        (flag(ColumnType::Integer, "0", "-1"), "df"),
+        (flag(ColumnType::Text, "Y", "N"), "bd"),
+    ] {
+        let mut question = question("shown root hidden");
+        question.storage.columns.insert(relation_name("hidden"), storage);
+        let names = names(&question).stored_as(question.storage.clone());
+        let sql = Sql::new(ask(&question, "{}").unwrap().condition, &names, SqlOptions::new(SqlDialect::Sqlite));
+        assert_eq!(selected(&database, "document", &sql).into_iter().collect::<String>(), expected, "{sql:?}");
+    }
+}
+
+#[test]
+fn sqlite_compares_a_double_to_its_last_bit() {
+    let database = Connection::open_in_memory().unwrap();
+    database.execute_batch("CREATE TABLE document (id, weight REAL)").unwrap();
+    for limit in ["0.1", "-77.000123", "1.5", "0.0", "3.0", "1e23", "1e-300", "5e-324", "1e308"] {
+        let (json, limit) = (format!(r#"{{"limit":{limit}}}"#), serde_json::from_str::<f64>(limit).unwrap());
+        let rows =
+            "REPLACE INTO document (rowid, id, weight) VALUES (1, 'a', ?), (2, 'b', ?), (3, 'c', ?), (4, 'd', '')";
+        database.execute(rows, [limit.next_down(), limit, limit.next_up()]).unwrap();
+        for (asked, expected) in [("cheap ann weight", "a"), ("priced ann weight", "b")] {
+            let sql = sql(&question(asked), &json, SqlDialect::Sqlite);
+            assert!(sql.parameters.iter().all(|it| it.parse::<i64>().is_ok()), "{sql:?}");
+            assert_eq!(selected(&database, "document", &sql).into_iter().collect::<String>(), expected, "{sql:?}");
+        }
     }
 }
 
@@ -335,9 +394,14 @@ fn a_description_must_fit_its_column() {
         ("parent", of(ColumnType::Timestamp), "cannot hold"),
         ("parent", ColumnStorage { lower: true, ..of(ColumnType::Integer) }, "only for text"),
         ("level", ColumnStorage { prefix: "n".to_owned(), ..ColumnStorage::default() }, "only for ids"),
+        ("level", ColumnStorage { true_value: "1".to_owned(), ..of(ColumnType::Integer) }, "only for a `bool`"),
+        ("hidden", ColumnStorage { true_value: "Y".to_owned(), ..ColumnStorage::default() }, "need the type"),
+        ("hidden", of(ColumnType::Text), "two different values"),
+        ("hidden", flag(ColumnType::Text, "Y", "Y"), "two different values"),
+        ("hidden", flag(ColumnType::Integer, "Y", "0"), "two different values"),
         ("owner", of(ColumnType::Text), "not among the columns"),
     ] {
-        let mut question = question("read ann parent level");
+        let mut question = question("read ann parent level hidden");
         question.storage.columns.insert(relation_name(column), storage);
         let error = ask(&question, "{}").unwrap_err().to_string();
         assert!(error.contains(column) && error.contains(reason), "{error}");
