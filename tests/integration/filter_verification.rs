@@ -8,6 +8,7 @@ use crate::harness::{Cluster, KEY, Postgres, Settings, binary, run_command, touc
 
 const SCHEMA: &str = "use attributes
 caveat small(amount int) { amount < 100 }
+caveat over(due timestamp, now timestamp) { due <= now }
 definition user {}
 definition team { relation manager: user }
 definition expense {
@@ -16,6 +17,8 @@ definition expense {
     relation banned: user
     attribute amount: int
     attribute paid: bool
+    attribute due: timestamp
+    permission remind = team->manager & over(due, context.now)
     permission approve = team->manager - submitter - banned
     permission pay = (team->manager & small(amount)) - paid
 }";
@@ -41,13 +44,15 @@ async fn cluster() -> Cluster {
         format!("expense:{B}#amount@int:100"),
         format!("expense:{C}#amount@int:3"),
         format!("expense:{C}#paid@bool:true"),
+        format!("expense:{A}#due@timestamp:2030-01-01T00=3A00=3A00Z"),
     ];
     cluster.client(0).write(tuples.map(|tuple| touch(&tuple))).await.expect("valid");
     cluster
 }
 
-/// Runs `permission filter expense …`, which must end with `code`, and print each of `expected`, but no password.
-async fn verify(cluster: &Cluster, password: &str, arguments: &str, code: i32, expected: &[&str]) {
+/// Runs `permission filter expense …`, which must end with `code`, and print each of `expected`, but no password. Returns the
+/// flags that it advises.
+async fn verify(cluster: &Cluster, password: &str, arguments: &str, code: i32, expected: &[&str]) -> Option<String> {
     let mut command = binary();
     command.args(["permission", "filter", "expense"]).args(arguments.split(' ')).args(["--consistency", "full"]);
     command.args(["--endpoint", &cluster.nodes[0].client_address, "--key", KEY]).env("PGPASSWORD", password);
@@ -55,6 +60,7 @@ async fn verify(cluster: &Cluster, password: &str, arguments: &str, code: i32, e
     let printed = format!("{}{}", ran.out, ran.err);
     let is_right = expected.iter().all(|words| printed.contains(words)) && !printed.contains("secret");
     assert!(ran.code == Some(code) && is_right, "{arguments}: {ran:#?}");
+    ran.out.lines().find_map(|line| line.strip_prefix("use ")).map(str::to_owned)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -75,7 +81,11 @@ async fn a_table_in_postgresql_is_compared_with_checks() {
     let (lower, clean) = (format!("{plain}:lower --table"), "0 differences, 0 misspelled ids");
     let own = format!("row {B}: the filter selects it, but a check");
     for (arguments, code, expected) in [
-        (format!("{plain} --table expenses"), 1, &[own.as_str(), "use --columns submitter:lower"][..]),
+        (
+            format!("{plain} --table expenses"),
+            1,
+            &[own.as_str(), "use --columns submitter:lower,team=e.team_id:integer\n"][..],
+        ),
         (format!("{lower} public.expenses"), 0, &["compared 4 rows, of which the filter selects 2", clean][..]),
         (format!("{lower} expenses --fixed team=1"), 0, &["selects 1", clean][..]),
         (format!("{lower} expenses --sample 2 --json"), 0, &["\"rows\":2", "\"differences\":[]"][..]),
@@ -95,8 +105,67 @@ async fn a_table_in_postgresql_is_compared_with_checks() {
     for source in [url.replace('@', ":secret/1@"), "mysql://app:secret@127.0.0.1/app".to_owned()] {
         verify(&cluster, password, &right.replace(&url, &source), 2, &[]).await;
     }
+    let (user, server) = url.trim_start_matches("postgresql://").split_once('@').expect("it has a user");
+    let server = server.split('?').next().expect("it has a beginning");
+    let escaped: String =
+        password.bytes().flat_map(|byte| format!("%{byte:02X}").into_bytes()).map(char::from).collect();
+    postgres.sql("CREATE SCHEMA crm; CREATE VIEW crm.expenses AS SELECT * FROM public.expenses LIMIT 3");
+    for source in [
+        format!("postgresql://{user}:{escaped}@{server}?schema=crm&connection_limit=5"),
+        format!("jdbc:postgresql://{server}?user={user}&password={escaped}&currentSchema=crm"),
+    ] {
+        verify(&cluster, "a wrong secret", &right.replace(&url, &source), 0, &["compared 3 rows"]).await;
+    }
     postgres.stop().await;
     verify(&cluster, password, &right, 1, &["no connection to"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_description_is_compared_with_the_catalog_and_the_advice_leads_to_a_clean_run() {
+    let mut cluster = cluster().await;
+    let Some(mut postgres) = Postgres::start(cluster.spare_addresses().0).await else { return };
+    postgres.sql(&format!(
+        "CREATE DOMAIN moment AS timestamptz;
+         CREATE TYPE answer AS ENUM ('yes', 'no');
+         CREATE TABLE t (id uuid PRIMARY KEY, team int, due moment, plain timestamp, paid char(1), submitter text, amount real);
+         INSERT INTO t VALUES ('{A}', 1, '2030-01-01Z', '2030-01-01', 'N', NULL, 20), ('{B}', 1, NULL, NULL, 'N', ' Ann', 100),
+             ('{C}', 1, NULL, NULL, 'Y', 'bob', 3);
+         CREATE VIEW v AS SELECT upper(id::text)::varchar(36) AS id, team::text, submitter, (paid = 'Y')::int AS paid,
+             CASE paid WHEN 'Y' THEN 'yes' ELSE 'no' END::answer, ARRAY[team] AS teams FROM t"
+    ));
+    let (url, password) = (postgres.url(), postgres.secret().1);
+    let remind = r#"remind user:ann --context {"now":"2030-01-01T01:00:00Z"}"#;
+    let (pay, approve) = ("pay user:ann", "approve user:ann");
+    for (query, table, given, problem, advice) in [
+        (remind, "t", "--columns due:timestamp,team", "due: its type is moment", "--columns due:timestamptz,team"),
+        (remind, "t", "--columns due=plain", "timestamp without time zone", "--columns due=plain:timestamp"),
+        (pay, "t", "--columns paid:boolean", "character(1)", "--columns paid:text:true=Y:false=N"),
+        (pay, "t", "--columns paid:true=y:false=n", "it has Y and N", "--columns paid:text:true=Y:false=N"),
+        (pay, "t", "--columns team:bigint:not-null", "can be NULL", "--columns team:integer"),
+        (pay, "t", "--id-type uuid-hex:not-null", "its type is uuid", "--id-type uuid:not-null"),
+        (pay, "v --id-type lower", "--columns paid", "its type is integer", "--columns paid:integer"),
+        (pay, "v --id-type lower", "--columns paid=answer", "answer", "--columns paid=answer:text:true=yes:false=no"),
+        (
+            approve,
+            "v",
+            "--id-type uuid:not-null --columns submitter,team:integer",
+            "character varying(36)",
+            "--id-type text:not-null:lower --columns submitter:trim:lower,team:text",
+        ),
+    ] {
+        let command = format!("{query} --verify {url} --table {table}");
+        let advised = verify(&cluster, password, &format!("{command} {given}"), 1, &[problem]).await;
+        assert_eq!(advised.as_deref(), Some(advice), "{given}");
+        for flags in [advice.to_owned(), format!("{given} {advice}")] {
+            verify(&cluster, password, &format!("{command} {flags}"), 0, &["compared 3 rows"]).await;
+        }
+    }
+    for (table, given) in [("t", "amount,paid:true=Y:false=N"), ("v --id-type lower", "paid:integer,team=teams")] {
+        let command = format!("{pay} --verify {url} --table {table}");
+        let advised = verify(&cluster, password, &format!("{command} --columns {given}"), 1, &["leave it out"]).await;
+        verify(&cluster, password, &format!("{command} {}", advised.expect("advice")), 0, &["compared 3 rows"]).await;
+    }
+    postgres.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -109,7 +178,9 @@ async fn rows_of_a_csv_file_are_compared_with_checks() {
     );
     let in_utf16: Vec<u8> = "\u{feff}".encode_utf16().chain(rows.encode_utf16()).flat_map(u16::to_le_bytes).collect();
     let (approve, pay) = ("approve user:ann --columns team,submitter", "pay user:ann --columns team,amount,paid");
-    let lower = format!("{approve}:lower");
+    let (lower, yes_no) = (format!("{approve}:lower"), format!("{pay}:true=Y:false=N"));
+    let plain = format!("id,team,amount,paid\n{A},1,20,N\n{B},1,100\n{C},1,3,Y\n");
+    let saved = format!("sep=;\nExpenses of May\n{}\n;;;\n# the end\n(3 rows)\n", plain.replace(',', ";"));
     for (content, arguments, code, expected) in [
         (rows.clone().into_bytes(), approve, 1, "1 difference, 1 misspelled id"),
         (in_utf16, lower.as_str(), 0, "compared 4 rows, of which the filter selects 2"),
@@ -117,8 +188,12 @@ async fn rows_of_a_csv_file_are_compared_with_checks() {
         (rows.replace(";100;", ";99;").into_bytes(), pay, 1, "the filter selects it, but a check does not allow it"),
         (rows.replace(A, "a b").into_bytes(), pay, 1, "no object can have its id"),
         (rows.replace(";100;", ";many;").into_bytes(), pay, 2, "line 4: \"many\" is not of the type of `amount`"),
-        (rows.replace(";100;", ";").into_bytes(), pay, 2, "line 4 has 5 cells"),
-        (rows.replace("amount", "sum").into_bytes(), pay, 2, "lacks `amount`"),
+        (rows.replace(";100;", ";;100;").into_bytes(), pay, 2, "line 4: the cell \"f\" is in a column without a name"),
+        (rows.replace("Ann", " ann").into_bytes(), approve, 1, "use --columns submitter:trim,team\n"),
+        (plain.clone().into_bytes(), pay, 1, "use --columns amount,paid:text:true=Y:false=N,team\n"),
+        (saved.into_bytes(), yes_no.as_str(), 0, "compared 3 rows, of which the filter selects 1"),
+        (plain.replace(',', ", ").into_bytes(), yes_no.as_str(), 0, "compared 3 rows, of which the filter selects 1"),
+        (rows.replace("amount", "sum").into_bytes(), pay, 2, "must name the columns: id, amount, paid, team"),
         (Vec::new(), pay, 1, "nothing was verified"),
         (b"id\n1\n2\n".to_vec(), "approve user:ann", 1, "nothing was verified"),
     ] {

@@ -1,6 +1,7 @@
 //! PostgreSQL as a source, by logical replication: a consistent snapshot, and then each change in the order of the commits.
 
 mod address;
+mod application_url;
 mod catalog;
 mod change_batches;
 mod column_types;
@@ -32,6 +33,7 @@ mod tables;
 mod verify;
 
 pub use address::Address;
+pub use application_url::ApplicationUrl;
 pub use connector::PostgresConnector;
 pub use error::PostgresError;
 pub(crate) use output_functions::FUNCTION_SIGNATURE;
@@ -40,7 +42,7 @@ pub(crate) use output_position::PositionTable;
 pub use output_position::{OutputPosition, reached, schema_name, validate_statements};
 pub use pgoutput::{Lsn, end_of_record, lsn_text, parse_lsn};
 pub use preview::{PreviewError, preview};
-pub use sample::{SampleQuery, SampledRow};
+pub use sample::{CatalogColumn, SampleQuery, SampledRow};
 pub use server_log::ServerLog;
 pub(crate) use statement::{Values, array};
 pub use verify::{Comparison, Difference, verify};

@@ -35,8 +35,7 @@ struct Columns {
 impl<R: BufRead> Table<R> {
     /// Reads the rows after the first `skip` lines and the header.
     pub fn new(input: R, skip: u64) -> Self {
-        let rows = Rows { input, divider: None, first: 0, line: 0, bytes: 0, text: Vec::new() };
-        Self { rows, skip, rules: FieldRules::default(), columns: None }
+        Self { rows: Rows::new(input), skip, rules: FieldRules::default(), columns: None }
     }
 
     /// Reads the cells by these rules.
@@ -47,49 +46,22 @@ impl<R: BufRead> Table<R> {
     /// Reads up to the header, and returns the columns. The flag is true if there is no header: then the current row
     /// already has a relationship.
     fn find_columns(&mut self) -> Result<Option<(Columns, bool)>, LineError> {
-        let mut divider = None;
-        let mut first = None;
-        let mut titles = 0;
-        while let Some(line) = self.rows.next()? {
-            let text = self.rows.text(line)?;
-            // Spreadsheets name their separator in this way.
-            if let Some(named) = text.trim().strip_prefix("sep=").filter(|named| named.len() == 1) {
-                divider = Some(named.as_bytes()[0]);
-                self.rows.divider = divider;
-                continue;
+        let columns = |names: Vec<String>, divider| {
+            let cells = Cells::new(divider);
+            let parts: Vec<Option<RelationshipField>> =
+                names.iter().map(|name| RelationshipField::named(&plain(name))).collect();
+            if parts.contains(&Some(RelationshipField::Relationship))
+                || parts.contains(&Some(RelationshipField::Relation)) && parts.iter().flatten().count() >= 3
+            {
+                return Some((Columns { cells, parts: names.into_iter().zip(parts).collect() }, false));
             }
-            if !is_comment(text.trim()) {
-                first.get_or_insert(line);
-                titles += 1;
-            }
-            // Check lines that look like comments too: the name of the first column may begin with `#`.
-            for divider in divider.map_or(DIVIDERS.to_vec(), |divider| vec![divider]) {
-                let mut cells = Cells::new(divider);
-                let names: Vec<String> = cells.cut(text.as_bytes()).map(str::to_owned).collect();
-                let parts: Vec<Option<RelationshipField>> =
-                    names.iter().map(|name| RelationshipField::named(&plain(name))).collect();
-                let filled = names.iter().filter(|name| !name.trim().is_empty());
-                if parts.contains(&Some(RelationshipField::Relationship))
-                    || parts.contains(&Some(RelationshipField::Relation)) && parts.iter().flatten().count() >= 3
-                {
-                    self.rows.divider = Some(divider);
-                    return Ok(Some((Columns { cells, parts: names.into_iter().zip(parts).collect() }, false)));
-                }
-                if filled.clone().count() == 1 && filled.clone().all(|name| whole(name).is_some()) {
-                    self.rows.divider = Some(divider);
-                    let part = |name: &String| {
-                        (String::new(), (!name.trim().is_empty()).then_some(RelationshipField::Relationship))
-                    };
-                    return Ok(Some((Columns { cells, parts: names.iter().map(part).collect() }, true)));
-                }
-            }
-            if titles > MAX_TITLES {
-                break;
-            }
-        }
-        let Some(line) = first else { return Ok(None) };
-        let problem = format!("the first line must name the columns: {FIELD_NAMES}");
-        Err(LineError::Record { line, problem })
+            let filled = names.iter().filter(|name| !name.trim().is_empty());
+            let part =
+                |name: &String| (String::new(), (!name.trim().is_empty()).then_some(RelationshipField::Relationship));
+            (filled.clone().count() == 1 && filled.clone().all(|name| whole(name).is_some()))
+                .then(|| (Columns { cells, parts: names.iter().map(part).collect() }, true))
+        };
+        self.rows.find_header(FIELD_NAMES, columns)
     }
 }
 
@@ -114,9 +86,7 @@ impl<R: BufRead> Records for Table<R> {
             };
             pending = false;
             let text = self.rows.text(line)?;
-            // A column with notes may contain any text, even if it looks like a comment.
-            let may_be_comment = columns.parts.first().is_none_or(|(_, part)| part.is_some());
-            if line <= self.skip || may_be_comment && is_comment(text.trim()) || is_rule(text) {
+            if line <= self.skip || is_no_row(text, columns.parts.first().is_none_or(|(_, part)| part.is_some())) {
                 continue;
             }
             // The line may be in the format of `relationship read`, although the file is named as a table. Its
@@ -141,6 +111,11 @@ impl<R: BufRead> Records for Table<R> {
     fn bytes(&self) -> u64 {
         self.rows.bytes
     }
+}
+
+/// Whether a line is a rule or a comment. A first column that is not read may contain any text, even if it looks like a comment.
+fn is_no_row(text: &str, reads_first_column: bool) -> bool {
+    reads_first_column && is_comment(text.trim()) || is_rule(text)
 }
 
 fn is_number(cell: &str) -> bool {
@@ -206,20 +181,40 @@ impl Columns {
     }
 }
 
-/// The first `most` rows of any table, each with its line. The first row shows the separator.
-pub fn read_cells(input: impl BufRead, most: usize) -> Result<Vec<(u64, Vec<String>)>, LineError> {
-    let mut rows = Rows { input, divider: None, first: 0, line: 0, bytes: 0, text: Vec::new() };
-    let mut read = Vec::new();
+/// The `wanted` columns of the first `most` rows of any table, each row with its line.
+///
+/// Spaces around a cell are dropped if they are the file's layout: if the header has some, or if one follows each separator.
+/// Otherwise they are a part of the value.
+pub fn read_cells(input: impl BufRead, wanted: &[&str], most: usize) -> Result<Vec<(u64, Vec<String>)>, LineError> {
+    let mut rows = Rows::new(input);
+    let header = rows.find_header(&wanted.join(", "), |names, divider| {
+        let position = |wanted: &&str| names.iter().position(|name| name.trim().eq_ignore_ascii_case(wanted));
+        let positions: Vec<usize> = wanted.iter().map(position).collect::<Option<_>>()?;
+        Some((names, positions, Cells::new(divider)))
+    })?;
+    let Some((names, positions, mut cutter)) = header else { return Ok(Vec::new()) };
+    let (mut read, mut has_spaces) = (Vec::new(), names.len() > 1);
     while read.len() < most
         && let Some(line) = rows.next()?
     {
         let text = rows.text(line)?;
-        if text.trim().is_empty() {
+        let cells: Vec<&str> = cutter.cut(text.as_bytes()).collect();
+        if is_no_row(text, positions.contains(&0)) || cells.iter().all(|cell| cell.trim().is_empty()) {
             continue;
         }
-        let divider = rows.divider.or_else(|| text.bytes().find(|byte| DIVIDERS.contains(byte))).unwrap_or(b',');
-        read.push((line, Cells::new(divider).cut(text.as_bytes()).map(str::to_owned).collect()));
-        rows.divider = Some(divider);
+        if let Some(cell) = cells.iter().skip(names.len()).find(|cell| !cell.trim().is_empty()) {
+            return Err(LineError::Record {
+                line,
+                problem: format!("the cell {cell:?} is in a column without a name"),
+            });
+        }
+        has_spaces &= cells.iter().skip(1).all(|cell| cell.is_empty() || cell.starts_with(' '));
+        // Spreadsheets omit empty cells at the end.
+        let cell = |at: &usize| cells.get(*at).copied().unwrap_or_default().to_owned();
+        read.push((line, positions.iter().map(cell).collect::<Vec<_>>()));
+    }
+    if has_spaces || names.iter().any(|name| name.trim() != name) {
+        read.iter_mut().flat_map(|(_, cells)| cells).for_each(|cell| *cell = cell.trim().to_owned());
     }
     Ok(read)
 }
@@ -237,6 +232,46 @@ struct Rows<R> {
 }
 
 impl<R: BufRead> Rows<R> {
+    fn new(input: R) -> Self {
+        Self { input, divider: None, first: 0, line: 0, bytes: 0, text: Vec::new() }
+    }
+
+    /// Reads up to the first row of which `header` makes something, given its cells and their separator. `None` for an empty
+    /// input; the error names the `expected` columns.
+    fn find_header<T>(
+        &mut self,
+        expected: &str,
+        mut header: impl FnMut(Vec<String>, u8) -> Option<T>,
+    ) -> Result<Option<T>, LineError> {
+        let mut first = None;
+        let mut titles = 0;
+        while let Some(line) = self.next()? {
+            let text = self.text(line)?;
+            // Spreadsheets name their separator in this way.
+            if let Some(named) = text.trim().strip_prefix("sep=").filter(|named| named.len() == 1) {
+                self.divider = Some(named.as_bytes()[0]);
+                continue;
+            }
+            if !is_comment(text.trim()) {
+                first.get_or_insert(line);
+                titles += 1;
+            }
+            // Check lines that look like comments too: the name of the first column may begin with `#`.
+            for divider in self.divider.map_or(DIVIDERS.to_vec(), |divider| vec![divider]) {
+                let names = Cells::new(divider).cut(text.as_bytes()).map(str::to_owned).collect();
+                if let Some(found) = header(names, divider) {
+                    self.divider = Some(divider);
+                    return Ok(Some(found));
+                }
+            }
+            if titles > MAX_TITLES {
+                break;
+            }
+        }
+        let Some(line) = first else { return Ok(None) };
+        Err(LineError::Record { line, problem: format!("the first line must name the columns: {expected}") })
+    }
+
     /// Reads a row, which continues while a quoted cell is open. Returns the line on which it begins; `None` at the end.
     fn next(&mut self) -> Result<Option<u64>, LineError> {
         self.text.clear();

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use quorate_cli_common::connection::Connection;
 use quorate_cli_common::failure::Failure;
-use quorate_cli_common::output::print_line;
+use quorate_cli_common::output::{print_line, shell_word};
 use quorate_cli_common::tls::TlsArgs;
 use quorate_cli_data::relationship::write_request;
 use quorate_core::model::{Tuple, TupleKey};
@@ -217,15 +217,6 @@ Or with the official client of SpiceDB for Python (python3 -m venv venv && venv/
 Ctrl-C stops all nodes; the data is kept.
 ";
     text
-}
-
-/// Writes `text` so that a shell reads it as one word.
-fn shell_word(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-./:+@%".contains(&byte);
-    if !text.is_empty() && text.bytes().all(is_plain) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 // The example schema and relationships that a new cluster gets.

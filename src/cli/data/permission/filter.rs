@@ -1,6 +1,6 @@
 //! `quorate permission filter`: what a subject may see, as a condition for the application's own database.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use prost_types::value::Kind as ValueKind;
@@ -13,7 +13,6 @@ use quorate_core::text_encoding::is_unprintable;
 use quorate_validation::text_format::relationship_syntax::{
     parse_relation, parse_subject, parse_type, subject_to_wire,
 };
-use quorate_wire::quorate::v1::filter_column::Type;
 use quorate_wire::quorate::v1::filter_operand::Node;
 use quorate_wire::quorate::v1::filter_plan::Kind;
 use quorate_wire::quorate::v1::{
@@ -21,6 +20,7 @@ use quorate_wire::quorate::v1::{
 };
 use serde_json::{Value, json};
 
+use super::filter_description::{ColumnList, parse_columns, parse_description};
 use super::filter_verify::{self, VerifyArgs};
 use crate::permission::ContextArgs;
 
@@ -35,9 +35,9 @@ Examples:
 Prints a condition over the id and the columns that is true for exactly the objects that a check allows. SQL is followed by \
 its parameters, one on each line. With --json, a plan has the shape of a Cerbos query plan.
 
-A column's description is a list of words, separated by colons: one of the types text, integer, uuid, uuid-hex, uuid-bytes and \
-timestamp (without a zone, in UTC); not-null; and, if the cluster spells the value unlike the table, trim, lower and \
-prefix=TEXT.";
+A column's description is a list of words, separated by colons: one of the types text, integer, double, boolean, uuid, uuid-hex, \
+uuid-bytes, timestamp (without a zone, in UTC) and timestamptz, or a usual name such as varchar or bigint; not-null; if the \
+cluster spells the value unlike the table, trim, lower and prefix=TEXT; and for a flag such as Y and N, true=Y:false=N.";
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -55,8 +55,8 @@ pub(super) struct FilterArgs {
     subject: SubjectRef,
     /// Relations and attributes that the table has as columns; parent=folder_id if a column has a different name;
     /// parent=folder_id:integer:not-null to describe the column
-    #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = parse_column)]
-    columns: Vec<ColumnArg>,
+    #[arg(long, value_name = "NAME,…", value_parser = parse_columns)]
+    columns: Vec<ColumnList>,
     /// Only the rows in which a column has this value, such as tenant=acme; can be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_fixed)]
     fixed: Vec<(RelationName, String)>,
@@ -67,7 +67,7 @@ pub(super) struct FilterArgs {
     #[arg(long, value_name = "NAME")]
     id_column: Option<String>,
     /// The description of the id's column, such as uuid:not-null
-    #[arg(long, value_name = "DESCRIPTION", value_parser = parse_description)]
+    #[arg(long, value_name = "DESCRIPTION", value_parser = parse_description, overrides_with = "id_type")]
     id_type: Option<FilterColumn>,
     /// Ids of relationships are the escaped forms of those in the table: a=40b for a@b
     #[arg(long)]
@@ -99,44 +99,6 @@ enum Format {
     Elasticsearch,
 }
 
-#[derive(Debug, Clone)]
-struct ColumnArg {
-    relation: RelationName,
-    /// The name in the table, if it differs.
-    name: Option<String>,
-    description: Option<FilterColumn>,
-}
-
-/// `RELATION[=NAME][:DESCRIPTION]`
-fn parse_column(text: &str) -> Result<ColumnArg, String> {
-    let (text, description) = text.split_once(':').map_or((text, None), |(text, words)| (text, Some(words)));
-    let (relation, name) =
-        text.split_once('=').map_or((text, None), |(relation, name)| (relation, Some(name.to_owned())));
-    let relation = parse_relation(relation).map_err(|error| error.to_string())?;
-    Ok(ColumnArg { relation, name, description: description.map(parse_description).transpose()? })
-}
-
-fn parse_description(text: &str) -> Result<FilterColumn, String> {
-    let mut column = FilterColumn::default();
-    for word in text.split(':') {
-        let column_type = Type::from_str_name(&format!("TYPE_{}", word.to_uppercase().replace('-', "_")));
-        match (word, word.strip_prefix("prefix="), column_type) {
-            ("not-null", ..) => column.not_null = true,
-            ("lower", ..) => column.lower = true,
-            ("trim", ..) => column.trim = true,
-            (_, Some(prefix), _) if column.prefix.is_empty() => column.prefix = prefix.to_owned(),
-            (_, _, Some(column_type)) if column.r#type == 0 => column.r#type = column_type.into(),
-            _ => {
-                return Err(format!(
-                    "unexpected {word:?}; use at most one of text, integer, uuid, uuid-hex, uuid-bytes and timestamp, and \
-                     not-null, trim, lower or prefix=TEXT, separated by colons"
-                ));
-            }
-        }
-    }
-    Ok(column)
-}
-
 fn parse_fixed(text: &str) -> Result<(RelationName, String), String> {
     let (relation, value) = text.split_once('=').ok_or("write NAME=VALUE, such as tenant=acme")?;
     Ok((parse_relation(relation).map_err(|error| error.to_string())?, value.to_owned()))
@@ -150,16 +112,15 @@ fn to_request(args: &FilterArgs) -> Result<FilterResourcesRequest, Failure> {
         Format::Sqlite => FilterFormat::Sqlite,
         Format::Elasticsearch => FilterFormat::Elasticsearch,
     };
-    let mut named = BTreeSet::new();
-    if let Some(column) = args.columns.iter().find(|column| !named.insert(&column.relation)) {
-        return Err(Failure::usage(format!("--columns names `{}` twice", column.relation)));
-    }
+    // A later flag replaces what an earlier one says about a column.
+    let columns: BTreeMap<_, _> = args.columns.iter().flat_map(|list| &list.0).map(|it| (&it.relation, it)).collect();
+    let named: BTreeSet<_> = columns.keys().copied().collect();
     let mut fixed = BTreeSet::new();
     if let Some((column, _)) = args.fixed.iter().find(|(column, _)| !fixed.insert(column)) {
         return Err(Failure::usage(format!("--fixed names `{column}` twice")));
     }
-    let renamed = args.columns.iter().filter_map(|it| Some((it.relation.to_string(), it.name.clone()?)));
-    let described = args.columns.iter().filter_map(|it| Some((it.relation.to_string(), it.description.clone()?)));
+    let renamed = columns.values().filter_map(|it| Some((it.relation.to_string(), it.name.clone()?)));
+    let described = columns.values().filter_map(|it| Some((it.relation.to_string(), it.description.clone()?)));
     Ok(FilterResourcesRequest {
         consistency: Some(args.consistency.to_wire()?),
         resource_object_type: args.resource_type.to_string(),

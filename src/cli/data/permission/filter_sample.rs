@@ -8,7 +8,7 @@ use std::time::Duration;
 use prost_types::value::Kind as ValueKind;
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::input_file;
-use quorate_connect::postgres::{Address, SampleQuery};
+use quorate_connect::postgres::{ApplicationUrl, CatalogColumn, SampleQuery};
 use quorate_core::caveat::ValueType;
 use quorate_core::engine::ColumnStorage;
 use quorate_core::schema::Schema;
@@ -17,10 +17,13 @@ use quorate_wire::quorate::v1::filter_operand::Node;
 use quorate_wire::quorate::v1::filter_plan::Kind;
 use quorate_wire::quorate::v1::{FilterColumn, FilterOperand, FilterPlan, FilterResourcesRequest, SqlFilter};
 
+use super::filter_types;
+
 /// How exports write NULL.
 const NULLS: [&str; 3] = ["", "NULL", "\\N"];
 
 /// A column of the table, as the request describes it.
+#[derive(Clone)]
 pub(super) struct TableColumn {
     /// The relation or attribute; `None` for the id.
     pub(super) relation: Option<String>,
@@ -28,6 +31,8 @@ pub(super) struct TableColumn {
     pub(super) attribute: Option<ValueType>,
     pub(super) storage: ColumnStorage,
     pub(super) escaped: bool,
+    /// `None` without a catalog.
+    pub(super) real: Option<CatalogColumn>,
 }
 
 pub(super) struct Row {
@@ -49,6 +54,7 @@ impl TableColumn {
                     attribute: attribute.map(|it| it.value),
                     storage: storage.map_err(|error| Failure::usage(error.to_string()))?.unwrap_or_default(),
                     escaped: request.escaped_ids,
+                    real: None,
                 })
             };
         let id = if request.id_column.is_empty() { "id" } else { request.id_column.as_str() };
@@ -61,37 +67,46 @@ impl TableColumn {
 
     /// A cell as the cluster has it: an id, or the plain value of an attribute. `None` if the cell is not of the column's type.
     pub(super) fn value(&self, cell: &str) -> Option<String> {
-        match self.attribute {
-            None => self.storage.to_id(cell, self.escaped),
-            Some(ValueType::String) => self.storage.to_id(cell, false),
-            Some(of) => plain(of, cell),
+        match (self.attribute, self.storage.flag()) {
+            (None, _) => self.storage.to_id(cell, self.escaped),
+            (Some(ValueType::String), _) => self.storage.to_id(cell, false),
+            (Some(ValueType::Bool), Some((_, spellings))) => {
+                let cell = self.storage.to_id(cell, false)?;
+                spellings.iter().find(|(_, it)| *it == cell).map(|(flag, _)| flag.to_string())
+            }
+            (Some(of), _) => plain(of, cell.trim()),
         }
     }
 }
 
 /// The one spelling of a value that a database has written.
 pub(super) fn plain(of: ValueType, text: &str) -> Option<String> {
-    let text = match (of, text) {
-        (ValueType::Bool, "1" | "t") => "true",
-        (ValueType::Bool, "0" | "f") => "false",
-        _ => text,
-    };
     let in_utc = || of.spell(&format!("{}Z", text.replacen(' ', "T", 1))).ok();
     of.plain(&of.spell(text).ok().or_else(in_utc).or_else(|| plain_values::spell(of, text, None).ok())?)
 }
 
-/// At most `rows` rows that the filter selects, and as many others.
+/// At most `rows` rows that the filter selects, and as many others. Gives `columns` their real types. If one of these is not the
+/// described type, the filter may not even run, and the sample has any rows.
 pub(super) async fn from_postgres(
-    (address, table): (&Address, &str),
-    columns: &[TableColumn],
+    (url, table): (&ApplicationUrl, &str),
+    columns: &mut [TableColumn],
     sql: &SqlFilter,
     rows: usize,
     timeout: Duration,
 ) -> Result<Vec<Row>, Failure> {
-    let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
-    let query =
-        SampleQuery { table, columns: &names, condition: &sql.condition, parameters: &sql.parameters, rows, timeout };
-    let sample = query.run(address).await.map_err(|error| Failure::new(format!("cannot read {table}: {error}")))?;
+    let unreadable = |error| Failure::new(format!("cannot read {table}: {error}"));
+    let names: Vec<String> = columns.iter().map(|column| column.name.clone()).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let query = SampleQuery { table, search_path: url.search_path.as_deref(), columns: &names, rows, timeout };
+    for (column, real) in columns.iter_mut().zip(query.catalog(&url.address).await.map_err(unreadable)?) {
+        column.real = real;
+    }
+    let sample = if columns.iter().all(|column| filter_types::has_type(column, column.storage.column_type)) {
+        query.run(&url.address, &sql.condition, &sql.parameters).await
+    } else {
+        query.run(&url.address, "TRUE", &[]).await
+    };
+    let sample = sample.map_err(unreadable)?;
     if sample.iter().any(|(_, cells)| cells.len() != columns.len()) {
         return Err(Failure::new(format!(
             "cannot read {table}: the server returned other columns than it was asked for"
@@ -108,37 +123,26 @@ pub(super) fn from_csv(
     rows: usize,
 ) -> Result<Vec<Row>, Failure> {
     let unusable = |problem: String| Failure::usage(problem).at(file.display());
-    let lines = table::read_cells(input_file::open(file)?.0, rows + 1).map_err(|error| unusable(error.to_string()))?;
-    let Some(((_, header), lines)) = lines.split_first() else { return Ok(Vec::new()) };
-    let position = |column: &TableColumn| {
-        let name = column.name.rsplit('.').next().unwrap_or_default();
-        let found = header.iter().position(|it| it.trim().eq_ignore_ascii_case(name));
-        found.ok_or_else(|| unusable(format!("the first line must name the columns, and lacks `{name}`")))
-    };
-    let positions: Vec<usize> = columns.iter().map(position).collect::<Result<_, _>>()?;
-    let mut sample = Vec::new();
-    for (line, texts) in lines {
-        if texts.len() != header.len() {
-            return Err(unusable(format!(
-                "line {line} has {} cells, and the first line {}",
-                texts.len(),
-                header.len()
-            )));
-        }
-        let cells: Vec<Option<String>> =
-            positions.iter().map(|at| texts.get(*at).filter(|it| !NULLS.contains(&it.as_str())).cloned()).collect();
+    let names: Vec<&str> = columns.iter().map(|column| column.name.rsplit('.').next().unwrap_or_default()).collect();
+    let lines = table::read_cells(input_file::open(file)?.0, &names, rows).map_err(|it| unusable(it.to_string()))?;
+    let cell = |text: &String| (!NULLS.contains(&text.as_str())).then(|| text.clone());
+    let row = |(_, texts): &(u64, Vec<String>)| Row { is_selected: false, cells: texts.iter().map(cell).collect() };
+    let mut sample: Vec<Row> = lines.iter().map(row).collect();
+    // A flag that only lacks its description is no fault of the file.
+    let mut columns = columns.to_vec();
+    filter_types::correct(&mut columns, &sample);
+    for ((line, _), row) in lines.iter().zip(&mut sample) {
         let mut values = Vec::new();
-        for (column, cell) in columns.iter().zip(&cells) {
+        for (column, cell) in columns.iter().zip(&row.cells) {
             let value = cell.as_deref().map(|cell| column.value(cell).ok_or(cell)).transpose();
             let misfit = |cell| unusable(format!("line {line}: {cell:?} is not of the type of `{}`", column.name));
             values.push((column, value.map_err(misfit)?));
         }
-        let is_selected = match (plan.kind(), &plan.condition) {
+        row.is_selected = match (plan.kind(), &plan.condition) {
             (Kind::AlwaysAllowed, _) => true,
             (Kind::Conditional, Some(condition)) => holds(condition, &values) == Some(true),
             _ => false,
         };
-        sample.push(Row { is_selected, cells });
     }
     Ok(sample)
 }

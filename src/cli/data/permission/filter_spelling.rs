@@ -8,22 +8,28 @@ use quorate_core::engine::{ColumnStorage, ColumnType};
 use quorate_core::model::unescape_id;
 
 use super::filter_sample::{Row, TableColumn};
+use super::filter_types;
 
 /// The relationships of objects: by the object's id, each relation with the id of its subject.
 pub(super) type Relationships = BTreeMap<String, BTreeSet<(String, String)>>;
 
-/// An id of the cluster that a cell means, but does not match.
-pub(super) struct Misspelling<'a> {
-    pub(super) column: &'a TableColumn,
+/// An id of the cluster, and a cell that means it.
+pub(super) struct Spelling<'a> {
+    /// The position of the column.
+    pub(super) column: usize,
     pub(super) id: &'a str,
     pub(super) cell: &'a str,
-    /// Whether the cluster also has the id that the cell matches, so that no column description can match both.
-    has_twin: bool,
 }
 
-/// The misspelled ids of `rows`, and of the objects in their columns.
-pub(super) fn find<'a>(columns: &'a [TableColumn], rows: &'a [Row], stored: &'a Relationships) -> Vec<Misspelling<'a>> {
-    let Some((id_column, others)) = columns.split_first() else { return Vec::new() };
+impl Spelling<'_> {
+    pub(super) fn is_matched_in(&self, column: &TableColumn) -> bool {
+        column.value(self.cell).is_some_and(|id| id == self.id)
+    }
+}
+
+/// The ids that the cluster has for `rows`, and for the objects in their columns, whether the cells match them or not.
+pub(super) fn find<'a>(columns: &[TableColumn], rows: &'a [Row], stored: &'a Relationships) -> Vec<Spelling<'a>> {
+    let Some(id_column) = columns.first() else { return Vec::new() };
     let matched: BTreeSet<String> = rows.iter().filter_map(|row| id_column.value(row.cells[0].as_deref()?)).collect();
     let unmatched = stored.keys().filter(|id| !matched.contains(*id));
     let similar: HashMap<String, &String> =
@@ -31,27 +37,16 @@ pub(super) fn find<'a>(columns: &'a [TableColumn], rows: &'a [Row], stored: &'a 
     let mut found = Vec::new();
     for row in rows {
         let Some(cell) = row.cells[0].as_deref() else { continue };
-        let relationships = match (id_column.value(cell).and_then(|id| stored.get(&id)), similar.get(&loose(cell))) {
-            (Some(relationships), twin) => {
-                // Beside the id `7`, `d7` is most likely a row outside of the sample.
-                let twin = twin.filter(|id| loose(id) == loose(cell));
-                found.extend(twin.map(|&id| Misspelling { column: id_column, id, cell, has_twin: true }));
-                relationships
-            }
-            (None, Some(&id)) => {
-                found.push(Misspelling { column: id_column, id, cell, has_twin: false });
-                &stored[id]
-            }
-            (None, None) => continue,
-        };
-        for (column, cell) in others.iter().zip(&row.cells[1..]).filter(|(column, _)| column.attribute.is_none()) {
-            let Some(cell) = cell.as_deref() else { continue };
+        let own = id_column.value(cell).and_then(|id| stored.get_key_value(&id)).map(|(id, _)| id);
+        // Beside the id `7`, `d7` is most likely a row outside of the sample.
+        let other = similar.get(&loose(cell)).copied().filter(|id| own.is_none() || loose(id) == loose(cell));
+        found.extend(own.into_iter().chain(other).map(|id| Spelling { column: 0, id, cell }));
+        let Some(relationships) = own.or(other).map(|id| &stored[id]) else { continue };
+        for (at, column) in columns.iter().enumerate().skip(1).filter(|(_, column)| column.attribute.is_none()) {
+            let Some(cell) = row.cells[at].as_deref() else { continue };
             let ids = relationships.iter().filter(|(relation, _)| Some(relation) == column.relation.as_ref());
-            for (_, id) in ids {
-                if column.value(cell).as_ref() != Some(id) && loose_forms(id).contains(&loose(cell)) {
-                    found.push(Misspelling { column, id, cell, has_twin: false });
-                }
-            }
+            let spellings = ids.map(|(_, id)| Spelling { column: at, id, cell });
+            found.extend(spellings.filter(|it| it.is_matched_in(column) || loose_forms(it.id).contains(&loose(cell))));
         }
     }
     found
@@ -75,45 +70,67 @@ fn loose_forms(id: &str) -> Vec<String> {
     forms
 }
 
-impl Misspelling<'_> {
-    /// The flags under which the cell matches the id.
-    pub(super) fn remedy(&self) -> Option<String> {
-        if self.has_twin {
-            return None;
-        }
-        let uuid = match self.cell.trim().len() {
-            32 => (Some(ColumnType::UuidHex), Some("uuid-hex")),
-            34 => (Some(ColumnType::UuidBytes), Some("uuid-bytes")),
-            _ => (Some(ColumnType::Uuid), Some("uuid")),
+/// `columns` with the descriptions under which all their `spellings` match. A column that has no such description stays as it is.
+pub(super) fn correct(columns: &[TableColumn], spellings: &[Spelling<'_>]) -> Vec<TableColumn> {
+    // Escapes are for all columns or none.
+    let choices = [false, true].map(|escapes| -> Vec<TableColumn> {
+        let corrected = |(at, column): (usize, &TableColumn)| {
+            let column = TableColumn { escaped: column.escaped || escapes, ..column.clone() };
+            let own: Vec<&Spelling<'_>> = spellings.iter().filter(|it| it.column == at).collect();
+            let matches = |other: &TableColumn| own.iter().all(|it| it.is_matched_in(other));
+            let unmatched = own.iter().find(|it| !it.is_matched_in(&column));
+            unmatched.and_then(|it| descriptions(&column, it).into_iter().find(matches)).unwrap_or(column)
         };
-        for (column_type, type_name) in [(None, None), uuid, (Some(ColumnType::Integer), Some("integer"))] {
-            for choice in 0..8 {
-                let [trim, lower, escapes] = [1, 2, 4].map(|bit| choice & bit != 0);
-                let storage = ColumnStorage { column_type, trim, lower, ..ColumnStorage::default() };
-                let id = storage.to_id(self.cell, self.column.escaped || escapes);
-                let Some(prefix) = id.and_then(|id| self.id.strip_suffix(id.as_str())) else { continue };
-                if prefix.starts_with(|it: char| !it.is_ascii_alphabetic()) {
-                    continue;
-                }
-                let prefix = (!prefix.is_empty()).then(|| format!("prefix={prefix}"));
-                let words = [type_name, trim.then_some("trim"), lower.then_some("lower"), prefix.as_deref()];
-                let description = words.into_iter().flatten().collect::<Vec<_>>().join(":");
-                let description = if description.is_empty() { "text" } else { description.as_str() };
-                let flag = match &self.column.relation {
-                    None => format!("--id-type {description}"),
-                    Some(relation) if *relation == self.column.name => format!("--columns {relation}:{description}"),
-                    Some(relation) => format!("--columns {relation}={}:{description}", self.column.name),
-                };
-                return Some(if escapes { format!("{flag} --escaped-ids") } else { flag });
+        columns.iter().enumerate().map(corrected).collect()
+    });
+    let misspelled = |columns: &Vec<TableColumn>| {
+        spellings
+            .iter()
+            .filter(|it| !it.is_matched_in(&columns[it.column]))
+            .map(|it| it.column)
+            .collect::<BTreeSet<_>>()
+            .len()
+    };
+    choices.into_iter().min_by_key(misspelled).unwrap_or_default()
+}
+
+/// The descriptions that fit the type of `column`, and under which this cell matches its id; the nearest to its own first.
+fn descriptions(column: &TableColumn, Spelling { id, cell, .. }: &Spelling<'_>) -> Vec<TableColumn> {
+    let uuid = match cell.trim().len() {
+        32 => ColumnType::UuidHex,
+        34 => ColumnType::UuidBytes,
+        _ => ColumnType::Uuid,
+    };
+    let given = &column.storage;
+    let types = [given.column_type, Some(uuid), Some(ColumnType::Text)];
+    let mut found = Vec::new();
+    for column_type in types.into_iter().filter(|it| filter_types::has_type(column, *it)) {
+        // The sample may lack the rows that need a given word, so words are dropped last.
+        for choice in 0..8 {
+            let [trim, lower, drops] = [1, 2, 4].map(|bit| choice & bit != 0);
+            let (trim, lower) = (trim || given.trim && !drops, lower || given.lower && !drops);
+            let storage = ColumnStorage { column_type, trim, lower, prefix: String::new(), ..given.clone() };
+            let Some(prefix) = storage.to_id(cell, column.escaped).and_then(|it| id.strip_suffix(it.as_str())) else {
+                continue;
+            };
+            let is_prefix = !prefix.starts_with(|it: char| !it.is_ascii_alphabetic()) && !prefix.contains([',', ':']);
+            if (is_prefix || prefix == given.prefix)
+                && (!(trim || lower) || matches!(column_type, None | Some(ColumnType::Text)))
+            {
+                found.push(TableColumn {
+                    storage: ColumnStorage { prefix: prefix.to_owned(), ..storage },
+                    ..column.clone()
+                });
             }
         }
-        None
     }
+    found
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::permission::filter_description::flags;
 
     #[test]
     fn a_misspelled_id_is_found_with_its_remedy() {
@@ -127,15 +144,24 @@ mod tests {
             ("7", "doc_7", Some(Some("--id-type prefix=doc_"))),
             ("0b4e28ba2fa141d2883f0016d3cca427", UUID, Some(Some("--id-type uuid-hex"))),
             ("\\x0b4e28ba2fa141d2883f0016d3cca427", UUID, Some(Some("--id-type uuid-bytes"))),
+            ("7", "auth|7", Some(Some("--id-type 'prefix=auth|'"))),
             ("7", "007", Some(None)),
             ("ann", "Ann", Some(None)),
         ] {
             let storage = ColumnStorage::default();
-            let columns =
-                [TableColumn { relation: None, name: "id".to_owned(), attribute: None, storage, escaped: false }];
+            let columns = [TableColumn {
+                relation: None,
+                name: "id".to_owned(),
+                attribute: None,
+                storage,
+                escaped: false,
+                real: None,
+            }];
             let rows = [Row { is_selected: true, cells: vec![Some(cell.to_owned())] }];
             let stored = Relationships::from([(id.to_owned(), BTreeSet::new())]);
-            let remedy = find(&columns, &rows, &stored).first().map(Misspelling::remedy);
+            let spellings = find(&columns, &rows, &stored);
+            let is_misspelled = spellings.iter().any(|it| !it.is_matched_in(&columns[0]));
+            let remedy = is_misspelled.then(|| flags(&columns, &correct(&columns, &spellings)));
             assert_eq!(remedy.as_ref().map(Option::as_deref), expected, "{cell} {id}");
         }
     }

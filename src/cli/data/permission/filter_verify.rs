@@ -1,4 +1,5 @@
-//! `quorate permission filter --verify`: compares a filter with checks, on a sample of the real table.
+//! `quorate permission filter --verify`: compares the descriptions of the columns with the real table, and a filter with checks,
+//! on a sample of its rows.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -8,9 +9,9 @@ use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{Connection, ConnectionArgs, arriving};
 use quorate_cli_common::consistency::BatchConsistency;
 use quorate_cli_common::failure::{Exit, Failure};
-use quorate_cli_common::output::{Output, counted};
+use quorate_cli_common::output::{Output, counted, note};
 use quorate_cli_common::{store_schema, text_file};
-use quorate_connect::postgres::Address;
+use quorate_connect::postgres::ApplicationUrl;
 use quorate_core::model::{Decision, Language, ObjectId};
 use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response as Answer;
 use quorate_wire::authzed::v1::{
@@ -22,8 +23,9 @@ use serde_json::{Value, json};
 
 use super::check::decision;
 use super::filter_sample::{self, Row, TableColumn};
-use super::filter_spelling::{self, Misspelling, Relationships};
-use super::{bulk, filter};
+use super::filter_spelling::{self, Relationships, Spelling};
+use super::filter_types::{self, Misfit};
+use super::{bulk, filter, filter_description};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const CHECKS_PER_REQUEST: usize = 1_000;
@@ -34,7 +36,8 @@ const SHOWN: usize = 20;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct VerifyArgs {
-    /// Compare the filter with checks on real rows: postgresql://USER@HOST/DATABASE, or a CSV file with a header
+    /// Compare the filter with checks on real rows: postgresql://USER@HOST/DATABASE, the same as a URL of JDBC or Prisma, or a CSV
+    /// file with a header
     #[arg(long, value_name = "DATABASE|FILE", help_heading = "Verification")]
     pub(super) verify: Option<String>,
     /// The table or view in the database: NAME or SCHEMA.NAME
@@ -50,7 +53,7 @@ pub(super) struct VerifyArgs {
 }
 
 enum Source<'a> {
-    Postgres(Box<Address>, &'a str),
+    Postgres(Box<ApplicationUrl>, &'a str),
     Csv(&'a Path),
 }
 
@@ -58,11 +61,21 @@ impl VerifyArgs {
     /// No message repeats the source, which may contain a password.
     fn source(&self) -> Result<Source<'_>, Failure> {
         let source = self.verify.as_deref().unwrap_or_default();
-        if Address::is_meant(source) {
-            let address = Address::parse(source).map_err(|error| Failure::usage(error.to_string()))?;
+        let user = quorate_io::variable("PGUSER").and_then(|it| it.into_string().ok()).unwrap_or_default();
+        if let Some(url) = ApplicationUrl::parse(source, &user) {
+            let url = url.map_err(|error| Failure::usage(error.to_string()))?;
             let table = self.table.as_deref().ok_or_else(|| Failure::usage("name the table with --table"))?;
-            let password = text_file::secret(self.password_file.as_deref(), "PGPASSWORD")?;
-            return Ok(Source::Postgres(Box::new(address.with_password(password)), table));
+            let password = match url.password.clone().filter(|_| self.password_file.is_none()) {
+                Some(password) => {
+                    note(
+                        "other users of this machine can read a password in the URL; prefer PGPASSWORD or --password-file",
+                    );
+                    Some(password)
+                }
+                None => text_file::secret(self.password_file.as_deref(), "PGPASSWORD")?,
+            };
+            let url = ApplicationUrl { address: url.address.with_password(password), ..url };
+            return Ok(Source::Postgres(Box::new(url), table));
         }
         if source == "-" || Path::new(source).exists() {
             return Ok(Source::Csv(Path::new(source)));
@@ -80,15 +93,15 @@ pub(super) async fn run(
     let (source, most) = (args.source()?, args.sample.unwrap_or(2_000) as usize);
     let cluster = connection.open(TIMEOUT)?;
     let (language, schema) = store_schema::read(connection).await?;
-    let columns = TableColumn::all(&request, &schema)?;
+    let mut columns = TableColumn::all(&request, &schema)?;
     let mut asked = FilterResourcesRequest { placeholder: String::new(), placeholder_offset: 0, ..request.clone() };
     let (rows, filtered_at) = match source {
-        Source::Postgres(address, table) => {
+        Source::Postgres(url, table) => {
             asked.set_format(FilterFormat::Postgresql);
             let answer = filter::ask(&cluster, &asked).await?;
             let sql = answer.sql.unwrap_or_default();
             let timeout = connection.timeout_or(TIMEOUT);
-            let rows = filter_sample::from_postgres((&*address, table), &columns, &sql, most / 2, timeout).await?;
+            let rows = filter_sample::from_postgres((&*url, table), &mut columns, &sql, most / 2, timeout).await?;
             (rows, answer.filtered_at)
         }
         Source::Csv(file) => {
@@ -102,13 +115,16 @@ pub(super) async fn run(
             (filter_sample::from_csv(file, &columns, &answer.filter.unwrap_or_default(), most)?, answer.filtered_at)
         }
     };
-    if rows.is_empty() {
+    let mut typed = columns.clone();
+    let (misfits, unusable) = filter_types::correct(&mut typed, &rows);
+    if rows.is_empty() && misfits.is_empty() {
         return Err(Failure::new("the table has no rows, so nothing was verified"));
     }
     let mut consistency = BatchConsistency::new(request.consistency.clone().unwrap_or_default());
     consistency.pin(&filtered_at.unwrap_or_default().token);
-    let checks = check(&cluster, consistency, &request, language, &columns[0], &rows).await?;
-    let differences = rows.iter().filter_map(|row| {
+    let compared = if misfits.is_empty() { &rows[..] } else { &[] };
+    let checks = check(&cluster, consistency, &request, language, &columns[0], compared).await?;
+    let differences = compared.iter().filter_map(|row| {
         let check = row.cells[0].as_deref().and_then(|cell| checks.get(cell));
         let problem = match (check, row.is_selected, has_fixed_values(&request, &columns, row)) {
             (Some(Err(error)), ..) => format!("its check failed: {error}"),
@@ -120,24 +136,28 @@ pub(super) async fn run(
         };
         Some((row, problem))
     });
-    let differences: Vec<(&Row, String)> = differences.collect();
     let (stored, is_whole) = relationships(&cluster, &request).await?;
-    let misspellings = filter_spelling::find(&columns, &rows, &stored);
-    let is_known = |row: &Row| {
-        row.cells[0].as_deref().and_then(|cell| columns[0].value(cell)).is_some_and(|id| stored.contains_key(&id))
-    };
-    if differences.is_empty() && misspellings.is_empty() && is_whole && !rows.iter().any(is_known) {
+    let spellings = filter_spelling::find(&typed, &rows, &stored);
+    let mut right = filter_spelling::correct(&typed, &spellings);
+    let misspelled = spellings.iter().filter(|it| !it.is_matched_in(&typed[it.column]));
+    let has_remedy = |at: usize| spellings.iter().all(|it| it.column != at || it.is_matched_in(&right[at]));
+    let has_remedy: Vec<bool> = (0..right.len()).map(has_remedy).collect();
+    let misspellings = misspelled.map(|it| (columns[it.column].name.as_str(), it, has_remedy[it.column])).collect();
+    right.retain(|column| column.relation.is_none() || !unusable.contains(&column.name));
+    let remedy = filter_description::flags(&columns, &right);
+    let report = Report { rows: compared, differences: differences.collect(), misfits, misspellings, remedy, is_whole };
+    if report.is_clean() && is_whole && spellings.is_empty() {
         return Err(Failure::new("no row of the sample has a relationship in the cluster, so nothing was verified")
             .hint("check the store, the table and --id-column, or raise --sample"));
     }
     let mut output = Output::new();
     if connection.json {
-        output.json(&to_json(&rows, &differences, &misspellings, is_whole))?;
+        output.json(&report.to_json())?;
     } else {
-        to_lines(&rows, &differences, &misspellings, is_whole).into_iter().try_for_each(|line| output.line(line))?;
+        report.to_lines().into_iter().try_for_each(|line| output.line(line))?;
     }
     output.flush()?;
-    Ok(if differences.is_empty() && misspellings.is_empty() { Exit::Done } else { Exit::Failed })
+    Ok(if report.is_clean() { Exit::Done } else { Exit::Failed })
 }
 
 fn has_fixed_values(request: &FilterResourcesRequest, columns: &[TableColumn], row: &Row) -> bool {
@@ -236,49 +256,78 @@ async fn relationships(
     Ok((stored, false))
 }
 
-fn to_json(rows: &[Row], differences: &[(&Row, String)], misspellings: &[Misspelling<'_>], is_whole: bool) -> Value {
-    let difference = |(row, problem): &(&Row, String)| json!({ "id": row.cells[0], "selected": row.is_selected, "problem": problem });
-    let misspelling =
-        |it: &Misspelling<'_>| json!({ "column": it.column.name, "id": it.id, "cell": it.cell, "remedy": it.remedy() });
-    json!({
-        "rows": rows.len(),
-        "selected": rows.iter().filter(|row| row.is_selected).count(),
-        "differences": differences.iter().map(difference).collect::<Vec<_>>(),
-        "misspellings": misspellings.iter().map(misspelling).collect::<Vec<_>>(),
-        "read_all_relationships": is_whole,
-    })
+struct Report<'a> {
+    /// The rows that were compared with checks: none, if a description does not fit.
+    rows: &'a [Row],
+    differences: Vec<(&'a Row, String)>,
+    misfits: Vec<Misfit>,
+    /// Each with the name of its column, and whether `remedy` makes it match.
+    misspellings: Vec<(&'a str, &'a Spelling<'a>, bool)>,
+    /// The flags that correct all descriptions at once.
+    remedy: Option<String>,
+    /// Whether all relationships were searched for misspelled ids.
+    is_whole: bool,
 }
 
-fn to_lines(
-    rows: &[Row],
-    differences: &[(&Row, String)],
-    misspellings: &[Misspelling<'_>],
-    is_whole: bool,
-) -> Vec<String> {
-    let shown = differences.iter().take(SHOWN);
-    let mut lines: Vec<String> =
-        shown.map(|(row, problem)| format!("row {}: {problem}", row.cells[0].as_deref().unwrap_or("NULL"))).collect();
-    let mut kinds: BTreeMap<_, (&Misspelling<'_>, usize)> = BTreeMap::new();
-    for it in misspellings {
-        kinds.entry((&it.column.name, it.remedy())).or_insert((it, 0)).1 += 1;
+impl Report<'_> {
+    fn is_clean(&self) -> bool {
+        self.differences.is_empty() && self.misfits.is_empty() && self.misspellings.is_empty()
     }
-    for ((column, remedy), (Misspelling { id, cell, .. }, count)) in kinds {
-        let remedy = remedy.map_or_else(
-            || "no column description matches them: rewrite the relationships with the table's spelling".to_owned(),
-            |flags| format!("use {flags}"),
+
+    fn selected(&self) -> usize {
+        self.rows.iter().filter(|row| row.is_selected).count()
+    }
+
+    fn to_json(&self) -> Value {
+        let difference = |(row, problem): &(&Row, String)| json!({ "id": row.cells[0], "selected": row.is_selected, "problem": problem });
+        let misspelling = |(column, it, has_remedy): &(&str, &Spelling<'_>, bool)| {
+            let remedy = self.remedy.as_ref().filter(|_| *has_remedy);
+            json!({ "column": column, "id": it.id, "cell": it.cell, "remedy": remedy })
+        };
+        let misfit = |it: &Misfit| json!({ "column": it.column, "problem": it.problem });
+        json!({
+            "rows": self.rows.len(),
+            "selected": self.selected(),
+            "differences": self.differences.iter().map(difference).collect::<Vec<_>>(),
+            "wrong_descriptions": self.misfits.iter().map(misfit).collect::<Vec<_>>(),
+            "misspellings": self.misspellings.iter().map(misspelling).collect::<Vec<_>>(),
+            "remedy": self.remedy,
+            "read_all_relationships": self.is_whole,
+        })
+    }
+
+    fn to_lines(&self) -> Vec<String> {
+        let shown = self.differences.iter().take(SHOWN);
+        let mut lines: Vec<String> = shown
+            .map(|(row, problem)| format!("row {}: {problem}", row.cells[0].as_deref().unwrap_or("NULL")))
+            .collect();
+        lines.extend(self.misfits.iter().map(|it| format!("column {}: {}", it.column, it.problem)));
+        let mut kinds: BTreeMap<_, (&Spelling<'_>, u64)> = BTreeMap::new();
+        for (column, it, has_remedy) in &self.misspellings {
+            kinds.entry((*column, *has_remedy)).or_insert((it, 0)).1 += 1;
+        }
+        for ((column, has_remedy), (Spelling { id, cell, .. }, count)) in kinds {
+            let rewrite = "; no column description matches them: rewrite the relationships with the table's spelling";
+            let (count, rewrite) = (counted(count, "row", "rows"), if has_remedy { "" } else { rewrite });
+            lines
+                .push(format!("column {column}: the cluster has {id} where the table has {cell:?} ({count}){rewrite}"));
+        }
+        lines.extend(self.remedy.iter().map(|flags| format!("use {flags}")));
+        lines.push(if self.misfits.is_empty() {
+            format!(
+                "compared {}, of which the filter selects {}: {}, {}",
+                counted(self.rows.len() as u64, "row", "rows"),
+                self.selected(),
+                counted(self.differences.len() as u64, "difference", "differences"),
+                counted(self.misspellings.len() as u64, "misspelled id", "misspelled ids"),
+            )
+        } else {
+            "compared no rows, since the description does not fit the table".to_owned()
+        });
+        lines.extend(
+            (!self.is_whole)
+                .then(|| format!("only {MAX_RELATIONSHIPS} relationships were searched for misspelled ids")),
         );
-        let count = counted(count as u64, "row", "rows");
-        lines.push(format!("column {column}: the cluster has {id} where the table has {cell:?} ({count}); {remedy}"));
+        lines
     }
-    lines.push(format!(
-        "compared {}, of which the filter selects {}: {}, {}",
-        counted(rows.len() as u64, "row", "rows"),
-        rows.iter().filter(|row| row.is_selected).count(),
-        counted(differences.len() as u64, "difference", "differences"),
-        counted(misspellings.len() as u64, "misspelled id", "misspelled ids"),
-    ));
-    lines.extend(
-        (!is_whole).then(|| format!("only {MAX_RELATIONSHIPS} relationships were searched for misspelled ids")),
-    );
-    lines
 }

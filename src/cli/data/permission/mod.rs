@@ -20,8 +20,10 @@ mod deleted_exclusions;
 mod expand;
 mod explain;
 mod filter;
+mod filter_description;
 mod filter_sample;
 mod filter_spelling;
+mod filter_types;
 mod filter_verify;
 mod legacy_trace;
 mod lookup;
@@ -61,7 +63,7 @@ enum PermissionCommand {
     /// List the subjects that have a permission on a resource
     LookupSubjects(lookup::LookupSubjectsArgs),
     /// Print what a subject may see as a condition for your database
-    Filter(filter::FilterArgs),
+    Filter(Box<filter::FilterArgs>),
     /// Show the relationships that grant a permission on a resource
     Expand(expand::ExpandArgs),
     /// Access review: list who can do what with a resource, or what a subject can do, and why
@@ -75,7 +77,7 @@ pub(super) async fn run(args: PermissionArgs) -> Result<Exit, Failure> {
         PermissionCommand::Bulk(bulk) => bulk::run(connection, bulk).await,
         PermissionCommand::LookupResources(lookup) => lookup::run(connection, lookup).await,
         PermissionCommand::LookupSubjects(lookup) => lookup::lookup_subjects(connection, lookup).await,
-        PermissionCommand::Filter(filter) => filter::run(connection, filter).await,
+        PermissionCommand::Filter(filter) => filter::run(connection, *filter).await,
         PermissionCommand::Expand(expand) => expand::run(connection, expand).await,
         PermissionCommand::Review(review) => review::run(connection, review).await,
     };
