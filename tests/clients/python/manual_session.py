@@ -82,9 +82,12 @@ def the_tutorial_quotes_the_application() -> None:
 
 def the_page_about_lists_quotes_the_examples() -> None:
     files = {"python": "first_check.py", "js": "first_check.mjs", "go": "first_check.go", "java": "FirstCheck.java"}
-    adapters = "".join((ROOT / "tests/filters" / name).read_text() for name in ("drivers.py", "drivers.mjs"))
     for language, block in blocks("docs/develop/lists.md"):
-        assert not language or words(block) in words((ROOT / "docs/examples" / files[language]).read_text() + adapters), block
+        assert not language or words(block) in words((ROOT / "docs/examples" / files[language]).read_text()), block
+    tested = [ROOT / "tests/filters/drivers.py", ROOT / "tests/filters/drivers.mjs", *(ROOT / "docs/examples/lists").iterdir()]
+    recipes = words(" ".join(file.read_text() for file in tested if file.is_file()))
+    for _, block in blocks("docs/develop/filter-recipes.md"):
+        assert words(block) in recipes, block
 
 
 def the_page_about_watches_has_a_copy_that_resumes() -> None:
