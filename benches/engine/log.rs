@@ -53,6 +53,7 @@ async fn start(folder: &Path) -> (Arc<Replica>, Revision) {
         peer_address: None,
         heartbeat: Duration::from_millis(100),
         election_timeout: (Duration::from_millis(1000), Duration::from_millis(2000)),
+        slow_leader_handover: true,
         snapshot_after_entries: u64::MAX,
         keep_log_bytes: 1 << 30,
         keep_entries: 10_000,

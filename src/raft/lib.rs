@@ -29,6 +29,7 @@ mod forward;
 #[cfg(test)]
 mod golden;
 mod graph_loader;
+mod handover;
 mod history_retention;
 mod identity;
 mod recovery;
@@ -76,6 +77,7 @@ pub use enforcement::{
     AwaitedRevisions, Enforcement, EnforcementPoints, PointConnection, PointState, RenewalResult, SharedDeliveryState,
 };
 pub use fencing::{Fence, Fencing};
+pub use handover::{Handover, HandoverReason};
 pub use history_retention::HistoryOptions;
 pub use in_memory_log::InMemoryLog;
 pub use log::{Completion, EntryVisitor, LogChange, LogDevice, LogError, LogSpace};

@@ -22,15 +22,17 @@ use tokio_util::sync::CancellationToken;
 use crate::disk::Compactor;
 use crate::disk_fault::Cause;
 use crate::disk_health::DiskHealth;
-use crate::election::{Elections, heartbeats, timeouts};
+use crate::election::probes::Probes;
+use crate::election::{Elections, heartbeats, leader_exit, timeouts};
 use crate::enforcement::{EnforcementPoints, PointDependencies};
 use crate::expiration::ExpirationTask;
 use crate::fencing::{Fencing, Standing};
+use crate::handover::Handovers;
 use crate::history_retention::{HistoryOptions, WatermarkTask};
 use crate::leader::LeaderWatch;
 use crate::log::LogStore;
 use crate::log_retention::{LogPurger, LogRetention, SnapshotTransfers};
-use crate::members::{Discovery, LocalityTask, MemberChangeError, MemberChanges, StallTask};
+use crate::members::{Discovery, LocalityTask, MemberChangeError, MemberChanges, PlacementTask, StallTask};
 use crate::network::{ActiveDelegations, CommitDemand, Network, Peers, Transport, announce_demand};
 use crate::node_clock::{ClockMonitor, NodeClock};
 use crate::openraft_types::TypeConfig;
@@ -155,6 +157,7 @@ impl Replica {
         let clock = Arc::new(NodeClock::open(clock, &options.dir));
         let state_writes = machine.write_timer();
         let disk = DiskHealth { dir: options.dir.clone(), log: log.counters(), log_device: log.device(), state_writes };
+        let disk = Arc::new(disk);
         cover_state(&log, &machine, &state, &folder).await?;
         let home = tables.settings().home_region.clone();
         let abroad = home.is_some() && options.announcement.locality.region != home;
@@ -162,6 +165,7 @@ impl Replica {
         let transfers = Arc::new(SnapshotTransfers::default());
         let network = Network::new(Arc::clone(&peers), Arc::clone(&transfers));
         let raft = Raft::new(node_id, Arc::new(config), network, log.clone(), machine).await.map_err(start_error)?;
+        leader_exit::release_earlier_leader(&raft, node_id).await;
         let leader = LeaderWatch::new(raft.server_metrics());
         tasks::spawn(leader.clone().log_changes(node_id));
         tasks::spawn(leader.clone().publish_addresses(Arc::clone(&peers)));
@@ -194,11 +198,15 @@ impl Replica {
         let store = Arc::clone(&state) as Arc<dyn StateStore>;
         let fencing = Arc::new(assemble!(Fencing { raft, peers, leader, tables, log, stopping }));
         let discovery = Arc::new(assemble!(Discovery { raft, peers, leader, fencing; listed: OnceLock::new() }));
+        let longest_silence = options.election_timeout.1;
+        let probes = Probes::new(raft.clone(), Arc::clone(&peers), leader.clone(), Arc::clone(&disk), longest_silence);
         let replica = Arc::new(Self {
             members: Arc::new(assemble!(MemberChanges {
                 raft, peers, leader, tables, proposer, read_index, read_leases, fencing, discovery; turn: Mutex::default()
             })),
-            elections: Arc::new(assemble!(Elections { raft, peers, leader, tables })),
+            elections: Arc::new(assemble!(Elections {
+                raft, peers, leader, tables; probes: Arc::new(probes), handovers: Arc::new(Handovers::new())
+            })),
             log_export: assemble!(LogExport {
                 log, kept_log, store, tables, read_index, proposer, fencing;
                 lineage: options.membership.lineage, clock: Arc::clone(&clock) as _
@@ -208,7 +216,7 @@ impl Replica {
             })),
             clock_monitor: assemble!(ClockMonitor { clock, peers, leader, tables }),
             time_repair: assemble!(TimeRepair { clock, peers, leader, tables, proposer, read_index, store }),
-            disk: Arc::new(disk),
+            disk,
             compactor: OnceLock::new(),
             history: options.history,
             raft,
@@ -231,7 +239,7 @@ impl Replica {
             replica.run_beside(graph_loader::fill_graphs(graphs, store, wanted, replica.stopping.clone()));
         }
         replica.fencing.check_address().await;
-        replica.start_watching_members(abroad);
+        replica.start_watching_members(&options, abroad);
         Ok(replica)
     }
 
@@ -253,18 +261,24 @@ impl Replica {
     }
 
     /// Starts the tasks that look at the other members, and at who should lead.
-    fn start_watching_members(&self, abroad: bool) {
+    fn start_watching_members(&self, options: &ReplicaOptions, abroad: bool) {
         let Self { raft, peers, leader, tables, proposer, members, elections, disk, .. } = self;
         self.run_beside(Arc::clone(&self.fencing).run_comparisons());
         if let Some(own) = peers.standing().peer_address() {
             self.run_beside(Arc::clone(&members.discovery).run(own.to_owned()));
         }
         self.run_beside(Arc::clone(members).finish_joint_changes());
-        self.run_beside(Arc::clone(members).run_leader_placement());
+        let Elections { probes, handovers, .. } = &**elections;
+        self.run_beside(Arc::clone(probes).run());
+        self.run_beside(Arc::clone(elections).run_takeovers());
+        let placement = assemble!(PlacementTask {
+            members, probes, handovers; log: Arc::clone(&disk.log), hands_over_when_slow: options.slow_leader_handover
+        });
+        self.run_beside(placement.run());
         self.run_beside(Arc::clone(elections).measure_round_trips());
         self.run_beside(assemble!(LocalityTask { peers, leader, tables, proposer }).run());
         self.run_beside(Arc::clone(elections).watch_leader_exit());
-        self.run_beside(assemble!(StallTask { raft, peers, leader, tables, proposer, disk }).run());
+        self.run_beside(assemble!(StallTask { raft, peers, leader, tables, proposer, disk, handovers }).run());
         self.run_beside(self.clock_monitor.clone().run());
         if !abroad {
             self.run_beside(Arc::clone(elections).run_first_candidacy());
@@ -426,6 +440,7 @@ impl Replica {
         };
         let mut status = ReplicaStatus::new(self.lineage(), removed, &metrics, local);
         status.warnings.extend(self.disk.warning(monotonic()).into_iter().chain(self.clock_monitor.time_warning()));
+        status.last_handover = self.elections.handovers.last();
         status.warn_of_silence(election_timeout(&self.raft));
         status.warnings.extend(folder.damage().get().map(|damage| WarningKind::FileDamaged.says(damage)));
         status.warnings.extend(self.peers.disks().warning());

@@ -21,6 +21,8 @@ pub struct ReplicaOptions {
     pub heartbeat: Duration,
     /// Shortest and longest silence of the leader before a follower stands for election.
     pub election_timeout: (Duration, Duration),
+    /// Whether this node hands over when another voter would be a much better leader.
+    pub slow_leader_handover: bool,
     /// Log entries after which a snapshot is made.
     pub snapshot_after_entries: u64,
     /// Log entries kept behind a snapshot for followers that are a little late.

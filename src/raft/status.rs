@@ -12,6 +12,7 @@ use quorate_state_machine::{NodeAddress, SupportedLevels};
 use quorate_storage::store::Footprint;
 
 use crate::LocalReadStatus;
+use crate::handover::Handover;
 use crate::network::RoundTrips;
 use crate::openraft_types::TypeConfig;
 use crate::state_machine::AppliedMark;
@@ -52,6 +53,8 @@ pub struct ReplicaStatus {
     pub leader: Option<NodeId>,
     /// If this node leads others: the time since it sent the last request that a majority of the voters has answered.
     pub confirmed: Option<Duration>,
+    /// The last change of the leader that this node started by itself.
+    pub last_handover: Option<Handover>,
     /// End of its log.
     pub last_log: u64,
     /// The last index that it knows to be committed.
@@ -148,6 +151,7 @@ impl ReplicaStatus {
             term: metrics.current_term,
             leader: metrics.current_leader,
             confirmed: metrics.last_quorum_acked.filter(|_| leads_others).map(|at| at.elapsed()),
+            last_handover: None,
             last_log: metrics.last_log_index.unwrap_or(0),
             committed: index(&metrics.cluster_committed).max(index(&metrics.local_committed)),
             applied,

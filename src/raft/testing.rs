@@ -23,6 +23,7 @@ pub fn quick_replica(dir: &Path, membership: NodeIdentity) -> ReplicaOptions {
         peer_address: None,
         heartbeat: Duration::from_millis(50),
         election_timeout: (Duration::from_millis(400), Duration::from_millis(800)),
+        slow_leader_handover: true,
         snapshot_after_entries: 1000,
         keep_entries: 0,
         keep_log_bytes: 1 << 30,

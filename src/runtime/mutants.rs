@@ -40,6 +40,10 @@ pub enum Mutant {
     ReadJoinsEarlierRound,
     /// A voter that asks for a read index counts for the leader, whatever vote it holds.
     AnyAskerCounts,
+    /// Voters keep following a leader that they hear, although it answers no quorum in time.
+    FollowsUnresponsiveLeader,
+    /// Leadership goes to the home region, however slow its voters are.
+    HomeIgnoresLatency,
     /// A node follows every jump of its wall clock at once.
     FollowClockJump,
     /// While a node doubts a jump of its clock, relationships expire by the time from before alone.
@@ -225,6 +229,8 @@ impl Mutant {
             "confirm-waits-for-disk" => Self::ConfirmWaitsForDisk,
             "read-joins-earlier-round" => Self::ReadJoinsEarlierRound,
             "any-asker-counts" => Self::AnyAskerCounts,
+            "follows-unresponsive-leader" => Self::FollowsUnresponsiveLeader,
+            "home-ignores-latency" => Self::HomeIgnoresLatency,
             "follow-clock-jump" => Self::FollowClockJump,
             "doubt-keeps-grants" => Self::DoubtKeepsGrants,
             "doubt-ends-suspensions" => Self::DoubtEndsSuspensions,

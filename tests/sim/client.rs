@@ -22,7 +22,7 @@ use crate::workload::{Ask, Question, any_change, next_step, schema};
 
 /// Time limit of a request. Its client gives up a little later.
 const DEADLINE: Duration = Duration::from_millis(1500);
-const PATIENCE: Duration = Duration::from_millis(2000);
+const PATIENCE: Duration = Duration::from_millis(500);
 /// How many changes with a key are kept, to be repeated now and then.
 const REPEATABLE: usize = 20;
 
@@ -69,6 +69,8 @@ pub struct Board {
 pub struct Clients {
     pub net: Net,
     pub nodes: usize,
+    /// The time limit of changes and checks.
+    pub deadline: Duration,
     pub store: StoreRecord,
     pub common: Arc<Mutex<Common>>,
     pub board: Arc<Mutex<Board>>,
@@ -91,11 +93,11 @@ pub fn call(store: StoreId, staleness: StalenessBound) -> Call {
 }
 
 /// The request for `ask`.
-fn request_of(store: &StoreRecord, ask: Ask) -> Request {
+fn request_of(store: &StoreRecord, ask: Ask, deadline: Duration) -> Request {
     let (store, language) = (store.id, store.language);
     Box::new(move |services| {
         async move {
-            let call = Call { language, ..call(store, StalenessBound::None) };
+            let call = Call { language, deadline: monotonic() + deadline, ..call(store, StalenessBound::None) };
             let (zookie, replayed, count, cursor) = match ask {
                 Ask::Write(write) => {
                     let written = services.tuples.write_tuples(call, write).await?;
@@ -123,7 +125,14 @@ fn request_of(store: &StoreRecord, ask: Ask) -> Request {
 impl Clients {
     /// The clients of the default store.
     pub fn new(net: Net, nodes: usize) -> Self {
-        Self { net, nodes, store: StoreRecord::of_default(), common: Arc::default(), board: Arc::default() }
+        Self {
+            net,
+            nodes,
+            deadline: DEADLINE,
+            store: StoreRecord::of_default(),
+            common: Arc::default(),
+            board: Arc::default(),
+        }
     }
 
     pub fn any_node(&self) -> usize {
@@ -133,7 +142,7 @@ impl Clients {
     /// Sends one request; `None` if no answer came in time.
     pub async fn ask(&self, node: usize, request: Request) -> Option<Result<Answer, Error>> {
         let answered = self.net.call(CLIENTS, node, |call| Packet::Client { call, request });
-        match timeout(PATIENCE, answered).await {
+        match timeout(self.deadline + PATIENCE, answered).await {
             Ok(Ok(Answered::Client(answer))) => Some(answer),
             Ok(Ok(Answered::Broken { sent: false })) => {
                 Some(Err(Error::new(ErrorCode::Unavailable, "connection refused")))
@@ -173,10 +182,13 @@ impl Clients {
 
     /// Sends a change once, to any node.
     pub async fn send(&self, op: u64, ask: &Ask) -> Result<Acknowledged, ErrorCode> {
+        self.send_to(self.any_node(), op, ask).await
+    }
+
+    pub async fn send_to(&self, node: usize, op: u64, ask: &Ask) -> Result<Acknowledged, ErrorCode> {
         self.net.tell(|| format!("change {op}: {ask:?}"));
-        let node = self.any_node();
         let begun = self.net.moment();
-        let answer = self.ask(node, request_of(&self.store, ask.clone())).await;
+        let answer = self.ask(node, request_of(&self.store, ask.clone(), self.deadline)).await;
         let answered = answer.is_some();
         let outcome = match answer {
             Some(Ok(Answer::Changed { zookie, replayed, count, cursor })) => {
@@ -271,12 +283,13 @@ impl Clients {
         {
             self.net.count("checks that wait", 1);
         }
-        let store = self.store.id;
+        let (store, deadline) = (self.store.id, self.deadline);
         let item = question.item();
         let begun = self.net.moment();
         let request: Request = Box::new(move |services| {
             async move {
-                let answer = services.checks.check(call(store, staleness), &consistency, item, Explain::No).await?;
+                let call = Call { deadline: monotonic() + deadline, ..call(store, staleness) };
+                let answer = services.checks.check(call, &consistency, item, Explain::No).await?;
                 let verdict = match answer.answer.decision {
                     Decision::Allowed => Verdict::Allowed,
                     Decision::Denied => Verdict::Denied,

@@ -73,7 +73,7 @@ impl Scenario {
     /// `None` if the run of this seed has no local reads.
     pub fn of(seed: u64) -> Option<Self> {
         let place = usize::try_from(seed / ONE_IN % Self::ALL.len() as u64).expect("small");
-        seed.is_multiple_of(ONE_IN).then_some(Self::ALL[place])
+        (seed.is_multiple_of(ONE_IN) && seed < crate::liveness::FIRST_SEED).then_some(Self::ALL[place])
     }
 }
 
@@ -229,7 +229,7 @@ impl World {
     }
 
     /// Runs until `done`; `None`, and a violation, if that takes too long.
-    fn demand(&mut self, otherwise: &str, done: impl Fn(&Self) -> bool) -> Option<()> {
+    pub fn demand(&mut self, otherwise: &str, done: impl Fn(&Self) -> bool) -> Option<()> {
         let is_done = self.until(LIMIT_MS, &mut None, done);
         if !is_done {
             self.stuck(otherwise);
@@ -252,7 +252,7 @@ impl World {
     }
 
     /// The host of the leader.
-    fn await_leader(&mut self) -> Option<usize> {
+    pub fn await_leader(&mut self) -> Option<usize> {
         self.demand("nobody leads", |world| world.leader().is_some())?;
         let leader = self.leader()?.node_id;
         self.nodes.iter().find(|node| node.status().is_some_and(|status| status.node_id == leader)).map(|node| node.id)
@@ -265,7 +265,7 @@ impl World {
         switch.now_or_never().is_some_and(|is_done| is_done.expect("the node has not crashed"))
     }
 
-    fn switch_local_reads(&mut self, regions: &[&str]) -> Option<()> {
+    pub fn switch_local_reads(&mut self, regions: &[&str]) -> Option<()> {
         let end = self.net.now() + LIMIT_MS;
         while !self.try_switch(regions) {
             if self.net.now() > end {

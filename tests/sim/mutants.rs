@@ -3,6 +3,7 @@
 
 use std::process::ExitCode;
 
+use crate::liveness;
 use crate::local_reads::Scenario;
 use crate::seeds::{Processes, kept};
 use crate::trace::Tracing;
@@ -49,6 +50,8 @@ const MUTANTS_OF_LOCAL_READS: [(&str, &str); 10] = [
     ("reverse-reads-unnoticed", "registers"),
     ("schema-change-unnoticed", "registers"),
 ];
+/// The bugs that only the liveness mode can show.
+const MUTANTS_OF_LIVENESS: [&str; 3] = ["follows-unresponsive-leader", "home-ignores-latency", "snapshot-starts-over"];
 /// One of this many seeds, or a kept seed, must find a bug.
 const SEEDS: u64 = 200;
 
@@ -58,12 +61,16 @@ pub fn parent() -> ExitCode {
     let mut all = true;
     let only = std::env::var("QUORATE_SIM_MUTANTS").unwrap_or_default();
     let is_wanted = |mutant: &str| only.split(',').any(|part| mutant.contains(part));
-    let bugs = MUTANTS.map(|bug| (bug, false)).into_iter().chain(MUTANTS_OF_LOCAL_READS.map(|bug| (bug, true)));
-    for ((mutant, invariant), needs_local_reads) in bugs.filter(|((mutant, _), _)| is_wanted(mutant)) {
+    let usual: Vec<u64> = (1..=SEEDS).chain(kept()).collect();
+    let with_local_reads: Vec<u64> = usual.iter().copied().filter(|seed| Scenario::of(*seed).is_some()).collect();
+    let of_liveness: Vec<u64> = (liveness::FIRST_SEED..liveness::FIRST_SEED + SEEDS).collect();
+    let bugs = (MUTANTS.map(|bug| (bug, &usual)).into_iter())
+        .chain(MUTANTS_OF_LOCAL_READS.map(|bug| (bug, &with_local_reads)))
+        .chain(MUTANTS_OF_LIVENESS.map(|mutant| ((mutant, liveness::INVARIANT), &of_liveness)));
+    for ((mutant, invariant), seeds) in bugs.filter(|((mutant, _), _)| is_wanted(mutant)) {
         processes.mutant = Some(mutant);
         let broken = format!("{invariant} is broken");
-        let mut seeds = (1..=SEEDS).chain(kept()).filter(|seed| !needs_local_reads || Scenario::of(*seed).is_some());
-        let found = seeds.find(|seed| processes.run(*seed, 0, Tracing::Off).text.contains(&broken));
+        let found = seeds.iter().copied().find(|seed| processes.run(*seed, 0, Tracing::Off).text.contains(&broken));
         match found {
             Some(seed) => println!("{mutant}: {broken}, seed {seed}"),
             None => println!("{mutant}: not found by {SEEDS} seeds"),

@@ -23,6 +23,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::client::Answer;
 use crate::history::Moment;
+use crate::links::{self, LinkFault, MESSAGE_BYTES};
 use crate::log_streams::{self, Frame};
 use crate::observer::Observer;
 use crate::trace::Trace;
@@ -116,6 +117,10 @@ pub struct Vote {
 pub struct Conditions {
     /// Connections that are cut, each in one direction.
     pub cut: BTreeSet<(usize, usize)>,
+    /// Connections that delay their messages, each in one direction.
+    pub links: BTreeMap<(usize, usize), LinkFault>,
+    /// Nodes behind a narrow link, each with the milliseconds that a snapshot takes to reach it.
+    pub snapshot_ms: BTreeMap<usize, u64>,
     /// Nodes with a slow network.
     pub slow: BTreeSet<usize>,
     /// Nodes with a slow disk.
@@ -429,7 +434,8 @@ impl Inner {
             0 => self.rng.random_range(10..200),
             _ => self.rng.random_range(quickest..6),
         };
-        self.now + way + delay
+        let fault = self.conditions.links.get_mut(&(from, to));
+        self.now + way + delay + fault.map_or(0, |fault| fault.delay(self.now, MESSAGE_BYTES, &mut self.rng))
     }
 
     /// A caller notices a lost message by its connection's keepalive.
@@ -569,6 +575,7 @@ impl Transport for Wire {
         let address = address.to_owned();
         async move {
             let parts: Vec<SnapshotPart> = parts.collect().await;
+            links::carry_snapshot(&self.net, self.me, to).await;
             let answered = self.net.call(self.me, to, |call| Packet::Snapshot { call, parts });
             Self::reply(address, answered).await
         }

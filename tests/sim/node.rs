@@ -548,6 +548,7 @@ impl Boot {
             peer_address: Some(address_of(self.id)),
             heartbeat: Duration::from_millis(100),
             election_timeout: (Duration::from_millis(1000), Duration::from_millis(2000)),
+            slow_leader_handover: true,
             snapshot_after_entries: self.settings.snapshot_after_entries,
             keep_entries: self.settings.keep_entries,
             keep_log_bytes: 1 << 30,

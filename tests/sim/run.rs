@@ -11,6 +11,7 @@ use quorate::model::{ErrorCode, Language};
 use quorate::raft::{Replica, ReplicaStatus, Role};
 use rand::RngExt;
 use tokio::runtime::Runtime;
+use tokio::task::JoinHandle;
 
 use crate::client::{Board, Clients};
 use crate::enforcement_points::EnforcedIndex;
@@ -20,6 +21,7 @@ use crate::invariants::{
     clock_jumps, exactly_once, expiration_grace, fences, linearizable_answers, monotonic_zookies, no_new_enemy,
     staleness, store_isolation, suspended_stay_out, watch_completeness,
 };
+use crate::liveness;
 use crate::local_reads::{DRIFT, Scenario};
 use crate::model::Model;
 use crate::net::{CLIENTS, Net, Packet};
@@ -70,18 +72,20 @@ pub struct World {
 pub fn run(seed: u64, dir: &Path, tracing: Tracing) -> Outcome {
     let net = Net::new(seed, Trace::new(tracing));
     let scenario = Scenario::of(seed);
+    let tests_liveness = seed >= liveness::FIRST_SEED;
     let (voters, learners, settings) = net.random(|rng| {
         let settings = Settings {
             snapshot_after_entries: rng.random_range(15..200),
             keep_entries: if rng.random_bool(0.5) { 0 } else { rng.random_range(0..50) },
             raise_at: match rng.random_range(0..10) {
-                _ if scenario.is_some() => Some(0),
+                _ if scenario.is_some() || tests_liveness => Some(0),
                 0..5 => Some(0),
                 5..8 => Some(rng.random_range(2_000..12_000)),
                 _ => None,
             },
             slowest_rate: scenario
-                .map(|it| if it == Scenario::Silence || rng.random_bool(0.5) { 1000 } else { 1000 - DRIFT }),
+                .map(|it| if it == Scenario::Silence || rng.random_bool(0.5) { 1000 } else { 1000 - DRIFT })
+                .or(tests_liveness.then_some(1000)),
         };
         (if rng.random_bool(0.75) { 3 } else { 5 }, rng.random_range(usize::from(scenario.is_some())..=2), settings)
     });
@@ -99,7 +103,7 @@ pub fn run(seed: u64, dir: &Path, tracing: Tracing) -> Outcome {
         net.count("clusters that formed by themselves", 1);
         world.nodes.iter_mut().for_each(|node| node.list_voters(voters));
     }
-    world.run(scenario);
+    world.run(scenario, tests_liveness);
     if settings.raise_at.is_none() && world.try_switch(&["west"]) {
         net.observe(|observer| observer.violation("feature levels", "local reads began at level 1".to_owned()));
     }
@@ -175,7 +179,10 @@ impl World {
         self.net.observe(|observer| observer.violation("liveness", format!("{what}: {}", states.join("; "))));
     }
 
-    fn run(&mut self, scenario: Option<Scenario>) {
+    fn run(&mut self, scenario: Option<Scenario>, tests_liveness: bool) {
+        if tests_liveness {
+            self.assign_regions();
+        }
         let placed = scenario.map(|scenario| (scenario, self.place_nodes(scenario)));
         for node in &mut self.nodes {
             node.boot();
@@ -190,6 +197,10 @@ impl World {
             return self.stuck("no schema was written");
         }
         let first = self.clients.block_on(schema).expect("the client does not panic");
+        if tests_liveness {
+            self.try_liveness(&clients);
+            return;
+        }
         if self.has_bursts {
             self.until(SETTLING_MS, &mut None, |world| world.settled_members().is_some());
             if let Some(members) = self.settled_members() {
@@ -274,6 +285,10 @@ impl World {
         }
     }
 
+    pub fn spawn_client<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+        self.clients.spawn(work)
+    }
+
     /// Runs until a client has done its `work`, and returns the result; `None` if it never has.
     pub fn run_client<T: Send + 'static>(&mut self, work: impl Future<Output = T> + Send + 'static) -> Option<T> {
         let working = self.clients.spawn(work);
@@ -303,7 +318,7 @@ impl World {
         self.until(RECOVERY_MS, &mut None, |_| reading.is_finished());
     }
 
-    fn verify(&self, stores: &[Clients]) {
+    pub fn verify(&self, stores: &[Clients]) {
         let (log, clocks) = self.net.observe(|observer| (observer.committed(), observer.clocks.clone()));
         for what in clock_jumps::broken(&log) {
             self.net.observe(|observer| observer.violation("a jump leaves nothing behind", what));

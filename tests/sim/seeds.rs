@@ -10,10 +10,12 @@ use nix::time::ClockId;
 use nix::unistd::Pid;
 use parking_lot::Mutex;
 
-use crate::run;
 use crate::trace::Tracing;
+use crate::{liveness, run};
 
 const SEEDS: u64 = 200;
+/// The seeds of the liveness mode that run with them.
+const LIVENESS_SEEDS: u64 = 40;
 const AT_ONCE: usize = 2;
 /// The processor time after which a run counts as one that spins.
 const MAX_PROCESSOR_TIME: Duration = Duration::from_secs(120);
@@ -110,6 +112,12 @@ const NEEDED: [&str; 55] = [
     "voters that lost power",
     "writes enforced",
     "zookies that went back",
+];
+/// The same for the liveness mode.
+const NEEDED_FOR_LIVENESS: [&str; 3] = [
+    "healthy clusters that kept their leader",
+    "members of a quorum that needed a snapshot",
+    "quorums that served beside permanent faults",
 ];
 /// From this number on, runs are many.
 const MANY: usize = 100;
@@ -216,9 +224,19 @@ pub fn parent() -> ExitCode {
         return ExitCode::from(u8::from(!said.good));
     }
     let first = number("QUORATE_SIM_FIRST").unwrap_or(1);
-    let more = number("QUORATE_SIM_SEEDS").unwrap_or(SEEDS);
-    let seeds: VecDeque<u64> = kept().into_iter().chain(first..first + more).collect();
+    let more = number("QUORATE_SIM_SEEDS");
+    let of_liveness = (liveness::FIRST_SEED..).take(if more.is_none() { LIVENESS_SEEDS as usize } else { 0 });
+    let seeds: VecDeque<u64> =
+        kept().into_iter().chain(first..first + more.unwrap_or(SEEDS)).chain(of_liveness).collect();
     let count = seeds.len();
+    let for_liveness = seeds.iter().filter(|seed| **seed >= liveness::FIRST_SEED).count();
+    let mut needed = Vec::new();
+    if count - for_liveness >= MANY {
+        needed.extend(NEEDED);
+    }
+    if for_liveness >= LIVENESS_SEEDS as usize {
+        needed.extend(NEEDED_FOR_LIVENESS);
+    }
     let begun = Instant::now();
     let same = same_twice(&processes, first);
     let seeds = Mutex::new(seeds);
@@ -246,9 +264,10 @@ pub fn parent() -> ExitCode {
     let took = begun.elapsed().as_secs_f64();
     let totals = totals.into_inner();
     println!("{}", totals.iter().map(|(what, sum)| format!("{what}: {sum}")).collect::<Vec<_>>().join(", "));
-    let vacuous = count >= MANY && NEEDED.iter().any(|what| totals.get(*what).copied().unwrap_or(0) == 0);
+    needed.retain(|what| totals.get(*what).copied().unwrap_or(0) == 0);
+    let vacuous = !needed.is_empty();
     if vacuous {
-        println!("one of {NEEDED:?} never happened, so these runs prove too little");
+        println!("{needed:?} never happened, so these runs prove too little");
     }
     println!("{count} seeds in {took:.1} s ({:.1} a second); failed: {failed:?}", count as f64 / took);
     if !same {

@@ -22,6 +22,7 @@ use super::Elections;
 use crate::leader_confirmation::read_core;
 use crate::network::{CallError, Peers};
 use crate::openraft_types::Vote;
+use crate::state_machine::Raft;
 
 /// Time limit for the leader to answer.
 const LEADER_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -64,6 +65,22 @@ fn line(voters: impl IntoIterator<Item = NodeId>, leader: NodeId, is_home: impl 
     others.into_iter().map(|(_, id)| id).collect()
 }
 
+/// Ends the time for which this node refuses other candidates than `leader`. `None` if Raft has stopped.
+async fn release(raft: &Raft, leader: NodeId, vote: Vote) -> Option<()> {
+    // The message that a leader sends on a hand-over to the nodes that are not chosen. The answer only confirms receipt.
+    raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await.ok().map(drop)
+}
+
+/// For a node that has just started. openraft would refuse all candidates for a second, to protect reads under a leader's
+/// lease, which Quorate never makes.
+pub(crate) async fn release_earlier_leader(raft: &Raft, me: NodeId) {
+    let Some(vote) = read_core(raft, |state| *state.vote_ref()).await else { return };
+    let leader = vote.leader_id.voted_for;
+    if leader != me {
+        release(raft, leader, vote).await;
+    }
+}
+
 impl Elections {
     /// Checks whether the leader's process has ended, and then starts the succession, for as long as the replica lives.
     pub(crate) async fn watch_leader_exit(self: Arc<Self>) {
@@ -94,9 +111,7 @@ impl Elections {
     /// stopped on this node.
     async fn follow_after(&self, leader: NodeId, vote: Vote) -> Option<()> {
         let raft = &self.raft;
-        // The message that a leader sends on a hand-over to the nodes that are not chosen. The answer only confirms
-        // receipt.
-        let _ = raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await.ok()?;
+        release(raft, leader, vote).await?;
         let settings = self.tables.settings();
         let cannot_lead = self.peers.cannot_lead();
         let able = self.leader.voters().into_iter().flatten().filter(|id| !cannot_lead.contains_key(id));

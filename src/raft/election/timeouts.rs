@@ -52,8 +52,8 @@ pub(crate) fn raft_config(options: &ReplicaOptions, abroad: bool) -> Result<Conf
         // A leader without answers from a majority is silent for this long, so that the others can elect a reachable
         // leader. Then it sends again for as long, to find its followers if they elected nobody.
         quorum_loss_probe_interval: Some(2 * longest),
-        // A leader that was killed may have lost entries that followers already have. It must not go on in the same
-        // term: it would give the same log ids to other entries.
+        // Otherwise a former leader would start an election at once, without a pre-vote, and before it has found out whether it
+        // is a copy or has lost entries. `leader_exit::release_earlier_leader` keeps the wait after a restart short.
         enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_after_entries),
         // `log_retention` decides how much of the log is kept.

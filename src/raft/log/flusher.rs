@@ -25,6 +25,8 @@ use crate::disk_health::DiskTimer;
 #[derive(Debug, Default)]
 pub struct LogCounters {
     pub entries: AtomicU64,
+    /// The size of those entries.
+    pub(crate) bytes: AtomicU64,
     pub fsyncs: AtomicU64,
     /// Times the waits for an fsync.
     pub(crate) syncs: DiskTimer,

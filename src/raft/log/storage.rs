@@ -166,13 +166,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             changes.push(LogChange::Put { space: LogSpace::Entries, key, value });
         }
         // With much data, the engine may stop its writers until earlier data is on disk.
-        if appended.iter().map(|(_, bytes)| bytes).sum::<usize>() < LARGE_APPEND {
+        let bytes: usize = appended.iter().map(|(_, bytes)| bytes).sum();
+        if bytes < LARGE_APPEND {
             self.write(changes)?;
         } else {
             blocking::run(|| self.write(changes))?;
         }
         *self.inner.end.lock() = end;
         self.inner.counters.entries.fetch_add(appended.len() as u64, Ordering::Relaxed);
+        self.inner.counters.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         let mut recent = self.inner.recent.lock();
         for (entry, bytes) in appended {
             recent.push(entry, bytes);

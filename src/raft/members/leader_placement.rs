@@ -1,32 +1,40 @@
-//! Leadership in the home region: a leader outside of it hands over to a voter inside that could lead at once.
+//! Decides which voter should lead, and hands over to it. One decision covers both rules, so that they never undo each other:
+//! - A leader outside the home region hands over to a voter inside, unless the next rule would take the leadership from it.
+//! - A leader hands over to a voter that reaches a quorum several times faster, or reaches more voters (`election::latencies`).
 //!
-//! No leader hands over out of the home region, so leadership settles there, and stays outside if no voter inside can
-//! lead. Leadership must not move back and forth when voters inside lose it repeatedly: so a leader outside waits
-//! before it hands over, twice as long after each recent hand-over.
+//! Leadership must not move back and forth when a fault comes and goes. So a leader waits before it hands over, twice as long
+//! after each recent hand-over.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorate_core::model::{Backoff, Effect, Error, ErrorCode, LocalityName, NodeId};
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
+use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::{CommandBody, FeatureLevel};
 
-use super::MemberChanges;
-use super::safety_rules;
+use super::{MemberChangeError, MemberChanges, safety_rules};
 use crate::Propose;
 use crate::authors::authored;
+use crate::election::latencies::{Advantage, Latencies, Subject};
+use crate::election::probes::Probes;
+use crate::handover::{HandoverReason, Handovers};
+use crate::log::LogCounters;
 
-/// A voter in the home region must have been able to lead for this long before it gets leadership.
+/// The reason for a hand-over must have held for this long.
 const MIN_BACKOFF: Duration = Duration::from_secs(2);
 const MAX_BACKOFF: Duration = Duration::from_secs(600);
 /// How long a hand-over is remembered.
 const HANDOVER_LIFETIME: Duration = Duration::from_secs(1800);
 /// The number of remembered hand-overs: more make no difference.
 const MAX_HANDOVERS: usize = 16;
-/// Interval of the checks by a leader outside of the home region.
+/// Interval of the leader's checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// A leader that replicates more than this may fill its own links. A link that loses many packets carries much less.
+const BUSY_BYTES_PER_SECOND: u64 = 256 << 10;
 
 /// Computes the wait from earlier hand-overs.
 #[derive(Debug, Default)]
@@ -83,54 +91,118 @@ impl MemberChanges {
             Err(error) => Err(error.into()),
         }
     }
+}
 
-    /// Whether this node leads from outside of the home region.
-    fn leads_outside_home(&self) -> bool {
-        self.leader.leads() && !self.tables.settings().is_home(self.peers.node_id())
-    }
+/// A handover that the leader should make.
+struct Plan {
+    reason: HandoverReason,
+    to: NodeId,
+    detail: String,
+}
 
-    /// Moves leadership to the home region, as long as the replica lives.
-    pub(crate) async fn run_leader_placement(self: Arc<Self>) {
-        let mut leader = self.leader.clone();
-        let mut settings = self.tables.settings.clone();
-        let mut hand_overs = HandOvers::default();
-        let mut able_since = None;
+pub(crate) struct PlacementTask {
+    pub(crate) members: Arc<MemberChanges>,
+    pub(crate) probes: Arc<Probes>,
+    pub(crate) handovers: Arc<Handovers>,
+    pub(crate) log: Arc<LogCounters>,
+    pub(crate) hands_over_when_slow: bool,
+}
+
+impl PlacementTask {
+    /// Hands over whenever this node leads and another voter should, for as long as the replica lives.
+    pub(crate) async fn run(self) {
+        let mut leader = self.members.leader.clone();
+        // Earlier returns to the home region must not delay the handover of a slow leader.
+        let (mut homeward, mut away) = (HandOvers::default(), HandOvers::default());
+        let mut planned = None;
+        let mut appended = VecDeque::new();
         loop {
-            if self.leads_outside_home() {
-                self.try_home_handover(&mut able_since, &mut hand_overs).await;
-                tokio::time::sleep(CHECK_INTERVAL).await;
+            if !leader.leads_others() {
+                planned = None;
+                appended.clear();
+                if leader.changed().await { continue } else { return }
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let now = monotonic();
+            let Some(plan) = self.plan(self.subject(&mut appended, now)) else {
+                planned = None;
+                continue;
+            };
+            let since = planned.filter(|(reason, _)| *reason == plan.reason).map_or(now, |(_, since)| since);
+            planned = Some((plan.reason, since));
+            let earlier = if plan.reason == HandoverReason::HomeRegion { &mut homeward } else { &mut away };
+            if now.saturating_duration_since(since) < earlier.pause(now) {
                 continue;
             }
-            able_since = None;
-            let more = tokio::select! {
-                more = leader.changed() => more,
-                more = settings.changed() => more.is_ok(),
-            };
-            if !more {
-                return;
-            }
+            // A change to the members holds the lock; the next check is soon.
+            let Ok(_turn) = self.members.turn.try_lock() else { continue };
+            planned = None;
+            earlier.note(now);
+            self.hand_over(plan).await;
         }
     }
 
-    /// Hands over, if a voter in the home region has been able to lead for long enough.
-    async fn try_home_handover(self: &Arc<Self>, able_since: &mut Option<Instant>, hand_overs: &mut HandOvers) {
-        let settings = self.tables.settings();
-        let Some(node_id) = safety_rules::successor_at_home(&self.membership(), |id| settings.is_home(id)) else {
-            *able_since = None;
-            return;
+    /// Whether this leader is busy. `appended` has the bytes that its log had taken at each check of the probes' window.
+    fn subject(&self, appended: &mut VecDeque<(Instant, u64)>, now: Instant) -> Subject {
+        let (bytes, window) = (self.log.bytes.load(Ordering::Relaxed), self.probes.window());
+        appended.retain(|(at, _)| now.saturating_duration_since(*at) < window);
+        let recent = appended.front().map_or(0, |(_, earlier)| bytes - earlier);
+        appended.push_back((now, bytes));
+        if recent > BUSY_BYTES_PER_SECOND * window.as_secs() { Subject::BusyLeader } else { Subject::Leader }
+    }
+
+    fn plan(&self, subject: Subject) -> Option<Plan> {
+        let (membership, settings) = (self.members.membership(), self.members.tables.settings());
+        let latencies = if self.hands_over_when_slow { self.probes.latencies() } else { Latencies::default() };
+        let me = membership.me;
+        let is_home = |id| settings.is_home(id);
+        let can_lead = |id| safety_rules::ready(&membership, id).is_ok();
+        let would_stay = |id| {
+            Mutant::HomeIgnoresLatency.is_on()
+                || !latencies.has_slow_disk(id)
+                    && latencies.better_leader(id, Subject::Candidate, &is_home, &can_lead).is_none()
         };
-        let now = monotonic();
-        let since = *able_since.get_or_insert(now);
-        if now.saturating_duration_since(since) < hand_overs.pause(now) {
-            return;
+        if !membership.leads {
+            return None;
         }
-        // A change to the members holds the lock; the next check is soon.
-        let Ok(_turn) = self.turn.try_lock() else { return };
-        *able_since = None;
-        hand_overs.note(now);
-        match self.transfer_here(Some(node_id)).await {
-            Ok(done) => log_info!(leader = done.leader.0, term = done.term, "leadership moved to the home region"),
-            Err(error) => log_info!(%error, to = node_id.0, "leadership did not move to the home region"),
+        if !is_home(me)
+            && let Some(to) = safety_rules::successor_at_home(&membership, |id| is_home(id) && would_stay(id))
+        {
+            let detail = format!("node {to} is in the home region");
+            return Some(Plan { reason: HandoverReason::HomeRegion, to, detail });
+        }
+        let (to, advantage) = latencies.better_leader(me, subject, &is_home, &can_lead)?;
+        let (reason, detail) = match advantage {
+            Advantage::FasterQuorum { leader, successor } => {
+                let (leader, successor) = (leader.min(self.probes.timeout()).as_millis(), successor.as_millis());
+                let detail = format!("node {me} took {leader} ms to reach a quorum, and node {to} took {successor} ms");
+                (HandoverReason::SlowLeader, detail)
+            }
+            Advantage::Reaches(voter) => {
+                (HandoverReason::UnreachableVoter, format!("node {me} did not reach node {voter}, and node {to} did"))
+            }
+        };
+        Some(Plan { reason, to, detail })
+    }
+
+    async fn hand_over(&self, Plan { reason, to, detail }: Plan) {
+        let members = &self.members;
+        let outcome = match members.transfer_here(Some(to)).await {
+            // A slow leader may never finish its pending writes in time. Without the wait, their outcome may be unknown.
+            Err(MemberChangeError::NotDrained { .. } | MemberChangeError::Behind { .. })
+                if reason == HandoverReason::SlowLeader =>
+            {
+                members.raft.trigger().transfer_leader(to).await.map_err(|fatal| fatal.to_string())
+            }
+            // The transfer has begun, and a slow node may learn its outcome late.
+            Ok(_) | Err(MemberChangeError::Unknown(_) | MemberChangeError::AnotherLeads { .. }) => Ok(()),
+            Err(error) => Err(error.to_string()),
+        };
+        match outcome {
+            Ok(()) => self.handovers.record(reason, members.peers.node_id(), to, detail),
+            Err(error) => {
+                log_info!(%error, reason = reason.code(), to = to.0, "leadership did not move, although {detail}")
+            }
         }
     }
 }

@@ -3,8 +3,8 @@
 //! Reads downward: `request` (any node: finds the leader and asks it) → `leader_transfer`, `reconfiguration` and
 //! `upgrade` (on the leader) → `safety_rules` (which changes are safe, on plain values) → `change` (the requests and
 //! their results). `join` admits new nodes, `address_change` and `localities` replicate where members are, `discovery`
-//! finds them before that, `leader_placement` moves leadership to the home region, and `stalled_leader` away from a disk that
-//! stalls. With `cluster.peers`, `enrollment` forms or joins the cluster without an operator, after `replacement` has removed
+//! finds them before that, `leader_placement` moves leadership to the home region or to a faster voter, and `stalled_leader`
+//! away from a disk that stalls. With `cluster.peers`, `enrollment` forms or joins the cluster without an operator, after `replacement` has removed
 //! a member that lost its volume.
 
 mod address_change;
@@ -31,6 +31,7 @@ pub(crate) use discovery::Discovery;
 pub use enrollment::{Enrollment, FoundCluster, Opening};
 pub(super) use join::JoinRequest;
 pub use join::{AdmissionError, request_admission};
+pub(crate) use leader_placement::PlacementTask;
 pub(crate) use localities::LocalityTask;
 pub(crate) use stalled_leader::StallTask;
 

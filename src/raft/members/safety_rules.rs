@@ -62,7 +62,8 @@ fn voter_with_longest_log(membership: &MembershipView, is_candidate: impl Fn(Nod
     max_count.map(|(id, _)| *id)
 }
 
-fn ready(membership: &MembershipView, node_id: NodeId) -> Result<NodeId, MemberChangeError> {
+/// Refuses if the voter could not lead at once.
+pub(super) fn ready(membership: &MembershipView, node_id: NodeId) -> Result<NodeId, MemberChangeError> {
     // Checked first: a node that is too far away may also answer too late to count as answering.
     if let Some(why) = membership.cannot_lead.get(&node_id) {
         return Err(MemberChangeError::CannotLead { node_id, why: why.clone() });

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
-use quorate_runtime::log_warn;
 
 use crate::disk_health::{CHECK_INTERVAL, DiskHealth};
+use crate::handover::{HandoverReason, Handovers};
 use crate::leader::LeaderWatch;
 use crate::network::Peers;
 use crate::propose::Proposer;
@@ -30,6 +30,7 @@ pub(crate) struct StallTask {
     pub(crate) tables: AppliedTables,
     pub(crate) proposer: Arc<Proposer>,
     pub(crate) disk: Arc<DiskHealth>,
+    pub(crate) handovers: Arc<Handovers>,
 }
 
 impl StallTask {
@@ -66,7 +67,13 @@ impl StallTask {
         let too_far = self.peers.cannot_lead();
         let candidates = able.into_iter().filter(|id| !too_far.contains_key(id));
         let Some(successor) = candidates.max_by_key(|id| (matched(*id), settings.is_home(*id))) else { return false };
-        log_warn!(successor = successor.0, "this node hands over, because its disk stalls");
+        let me = self.peers.node_id();
+        self.handovers.record(
+            HandoverReason::DiskStalled,
+            me,
+            successor,
+            format!("node {me} hands over, because its disk stalls"),
+        );
         self.raft.trigger().transfer_leader(successor).await.is_ok()
     }
 }

@@ -574,12 +574,17 @@ impl PeerService for PeerServer {
     async fn status(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {
         let replica = self.open_as(request.get_ref(), MessageKind::Status)?;
         let announcement = Some(replica.peers.announced());
+        if !request.get_ref().payload.is_empty() {
+            let voter_report = codec::encode(&replica.elections.probes.report());
+            return Ok(Response::new(Reply { announcement, voter_report, ..Reply::default() }));
+        }
         let report = self.report.get().ok_or_else(|| Status::unavailable("this node is just starting"))?;
         let cannot_lead = replica.elections.too_far().filter(|found| found.fatal).map(|found| found.to_string());
         let cannot_lead =
             cannot_lead.or_else(|| replica.snapshots.folder.damage().get().map(|damage| damage.to_string()));
         let cannot_lead = cannot_lead.or_else(|| replica.disk.stall(monotonic()).map(|stall| stall.text));
-        Ok(Response::new(Reply { payload: report(), announcement, cannot_lead: cannot_lead.unwrap_or_default() }))
+        let cannot_lead = cannot_lead.unwrap_or_default();
+        Ok(Response::new(Reply { payload: report(), announcement, cannot_lead, ..Reply::default() }))
     }
 
     async fn points(&self, request: Request<Envelope>) -> Result<Response<Reply>, Status> {

@@ -22,6 +22,10 @@ section! {
         /// Maximum election timeout: the longest time without a heartbeat before an election, in milliseconds [default: 2000]
         #[arg(value_name = "MS")]
         election_timeout_max_ms: u64 = 2000, "election-timeout-max-ms", "QUORATE_ELECTION_TIMEOUT_MAX_MS";
+        /// Hand over the leadership when another voter reaches a quorum several times faster, or reaches more voters [default:
+        /// true]
+        #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+        slow_leader_handover: bool = true, "slow-leader-handover", "QUORATE_SLOW_LEADER_HANDOVER";
         /// Log entries after which a node takes a snapshot [default: 50000]
         #[arg(value_name = "ENTRIES")]
         snapshot_after_entries: u64 = 50_000, "snapshot-after-entries", "QUORATE_SNAPSHOT_AFTER_ENTRIES";

@@ -36,6 +36,8 @@ labels! {
     pub struct LatencyLabels { method: &'static str, consistency: &'static str }
     /// waiting, learner, follower, candidate, leader, faulted, removed or fenced.
     pub struct RoleLabels { role: &'static str }
+    /// home_region, slow_leader, unreachable_voter, disk_stalled or unresponsive.
+    pub struct HandoverLabels { reason: &'static str }
     /// A problem of the cluster's status. `warning` is what a node warns of, or empty; `runbook` is a page and section.
     pub struct ProblemLabels { code: String, warning: String, runbook: String }
     /// log, committed, applied, snapshot, purged or oldest.
@@ -130,6 +132,8 @@ metrics! {
         pub expired_oldest: SecondsGauge, "expired_oldest" in Seconds;
         /// Times that the leader, as this node sees it, changed or was lost.
         pub leader_changes: Counter, "leader_changes";
+        /// Changes of the leader that this node started by itself, by reason.
+        pub leader_handovers: Family<HandoverLabels, Counter>, "leader_handovers";
         /// Hashes of other members that this node compared with its own.
         pub hash_comparisons: Counter, "hash_comparisons";
         /// Members whose hash differed from this node's when last compared.
@@ -468,6 +472,7 @@ mod tests {
         drop(METRICS.points.awaited.get_or_create(&EnforcementLabels { outcome: "missing" }));
         METRICS.sources.count("stored");
         METRICS.sources.set("held", 0);
+        drop(METRICS.leader_handovers.get_or_create(&HandoverLabels { reason: "slow_leader" }));
         drop(METRICS.role.get_or_create(&RoleLabels { role: "leader" }));
         let problem = ProblemLabels { code: "NO_LEADER".to_owned(), warning: String::new(), runbook: String::new() };
         drop(METRICS.problems.get_or_create(&problem));

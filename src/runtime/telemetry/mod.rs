@@ -16,9 +16,9 @@ mod warnings;
 pub use last_hour::{DiskSpace, LastHour, Latency, Sample, count_latency};
 pub use logging::{LineFormat, LoggingError, finish_log, start_logging};
 pub use metrics::{
-    CallLabels, CertificateLabels, ConnectionEndLabels, ConnectionLabels, EnforcementLabels, IngestLabels,
-    IssuerLabels, LatencyLabels, LocalityLabels, METRICS, MemberLabels, Metrics, PartLabels, PositionLabels,
-    ProblemLabels, RefusalLabels, RoleLabels, ShadowLabels, seconds,
+    CallLabels, CertificateLabels, ConnectionEndLabels, ConnectionLabels, EnforcementLabels, HandoverLabels,
+    IngestLabels, IssuerLabels, LatencyLabels, LocalityLabels, METRICS, MemberLabels, Metrics, PartLabels,
+    PositionLabels, ProblemLabels, RefusalLabels, RoleLabels, ShadowLabels, seconds,
 };
 pub use traces::{TRACE, TRACEPARENT, TraceOptions, Traces, TracesError, continue_trace, may_trace, traceparent};
 pub use warnings::{Warning, WarningKind};

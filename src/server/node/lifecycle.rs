@@ -208,6 +208,7 @@ impl Node {
                 Duration::from_millis(raft.election_timeout_min_ms),
                 Duration::from_millis(raft.election_timeout_max_ms),
             ),
+            slow_leader_handover: raft.slow_leader_handover,
             snapshot_after_entries: raft.snapshot_after_entries,
             keep_entries: raft.keep_entries,
             keep_log_bytes: raft.keep_log_mib << 20,

@@ -56,6 +56,13 @@ pub(super) fn member_status(status: &ReplicaStatus, state_age: Option<Duration>)
         home_region: name_or_empty(status.settings.home_region.as_ref()),
         local_reads: from_local_reads(&status.local_reads),
         confirmed_ms: status.confirmed.map(millis),
+        last_handover: status.last_handover.as_ref().map(|handover| wire::LeaderHandover {
+            reason: handover.reason.code().to_owned(),
+            from_node_id: handover.from.0,
+            to_node_id: handover.to.0,
+            detail: handover.detail.clone(),
+            age_ms: millis(handover.age),
+        }),
         ..waiting_status()
     }
 }
@@ -169,6 +176,7 @@ mod tests {
                 holders: vec![process(32), process(40)],
             },
             confirmed: Some(ms(19)),
+            last_handover: None,
             warnings: Vec::new(),
         };
         let found = member_status(&status, Some(ms(13)));

@@ -1,6 +1,6 @@
 //! The state of the cluster with its problems as JSON, for programs.
 
-use quorate_wire::quorate::v1::{LocalReads, Problem, StatusResponse};
+use quorate_wire::quorate::v1::{LeaderHandover, LocalReads, Problem, StatusResponse};
 use serde_json::{Value, json};
 
 use super::overview::{ClusterOverview, state_name};
@@ -52,6 +52,7 @@ fn status_json(status: &StatusResponse) -> Value {
         "checks_answered": status.checks_answered,
         "writes_committed": status.writes_committed,
         "leader_changes": status.leader_changes,
+        "last_handover": status.last_handover.as_ref().map(handover_json),
         "feature_level": status.feature_level,
         "highest_feature_level": status.highest_feature_level,
         "home_region": status.home_region,
@@ -62,6 +63,16 @@ fn status_json(status: &StatusResponse) -> Value {
         "confirmed_ms": status.confirmed_ms,
         "warnings": status.warnings,
         "warning_codes": status.warning_codes,
+    })
+}
+
+fn handover_json(handover: &LeaderHandover) -> Value {
+    json!({
+        "reason": handover.reason,
+        "from_node_id": handover.from_node_id,
+        "to_node_id": handover.to_node_id,
+        "detail": handover.detail,
+        "age_ms": handover.age_ms,
     })
 }
 

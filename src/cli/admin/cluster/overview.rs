@@ -185,12 +185,15 @@ impl ClusterOverview {
         }
         output.line(format_args!("cluster {}, term {}: {}", asked.lineage, asked.term, self.leader()))?;
         output.line(self.settings())?;
+        let handovers = self.members.iter().flatten().filter_map(|node_status| node_status.last_handover.as_ref());
+        if let Some(last) = handovers.min_by_key(|handover| handover.age_ms) {
+            let (age, from, to) = (age_text(last.age_ms), last.from_node_id, last.to_node_id);
+            output
+                .line(format_args!("last automatic handover {age} ago, from node {from} to {to}: {}", last.detail))?;
+        }
         for backup in &asked.backups {
             let (place, seconds) = (&backup.place, backup.lag_ms / 1_000);
-            let full = backup.full_backup_age_ms.map(|age| match age / 60_000 {
-                minutes @ 0..120 => format!("; last full backup {minutes} min ago"),
-                minutes => format!("; last full backup {} h ago", minutes / 60),
-            });
+            let full = backup.full_backup_age_ms.map(|age| format!("; last full backup {} ago", age_text(age)));
             let full = full.unwrap_or_default();
             match backup.index {
                 0 => output.line(format_args!("backup to {place}: no usable full backup"))?,
@@ -233,6 +236,13 @@ impl ClusterOverview {
 
     pub(super) fn warnings(&self) -> impl Iterator<Item = Problem> {
         self.members.iter().flatten().flat_map(warnings_of)
+    }
+}
+
+fn age_text(ms: u64) -> String {
+    match ms / 60_000 {
+        minutes @ 0..120 => format!("{minutes} min"),
+        minutes => format!("{} h", minutes / 60),
     }
 }
 

@@ -1,0 +1,215 @@
+//! Measures the latencies between all voters: each voter probes each other voter five times a second, and the answer carries
+//! the other voter's own measurements. So every voter knows every link (`latencies`).
+//!
+//! A probe is a status request with a payload. Versions up to 1.1 answer it with their status, which still gives a round trip.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use parking_lot::Mutex;
+use quorate_core::model::NodeId;
+use quorate_runtime::clock::monotonic;
+use quorate_state_machine::codec;
+
+use super::latencies::{FAILED, Latencies, LinkLatency, PERIODS, VoterReport};
+use crate::disk_health::DiskHealth;
+use crate::leader::LeaderWatch;
+use crate::network::{CallError, MessageKind, Peers, Rpc};
+use crate::state_machine::{Raft, metrics_of};
+
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+/// For voters of earlier versions, whose answers cost more.
+const SLOW_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const MIN_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The probes of one other voter.
+struct Link {
+    address: String,
+    /// When each probe of the window ended, and its round-trip time; oldest first.
+    probes: VecDeque<(Instant, Duration)>,
+    baseline: Option<Duration>,
+    /// The last answer within the time limit of a heartbeat, or else when the probes began.
+    timely_at: Instant,
+    /// Whether no process listened at the last probe.
+    was_stopped: bool,
+    report: Option<(Instant, VoterReport)>,
+}
+
+impl Link {
+    fn new(address: String, now: Instant) -> Self {
+        Self { address, probes: VecDeque::new(), baseline: None, timely_at: now, was_stopped: false, report: None }
+    }
+
+    fn record(&mut self, now: Instant, round_trip: Duration, timeout: Duration) {
+        self.probes.retain(|(at, _)| now.duration_since(*at) < period(timeout) * PERIODS as u32);
+        self.probes.push_back((now, round_trip));
+        if round_trip != FAILED {
+            self.baseline = Some(self.baseline.map_or(round_trip, |baseline| baseline.min(round_trip)));
+        }
+    }
+
+    fn latency(&self, now: Instant, timeout: Duration) -> LinkLatency {
+        let mut latency =
+            LinkLatency { baseline: self.baseline, late_for: now.duration_since(self.timely_at), ..Default::default() };
+        let (mut total, mut count) = (Duration::ZERO, 0);
+        for (at, round_trip) in &self.probes {
+            let periods_ago = now.duration_since(*at).div_duration_f64(period(timeout)) as usize;
+            if let Some(slowest) = latency.slowest.get_mut(periods_ago) {
+                *slowest = (*slowest).max(Some(*round_trip));
+                latency.fastest = Some(latency.fastest.map_or(*round_trip, |fastest| fastest.min(*round_trip)));
+                (total, count) = (total + timeout.min(*round_trip), count + 1);
+            }
+        }
+        LinkLatency { mean: total.checked_div(count), ..latency }
+    }
+}
+
+/// Long enough for every period to have a probe, also if all probes reach their `timeout`.
+fn period(timeout: Duration) -> Duration {
+    timeout * 3
+}
+
+pub(crate) struct Probes {
+    raft: Raft,
+    peers: Arc<Peers>,
+    leader: LeaderWatch,
+    disk: Arc<DiskHealth>,
+    timeout: Duration,
+    links: Mutex<BTreeMap<NodeId, Link>>,
+}
+
+impl Probes {
+    /// `longest_silence` is the configured maximum election timeout. openraft's own timeouts differ between regions.
+    pub(crate) fn new(
+        raft: Raft,
+        peers: Arc<Peers>,
+        leader: LeaderWatch,
+        disk: Arc<DiskHealth>,
+        longest_silence: Duration,
+    ) -> Self {
+        let timeout = (longest_silence / 2).max(MIN_PROBE_TIMEOUT);
+        Self { raft, peers, leader, disk, timeout, links: Mutex::default() }
+    }
+
+    pub(crate) fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    /// How long a probe counts.
+    pub(crate) fn window(&self) -> Duration {
+        period(self.timeout) * PERIODS as u32
+    }
+
+    /// This node's answer to a probe.
+    pub(crate) fn report(&self) -> VoterReport {
+        let now = monotonic();
+        let links = self.links.lock().iter().map(|(id, link)| (*id, link.latency(now, self.timeout))).collect();
+        VoterReport {
+            links,
+            follows: self.leader.followed().map(|(id, ..)| id),
+            last_log_index: metrics_of(&self.raft).last_log_index.unwrap_or(0),
+            has_slow_disk: !self.disk.is_prompt(now),
+            abstains: self.peers.standing().obstacle(MessageKind::Vote).is_some(),
+        }
+    }
+
+    /// The recent reports of all voters. Nothing is known while one set of voters replaces another.
+    pub(crate) fn latencies(&self) -> Latencies {
+        let Ok([voters]) = <[BTreeSet<NodeId>; 1]>::try_from(self.leader.voters()) else { return Latencies::default() };
+        let own = (self.peers.node_id(), self.report());
+        let (now, links) = (monotonic(), self.links.lock());
+        let recent = links.iter().filter_map(|(id, link)| {
+            let (_, report) = link.report.as_ref().filter(|(at, _)| now.duration_since(*at) < period(self.timeout))?;
+            Some((*id, report.clone()))
+        });
+        Latencies { voters, reports: recent.chain([own]).collect() }
+    }
+
+    /// Probes the other voters while this node is a voter, for as long as the replica lives.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let mut leader = self.leader.clone();
+        loop {
+            let targets = self.targets();
+            self.links.lock().retain(|id, link| targets.get(id) == Some(&link.address));
+            let probing = join_all(targets.iter().map(|(id, address)| self.keep_probing(*id, address)));
+            let changed = async {
+                while leader.changed().await {
+                    if self.targets() != targets {
+                        return true;
+                    }
+                }
+                false
+            };
+            let lives = tokio::select! {
+                _ = probing, if !targets.is_empty() => true,
+                lives = changed => lives,
+            };
+            if !lives {
+                return;
+            }
+        }
+    }
+
+    fn targets(&self) -> BTreeMap<NodeId, String> {
+        let mut voters: BTreeSet<NodeId> = self.leader.voters().into_iter().flatten().collect();
+        if !voters.remove(&self.peers.node_id()) {
+            voters.clear();
+        }
+        voters.into_iter().filter_map(|id| Some((id, self.leader.address_of(id)?.peer))).collect()
+    }
+
+    /// Never returns.
+    async fn keep_probing(&self, voter: NodeId, address: &str) {
+        let heartbeat_limit = Duration::from_millis(self.raft.config().heartbeat_interval);
+        loop {
+            let sent = monotonic();
+            let answer = self
+                .peers
+                .ask(Rpc::Status, address, voter, MessageKind::Status, codec::encode(&()), self.timeout)
+                .await;
+            let now = monotonic();
+            let report = answer.as_ref().ok().and_then(|reply| codec::decode::<VoterReport>(&reply.voter_report).ok());
+            let interval = if answer.is_ok() && report.is_none() { SLOW_PROBE_INTERVAL } else { PROBE_INTERVAL };
+            let counts = answer.is_ok() && report.as_ref().is_none_or(|report| !report.abstains);
+            let round_trip = if counts { now.duration_since(sent) } else { FAILED };
+            {
+                let mut links = self.links.lock();
+                let link = links.entry(voter).or_insert_with(|| Link::new(address.to_owned(), sent));
+                if matches!(answer, Err(CallError::NobodyListens { .. })) {
+                    link.was_stopped = true;
+                } else if counts && std::mem::take(&mut link.was_stopped) {
+                    // The time for which a process did not run says nothing about its successor's network.
+                    link.probes.clear();
+                }
+                link.record(now, round_trip, self.timeout);
+                if round_trip < heartbeat_limit {
+                    link.timely_at = now;
+                }
+                if answer.is_ok() {
+                    link.report = report.filter(|_| counts).map(|report| (now, report));
+                }
+            }
+            tokio::time::sleep_until((sent + interval).into()).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_reports_the_slowest_probe_of_each_period_and_keeps_its_baseline() {
+        let (start, ms, timeout) = (Instant::now(), Duration::from_millis, Duration::from_secs(1));
+        let mut link = Link::new("a:1".to_owned(), start);
+        for (at, round_trip) in [(0, ms(1)), (4_000, ms(9)), (5_000, ms(7)), (11_000, FAILED), (14_000, ms(8))] {
+            link.record(start + ms(at), round_trip, timeout);
+        }
+        let latency = link.latency(start + ms(14_500), timeout);
+        assert_eq!(latency.mean, Some(ms(256)));
+        assert_eq!(latency.slowest, [Some(ms(8)), Some(FAILED), None, Some(ms(9))]);
+        assert_eq!((latency.fastest, latency.baseline, link.probes.len()), (Some(ms(7)), Some(ms(1)), 4));
+    }
+}
