@@ -50,6 +50,8 @@ pub(super) enum PartitionEnd {
     First,
     /// The offset after the last readable message.
     Last,
+    /// The first message from this time on, in milliseconds since 1970; -1 if there is none.
+    Since(i64),
 }
 
 /// Reads partitions, starting at given offsets.
@@ -165,6 +167,7 @@ impl Broker {
         let spec = match end {
             PartitionEnd::First => OffsetSpec::Earliest,
             PartitionEnd::Last => OffsetSpec::Latest,
+            PartitionEnd::Since(time) => OffsetSpec::Timestamp(time),
         };
         let wanted = topics.iter().flat_map(|(name, topic)| {
             (0..topic.partitions)
