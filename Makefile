@@ -227,7 +227,7 @@ endif
 test-clusters: packages-test
 	$(INTEGRATION) --skip api::
 
-## test-sim: 200 seeds of the simulation, and the regression seeds
+## test-sim: 200 seeds of the simulation, 40 of its liveness mode, and the regression seeds
 test-sim: packages-test
 	cargo test --locked --test sim
 
@@ -327,6 +327,10 @@ differential-openfga: packages-test
 ## sim: simulate clusters under faults: SEEDS seeds beginning with FIRST, or a single SEED with its trace
 sim: packages-test
 	QUORATE_SIM_SEEDS=$(SEEDS) QUORATE_SIM_FIRST=$(FIRST) $(if $(SEED),QUORATE_SIM_SEED=$(SEED)) cargo test --locked --test sim
+
+## sim-liveness: SEEDS simulations in which a healthy quorum must serve, while the other nodes have permanent faults
+sim-liveness: packages-test
+	QUORATE_SIM_SEEDS=$(SEEDS) QUORATE_SIM_FIRST=$$((999999999999 + $(FIRST))) cargo test --locked --test sim
 
 ## sim-mutants: the same with deliberate bugs, each of which must be caught; ONLY=lease,rows filters them by name
 sim-mutants: packages-test
