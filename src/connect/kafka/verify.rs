@@ -109,8 +109,7 @@ async fn ignore_changed_rows(
     let mut decoder = Decoder::default();
     for ExportedTable { name, exported_at, .. } in tables {
         let topics = broker.topics(&[topic(&address.prefix, name)]).await?;
-        let mut from = broker.offsets(&topics, PartitionEnd::Since(*exported_at)).await?;
-        from.retain(|_, offset| *offset >= 0);
+        let from = broker.offsets(&topics, PartitionEnd::Since(*exported_at)).await?;
         if from.is_empty() {
             continue;
         }
