@@ -27,4 +27,3 @@ pub mod scim;
 pub mod source_lease;
 pub mod source_registration;
 mod tls;
-pub mod verification;

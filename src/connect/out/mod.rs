@@ -113,7 +113,6 @@ impl OutputConnector {
                 | ConnectorError::Lost(_)
                 | ConnectorError::Replaced(_)
                 | ConnectorError::Altered(_)
-                | ConnectorError::Stuck(_)
                 | ConnectorError::Later(_) => backoff.next_pause(),
             };
             listener(ConnectorEvent::Trouble(trouble.to_string()));

@@ -45,5 +45,4 @@ pub use preview::{PreviewError, preview};
 pub use sample::{CatalogColumn, SampleQuery, SampledRow};
 pub use server_log::ServerLog;
 pub(crate) use statement::{Values, array};
-pub(crate) use verify::compare_behind_debezium;
-pub use verify::verify;
+pub use verify::{Comparison, Difference, verify};
