@@ -26,6 +26,10 @@ pub enum ConnectorError {
     /// The source cannot be followed from the last position: all rows must be read again.
     #[error("{0}")]
     Altered(String),
+    /// The source's next change cannot be stored, and its correction would lie behind it. Reading all rows again gets past
+    /// it, once the rows are right.
+    #[error("{0}; the connector reads all rows again until it gets past this")]
+    Stuck(String),
     /// A retry may succeed later.
     #[error("{0}")]
     Later(String),

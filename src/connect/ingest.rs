@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
+use quorate_core::model::limits;
 use quorate_wire::quorate::v1 as wire;
 
 use crate::change::{Change, RowVersion, State};
@@ -14,7 +15,7 @@ use crate::mapping::TableName;
 use crate::row::RowKey;
 use crate::row_comparison::RowMatch;
 use crate::row_lookups::RowLookups;
-use crate::row_relationships::{calls, kept, limit_waiting, row_change};
+use crate::row_relationships::{calls, is_too_large, kept, limit_waiting, row_change};
 use crate::source_lease::{PositionUpdate, SourceLease, SweepResult};
 
 /// The most rows that one call reads: by their keys, and from a whole table.
@@ -90,12 +91,13 @@ impl SweepProgress {
 
 impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
     pub(crate) fn new(
-        lease: SourceLease<'c, C>,
+        mut lease: SourceLease<'c, C>,
         position: S::Position,
         source: S,
         listener: EventListener<'c>,
         confirmed: bool,
     ) -> Self {
+        lease.can_reload = true;
         let is_linked = !source.linked().is_empty();
         Self {
             lease,
@@ -192,6 +194,12 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
         let changes = if self.is_linked { self.lookups.apply(changes) } else { changes };
         let derive = |(table, key, change): &(TableName, RowKey, Change)| row_change(table, key, change, &self.lookups);
         let mut derived: Vec<wire::RowChange> = changes.iter().map(derive).collect();
+        if let Some(wire::RowChange { table, key, .. }) = derived.iter().find(|change| is_too_large(change)) {
+            return Err(ConnectorError::Stuck(format!(
+                "the row {key:.40} of {table} gives more than {} relationships: correct that row",
+                limits::RELATIONSHIPS_PER_ROW
+            )));
+        }
         if !S::REPEATS {
             // No row of this source arrives late, so rows that look up a missing row must not pause the source, however
             // many they are.
@@ -236,7 +244,12 @@ impl<'c, C: ConnectorApi, S: Source> Ingester<'c, C, S> {
         changes: Vec<wire::RowChange>,
         position: S::Position,
     ) -> Result<(), ConnectorError> {
-        self.lease.store(changes, self.source.mark(&position)).await?;
+        let stored = self.lease.store(changes, self.source.mark(&position)).await?;
+        if S::REPEATS && stored.outdated > 0 {
+            const SKIPPED: &str = "events were skipped as repetitions. That is normal after a restart of Debezium; otherwise \
+                                   run `quorate connect verify`";
+            (self.listener)(ConnectorEvent::Note(SKIPPED.to_owned()));
+        }
         self.position = position;
         Ok(())
     }

@@ -27,3 +27,4 @@ pub mod scim;
 pub mod source_lease;
 pub mod source_registration;
 mod tls;
+pub mod verification;

@@ -17,6 +17,9 @@ use crate::source_lease::SourceClaim;
 const RELOAD_PAUSE: Duration = Duration::from_millis(200);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(400), Duration::from_secs(5));
 const SETUP_BACKOFF: Duration = Duration::from_secs(10);
+/// After a failed read of all rows, the source gets a pause as long as that read, within these limits.
+const MIN_STUCK_PAUSE: Duration = Duration::from_secs(3);
+const MAX_STUCK_PAUSE: Duration = Duration::from_secs(300);
 /// How often a waiting connector checks whether the other one has stopped.
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// An attempt that lasts this long counts as a success.
@@ -73,6 +76,7 @@ pub(crate) async fn follow_with_retries<F: Connector, C: ConnectorApi>(
         if since.elapsed() > BACKOFF_RESET_AFTER {
             backoff.reset();
         }
+        let wasted = if progress.follows { Duration::ZERO } else { since.elapsed().min(MAX_STUCK_PAUSE) };
         let wait = match &trouble {
             ConnectorError::Replaced(_) => return Err(trouble),
             ConnectorError::Setup(message) => {
@@ -81,6 +85,11 @@ pub(crate) async fn follow_with_retries<F: Connector, C: ConnectorApi>(
                     return Err(trouble);
                 }
                 SETUP_BACKOFF
+            }
+            ConnectorError::Stuck(message) => {
+                report(cluster, claim, &trouble.to_string()).await;
+                reload_reason = Some(message.clone());
+                wasted.max(MIN_STUCK_PAUSE)
             }
             ConnectorError::Held { lapses_in, .. } => *lapses_in,
             ConnectorError::Lost(_) => Duration::from_secs(1),

@@ -91,6 +91,11 @@ fn marks_of(change: &wire::RowChange) -> &[Relationship] {
     unknown.map_or(&[], |unknown| &unknown.marks)
 }
 
+/// Whether a row has more relationships than the cluster takes. None can be left out: any of them may be a ban.
+pub(crate) fn is_too_large(change: &wire::RowChange) -> bool {
+    relationships_of(change).count() + marks_of(change).len() > limits::RELATIONSHIPS_PER_ROW
+}
+
 /// Lets only `max_rows` rows wait for others. The rest give nothing, and follow the rows that they look up all the same.
 pub(crate) fn limit_waiting(changes: &mut [wire::RowChange], max_rows: usize) {
     let waiting = changes.iter_mut().filter(|change| matches!(change.change, Some(row_change::Change::Waits(_))));

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate_core::model::{SourceFindings, millis};
 use quorate_wire::quorate::v1::{
-    self as wire, begin_reconcile_response, ingest_response, open_source_response, sweep_response,
+    self as wire, begin_reconcile_response, ingest_response, open_source_response, row_change, sweep_response,
 };
 use tokio::sync::watch;
 
@@ -72,6 +72,8 @@ pub struct SourceLease<'c, C> {
     pub(crate) cluster_time: watch::Sender<Option<ClusterTime>>,
     /// The next position has all changes that the source had at this time of the cluster; 0 if that is unknown.
     pub(crate) current_at_ms: u64,
+    /// Whether the connector can read all rows again by itself.
+    pub(crate) can_reload: bool,
 }
 
 #[derive(Debug)]
@@ -116,6 +118,7 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
                     findings: SourceFindings::of(&opened.position),
                     cluster_time: watch::Sender::new(None),
                     current_at_ms: 0,
+                    can_reload: false,
                 };
                 Ok((lease, opened))
             }
@@ -199,7 +202,7 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
         let since = Instant::now();
         loop {
             let error = match self.cluster.ingest(request.clone()).await {
-                Ok(answer) => return self.apply_response(answer, request.to),
+                Ok(answer) => return self.apply_response(answer, request),
                 Err(error) => error,
             };
             // A retry is safe: the cluster stores a request once, however often it arrives.
@@ -213,11 +216,11 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
     fn apply_response(
         &mut self,
         answer: wire::IngestResponse,
-        to: Vec<u8>,
+        request: wire::IngestRequest,
     ) -> Result<wire::IngestStored, ConnectorError> {
         match answer.result {
             Some(ingest_response::Result::Stored(stored)) => {
-                self.position = to;
+                self.position = request.to;
                 self.counts = stored.counts.unwrap_or_default();
                 self.last_heard = Instant::now();
                 let time = ClusterTime { time_ms: stored.cluster_time_ms, heard: self.last_heard };
@@ -228,6 +231,9 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
                 "the cluster is at another position than this connector; opening the source again".to_owned(),
             )),
             Some(ingest_response::Result::Lost(lost)) => Err(self.lost(lost)),
+            Some(ingest_response::Result::Pause(pause)) if self.can_reload => {
+                Err(ConnectorError::Stuck(explain_pause(pause, &request.changes)))
+            }
             Some(ingest_response::Result::Pause(pause)) => Err(ConnectorError::Later(pause.message)),
             Some(ingest_response::Result::Reconcile(_)) => {
                 Err(ConnectorError::Later("the source must be reconciled; opening it again".to_owned()))
@@ -304,6 +310,30 @@ impl<'c, C: ConnectorApi> SourceLease<'c, C> {
         let request = wire::ReleaseSourceRequest { source: self.source, epoch: self.epoch, holder: self.holder };
         // If this call fails, the lease lapses.
         let _ = tokio::time::timeout(RETRY_TIMEOUT, self.cluster.release(request)).await;
+    }
+}
+
+/// What to do about refused `changes`. The cluster has not stored them, so nobody can list or retry them.
+fn explain_pause(wire::IngestPause { what, limit, message }: wire::IngestPause, changes: &[wire::RowChange]) -> String {
+    let failure = |row: &wire::RowChange| {
+        let reason = match row.change.as_ref()? {
+            row_change::Change::Fails(fails) => &fails.reason,
+            row_change::Change::Gives(gives) => &gives.failure,
+            row_change::Change::Gone(_) | row_change::Change::Waits(_) => return None,
+        };
+        (!reason.is_empty()).then(|| format!(" ({} {:.40}: {reason:.200})", row.table, row.key))
+    };
+    match what.as_str() {
+        "dead" => format!(
+            "more than {limit} rows have failed{}: correct all such rows in the source, or restart the connector with a \
+             corrected mapping",
+            changes.iter().find_map(failure).unwrap_or_default()
+        ),
+        "parked" => format!(
+            "more than {limit} rows wait for the schema or for other rows: write a schema that accepts them, or correct the \
+             rows in the source"
+        ),
+        _ => message,
     }
 }
 

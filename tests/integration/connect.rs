@@ -9,6 +9,7 @@ mod debezium;
 mod errors;
 mod json_lines;
 mod kafka;
+mod recovery;
 mod revocation_watch;
 mod scim;
 mod silence;

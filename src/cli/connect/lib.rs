@@ -7,6 +7,7 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod check;
+mod exported_rows;
 mod out;
 mod rows;
 mod run;

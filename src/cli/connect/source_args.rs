@@ -101,7 +101,8 @@ impl Location {
                 "topics cannot be compared: they contain changes, not the current rows",
             )
             .hint(
-                "run --reconcile reads all of them again; or compare with the database itself: --source postgresql://…",
+                "compare with the database behind them: --source postgresql://…, or --rows TABLE=FILE; run --reconcile reads \
+                 all topics again",
             )),
             Self::Scim(_) => Err(Failure::usage("an identity provider cannot be read, so it cannot be compared")
                 .hint("run --reconcile lets it send everything again, and then removes the rest")),
@@ -163,6 +164,7 @@ pub(super) fn failed(trouble: &ConnectorError) -> Failure {
         | ConnectorError::Lost(_)
         | ConnectorError::Replaced(_)
         | ConnectorError::Altered(_)
+        | ConnectorError::Stuck(_)
         | ConnectorError::Later(_) => Exit::Failed,
     };
     Failure::with_exit(exit, trouble.to_string())

@@ -4,10 +4,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
+use jiff::Timestamp;
 use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::duration::parse_timeout;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note, print_answer, print_line, table};
+use quorate_connect::kafka::{self, Verification};
 use quorate_connect::postgres::ServerLog;
 use quorate_connect::scim;
 use quorate_connect::source_registration::register;
@@ -243,6 +245,20 @@ fn findings(source: &Source) -> Vec<String> {
         let SourceFindings { compared_rows, differences, .. } = found;
         lines.push(format!("source {name} was compared at {at}: {compared_rows} rows, {differences} repaired"));
     }
+    if kafka::is_kafka(source) {
+        lines.push(match kafka::last_verification(source) {
+            Some(Verification { at, rows, differences }) => {
+                format!(
+                    "source {name} was verified against its database at {}: {rows} rows, {differences} differed",
+                    time(at)
+                )
+            }
+            None => format!("source {name} was never verified against its database: run quorate connect verify"),
+        });
+    }
+    if matches!(status(source), "stopped" | "silent") && !source.lineage.starts_with("lines") {
+        lines.push(format!("source {name} has no connector: start one with quorate connect run"));
+    }
     if let Some(at) = &source.unavailable_at {
         let limit = Duration::from_millis(source.max_silence_ms);
         lines.push(if source.unavailable {
@@ -262,6 +278,12 @@ fn findings(source: &Source) -> Vec<String> {
         ));
     }
     lines
+}
+
+/// A time in milliseconds since 1970, as text.
+fn time(millis: u64) -> String {
+    let time = i64::try_from(millis).ok().and_then(|millis| Timestamp::from_millisecond(millis).ok());
+    time.unwrap_or_default().to_string()
 }
 
 /// The state for people: a problem, if there is one, or otherwise the progress.
@@ -298,6 +320,7 @@ fn to_json(source: &Source, is_known: bool) -> serde_json::Value {
     let found = source.findings.unwrap_or_default();
     let counts = source.counts.unwrap_or_default();
     let progress = source.progress.clone().unwrap_or_default();
+    let verified = kafka::last_verification(source);
     json!({
         "name": source.name,
         "state": state(source),
@@ -319,6 +342,8 @@ fn to_json(source: &Source, is_known: bool) -> serde_json::Value {
         "compared_at": found.compared_at.as_ref().map(ToString::to_string),
         "compared_rows": found.compared_rows,
         "differences": found.differences,
+        "verified_at": verified.map(|verified| time(verified.at)),
+        "verified_differences": verified.map(|verified| verified.differences),
         "unconfirmed": found.unconfirmed,
         "max_silence_ms": source.unavailable_at.is_some().then_some(source.max_silence_ms),
         "unavailable_at": source.unavailable_at.as_ref().map(ToString::to_string),

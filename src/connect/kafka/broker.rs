@@ -50,6 +50,8 @@ pub(super) enum PartitionEnd {
     First,
     /// The offset after the last readable message.
     Last,
+    /// The first message from this time on, in milliseconds since 1970; -1 if there is none.
+    Since(i64),
 }
 
 /// Reads partitions, starting at given offsets.
@@ -165,6 +167,7 @@ impl Broker {
         let spec = match end {
             PartitionEnd::First => OffsetSpec::Earliest,
             PartitionEnd::Last => OffsetSpec::Latest,
+            PartitionEnd::Since(time) => OffsetSpec::Timestamp(time),
         };
         let wanted = topics.iter().flat_map(|(name, topic)| {
             (0..topic.partitions)
@@ -177,7 +180,14 @@ impl Broker {
                 let listed = listed.map_err(|error| self.trouble(&error))?;
                 Ok(((topic_partition.topic, usize::try_from(topic_partition.partition).unwrap_or_default()), listed.offset))
             };
-        listed.into_iter().map(offset).collect()
+        // A partition without a message since that time is left out.
+        let has_offset = |(_, listed): &(TopicPartition, Result<ListedOffset, KrafkaError>)| {
+            !matches!(
+                (spec, listed),
+                (OffsetSpec::Timestamp(_), Err(KrafkaError::Broker { code: ErrorCode::OffsetNotAvailable, .. }))
+            )
+        };
+        listed.into_iter().filter(has_offset).map(offset).collect()
     }
 
     /// How long the compacted topics in `names` keep deletions; the shortest time of all.

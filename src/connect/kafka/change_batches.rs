@@ -104,11 +104,12 @@ impl BatchBuilder {
         Ok(())
     }
 
-    /// Learns the columns of a table from a row that is gone.
+    /// Learns the columns of a table from a row that is gone. Such a row need not fit the mapping of today.
     pub(super) fn learn(&mut self, message: &Message) -> Result<(), String> {
         let value = message.value.as_ref().and_then(|value| self.decoder.value(&message.topic, value).ok()?);
-        if let Some(DecodedMessage { row_event: RowEvent::Row(row), .. }) = value {
-            self.tables.state(&message.topic, &row)?;
+        if let Some(DecodedMessage { row_event: RowEvent::Row(row), .. }) = value
+            && self.tables.state(&message.topic, &row).is_ok()
+        {
             self.key(message)?;
         }
         Ok(())
@@ -116,6 +117,10 @@ impl BatchBuilder {
 
     fn event(&mut self, message: &Message, DecodedMessage { row_event, origin }: DecodedMessage) -> Result<(), String> {
         let topic = message.topic.as_str();
+        if let Some(reached) = origin.as_ref().and_then(|origin| self.position.order.log_reached_by(origin)) {
+            // A truncation beyond the end of the log was in the log of another server.
+            self.position.emptied.retain(|_, at| *at <= reached);
+        }
         let state = match row_event {
             RowEvent::Nothing => return Ok(()),
             RowEvent::Emptied => {
@@ -174,7 +179,7 @@ impl BatchBuilder {
 
     fn key(&mut self, message: &Message) -> Result<RowKey, String> {
         const NONE: &str = "the message has no key, so its row is unknown: give the table a primary key, or set \
-                            message.key.columns in Debezium";
+                            message.key.columns in Debezium; then delete the topic, and have Debezium read the table again";
         let key = message.key.as_deref().ok_or(NONE)?;
         let (key, names) = self.decoder.key(&message.topic, key)?;
         self.tables.identify(&message.topic, names)?;

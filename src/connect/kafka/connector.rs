@@ -14,7 +14,7 @@ use super::change_batches::BatchBuilder;
 use super::ingest::{TopicIngester, Topics, time_text};
 use super::partition_merge::{PartitionMerge, now};
 use super::position::TopicsPosition;
-use super::tables::{COLUMNS, Tables};
+use super::tables::{Tables, stored_columns};
 use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
@@ -183,7 +183,7 @@ impl Connector for KafkaConnector {
         let topics = Topics::new(self.mapping.source(), tables.linked());
         let mut ingester = TopicIngester::new(lease, position.clone(), topics, listener, false);
         if reason.is_none() {
-            tables.learn(&columns(&ingester).await?);
+            tables.learn(&stored_columns(cluster, self.mapping.source()).await?);
             ingester.source.bound.extend(tables.bound());
             ingester.learn().await?;
             ingester.sweeping = (phase == wire::ReconcilePhase::Sweeping).then(SweepProgress::default);
@@ -222,21 +222,14 @@ impl Connector for KafkaConnector {
         progress.follows = true;
         let next = found.next(&position);
         let reader = PartitionMerge::new(&found.broker, &self.address.prefix, found.topics.clone(), &next).await?;
-        self.tail(&found, reader, builder, ingester, stop).await
-    }
-}
-
-/// Reads the columns of the tables that the cluster has stored.
-async fn columns<C: ConnectorApi>(ingester: &TopicIngester<'_, C>) -> Result<Vec<wire::SourceRow>, ConnectorError> {
-    let mut request = wire::ReadSourceRowsRequest { table: COLUMNS.to_owned(), ..Default::default() };
-    let mut rows = Vec::new();
-    loop {
-        let page = ingester.lease.rows(request.clone()).await?;
-        rows.extend(page.rows);
-        if page.cursor.is_empty() {
-            return Ok(rows);
+        match self.tail(&found, reader, builder, ingester, stop).await {
+            Err(ConnectorError::Stuck(message)) if !self.is_full && !found.has_all_rows().await? => {
+                Err(ConnectorError::Later(format!(
+                    "{message}. If the source stays here, have Debezium read the tables again, and start once with --full"
+                )))
+            }
+            ended => ended,
         }
-        request.cursor = page.cursor;
     }
 }
 

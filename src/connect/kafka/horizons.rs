@@ -47,8 +47,28 @@ impl Horizons {
         if let Some(commit) = commit {
             self.committed = if time > self.committed_at { commit } else { self.committed.max(commit) };
         }
-        self.committed_at = self.committed_at.max(time);
+        self.note_time(origin.time);
         self.processed_at = self.processed_at.max(milliseconds(origin.processed));
+    }
+
+    /// Notes that the database committed a change at `time`.
+    pub(super) fn note_time(&mut self, time: Option<i64>) {
+        self.committed_at = self.committed_at.max(milliseconds(time));
+    }
+
+    /// The latest time at which the database committed a change.
+    pub(super) fn committed_at(&self) -> u64 {
+        self.committed_at
+    }
+
+    /// Whether a change was committed after all known ones, and so is no repetition, whatever its position is.
+    pub(super) fn is_later(&self, origin: &Origin) -> bool {
+        self.committed_at > 0 && milliseconds(origin.time) > self.committed_at
+    }
+
+    /// The log of another server begins `generation`.
+    pub(super) fn begin_log(&mut self, generation: u64) {
+        self.push(generation, self.committed);
     }
 
     /// The generation of a change from before the last snapshot; `None` if it follows that snapshot.

@@ -63,8 +63,8 @@ impl OffsetRange {
 struct NewestMessages {
     /// By a digest of the key: the time, the partition and the offset of the message.
     rows: HashMap<[u8; 16], (i64, usize, i64)>,
-    /// When the table was last truncated: the time of the message, and the position in the database's log.
-    emptied: Option<(i64, Option<u64>)>,
+    /// When the table was last truncated: the time of the message, and the position and the time in the database's log.
+    emptied: Option<(i64, Option<u64>, Option<i64>)>,
     /// When Debezium last read the whole table.
     read: i64,
 }
@@ -80,7 +80,8 @@ impl NewestMessages {
         let Message { partition, offset, time, .. } = message;
         let Some(key) = &message.key else {
             if let Some(DecodedMessage { row_event: RowEvent::Emptied, origin }) = event(message) {
-                self.emptied = self.emptied.max(Some((*time, origin.and_then(|origin| origin.position))));
+                let (position, committed) = origin.map_or((None, None), |origin| (origin.position, origin.time));
+                self.emptied = self.emptied.max(Some((*time, position, committed)));
             }
             return;
         };
@@ -105,7 +106,7 @@ impl NewestMessages {
         if message.time < self.read {
             return true;
         }
-        let Some((time, position)) = self.emptied else { return false };
+        let Some((time, position, _)) = self.emptied else { return false };
         match message.time.cmp(&time) {
             Ordering::Less => true,
             Ordering::Equal => {
@@ -155,6 +156,7 @@ pub(super) async fn read<C: ConnectorApi>(
     }
     let mut topic_offsets = BTreeMap::new();
     let mut emptied = BTreeMap::new();
+    let mut last_truncation = None;
     for name in builder.tables.topics() {
         let Some(topic) = topics.get(&name) else { continue };
         let mut newest = all.remove(&name).unwrap_or_default();
@@ -178,7 +180,8 @@ pub(super) async fn read<C: ConnectorApi>(
         }
         rows += part(builder, ingester).await?;
         listener(ConnectorEvent::Read { table: name.clone(), rows });
-        if let Some((_, Some(position))) = newest.emptied.filter(|(time, _)| *time > newest.read) {
+        if let Some((_, Some(position), committed)) = newest.emptied.filter(|(time, ..)| *time > newest.read) {
+            last_truncation = last_truncation.max(committed);
             emptied.insert(name.clone(), position);
         }
         let next = |at| ends.get(&(name.clone(), at)).copied().unwrap_or_default();
@@ -188,6 +191,7 @@ pub(super) async fn read<C: ConnectorApi>(
     builder.position.topics = topic_offsets;
     builder.position.time = time;
     builder.position.emptied = emptied;
+    builder.position.order.note_time(last_truncation);
     builder.position.resume(snapshots.unfinished());
     builder.max_rows = MAX_CALL_ROWS;
     builder.forgets_before = i64::MIN;

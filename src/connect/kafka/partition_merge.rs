@@ -99,7 +99,7 @@ impl<'b> PartitionMerge<'b> {
                     let part = self.parts.get_mut(&(topic, partition));
                     let message = part.and_then(|part| part.waiting.pop_front());
                     let (message, _) = message.expect("the next message was found there");
-                    builder.read(&message).map_err(ConnectorError::Setup)?;
+                    builder.read(&message).map_err(ConnectorError::Stuck)?;
                 }
                 Next::Unknown => {
                     self.pause_leading_partitions().await;

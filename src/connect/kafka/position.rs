@@ -28,6 +28,17 @@ pub(super) struct TopicsPosition {
     /// The partitions whose last message was a deletion, by topic. A redundant message without a value follows it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) deleted: BTreeMap<String, BTreeSet<usize>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) verified: Option<Verification>,
+}
+
+/// The result of the last comparison with the database behind the topics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verification {
+    /// When it ended, in milliseconds since 1970.
+    pub at: u64,
+    pub rows: u64,
+    pub differences: u64,
 }
 
 impl TopicsPosition {
@@ -58,7 +69,7 @@ impl TopicsPosition {
     pub(super) fn for_reload(&self) -> Self {
         let mut order = self.order.clone();
         let since = order.next().commit;
-        Self { order, since, step: self.step + 1, ..Self::default() }
+        Self { order, since, step: self.step + 1, verified: self.verified, ..Self::default() }
     }
 
     /// Goes on after all rows were read: `snapshot` is the position of Debezium's unfinished snapshot, and the topics with

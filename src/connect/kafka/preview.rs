@@ -20,13 +20,40 @@ use crate::row::{ColumnValue, RowKey};
 /// How many messages of each topic are shown.
 const SAMPLE_ROWS: i64 = 10;
 
+/// How many topics a note lists.
+const MAX_LISTED_TOPICS: usize = 10;
+
+/// Names the topics under `prefix` that nobody reads, and that are called like partitions of a mapped table, in any schema.
+fn partition_note(prefix: &str, mapped: &[String], mut topics: Vec<String>) -> Option<String> {
+    let table = |topic: &str| topic.rsplit('.').next().unwrap_or_default().to_owned();
+    let is_part = |topic: &str, whole: &str| {
+        let suffix = table(topic).strip_prefix(&table(whole)).and_then(|suffix| suffix.chars().next());
+        suffix.is_some_and(|first| first == '_' || first.is_ascii_digit())
+    };
+    topics.retain(|topic| {
+        topic.starts_with(&format!("{prefix}."))
+            && !mapped.contains(topic)
+            && mapped.iter().any(|it| is_part(topic, it))
+    });
+    topics.sort();
+    topics.truncate(MAX_LISTED_TOPICS);
+    (!topics.is_empty()).then(|| {
+        format!(
+            "these topics are not read, and look like partitions of a mapped table: {}. If they are, their changes are lost: \
+             set publish.via.partition.root=true in Debezium and publish_via_partition_root in its publication, and have \
+             Debezium read the table again",
+            topics.join(", ")
+        )
+    })
+}
+
 /// Reads the last messages of each mapped table.
 pub async fn preview(address: &Address, mapping: &Arc<Mapping>) -> Result<Preview, ConnectorError> {
     let tables = Tables::new(mapping, &address.prefix);
     let names = tables.topics();
     let broker = Broker::connect(address).await?;
     let topics = broker.topics(&names).await?;
-    let mut notes = Vec::new();
+    let mut notes = Vec::from_iter(partition_note(&address.prefix, &names, broker.names().await?));
     let mut shown = Vec::new();
     let mut builder = BatchBuilder::new(tables, TopicsPosition::default());
     for name in names {

@@ -11,6 +11,8 @@ use serde_json::Value as Json;
 use super::column_types::ValueFormat;
 use super::message::{Field, Row};
 use crate::change::{RowVersion, State};
+use crate::cluster_api::ConnectorApi;
+use crate::error::ConnectorError;
 use crate::mapping::{BoundTable, Mapping, TableMapping, TableName};
 use crate::row::{Column, ColumnKind, ColumnValue};
 
@@ -39,10 +41,35 @@ struct Table {
 }
 
 /// The columns that the mapping reads, and the key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Shape {
-    columns: Vec<Column>,
-    key: Vec<String>,
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) struct Shape {
+    pub(super) columns: Vec<Column>,
+    pub(super) key: Vec<String>,
+}
+
+impl Shape {
+    /// Decodes a row of [`stored_columns`].
+    pub(super) fn read(row: &wire::SourceRow) -> Option<Self> {
+        serde_json::from_slice(&row.content).ok()
+    }
+}
+
+/// Reads the columns of the tables that the cluster has stored.
+pub(super) async fn stored_columns<C: ConnectorApi>(
+    cluster: &C,
+    source: &str,
+) -> Result<Vec<wire::SourceRow>, ConnectorError> {
+    let mut request =
+        wire::ReadSourceRowsRequest { source: source.to_owned(), table: COLUMNS.to_owned(), ..Default::default() };
+    let mut rows = Vec::new();
+    loop {
+        let page = cluster.rows(request.clone()).await?;
+        rows.extend(page.rows);
+        if page.cursor.is_empty() {
+            return Ok(rows);
+        }
+        request.cursor = page.cursor;
+    }
 }
 
 /// The topic of a table: Debezium's name for it, or the name of the table itself if there is no prefix.
@@ -94,7 +121,11 @@ impl Tables {
             if columns != table.columns || table.bound.is_none() {
                 let bound = mapping.bind(&mapping.tables()[table.at], &columns).map_err(|problems| {
                     let problems: Vec<String> = problems.iter().map(ToString::to_string).collect();
-                    format!("the mapping does not fit the messages of topic {topic}: {}", problems.join("; "))
+                    format!(
+                        "the mapping does not fit the messages of topic {topic}: {:.200}. Correct the mapping or the table, and \
+                         have Debezium read the table again",
+                        problems.join("; ")
+                    )
                 })?;
                 table.columns = columns;
                 table.bound = Some(Arc::new(bound));
@@ -168,7 +199,7 @@ impl Tables {
         let Self { mapping, tables } = self;
         for row in rows {
             let Some(table) = tables.values_mut().find(|table| table.name.to_string() == row.key) else { continue };
-            let Ok(shape) = serde_json::from_slice::<Shape>(&row.content) else { continue };
+            let Some(shape) = Shape::read(row) else { continue };
             table.bound = mapping.bind(&mapping.tables()[table.at], &shape.columns).ok().map(Arc::new);
             table.columns = shape.columns.clone();
             table.key = Some(shape.key.clone());

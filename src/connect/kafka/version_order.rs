@@ -10,6 +10,9 @@
 //! In MySQL and MariaDB, all changes of a compressed transaction have one position, so they are also ordered by their
 //! place in the partition. Several servers can write into one log. Another log takes over, and begins a generation, when
 //! a transaction that is new has an earlier position than those before it.
+//!
+//! The same happens in any database after a move to a new server, where positions and GTIDs begin again. There, the time of
+//! the commit proves that a change is new: a repeated change has the time that it had before.
 
 use std::collections::BTreeMap;
 
@@ -55,6 +58,8 @@ struct LastChange {
     /// Its number in its transaction, if it is counted.
     change: Option<u64>,
     part: u64,
+    /// The latest time of a change in the partition, in milliseconds since 1970.
+    time: u64,
 }
 
 /// The distance between the versions of two changes, leaving room for changes of looked up rows in between.
@@ -64,6 +69,11 @@ const STEP: u64 = 256;
 const INNER_STEP: u64 = 32;
 /// The most servers whose transactions are remembered.
 const MAX_SERVERS: usize = 16;
+
+/// A deliberate bug: a change with an earlier position counts as repeated, however late it was committed.
+fn trusts_positions() -> bool {
+    quorate_core::mutant::chosen() == Some("positions-outlast-a-move")
+}
 
 impl VersionOrder {
     /// The version of the next change, wherever it comes from: newer than all before.
@@ -103,6 +113,21 @@ impl VersionOrder {
         RowVersion { commit: self.generation, part }
     }
 
+    /// Notes that the database committed a change at `time`, which gets no version.
+    pub(super) fn note_time(&mut self, time: Option<i64>) {
+        self.horizons.note_time(time);
+    }
+
+    /// For a change that is certainly new: the position that all earlier transactions of its log precede.
+    pub(super) fn log_reached_by(&self, origin: &Origin) -> Option<u64> {
+        let is_new = origin.snapshot == SnapshotMarker::No && self.horizons.is_later(origin) && !trusts_positions();
+        match origin.commits {
+            CommitOrder::After(commit) => commit.or(origin.position),
+            CommitOrder::Binlog { .. } => origin.position,
+        }
+        .filter(|_| is_new)
+    }
+
     /// The version of an entry that is not a row.
     pub(super) fn beside(&mut self) -> RowVersion {
         self.beside += 1;
@@ -119,20 +144,28 @@ impl VersionOrder {
         match (origin.snapshot, origin.commits) {
             // The log has a place for the rows of an incremental snapshot, too.
             (SnapshotMarker::No | SnapshotMarker::Part, CommitOrder::Binlog { gtid, change }) => {
-                let is_new = self.is_new(gtid, origin.time);
+                let known = self.partitions.get(topic).and_then(|partitions| partitions.get(&partition));
+                let latest = known.map_or(self.horizons.committed_at(), |last| last.time);
+                let time = latest.max(milliseconds(origin.time));
+                let is_later = latest > 0 && time > latest;
+                let is_new = self.is_new(gtid, origin.time) || (is_later && !trusts_positions());
                 if origin.snapshot == SnapshotMarker::No {
                     self.horizons.note(Some(position), origin);
                     if let Some(generation) = self.horizons.earlier_generation(Some(position), origin) {
                         return self.before_snapshot(
                             topic,
                             partition,
-                            LastChange { generation, position, change, part: first },
+                            LastChange { generation, position, change, part: first, time },
                         );
                     }
                 }
-                self.in_binlog(topic, partition, position, change, is_new)
+                self.in_binlog(topic, partition, position, change, time, is_new)
             }
             (SnapshotMarker::No, CommitOrder::After(commit)) => {
+                if self.log_reached_by(origin).is_some_and(|reached| reached < self.newest) {
+                    self.begin();
+                    self.horizons.begin_log(self.generation);
+                }
                 self.newest = self.newest.max(position);
                 self.horizons.note(commit, origin);
                 RowVersion {
@@ -206,6 +239,7 @@ impl VersionOrder {
         partition: usize,
         position: u64,
         change: Option<u64>,
+        time: u64,
         is_new: bool,
     ) -> RowVersion {
         if !self.partitions.contains_key(topic) {
@@ -241,7 +275,7 @@ impl VersionOrder {
             self.part = if position == self.newest { part.max(self.part) } else { part };
             self.newest = position;
         }
-        let last = LastChange { generation: self.generation, position, change, part };
+        let last = LastChange { generation: self.generation, position, change, part, time };
         self.partitions.entry(topic.to_owned()).or_default().insert(partition, last);
         RowVersion { commit: self.generation, part }
     }
@@ -474,6 +508,30 @@ mod tests {
             let read = version(End, 150, (20, 20));
             let granted = version(No, 160, (21, 21));
             assert!(granted > read && version(No, 170, (21, 21)) > granted, "{is_binlog}: the database was put back");
+        }
+    }
+
+    #[test]
+    fn changes_on_a_new_server_are_newer_whatever_their_positions() {
+        // The new server has the id of the old one, so its GTIDs begin again.
+        let binlog = |position| CommitOrder::Binlog { gtid: Some((1, position)), change: Some(1) };
+        let postgres = |position| CommitOrder::After(Some(position - 8).filter(|commit| *commit > 100));
+        for commits in [binlog, postgres] {
+            for restarts in [false, true] {
+                let mut order = VersionOrder::default();
+                let mut version = |partition, position, time| {
+                    if restarts {
+                        order = restarted(&order);
+                    }
+                    let origin = Origin { time: Some(time), ..origin(position, SnapshotMarker::No, commits(position)) };
+                    order.version(TOPIC, partition, Some(&origin))
+                };
+                let old = [version(0, 9_000, 1), version(1, 9_100, 2)];
+                let moved = [version(0, 100, 7), version(1, 200, 7), version(1, 300, 8)];
+                assert!(old[1] < moved[0] && moved.is_sorted(), "{old:?}, {moved:?}");
+                assert!(version(1, 200, 7) < moved[2], "sent again");
+                assert!(version(1, 400, 9) > moved[2]);
+            }
         }
     }
 

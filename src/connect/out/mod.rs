@@ -113,6 +113,7 @@ impl OutputConnector {
                 | ConnectorError::Lost(_)
                 | ConnectorError::Replaced(_)
                 | ConnectorError::Altered(_)
+                | ConnectorError::Stuck(_)
                 | ConnectorError::Later(_) => backoff.next_pause(),
             };
             listener(ConnectorEvent::Trouble(trouble.to_string()));

@@ -2,7 +2,7 @@
 //! updates fail in a table without a key, so this is checked before a publication is created.
 
 use super::column_types::kind_named;
-use super::connection::{Connection, Row};
+use super::connection::{APPLICATION_NAME, Connection, Row};
 use super::error::PostgresError;
 use super::quoting::{identifier, literal, table_identifier};
 use crate::mapping::{Mapping, Problem, TableName};
@@ -46,7 +46,7 @@ pub(super) async fn setting(connection: &mut Connection, name: &str) -> Result<S
     Ok(rows.first().map(|row| text(row, 0).to_owned()).unwrap_or_default())
 }
 
-/// Checks whether the server can be followed at all. Returns notes about settings that may fill its disk.
+/// Checks whether the server can be followed at all. Returns notes about settings with which a connector harms the server.
 pub(super) async fn validate_server(connection: &mut Connection) -> Result<Vec<String>, PostgresError> {
     let version: u32 = setting(connection, "server_version_num").await?.parse().unwrap_or_default();
     if version < MIN_SERVER_VERSION {
@@ -64,7 +64,21 @@ pub(super) async fn validate_server(connection: &mut Connection) -> Result<Vec<S
                 .to_owned(),
         );
     }
+    if counts_as_standby(&setting(connection, "synchronous_standby_names").await?) {
+        notes.push(
+            "synchronous_standby_names matches this connector, so the server may acknowledge commits that no standby has: \
+             list the names of the real standbys there"
+                .to_owned(),
+        );
+    }
     Ok(notes)
+}
+
+/// Whether the setting `synchronous_standby_names` matches a connector. A client cannot opt out: the server skips only
+/// those that confirm nothing, and would keep its log for them forever.
+fn counts_as_standby(names: &str) -> bool {
+    let mut names = names.split([',', '(', ')', ' ']).map(|name| name.trim().trim_matches('"'));
+    names.any(|name| name == "*" || name.eq_ignore_ascii_case(APPLICATION_NAME))
 }
 
 /// Whether a server of this version can have logical slots with this `wal_level`.
@@ -258,21 +272,49 @@ async fn partition_without_key(
     Ok(connection.query(&sql).await?.first().map(|row| text(row, 0).to_owned()))
 }
 
+/// The beginning of a query in which `mapped` has the `oid` and the `name` of each mapped table.
+fn with_mapped(mapping: &Mapping) -> String {
+    let names = mapping.tables().iter().map(|table| {
+        let name = &table.name;
+        format!("({}, {})", literal(&name.schema), literal(&name.name))
+    });
+    format!(
+        "WITH mapped AS (SELECT c.oid, n.nspname || '.' || c.relname AS name FROM pg_class c \
+         JOIN pg_namespace n ON n.oid = c.relnamespace WHERE (n.nspname, c.relname) IN ({}))",
+        names.collect::<Vec<_>>().join(", ")
+    )
+}
+
+/// Says which table inherits from a mapped one and is not mapped, if any does: queries of the parent return its rows, but
+/// the server reports its changes as those of a table of its own.
+pub(super) async fn find_unmapped_child(
+    connection: &mut Connection,
+    mapping: &Mapping,
+) -> Result<Option<String>, PostgresError> {
+    let sql = format!(
+        "{} SELECT n.nspname || '.' || c.relname, parent.name FROM mapped parent JOIN pg_inherits i ON i.inhparent = parent.oid \
+         JOIN pg_class c ON c.oid = i.inhrelid JOIN pg_namespace n ON n.oid = c.relnamespace \
+         WHERE NOT c.relispartition AND c.relpersistence <> 't' AND c.oid NOT IN (SELECT oid FROM mapped) ORDER BY 1, 2 LIMIT 1",
+        with_mapped(mapping)
+    );
+    Ok(connection.query(&sql).await?.first().map(|row| {
+        let (child, parent) = (text(row, 0), text(row, 1));
+        format!(
+            "{child} inherits from {parent}, and its rows would be missing: give it a primary key, add [tables.{child:?}] with \
+             the same relationships to the mapping, and restart the connector"
+        )
+    }))
+}
+
 /// Says which mapped table is a partition of another one, if any is: its changes come as those of the whole table.
 pub(super) async fn find_nested_partition(
     connection: &mut Connection,
     mapping: &Mapping,
 ) -> Result<Option<String>, PostgresError> {
-    let names = mapping.tables().iter().map(|table| {
-        let name = &table.name;
-        format!("({}, {})", literal(&name.schema), literal(&name.name))
-    });
     let sql = format!(
-        "WITH mapped AS (SELECT c.oid, n.nspname || '.' || c.relname AS name FROM pg_class c \
-         JOIN pg_namespace n ON n.oid = c.relnamespace WHERE (n.nspname, c.relname) IN ({})) \
-         SELECT part.name, whole.name FROM mapped part CROSS JOIN LATERAL pg_partition_ancestors(part.oid) a \
+        "{} SELECT part.name, whole.name FROM mapped part CROSS JOIN LATERAL pg_partition_ancestors(part.oid) a \
          JOIN mapped whole ON whole.oid = a.relid WHERE whole.oid <> part.oid ORDER BY 1, 2 LIMIT 1",
-        names.collect::<Vec<_>>().join(", ")
+        with_mapped(mapping)
     );
     let found = connection.query(&sql).await?;
     Ok(found.first().map(|row| {
@@ -348,7 +390,7 @@ impl SourceTable {
             if is_wanted { format!("t.{}", identifier(&column.name)) } else { "NULL".to_owned() }
         };
         let columns: Vec<String> = self.columns.iter().enumerate().map(column).chain(more.iter().cloned()).collect();
-        // Child tables are published separately, if at all; partitions belong to their table.
+        // Child tables are mapped separately; partitions belong to their table.
         let only = if self.is_partitioned { "" } else { "ONLY " };
         format!("SELECT {} FROM {only}{} t{joins}", columns.join(", "), table_identifier(name))
     }
@@ -370,7 +412,9 @@ pub(super) async fn publish(
     mapping: &Mapping,
 ) -> Result<(), PostgresError> {
     let name = identifier(publication);
-    let tables: Vec<String> = mapping.tables().iter().map(|table| table_identifier(&table.name)).collect();
+    // Without ONLY, child tables would be published too, and their updates would fail for lack of a key.
+    let tables: Vec<String> =
+        mapping.tables().iter().map(|table| format!("ONLY {}", table_identifier(&table.name))).collect();
     let tables = tables.join(", ");
     let of = format!("WHERE pubname = {}", literal(publication));
     // The options and the tables of a publication are changed one after the other.
@@ -402,6 +446,35 @@ pub(super) async fn publish(
         }
     }
     Ok(())
+}
+
+/// Removes the tables from our publication that are not mapped and have no key, so that the application can update them
+/// again. Version 1.1 published child tables with their parent. Returns a note if the user has to do that.
+pub(super) async fn unpublish_keyless_tables(
+    connection: &mut Connection,
+    publication: &str,
+    mapping: &Mapping,
+) -> Result<Option<String>, PostgresError> {
+    let sql = format!(
+        "{} SELECT format('ONLY %I.%I', n.nspname, c.relname) FROM pg_publication p JOIN pg_publication_rel r ON r.prpubid = p.oid \
+         JOIN pg_class c ON c.oid = r.prrelid JOIN pg_namespace n ON n.oid = c.relnamespace \
+         WHERE p.pubname = {} AND c.oid NOT IN (SELECT oid FROM mapped) AND c.relreplident <> 'f' AND {} IS NULL",
+        with_mapped(mapping),
+        literal(publication),
+        key_index()
+    );
+    let found = connection.query(&sql).await?;
+    if found.is_empty() {
+        return Ok(None);
+    }
+    let tables: Vec<&str> = found.iter().map(|row| text(row, 0)).collect();
+    let sql = format!("ALTER PUBLICATION {} DROP TABLE {}", identifier(publication), tables.join(", "));
+    match connection.query(&sql).await {
+        Err(error) if error.is("42501") => {
+            Ok(Some(format!("updates of published tables without a key fail; run as the publication's owner: {sql}")))
+        }
+        done => done.map(|_| None),
+    }
 }
 
 /// A mapped table that the publication lacks, or whose rows or columns it filters.
@@ -467,6 +540,16 @@ mod tests {
         ] {
             let why = identity.validate(&table).expect_err(message);
             assert!(why.contains(message), "{why}");
+        }
+    }
+
+    #[test]
+    fn a_connector_knows_when_it_counts_as_a_standby() {
+        for names in ["*", "ANY 1 (*)", "FIRST 2 (a,\"*\")", "a, Quorate"] {
+            assert!(counts_as_standby(names), "{names}");
+        }
+        for names in ["", "ANY 1 (a, b)", "quorate_standby"] {
+            assert!(!counts_as_standby(names), "{names}");
         }
     }
 

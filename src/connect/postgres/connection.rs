@@ -17,6 +17,8 @@ use super::scram;
 use super::scram::Scram;
 use crate::tls::{CA_HINT, TlsMode};
 
+/// What the server calls our connections.
+pub(super) const APPLICATION_NAME: &str = "quorate";
 /// PostgreSQL's own limit of a message.
 const MAX_MESSAGE_BYTES: usize = 1 << 30;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -78,7 +80,7 @@ impl Connection {
         let mut parameters = vec![
             ("user", address.user.as_str()),
             ("database", &address.database),
-            ("application_name", "quorate"),
+            ("application_name", APPLICATION_NAME),
             ("client_encoding", "UTF8"),
             ("DateStyle", "ISO"),
             ("IntervalStyle", "postgres"),

@@ -11,7 +11,7 @@ use quorate_wire::quorate::v1 as wire;
 use tokio_util::sync::CancellationToken;
 
 use super::address::Address;
-use super::catalog::{ServerObjects, publish, validate_server};
+use super::catalog::{ServerObjects, publish, unpublish_keyless_tables, validate_server};
 use super::change_batches::BatchBuilder;
 use super::comparison::RowComparison;
 use super::connection::Connection;
@@ -22,7 +22,7 @@ use super::initial_load::{InitialLoad, OvertakenRows};
 use super::open_transactions::wait_for_slot;
 use super::pgoutput::lsn_text;
 use super::position::DatabasePosition;
-use super::replication::Replication;
+use super::replication::{Replication, stream_failure};
 use super::replication_slot;
 use super::replication_slot::{ServerIdentity, Slot, own_name};
 use super::tables::{MappingMismatch, Tables};
@@ -95,7 +95,8 @@ impl Connector for PostgresConnector {
         };
 
         let mut connection = Connection::open(&self.address, true).await?;
-        replication_slot::start(&mut connection, &names.slot, &names.publication, ingester.position.lsn).await?;
+        let started = replication_slot::start(&mut connection, &names.slot, &names.publication, ingester.position.lsn);
+        started.await.map_err(stream_failure)?;
         if load.is_none() {
             listener(ConnectorEvent::Following { from: lsn_text(ingester.position.lsn) });
         }
@@ -202,7 +203,6 @@ impl PreparedDatabase {
         let sources = register_again(cluster, &job.mapping, is_registered).await?;
         let mut connection = Connection::open(&job.address, true).await?;
         validate_server(&mut connection).await?.into_iter().for_each(|note| listener(ConnectorEvent::Note(note)));
-        let tables = Tables::read(&mut connection, &job.mapping).await?;
         let server = replication_slot::identify(&mut connection).await?;
         let name = own_name(source, &server.system, &job.address.database, &sources);
         let names = ServerObjects {
@@ -210,6 +210,12 @@ impl PreparedDatabase {
             publication: job.publication.clone().unwrap_or(name),
             is_ours: job.publication.is_none(),
         };
+        if names.is_ours
+            && let Some(note) = unpublish_keyless_tables(&mut connection, &names.publication, &job.mapping).await?
+        {
+            listener(ConnectorEvent::Note(note));
+        }
+        let tables = Tables::read(&mut connection, &job.mapping).await?;
         let slot = replication_slot::find(&mut connection, &names.slot).await?;
         connection.close().await;
         let known = sources.into_iter().find(|known| known.name == source);

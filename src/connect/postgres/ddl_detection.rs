@@ -251,6 +251,8 @@ fn query(tables: &Tables, publication: &str, version: u32) -> String {
          rows (number, kind, id, written) AS (\
          SELECT number, '{TABLE}', c.oid, c.xmin FROM parts JOIN pg_class c ON c.oid = part \
          UNION ALL SELECT number, 'partition', inhparent, i.xmin FROM related JOIN pg_inherits i ON inhrelid = part \
+         UNION ALL SELECT number, 'partition', inhrelid, i.xmin FROM mapped JOIN pg_inherits i ON inhparent = number \
+         JOIN pg_class c ON c.oid = inhrelid WHERE NOT relispartition \
          UNION ALL SELECT number, 'column', attnum::int::oid, a.xmin FROM mapped JOIN pg_attribute a ON attrelid = number \
          WHERE attnum > 0 \
          UNION ALL SELECT number, 'type', t.oid, t.xmin FROM types JOIN pg_type t ON t.oid = type \

@@ -26,6 +26,9 @@ use crate::source_lease::PositionUpdate;
 /// The seconds from 1970 to 2000: PostgreSQL counts time from 2000.
 const EPOCH_SECONDS: i64 = 946_684_800;
 
+const SILENT: &str = "the database has sent nothing for a minute: check the server and the network. If both work, restart \
+                      the connector";
+
 /// The only writer of a database's changes.
 pub(super) type DatabaseIngester<'c, C> = ingest::Ingester<'c, C, Database<'c>>;
 
@@ -53,6 +56,8 @@ pub(super) struct Database<'c> {
     pub(super) is_whole: bool,
     /// The last known end of the server's log.
     pub(super) server: Lsn,
+    /// Whether the server has sent nothing for long, although it was asked.
+    pub(super) is_silent: bool,
     /// When the last change was committed, in microseconds since 2000.
     time: Option<i64>,
     /// What the comparison beside the stream has to know.
@@ -65,7 +70,17 @@ impl<'c> Database<'c> {
     pub(super) fn new(tables: &'c Tables, followed: &'c DdlDetector, server: Lsn) -> Self {
         let overtaken = OvertakenRows::default();
         let journal = StreamJournal::default();
-        Self { tables, followed, overtaken, is_whole: false, server, time: None, journal, probes: LogProbes::default() }
+        Self {
+            tables,
+            followed,
+            overtaken,
+            is_whole: false,
+            server,
+            is_silent: false,
+            time: None,
+            journal,
+            probes: LogProbes::default(),
+        }
     }
 
     /// What the catalog says of the tables.
@@ -92,7 +107,7 @@ impl Source for Database<'_> {
             position: lsn_text(position.lsn),
             committed_at,
             behind: self.server.saturating_sub(position.lsn),
-            trouble: self.followed.trouble(),
+            trouble: if self.is_silent { SILENT.to_owned() } else { self.followed.trouble() },
         };
         let complete_to = if self.is_whole { position.lsn } else { 0 };
         let bytes = DatabasePosition { catalog: self.followed.digest(), ..*position }.to_bytes();

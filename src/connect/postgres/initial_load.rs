@@ -59,7 +59,14 @@ impl InitialLoad {
             self.reader.ask(&table.select()).await?;
             let mut read = 0;
             loop {
-                let rows = self.next(table).await?;
+                let rows = self.next(table).await.map_err(|error| match error {
+                    // Data exceptions, such as bytes that are no text.
+                    PostgresError::Refused { ref code, .. } if code.starts_with("22") => PostgresError::Setup(format!(
+                        "a row of {} cannot be read: {error}; correct that row",
+                        table.name()
+                    )),
+                    error => error,
+                })?;
                 read += rows.len() as u64;
                 let is_last = rows.len() < PREFERRED_CALL_ROWS;
                 if !rows.is_empty() {

@@ -45,4 +45,5 @@ pub use preview::{PreviewError, preview};
 pub use sample::{CatalogColumn, SampleQuery, SampledRow};
 pub use server_log::ServerLog;
 pub(crate) use statement::{Values, array};
-pub use verify::{Comparison, Difference, verify};
+pub(crate) use verify::compare_behind_debezium;
+pub use verify::verify;

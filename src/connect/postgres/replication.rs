@@ -22,6 +22,9 @@ use crate::ingest::SweepProgress;
 const MIN_ADVANCE_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest interval between confirmations to the server.
 const MAX_CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the server may send nothing before that is reported. A new connection is no remedy: a server that is busy with
+/// a large transaction would begin it again.
+const MAX_SERVER_SILENCE: Duration = Duration::from_secs(60);
 
 pub(super) struct Replication {
     connection: Connection,
@@ -43,6 +46,8 @@ pub(super) struct Replication {
     confirmed: Instant,
     /// When the server last said how far it is.
     heard: Instant,
+    /// When the server last sent anything, or was not listened to.
+    received: Instant,
 }
 
 type UnderWay<'c, C> = Pin<Box<dyn Future<Output = (DatabaseIngester<'c, C>, Result<(), ConnectorError>)> + Send + 'c>>;
@@ -71,7 +76,22 @@ impl Replication {
         let sent = start;
         let stored = start;
         let is_asked = false;
-        Self { connection, builder, journal, sent, is_asked, rows, read, was_read, until, stored, confirmed, heard }
+        let received = heard;
+        Self {
+            connection,
+            builder,
+            journal,
+            sent,
+            is_asked,
+            rows,
+            read,
+            was_read,
+            until,
+            stored,
+            confirmed,
+            heard,
+            received,
+        }
     }
 
     /// Also stores `rows`, which are as they were at the start.
@@ -97,6 +117,10 @@ impl Replication {
                     return Ok(ingester);
                 }
                 ingester.source.server = self.sent.max(ingester.source.server);
+                if !self.builder.has_room() {
+                    self.received = Instant::now();
+                }
+                ingester.source.is_silent = self.received.elapsed() > MAX_SERVER_SILENCE;
                 if self.builder.take_redefined() {
                     ingester.source.followed().poll_soon();
                 }
@@ -124,7 +148,9 @@ impl Replication {
                     Some(rows) => self.read = Some(rows),
                     None => self.rows = None,
                 },
-                message = self.connection.message(), if self.builder.has_room() => self.receive(message?)?,
+                message = self.connection.message(), if self.builder.has_room() => {
+                    message.and_then(|message| self.receive(message)).map_err(stream_failure)?;
+                }
                 // Also runs during long work: the server closes a connection that is silent for a minute.
                 _ = ticks.tick() => if self.confirmed.elapsed() > MAX_CONFIRM_INTERVAL { self.confirm().await? },
             }
@@ -178,6 +204,7 @@ impl Replication {
     }
 
     fn receive(&mut self, message: Message) -> Result<(), PostgresError> {
+        self.received = Instant::now();
         match message.tag {
             b'd' => match ReplicationMessage::read(&message.body)? {
                 ReplicationMessage::Data(data) => {
@@ -204,6 +231,23 @@ impl Replication {
         // While the server reads a long log without relevant changes, it does not say by itself how far it is.
         let asks = self.heard.elapsed() > MAX_CONFIRM_INTERVAL;
         self.connection.send(b'd', &confirmation(self.stored, asks)).await
+    }
+}
+
+/// Classifies an error of the stream. The server decodes its log with the catalog of that time, so no repair helps against
+/// what it refuses there: a publication that was missing then, bytes that are no text, a file of the log that is gone.
+pub(super) fn stream_failure(error: PostgresError) -> ConnectorError {
+    const UNDEFINED_FILE: &str = "58P01";
+    match &error {
+        PostgresError::Refused { .. } if !error.is_transient() || error.is(UNDEFINED_FILE) => {
+            ConnectorError::Stuck(format!("the database cannot send its next change: {error}"))
+        }
+        // A lack of memory or disk space may pass, or come with one transaction.
+        PostgresError::Refused { code, .. } if !code.starts_with("53") && !code.starts_with("58") => error.into(),
+        PostgresError::Refused { .. } | PostgresError::Protocol(_) => {
+            ConnectorError::Later(format!("{error}; if this repeats, restart the connector with --reconcile"))
+        }
+        PostgresError::Connection { .. } | PostgresError::Setup(_) | PostgresError::Altered(_) => error.into(),
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use quorate_core::model::Tuple;
 use quorate_wire::quorate::v1 as wire;
 
-use super::catalog::{SourceTable, describe, explain_missing_table, find_nested_partition};
+use super::catalog::{SourceTable, describe, explain_missing_table, find_nested_partition, find_unmapped_child};
 use super::change_batches::{FollowedTable, FollowedTables};
 use super::column_types::bind;
 use super::connection::{Connection, Row};
@@ -85,6 +85,9 @@ impl Tables {
             .into());
         }
         if let Some(message) = find_nested_partition(connection, mapping).await? {
+            return Err(PostgresError::Setup(message).into());
+        }
+        if let Some(message) = find_unmapped_child(connection, mapping).await? {
             return Err(PostgresError::Setup(message).into());
         }
         if let Some((table, grant)) = tables.iter().find_map(|table| Some((table, table.missing_grant()?))) {

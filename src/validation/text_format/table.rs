@@ -181,7 +181,8 @@ impl Columns {
     }
 }
 
-/// The `wanted` columns of the first `most` rows of any table, each row with its line.
+/// The `wanted` columns of the first `most` rows of any table, each row with its line. If no column is named, all are read,
+/// and the header is the first row.
 ///
 /// Spaces around a cell are dropped if they are the file's layout: if the header has some, or if one follows each separator.
 /// Otherwise they are a part of the value.
@@ -189,11 +190,18 @@ pub fn read_cells(input: impl BufRead, wanted: &[&str], most: usize) -> Result<V
     let mut rows = Rows::new(input);
     let header = rows.find_header(&wanted.join(", "), |names, divider| {
         let position = |wanted: &&str| names.iter().position(|name| name.trim().eq_ignore_ascii_case(wanted));
-        let positions: Vec<usize> = wanted.iter().map(position).collect::<Option<_>>()?;
+        let positions: Vec<usize> = match wanted {
+            [] if names.len() > 1 || DIVIDERS.last() == Some(&divider) => (0..names.len()).collect(),
+            [] => return None,
+            _ => wanted.iter().map(position).collect::<Option<_>>()?,
+        };
         Some((names, positions, Cells::new(divider)))
     })?;
     let Some((names, positions, mut cutter)) = header else { return Ok(Vec::new()) };
     let (mut read, mut has_spaces) = (Vec::new(), names.len() > 1);
+    if wanted.is_empty() {
+        read.push((rows.first, names.clone()));
+    }
     while read.len() < most
         && let Some(line) = rows.next()?
     {

@@ -20,11 +20,16 @@ use tokio::process::{Child, Command};
 use super::revocation_watch::Passes;
 use super::{Alterations, EXPECTED, MAPPING, SCHEMA, TABLES, transaction};
 use crate::harness::{
-    Cluster, Debezium, KEY, MariaDb, Postgres, SETTLE_LIMIT, binary, eventually, filter, fully, run_at, say, seed,
+    Cluster, Debezium, KEY, MariaDb, Postgres, Ran, SETTLE_LIMIT, binary, eventually, filter, fully, run_at,
+    run_command, say, seed,
 };
 
 /// Kafka Connect starts slowly, above all while others compile.
 const PATIENCE: Duration = Duration::from_secs(300);
+
+const POSTGRESQL_EXAMPLE: &str = include_str!("../../../docs/examples/debezium-postgresql.properties");
+
+const PAGE: &str = include_str!("../../../docs/integrate/kafka.md");
 
 const SHOP: &str = r#"
 source = "shop"
@@ -46,7 +51,8 @@ definition shelf {
 
 const SHOP_TABLES: &str = "
 CREATE DATABASE shop; USE shop;
-CREATE TABLE shelves (id int PRIMARY KEY, parent int);
+CREATE TABLE shelves (id int PRIMARY KEY, parent int DEFAULT 77);
+CREATE TABLE rooms (id int PRIMARY KEY);
 CREATE TABLE staff (id int PRIMARY KEY, shelf int, name varchar(50), active boolean NOT NULL);
 INSERT INTO shelves VALUES (1, NULL), (2, 1);
 ";
@@ -80,9 +86,9 @@ fn settings(postgres: &Postgres) -> String {
     let (host, port) = url.split(['@', '/']).nth(3).and_then(|host| host.split_once(':')).expect("it names both");
     let (_, password) = postgres.secret();
     format!(
-        "connector.class=io.debezium.connector.postgresql.PostgresConnector\nplugin.name=pgoutput\ndatabase.hostname={host}\n\
-         database.port={port}\ndatabase.user=postgres\ndatabase.password={password}\ndatabase.dbname=postgres\n\
-         publish.via.partition.root=true\n"
+        "{POSTGRESQL_EXAMPLE}database.hostname={host}\ndatabase.port={port}\ndatabase.user=postgres\n\
+         database.password={password}\ndatabase.dbname=postgres\n\
+         table.include.list=public.(folders|people|members|documents|grants|passes|wide|signals)\n"
     )
 }
 
@@ -126,9 +132,9 @@ impl Bench {
         postgres.sql(TABLES);
         postgres.sql(SIGNALS);
         maria.sql(&format!("{SHOP_TABLES}{SIGNALS}"));
-        let shop = format!("{}signal.data.collection=shop.signals\n", maria.settings("shop"));
-        let crm = format!("{}signal.data.collection=public.signals\n", settings(&postgres));
-        let connectors = [("crm", crm), ("shop", shop)];
+        // A NULL must not arrive as the default.
+        postgres.sql("ALTER TABLE folders ALTER parent_id SET DEFAULT 77");
+        let connectors = [("crm", settings(&postgres)), ("shop", maria.settings("shop"))];
         let debezium = Debezium::start([broker, secured, controller, rest], connectors).await?;
         let written = cluster.client(0).write_schema(&format!("{SCHEMA}{SHOP_SCHEMA}")).await.expect("a valid schema");
         let passes = Passes::watch(cluster.clients(), written);
@@ -189,6 +195,43 @@ impl Bench {
         self.postgres.sql(MIGRATION);
         self.maria.sql(SHOP_MIGRATION);
         self.compare("after a table had another name").await;
+    }
+
+    /// Compares the source `name` with its database. `args` say where that is.
+    async fn verify(&self, name: &str, args: &[String]) -> Ran {
+        let mut command = binary();
+        let (variable, password) = self.postgres.secret();
+        command.args(["connect", "verify", "--max-lag=5s"]).arg(self.home.path().join(name)).args(args);
+        command.args(["--endpoint", &self.cluster.nodes[0].client_address, "--key", KEY]).env(variable, password);
+        run_command(command, PATIENCE).await
+    }
+
+    /// A cascade removes a row that no topic shows. The page's query finds its foreign key, a comparison finds the row, and
+    /// a snapshot repairs it.
+    async fn repair_a_cascade(&self) {
+        self.maria.sql(
+            "USE shop; ALTER TABLE shelves ADD room int, ADD FOREIGN KEY (room) REFERENCES rooms (id) ON DELETE CASCADE; \
+             INSERT INTO rooms VALUES (1); INSERT INTO shelves VALUES (2000, 1, 1)",
+        );
+        self.compare("before a cascade").await;
+        let query = PAGE.split("```sql\n").find(|block| block.contains("delete_rule")).expect("the page has it");
+        assert!(self.maria.sql(query.split("```").next().unwrap_or_default()).contains("shelves"));
+        self.maria.sql("DELETE FROM shop.rooms");
+        let tables = [("shelves", "'parent', parent"), ("staff", "'shelf', shelf, 'name', name, 'active', active")];
+        let rows = tables.map(|(table, columns)| {
+            let file = self.home.path().join(table);
+            let rows = self.maria.sql(&format!("SELECT JSON_OBJECT('id', id, {columns}) FROM shop.{table}"));
+            std::fs::write(&file, rows).expect("writable");
+            format!("--rows=shop.{table}={}", file.display())
+        });
+        let ran = self.verify("shop", &rows).await;
+        assert!(ran.out.contains("shop.shelves 2000\n") && ran.out.contains(", 1 differ"), "{ran:?}");
+        self.maria.sql(SHOP_MIGRATION);
+        self.compare("after a snapshot").await;
+        for (name, args) in [("shop", &rows[..]), ("crm", &[format!("--source={}", self.postgres.url())][..])] {
+            let ran = self.verify(name, args).await;
+            assert_eq!(ran.code, Some(0), "{ran:?}");
+        }
     }
 
     /// Changes both databases for a while.
@@ -267,9 +310,21 @@ async fn relationships_follow_databases_behind_debezium() {
             break;
         }
     }
+    bench.repair_a_cascade().await;
     let last = bench.postgres.sql("INSERT INTO passes (person) VALUES ('last') RETURNING id");
     let revoked = bench.passes.verify(&format!("pass:{last}#holder@user:last")).await;
     assert!(revoked > 0, "passes were revoked");
+}
+
+#[test]
+fn the_page_has_the_settings_of_the_examples() {
+    let settings = |text: &'static str| text.lines().filter(|line| line.contains('=') && !line.starts_with('#'));
+    let examples = [POSTGRESQL_EXAMPLE, include_str!("../../../docs/examples/debezium-mariadb.properties")];
+    let blocks = PAGE.split("```").filter(|block| block.starts_with("properties\n") || block.starts_with("ini\n"));
+    assert_eq!(
+        BTreeSet::from_iter(blocks.flat_map(settings)),
+        BTreeSet::from_iter(examples.into_iter().flat_map(settings))
+    );
 }
 
 const SCENE: &str = "

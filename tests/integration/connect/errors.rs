@@ -14,8 +14,8 @@ impl Bench {
         run_command(command, SETTLE_LIMIT).await
     }
 
-    async fn listed(&self, has: impl Fn(&str) -> bool) {
-        eventually("the list of sources", SETTLE_LIMIT, async || {
+    pub(super) async fn listed(&self, has: impl Fn(&str) -> bool) {
+        eventually("the list of sources", 2 * SETTLE_LIMIT, async || {
             let ran = run_at(&self.cluster, 0, &["connect", "sources", "list"]).await;
             if has(&format!("{}{}", ran.out, ran.err)) { Ok(()) } else { Err((ran, self.log())) }
         })

@@ -1,6 +1,9 @@
 //! Topics of Kafka. A broker in this process has what a real Debezium sent, or rows that change while their connector is
 //! killed.
 
+mod recovery;
+mod verify;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -163,7 +166,9 @@ async fn recorded_events_of_debezium_give_relationships() {
         bench.send(record.timestamp(message["time"].as_i64().expect("a time"))).await;
     }
 
+    assert!(bench.broker.create_topic("plain.parts.members_2030", 1));
     let checked = bench.run(&["check"], "plain").await;
+    assert!(checked.err.contains("partitions of a mapped table: plain.parts.members_2030."), "{checked:?}");
     assert_eq!(checked.code, Some(0), "{checked:?}");
     assert!(checked.out.contains("4: folder:4#parent@folder:1"), "{checked:?}");
     assert!(checked.err.contains("there is no topic plain.public.passes"), "{checked:?}");

@@ -59,7 +59,7 @@ pub(crate) struct Debezium {
 
 impl Debezium {
     /// Starts a broker at the first address, which needs the next two, too. The last is for Kafka Connect, which runs
-    /// `connectors`: names, with their settings beside the common ones. `None` without the programs.
+    /// `connectors`: names, with their settings, of which the last of a name counts. `None` without the programs.
     pub(crate) async fn start(
         [broker, secured, controller, rest]: [String; 4],
         connectors: impl IntoIterator<Item = (&'static str, String)>,
@@ -108,12 +108,9 @@ impl Debezium {
         )
         .expect("writable");
         let connector = |(name, settings): (&'static str, String)| {
-            let common = "skipped.operations=none\nprovide.transaction.metadata=true\n\
-                          topic.creation.default.replication.factor=1\ntopic.creation.default.partitions=3\n\
-                          topic.creation.default.retention.ms=-1\n";
             let path = path(&format!("{name}.properties"));
             let settings = settings.replace("{broker}", &broker);
-            fs::write(&path, format!("name={name}\ntopic.prefix={name}\n{common}{settings}")).expect("writable");
+            fs::write(&path, format!("{settings}name={name}\ntopic.prefix={name}\n")).expect("writable");
             path
         };
         let connectors = connectors.into_iter().map(connector).collect();
@@ -251,9 +248,9 @@ impl MariaDb {
     pub(crate) fn settings(&self, database: &str) -> String {
         let (host, port) = self.address.split_once(':').expect("an address has a port");
         format!(
-            "connector.class=io.debezium.connector.mariadb.MariaDbConnector\ndatabase.hostname={host}\ndatabase.port={port}\n\
-             database.user=debezium\ndatabase.password=a secret\ndatabase.server.id=77\ndatabase.include.list={database}\n\
-             schema.history.internal.kafka.bootstrap.servers={{broker}}\nschema.history.internal.kafka.topic=history\n"
+            "{}database.hostname={host}\ndatabase.port={port}\ndatabase.password=a secret\ndatabase.include.list={database}\n\
+             schema.history.internal.kafka.bootstrap.servers={{broker}}\n",
+            include_str!("../../../docs/examples/debezium-mariadb.properties")
         )
     }
 }
