@@ -334,6 +334,30 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} answers with internal errors."
           runbook_url: docs/runbook.md#a-node-answers-with-internal-errors
+      # For an objective of 99.9% of the checks, lists, reads and writes in 30 days: change each 0.001 for another one. A call that its
+      # client gives up, or that exceeds its client's deadline, has not failed.
+      - alert: QuorateErrorBudgetBurnsFast
+        expr: >-
+          sum by (cluster, namespace) (rate(quorate_calls_total{method=~"(Batch|Bulk)?Check.*|Lookup.*|.*List(Objects|Users)|(Read|Write|Delete)(Relationships)?",code=~"INTERNAL|UNKNOWN|DATA_LOSS|UNAVAILABLE"}[1h]))
+          / sum by (cluster, namespace) (rate(quorate_calls_total{method=~"(Batch|Bulk)?Check.*|Lookup.*|.*List(Objects|Users)|(Read|Write|Delete)(Relationships)?"}[1h])) > 14.4 * 0.001
+          and sum by (cluster, namespace) (rate(quorate_calls_total{method=~"(Batch|Bulk)?Check.*|Lookup.*|.*List(Objects|Users)|(Read|Write|Delete)(Relationships)?",code=~"INTERNAL|UNKNOWN|DATA_LOSS|UNAVAILABLE"}[5m]))
+          / sum by (cluster, namespace) (rate(quorate_calls_total{method=~"(Batch|Bulk)?Check.*|Lookup.*|.*List(Objects|Users)|(Read|Write|Delete)(Relationships)?"}[5m])) > 14.4 * 0.001
+        for: 2m
+        labels: { severity: page }
+        annotations:
+          summary: Failed calls have used 2% of a month's error budget within an hour.
+          runbook_url: docs/runbook.md#the-error-budget-burns
+      - alert: QuorateErrorBudgetBurns
+        expr: >-
+          sum by (cluster, namespace) (rate(quorate_calls_total{method=~"(Batch|Bulk)?Check.*|Lookup.*|.*List(Objects|Users)|(Read|Write|Delete)(Relationships)?",code=~"INTERNAL|UNKNOWN|DATA_LOSS|UNAVAILABLE"}[6h]))
+          / sum by (cluster, namespace) (rate(quorate_calls_total{method=~"(Batch|Bulk)?Check.*|Lookup.*|.*List(Objects|Users)|(Read|Write|Delete)(Relationships)?"}[6h])) > 6 * 0.001
+          and sum by (cluster, namespace) (rate(quorate_calls_total{method=~"(Batch|Bulk)?Check.*|Lookup.*|.*List(Objects|Users)|(Read|Write|Delete)(Relationships)?",code=~"INTERNAL|UNKNOWN|DATA_LOSS|UNAVAILABLE"}[30m]))
+          / sum by (cluster, namespace) (rate(quorate_calls_total{method=~"(Batch|Bulk)?Check.*|Lookup.*|.*List(Objects|Users)|(Read|Write|Delete)(Relationships)?"}[30m])) > 6 * 0.001
+        for: 15m
+        labels: { severity: ticket }
+        annotations:
+          summary: Failed calls have used 5% of a month's error budget within six hours.
+          runbook_url: docs/runbook.md#the-error-budget-burns
   # The names of the jobs are those in docs/operate/monitoring.md.
   - name: quorate-edges
     rules:
@@ -422,6 +446,13 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "The output {{ $labels.instance }} does not answer. Its target keeps what was revoked."
+          runbook_url: docs/runbook.md#an-output-is-behind
+      - alert: QuorateOutputInactive
+        expr: max by (cluster, namespace, output) (quorate_out_active) == 0
+        for: 5m
+        labels: { severity: page }
+        annotations:
+          summary: "No process of the output {{ $labels.output }} is active. Its target keeps what was revoked."
           runbook_url: docs/runbook.md#an-output-is-behind
       - alert: QuorateOutputBehind
         expr: quorate_out_behind_seconds > 120

@@ -5,7 +5,7 @@ use std::time::Instant;
 use futures::FutureExt as _;
 use http::{Request, Response};
 use quorate_runtime::request_attributes::{RequestName, with_notes};
-use quorate_runtime::telemetry::{CallLabels, LatencyLabels, METRICS, count_latency, seconds};
+use quorate_runtime::telemetry::{CallLabels, LatencyLabels, METRICS, count_latency, count_outcome, seconds};
 use tonic::Code;
 use tonic::body::Body;
 
@@ -66,5 +66,6 @@ impl CallCounter {
 impl Drop for CallCounter {
     fn drop(&mut self) {
         METRICS.calls.get_or_create(&CallLabels { method: self.method, code: self.code }).inc();
+        count_outcome(self.code);
     }
 }

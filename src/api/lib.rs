@@ -36,6 +36,7 @@ mod monitoring;
 mod openfga;
 mod per_key;
 mod problems;
+mod process_versions;
 mod quotas;
 mod request_body;
 mod request_id;

@@ -49,11 +49,7 @@ pub(crate) fn router(node: Arc<dyn ClusterAdmin>, readiness: watch::Receiver<boo
         let node = Arc::clone(&asked);
         let is_ready = *ready.borrow();
         async move {
-            let (code, mut text) = if is_ready {
-                (StatusCode::OK, "ready\n".to_owned())
-            } else {
-                (StatusCode::SERVICE_UNAVAILABLE, "not ready\n".to_owned())
-            };
+            let (code, mut text) = readiness_answer(is_ready);
             for warning in node.status().await.map(|status| status.warnings).unwrap_or_default() {
                 text.push_str(&format!("warning: {warning}\n"));
             }
@@ -62,9 +58,32 @@ pub(crate) fn router(node: Arc<dyn ClusterAdmin>, readiness: watch::Receiver<boo
     };
     Router::new()
         .route("/metrics", get(metrics))
-        // A node that can no longer keep its guarantees stops by itself, so any answer means that it is alive.
-        .route("/healthz", get(async || respond(StatusCode::OK, TEXT, "alive\n".to_owned())))
+        .route("/healthz", get(alive))
+        .route("/livez", get(alive))
         .route("/readyz", get(readyz))
+}
+
+/// Adds the probes to a port for clients. They get no warnings, which name addresses and paths.
+pub(crate) fn with_probes(router: Router, readiness: &watch::Receiver<bool>) -> Router {
+    let readiness = readiness.clone();
+    let readyz = async move || {
+        let (code, text) = readiness_answer(*readiness.borrow());
+        respond(code, TEXT, text)
+    };
+    router.route("/livez", get(alive)).route("/readyz", get(readyz))
+}
+
+/// A node that can no longer keep its guarantees stops by itself, so any answer means that it is alive.
+async fn alive() -> Response<Body> {
+    respond(StatusCode::OK, TEXT, "alive\n".to_owned())
+}
+
+fn readiness_answer(is_ready: bool) -> (StatusCode, String) {
+    if is_ready {
+        (StatusCode::OK, "ready\n".to_owned())
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "not ready\n".to_owned())
+    }
 }
 
 fn respond(status: StatusCode, kind: &'static str, text: String) -> Response<Body> {
@@ -121,7 +140,7 @@ pub(crate) async fn observe(node: &dyn ClusterAdmin, is_ready: bool) {
         METRICS.store_bytes.get_or_create(&PartLabels { part }).set(gauge_value(bytes));
     }
     METRICS.graph_relationships.set(gauge_value(store.graph_relationships));
-    let SourceSummary { health, findings, unavailable } = node.source_summary();
+    let SourceSummary { health, findings, unavailable, .. } = node.source_summary();
     for state in SourceHealth::ALL {
         METRICS.sources.set(state.name(), gauge_value(health.get(&state).copied().unwrap_or_default()));
     }
@@ -134,7 +153,7 @@ pub(crate) async fn observe(node: &dyn ClusterAdmin, is_ready: bool) {
 }
 
 async fn observe_problems(node: Arc<dyn ClusterAdmin>, _turn: OwnedSemaphorePermit) {
-    if let Ok(OverviewResponse { asked, members, problems }) = overview(node.as_ref()).await {
+    if let Ok(OverviewResponse { asked, members, problems, .. }) = overview(node.as_ref()).await {
         METRICS.voters_down.set(gauge_value(asked.map_or(0, |asked| voters_down(&asked, &members))));
         METRICS.problems.clear();
         for Problem { code, warning, runbook, .. } in problems {

@@ -60,6 +60,12 @@ pub enum ProblemKind {
     SourceIncomplete,
     /// A source has exceeded its maximum silence, so queries fail.
     SourceUnavailable,
+    /// The connector of a source has ended in order. This and the following are only notices.
+    SourceStopped,
+    /// Rows of a source cannot be applied.
+    RowsFailed,
+    /// No process writes to a backup location, or it has no full backup.
+    BackupIdle,
 }
 
 impl ProblemKind {
@@ -89,6 +95,9 @@ impl ProblemKind {
             Self::SourceUnconfirmed => ("SOURCE_UNCONFIRMED", "a-source-waits-for-a-confirmation", false),
             Self::SourceIncomplete => ("SOURCE_INCOMPLETE", "a-source-is-incomplete", false),
             Self::SourceUnavailable => ("SOURCE_UNAVAILABLE", "a-source-has-exceeded-its-maximum-silence", true),
+            Self::SourceStopped => ("SOURCE_STOPPED", "a-source-has-stalled", false),
+            Self::RowsFailed => ("ROWS_FAILED", "a-source-has-stalled", false),
+            Self::BackupIdle => ("BACKUP_IDLE", "a-backup-is-behind", false),
         }
     }
 
@@ -318,6 +327,22 @@ pub(crate) fn source_problems(sources: &SourceSummary) -> impl Iterator<Item = P
         ProblemKind::SourceUnavailable.about_cluster(message)
     });
     unavailable.into_iter().chain(stalled).chain(unconfirmed).chain(incomplete)
+}
+
+/// What needs attention unless it is intended, or is over in a minute. People see it, but it fails no script.
+pub(crate) fn notices(asked: &StatusResponse, sources: &SourceSummary) -> Vec<Problem> {
+    let stopped =
+        sources.health.get(&SourceHealth::Released).filter(|count| **count > 0).map(|count| {
+            ProblemKind::SourceStopped.about_cluster(format!("sources have no running connector ({count})"))
+        });
+    let failed = Some(sources.failed_rows).filter(|rows| *rows > 0).map(|rows| {
+        ProblemKind::RowsFailed.about_cluster(format!("rows of sources have failed ({rows}): the page Stores says why"))
+    });
+    let backups = asked.backups.iter().filter(|backup| backup.stopped || backup.index == 0).map(|backup| {
+        let what = if backup.stopped { "is stopped" } else { "has no usable full backup" };
+        ProblemKind::BackupIdle.about_cluster(format!("the backup to {} {what}", backup.place))
+    });
+    stopped.into_iter().chain(failed).chain(backups).collect()
 }
 
 #[cfg(test)]

@@ -8,12 +8,15 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::{Bytes, HttpBody};
+use http::{Request, Response};
 use hyper::body::{Frame, SizeHint};
 use quorate_core::model::{Error, ErrorCode, limits};
 use tokio::time::{Sleep, sleep};
 use tonic::Status;
 use tonic::body::Body;
 
+use crate::decompression::Decompression;
+use crate::middleware::{AnswerFuture, Middleware};
 use crate::quotas::RequestPermit;
 use crate::to_status;
 
@@ -25,6 +28,20 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// the client's stream, so half an import would count as a whole one.
 pub(crate) fn aborted_if_broken(body: Body) -> CompleteBody {
     CompleteBody { body, ended: false }
+}
+
+/// The steps of calls that need no key. A probe that gives up is no error of the node either.
+#[derive(Debug, Clone)]
+pub(crate) struct OpenMiddleware(pub(crate) Decompression);
+
+impl Middleware<Body> for OpenMiddleware {
+    fn handle<E, F>(&self, request: Request<Body>, call: impl FnOnce(Request<Body>) -> F) -> AnswerFuture<E>
+    where
+        E: Send + 'static,
+        F: Future<Output = Result<Response<Body>, E>> + Send + 'static,
+    {
+        self.0.handle(request.map(aborted_if_broken).map(Body::new), call)
+    }
 }
 
 /// A body that is complete, or ends with ABORTED.

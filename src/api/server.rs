@@ -52,6 +52,7 @@ use crate::middleware::{MiddlewareLayer, WithMiddleware};
 use crate::middleware_stack::{ClientCalls, GrpcServer, ServiceMiddleware};
 use crate::openfga::Openfga;
 use crate::quotas::{Quotas, RequestLimits};
+use crate::request_body::OpenMiddleware;
 use crate::response::ResponseMeta;
 use crate::shortcut::Shortcut;
 use crate::store_selector::{LanguageLookup, languages};
@@ -178,17 +179,17 @@ pub(crate) async fn serve_routes(
     let gateway = async {
         let router = || {
             let router = gateway::router(routes.clone(), key.clone(), languages, listeners.gateway_address);
-            gateway::allow(router, &listeners.allowed_origins)
+            gateway::allow(monitoring::with_probes(router, &readiness), &listeners.allowed_origins)
         };
         let age = listeners.connection_age;
         serve_http(listeners.gateway, router, age, shutdown.clone()).await.map_err(ServeError::Gateway)
     };
     let console = async {
-        let router = || console::router(routes.clone(), key.clone());
+        let router = || monitoring::with_probes(console::router(routes.clone(), key.clone()), &readiness);
         serve_http(listeners.console, router, None, shutdown.clone()).await.map_err(ServeError::Console)
     };
     let operator = async {
-        let router = || monitoring::router(observed, readiness);
+        let router = || monitoring::router(observed, readiness.clone());
         serve_http(listeners.metrics, router, None, shutdown.clone()).await.map_err(ServeError::Metrics)
     };
     let server = Arc::new(GrpcServer { key: key.clone(), meta, routes: routes.clone().prepare(), shortcut });
@@ -324,8 +325,8 @@ fn openfga(services: &Arc<Services>) -> OpenfgaServer {
 
 /// Wraps `service` so that it also accepts the compression of AuthZed's clients. `max_bytes` is the maximum size of a
 /// message in bytes.
-fn accepting_s2<S>(service: S, max_bytes: usize) -> WithMiddleware<Decompression, S> {
-    MiddlewareLayer(Decompression { max_bytes }).layer(service)
+fn accepting_s2<S>(service: S, max_bytes: usize) -> WithMiddleware<OpenMiddleware, S> {
+    MiddlewareLayer(OpenMiddleware(Decompression { max_bytes })).layer(service)
 }
 
 /// Wraps `service` so that it needs a key. `max_bytes` is the maximum size of a message in bytes.

@@ -38,6 +38,13 @@ pub enum ConnectorError {
     Setup(String),
 }
 
+impl ConnectorError {
+    /// Another process has the lock of an output's target.
+    pub(crate) fn target_locked() -> Self {
+        Self::Held { holder: "another process".to_owned(), lapses_in: Duration::ZERO }
+    }
+}
+
 impl From<ClusterError> for ConnectorError {
     fn from(error: ClusterError) -> Self {
         if error.is_transient { Self::Later(error.message) } else { Self::Setup(error.message) }

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use axum::Router;
 use axum::routing::get;
+use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -24,10 +25,22 @@ use crate::scim::RevocationApi;
 
 const FORMAT: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Serves `text` at `/metrics` on this port.
-pub(crate) async fn serve(listener: TcpListener, text: impl Fn() -> String + Clone + Send + Sync + 'static) {
-    let answer = move || std::future::ready(([(CONTENT_TYPE, FORMAT)], text()));
-    HttpListener::from(listener).serve(Router::new().route("/metrics", get(answer)), CancellationToken::new()).await;
+/// Serves `text` at `/metrics` on this port, and the probes.
+pub(crate) async fn serve(
+    listener: TcpListener,
+    text: impl Fn() -> String + Clone + Send + Sync + 'static,
+    is_ready: impl Fn() -> bool + Clone + Send + Sync + 'static,
+) {
+    let router = Router::new()
+        .route("/metrics", get(move || std::future::ready(([(CONTENT_TYPE, FORMAT)], text()))))
+        .route("/livez", get(async || "alive\n"))
+        .route("/readyz", get(move || std::future::ready(readiness(is_ready()))));
+    HttpListener::from(listener).serve(router, CancellationToken::new()).await;
+}
+
+/// The answer at `/readyz`.
+pub(crate) fn readiness(is_ready: bool) -> (StatusCode, &'static str) {
+    if is_ready { (StatusCode::OK, "ready\n") } else { (StatusCode::SERVICE_UNAVAILABLE, "not ready\n") }
 }
 
 metrics! {
@@ -109,7 +122,8 @@ impl ConnectorMetrics {
 
     /// Serves `/metrics` on this port.
     pub async fn serve(self: Arc<Self>, listener: TcpListener) {
-        serve(listener, move || self.text()).await;
+        let metrics = Arc::clone(&self);
+        serve(listener, move || self.text(), move || metrics.active.get() + metrics.standby.get() > 0).await;
     }
 }
 

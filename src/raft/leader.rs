@@ -11,7 +11,7 @@ use openraft::metrics::RaftServerMetrics;
 use parking_lot::Mutex;
 use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
-use quorate_runtime::telemetry::METRICS;
+use quorate_runtime::telemetry::{METRICS, note_election};
 use quorate_runtime::{log_info, log_warn};
 use quorate_state_machine::NodeAddress;
 use tokio::sync::watch;
@@ -165,6 +165,9 @@ impl LeaderWatch {
                     Some(leader) if leader == node_id => log_info!(node_id = node_id.0, term, "this node leads"),
                     Some(leader) => log_info!(node_id = node_id.0, leader = leader.0, term, "this node follows"),
                     None => log_warn!(node_id = node_id.0, term, "no leader is known"),
+                }
+                if let Some(leader) = leader {
+                    note_election(leader.0, term, leader == node_id);
                 }
                 logged = Some(leader);
             }

@@ -21,6 +21,7 @@ use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::{METRICS, PartLabels};
 use quorate_runtime::{log_info, log_warn};
+use quorate_state_machine::BackupTable;
 use tokio::sync::watch;
 
 use crate::openraft_types::TypeConfig;
@@ -119,6 +120,17 @@ impl LogRetention {
         let mut readers = self.readers.lock();
         if readers.len() < MAX_READERS || readers.contains_key(&reader) {
             readers.insert(reader, (monotonic(), after));
+        }
+    }
+
+    /// Keeps nothing up to `through` for any backup, if every location has those entries. A process leaves readers behind with
+    /// each full backup, restart and change of node, and does not say so.
+    pub(crate) fn release_shipped(&self, locations: &BackupTable, purged: u64, through: u64) {
+        let shipped = locations.values().map(|it| it.progress.map_or(0, |progress| progress.through.index()));
+        // A log that ends before `purged` cannot go on, but one that has not begun may.
+        let shipped = shipped.filter(|index| *index == 0 || *index >= purged).min().unwrap_or_default();
+        for (_, after) in self.readers.lock().values_mut() {
+            *after = shipped.min(through).max(*after);
         }
     }
 

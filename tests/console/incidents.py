@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from browser import Browser, wait
-from pages import HOME, KEY, MARKUP, ask, go, index_of, picture, quorate, texts
+from pages import ENTER, HOME, KEY, MARKUP, ask, go, index_of, picture, quorate, texts
 from workbench import address, touch
 
 SCHEMA = """definition user {}
@@ -83,16 +83,52 @@ def changes_open_with_the_last_hour_and_can_be_undone(browser: Browser) -> None:
         assert len(texts(browser, ".change")) == 1
 
 
-def a_busy_hour_is_read_in_part_and_says_so(browser: Browser) -> None:
+def a_load_is_one_line_and_hides_nothing(browser: Browser) -> None:
     with store(browser, "busy") as flag:
-        touch([f"document:d{number}#viewer@user:ann" for number in range(6000)], *flag)
-        quiet = time.time()
-        last = quorate("relationship", "touch", "document:last#viewer@user:ann", *flag)
-        changes_later(browser, quiet, 10)
-        browser.find(f".change[data-index='{index_of(last)}'] + .gap")
-        assert texts(browser, ".change li.quiet") == ["and 950 more"] * 5
-        fifth = texts(browser, ".gap + .change .undo code")[0].split()[3]
-        assert texts(browser, ".gap code") == [f"quorate watch --records --zookie {fifth} --store busy"]
+        gone = quorate("relationship", "delete", "document:plan#viewer@user:ann", "--reason", "wrong user", *flag)
+        between = time.time()
+        touch([f"document:d{number}#viewer@user:bob" for number in range(6000)], *flag)
+        changes_later(browser, between, 2)
+        browser.sees("All writes since", "[role=status] .lead")
+        assert texts(browser, ".change .record") == ["by dev", "by dev: wrong user", "by dev: first day", "by dev"]
+        browser.sees("6,000 written in 6 writes", ".bulk summary")
+        pictures(browser, "load")
+
+        def search(words: str, expected: list[str]) -> None:
+            browser.type("#search", words + ENTER)
+            wait(words, lambda: "matching writes" in browser.text("main") and texts(browser, ".change .op") == expected)
+
+        search("document:d5999#", ["touch"])
+        browser.sees("To undo all 1,000 updates of this write", ".undo")
+        search("user:ann", ["delete", "touch"])
+        assert texts(browser, ".change .index")[0] == index_of(gone)
+        search("dev wrong", ["delete"])
+        search("nobody", [])
+
+
+def failed_rows_are_a_problem_with_a_reason(browser: Browser) -> None:
+    with store(browser, "rows") as flag:
+        mapping, rows = Path(HOME, "teams.toml"), Path(HOME, "teams.jsonl")
+        mapping.write_text('source = "teams"\nrelations = ["team#member"]\n')
+        rows.write_text('{"key": "7", "version": 1, "relationships": ["document:a#viewer@user:ann"]}\n')
+        quorate("connect", "run", str(mapping), "--source", str(rows), "--once", *flag)
+        go(browser, "stores")
+        browser.sees("1 failed", "#sources")
+        browser.sees("viewer", "#sources section td bdi")
+        pictures(browser, "failed-rows")
+        go(browser, "cluster")
+        browser.find(".problems [data-code=ROWS_FAILED]")
+        assert "No problems" not in browser.text("main")
+
+
+def an_election_is_listed_with_its_reason(browser: Browser) -> None:
+    go(browser, "cluster")
+    leader = quorate("cluster", "status")["leader_id"]
+    quorate("cluster", "transfer-leader")
+    back = quorate("cluster", "transfer-leader", "--to", str(leader))
+    browser.sees(f"Node {leader} leads in term {back['term']}", ".events")
+    browser.sees("The leader hands over", ".events")
+    pictures(browser, "events")
 
 
 def open_source(source: str, store_name: str) -> None:
@@ -163,7 +199,9 @@ def colours_follow_the_effect_on_access(browser: Browser) -> None:
 
 STEPS = (
     changes_open_with_the_last_hour_and_can_be_undone,
-    a_busy_hour_is_read_in_part_and_says_so,
+    a_load_is_one_line_and_hides_nothing,
+    failed_rows_are_a_problem_with_a_reason,
+    an_election_is_listed_with_its_reason,
     connectors_suspensions_and_stores_are_listed,
     colours_follow_the_effect_on_access,
 )

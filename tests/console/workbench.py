@@ -254,7 +254,7 @@ def markup_stays_text_in_every_field(browser: Browser) -> None:
             browser.find(".outcome .notice.bad")
             assert browser.run("return document.querySelector(arguments[0]).value", f"#ask-{field.split('&')[-1]}") == MARKUP
             assert not browser.has("main img"), (name, field)
-    for name, shown in (("schema?type", ".graph"), ("runbook?section", ".prose .chips"), ("schema?store", ".notice.bad"), ("", "h1")):
+    for name, shown in (("schema?type", ".graph"), ("runbook?section", ".prose .runbooks"), ("schema?store", ".notice.bad"), ("", "h1")):
         go(browser, f"{name}={quote(MARKUP)}")
         browser.find(shown)
         assert not browser.has("main img"), name
@@ -429,6 +429,10 @@ def each_node_has_its_last_hour(browser: Browser) -> None:
         values = f"[data-chart={chart}] .value"
         wait(chart, lambda values=values, unit=unit: [unit in text for text in texts(browser, values)] == [True] * 3)
     wait("the checks of this session", lambda: browser.has("[data-chart=checks] .series[data-node='1'][d^=M]"))
+    for chart in ("lists", "errors", "refusals"):
+        browser.find(f"[data-chart={chart}] .series[d^=M]")
+    browser.sees(" UTC", ".chart .axis")
+    browser.sees("leads in term", ".events")
     lines = browser.run(
         """return import('/assets/hour.js').then(({ lastHour }) => {
             const { element, show } = lastHour();
@@ -445,11 +449,12 @@ def a_problem_leads_to_its_runbook(browser: Browser) -> None:
     browser.sees("2 problems", "#pulse.warn")
     browser.sees("the loss of one more stops writes", ".problems")
     assert browser.has("[data-chart=memory] .series[data-node='3'][d^=M]"), "what it told before stays"
+    assert "os error" not in browser.text("main")
     browser.click(".problems [data-code=NO_ANSWER] a")
     browser.sees("A node is down", "h1")
     browser.sees("systemctl start quorate", ".source")
     picture(browser, "runbook-1280-light")
-    for section in browser.run("return [...document.querySelectorAll('.prose .chips a')].map((link) => link.hash.slice(2))"):
+    for section in browser.run("return [...document.querySelectorAll('.prose .runbooks a')].map((link) => link.hash.slice(2))"):
         go(browser, section)
         browser.find(".prose .lead")
         prose = " ".join(texts(browser, ".prose > p, .prose li, .prose td"))

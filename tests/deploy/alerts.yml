@@ -423,3 +423,40 @@ tests:
             exp_annotations:
               summary: A certificate of hour (peer, own) is about to expire.
               runbook_url: docs/runbook.md#a-certificate-is-about-to-expire
+  # One output has an active process and a standby. The other has only a standby.
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_out_active{instance="a",output="search"}', values: "1x10" }
+      - { series: 'quorate_out_active{instance="b",output="search"}', values: "0x10" }
+      - { series: 'quorate_out_active{instance="c",output="tables"}', values: "0x10" }
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: QuorateOutputInactive
+        exp_alerts:
+          - exp_labels: { severity: page, output: tables }
+            exp_annotations:
+              summary: No process of the output tables is active. Its target keeps what was revoked.
+              runbook_url: docs/runbook.md#an-output-is-behind
+  # Clients give up a tenth of their calls all the time. After an hour, a tenth fails too, for twenty minutes.
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_calls_total{method="CheckPermission",code="OK"}', values: "0+900x120" }
+      - { series: 'quorate_calls_total{method="CheckPermission",code="DEADLINE_EXCEEDED"}', values: "0+100x120" }
+      - { series: 'quorate_calls_total{method="Check",code="UNAVAILABLE"}', values: "0x60 100+100x19 2000x40" }
+    alert_rule_test:
+      - { eval_time: 65m, alertname: QuorateErrorBudgetBurnsFast, exp_alerts: [] }
+      - eval_time: 78m
+        alertname: QuorateErrorBudgetBurnsFast
+        exp_alerts:
+          - exp_labels: { severity: page }
+            exp_annotations:
+              summary: Failed calls have used 2% of a month's error budget within an hour.
+              runbook_url: docs/runbook.md#the-error-budget-burns
+      - { eval_time: 90m, alertname: QuorateErrorBudgetBurnsFast, exp_alerts: [] }
+      - eval_time: 90m
+        alertname: QuorateErrorBudgetBurns
+        exp_alerts:
+          - exp_labels: { severity: ticket }
+            exp_annotations:
+              summary: Failed calls have used 5% of a month's error budget within six hours.
+              runbook_url: docs/runbook.md#the-error-budget-burns

@@ -11,6 +11,7 @@ import chart_regions
 import deploy_files
 import dist_package
 import live
+import monitoring
 from harness import claim_block
 from tools import Skip
 
@@ -21,9 +22,9 @@ def main(stack):
     api = functools.cache(lambda: chart_api.Api(sys.argv[1], base + 100, stack))
     arguments = {deploy_files: lambda: (product,), dist_package: lambda: (product,), chart: lambda: (product,),
                  live: lambda: (sys.argv[1], base), chart_regions: lambda: (sys.argv[1], base + 50),
-                 chart_api: lambda: (api(),)}
+                 monitoring: lambda: (sys.argv[1],), chart_api: lambda: (api(),)}
     checks = [(name, check, given) for module, given in arguments.items()
-              for name, check in vars(module).items() if name.startswith("check_")]
+              for name, check in vars(module).items() if name.startswith("check_") and "".join(sys.argv[2:]) in name]
     passed = failed = 0
     for name, check, given in checks:
         name = name.removeprefix("check_").replace("_", " ")

@@ -18,6 +18,7 @@ use quorate_wire::quorate::v1::backup_service_server::BackupService;
 use quorate_wire::quorate::v1::read_log_response::Outcome;
 use tonic::{Request, Response, Status};
 
+use crate::process_versions::note_backup;
 use crate::to_status;
 
 /// Short: a backup that waits for one node could ask another.
@@ -74,8 +75,10 @@ impl BackupService for Backup {
 
     async fn list_backups(
         &self,
-        _: Request<wire::ListBackupsRequest>,
+        request: Request<wire::ListBackupsRequest>,
     ) -> Result<Response<wire::ListBackupsResponse>, Status> {
+        // A standby makes no other call.
+        note_backup(&request);
         let overview = async { self.admin.log_export()?.overview(deadline()).await }.await.map_err(to_status)?;
         Ok(Response::new(wire::ListBackupsResponse {
             lineage: format!("{:016x}", overview.lineage),
@@ -93,6 +96,7 @@ impl BackupService for Backup {
         &self,
         request: Request<wire::ReportBackupRequest>,
     ) -> Result<Response<wire::ReportBackupResponse>, Status> {
+        note_backup(&request);
         let wire::ReportBackupRequest { place, process, replaces, progress, is_last, lineage, full_backup } =
             request.into_inner();
         let progress =

@@ -23,7 +23,7 @@ use tonic::{Request, Response, Status};
 use crate::audit::summary;
 use crate::deadline::deadline;
 use crate::monitoring::observe;
-use crate::problems::{Observer, find_problems, source_problems};
+use crate::problems::{Observer, find_problems, notices, source_problems};
 use crate::to_status;
 
 /// The maximum number of peers in a join request.
@@ -83,7 +83,7 @@ impl ClusterService for Cluster {
 
     async fn status(&self, _: Request<wire::StatusRequest>) -> Result<Response<wire::StatusResponse>, Status> {
         let status = self.admin.status().await.map_err(to_status)?;
-        Ok(Response::new(wire::StatusResponse { last_hour: Vec::new(), ..status }))
+        Ok(Response::new(wire::StatusResponse { last_hour: Vec::new(), events: Vec::new(), ..status }))
     }
 
     async fn overview(
@@ -94,6 +94,7 @@ impl ClusterService for Cluster {
         if !request.get_ref().with_last_hour {
             for status in answer.members.iter_mut().flat_map(|member| &mut member.status).chain(&mut answer.asked) {
                 status.last_hour.clear();
+                status.events.clear();
             }
         }
         Ok(Response::new(answer))
@@ -252,8 +253,10 @@ pub(crate) async fn overview(admin: &dyn ClusterAdmin) -> Result<wire::OverviewR
     let asked = admin.status().await?;
     let members: Vec<_> = admin.ask_members(MEMBER_TIMEOUT).await.into_iter().map(from_report).collect();
     let mut problems = find_problems(&asked, &members, Observer::Node);
-    problems.extend(source_problems(&admin.source_summary()));
-    Ok(wire::OverviewResponse { asked: Some(asked), members, problems })
+    let sources = admin.source_summary();
+    problems.extend(source_problems(&sources));
+    let notices = notices(&asked, &sources);
+    Ok(wire::OverviewResponse { asked: Some(asked), members, problems, notices })
 }
 
 /// Decodes the report of another member. The member may have another version; an invalid report counts as a failure.

@@ -23,12 +23,13 @@ use crate::auth::RequireKey;
 use crate::gateway;
 
 /// The calls that the pages make. All of them only read: the console can change nothing, whatever key is typed in. The
-/// list of suspensions needs the scope `suspend`, and the others need `read`.
+/// list of suspensions needs the scope `suspend`, the rows of a source need `connect`, and the others need `read`.
 pub(super) const CALLS: &[&str] = &[
     "/quorate/v1/cluster/overview",
     "/quorate/v1/points/list",
     "/quorate/v1/relationships/log",
     "/quorate/v1/sources/list",
+    "/quorate/v1/sources/rows",
     "/quorate/v1/stores/get",
     "/quorate/v1/stores/list",
     "/quorate/v1/subjects/suspensions",

@@ -74,7 +74,11 @@ async fn nothing_can_be_changed_from_here() {
     for path in CALLS {
         let grpc_path = crate::gateway::grpc_path(path).expect("a call of the gateway");
         let method = methods::Method::at(&grpc_path).expect("a served call");
-        let scope = if method.name == "ListSuspensions" { Scope::Suspend } else { Scope::Read };
+        let scope = match method.name {
+            "ListSuspensions" => Scope::Suspend,
+            "ReadSourceRows" => Scope::Connect,
+            _ => Scope::Read,
+        };
         assert_eq!((methods::Method::needed(Some(method)), method.changes()), (scope, false), "{path}");
     }
     let console = console();

@@ -41,6 +41,7 @@ const OWN_ROUTES: &[Route] = &[
     ("/quorate/v1/schema/versions/list", "SchemaVersionService", "ListSchemaVersions"),
     ("/quorate/v1/schema/versions/read", "SchemaVersionService", "ReadSchemaVersion"),
     ("/quorate/v1/sources/list", "ConnectorService", "ListSources"),
+    ("/quorate/v1/sources/rows", "ConnectorService", "ReadSourceRows"),
     ("/quorate/v1/sources/wait", "ConnectorService", "WaitForSource"),
 ];
 
@@ -156,6 +157,7 @@ mod tests {
             "quorate.v1.SchemaVersionService.ListSchemaVersions",
             "quorate.v1.SchemaVersionService.ReadSchemaVersion",
             "quorate.v1.ConnectorService.ListSources",
+            "quorate.v1.ConnectorService.ReadSourceRows",
             "quorate.v1.ConnectorService.WaitForSource",
         ];
         let looks = looks.map(str::to_owned);

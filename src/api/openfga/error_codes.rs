@@ -66,7 +66,7 @@ fn is_scope(status: &Status) -> bool {
 pub(super) fn refuse(number: impl Into<ErrorNumber>, message: impl Into<String>) -> Status {
     let number = number.into();
     let details = ErrorDetails::with_error_info(number.shown().code, DOMAIN, HashMap::new());
-    numbered(Status::with_error_details(number.grpc_code(), message, details), number)
+    numbered(Status::with_error_details(number.counted_code(), message, details), number)
 }
 
 fn numbered(mut status: Status, number: ErrorNumber) -> Status {
@@ -135,7 +135,7 @@ impl RequestKind {
 pub(crate) fn from_error(error: Error) -> Status {
     let number = number_of_error(error.code);
     let known = to_status(error);
-    let status = Status::with_details(number.grpc_code(), known.message(), known.details().to_vec().into());
+    let status = Status::with_details(number.counted_code(), known.message(), known.details().to_vec().into());
     numbered(status, number)
 }
 

@@ -42,6 +42,11 @@ impl ErrorNumber {
         }
     }
 
+    /// The code for metrics, traces and the audit log. OpenFGA calls a client's deadline an internal error, which would raise an alert.
+    pub(crate) fn counted_code(self) -> Code {
+        if self == InternalErrorCode::DeadlineExceeded.into() { Code::DeadlineExceeded } else { self.grpc_code() }
+    }
+
     /// The error for clients over HTTP.
     pub(crate) fn shown(self) -> HttpError {
         if self == Self::CONFLICT {

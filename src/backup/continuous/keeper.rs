@@ -339,7 +339,14 @@ impl<'a, C: Cluster> Keeper<'a, C> {
             }
             pending().await
         };
-        let write = async |is_first| Ok((Instant::now(), self.write_full_backup(is_first).await?));
+        let write = async |is_first| {
+            let (began, written) = (Instant::now(), self.write_full_backup(is_first).await);
+            // The location may be full of what has expired. The failure of the full backup is the one to report.
+            if written.as_ref().is_err_and(|error| error.kind != ErrorKind::OtherCluster) {
+                let _ = self.schedule.remove_expired(&self.route).await;
+            }
+            Ok((began, written?))
+        };
         let written = async {
             sleep_until(not_before).await;
             self.retried("write a full backup", WRITE_BACKOFF, write).await

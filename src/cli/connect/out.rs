@@ -190,7 +190,7 @@ async fn write_changes(connection: &ConnectionArgs, args: RunArgs) -> Result<Exi
     let show = |relationship| RelationshipText::from_wire(relationship).into_json();
     let job = OutputConnector { outline: args.target.outline()?, to: args.target.required()?, show, once: args.once };
     let store = OutputClient::open(connection)?;
-    let metrics = Arc::new(Metrics::default());
+    let metrics = Arc::new(Metrics::new(job.outline.name()));
     if let Some(at) = args.metrics {
         tokio::spawn(Arc::clone(&metrics).serve(listen_for_metrics(at).await?));
     }

@@ -56,6 +56,9 @@ pub fn endpoint<E: From<SetupError>>(
     let scheme = if uses_tls { HTTPS } else { HTTP };
     let endpoint = Endpoint::from_shared(format!("{scheme}{address}"))
         .map_err(|error| SetupError::Malformed(name.to_owned(), error))?
+        // So that the status of the cluster can name the processes that an upgrade has left behind.
+        .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
+        .expect("a version is plain text")
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true);
     let Some(tls) = tls else { return Ok(endpoint) };

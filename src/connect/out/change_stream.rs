@@ -123,6 +123,7 @@ pub(super) async fn follow<S: StoreApi, T: Target>(
     target: &mut T,
     run: &OutputRun<'_>,
 ) -> Result<(), ConnectorError> {
+    run.metrics.is_active();
     let begun = Instant::now();
     let until = if run.once { Some(index(&store.newest().await?)) } else { None };
     let settings = changes.settings();

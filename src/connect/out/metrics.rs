@@ -25,12 +25,45 @@ metrics! {
         behind: SecondsGauge, "behind_seconds";
     }
     state {
+        /// The name of the output.
+        name: String = String::new();
+        role: RoleMetrics = RoleMetrics::default();
         /// The last time at which nothing was missing, or the start of the process.
         current: Mutex<Instant> = Mutex::new(Instant::now());
     }
 }
 
+metrics! {
+    struct RoleMetrics {
+        /// 1 while this process holds the lock of the target.
+        active: Gauge, "active";
+        /// 1 while it waits for another one that does.
+        standby: Gauge, "standby";
+    }
+}
+
 impl Metrics {
+    pub fn new(output: &str) -> Self {
+        Self { name: output.to_owned(), ..Self::default() }
+    }
+
+    /// Notes that this process has the lock of the target.
+    pub(super) fn is_active(&self) {
+        self.role.active.set(1);
+        self.role.standby.set(0);
+    }
+
+    /// Notes that an attempt has ended. A standby has not failed, and is behind only from its last look at the lock on.
+    pub(super) fn attempt_ended(&self, is_standby: bool) {
+        self.role.active.set(0);
+        self.role.standby.set(i64::from(is_standby));
+        if is_standby {
+            self.is_current(Instant::now());
+        } else {
+            self.failures.inc();
+        }
+    }
+
     /// Notes that the target had everything at that moment.
     pub(super) fn is_current(&self, at: Instant) {
         *self.current.lock().expect("nobody panics with it") = at;
@@ -43,12 +76,17 @@ impl Metrics {
 
     fn text(&self) -> String {
         self.behind.set(self.current.lock().expect("nobody panics with it").elapsed().as_secs_f64());
-        metrics_text(Registry::with_prefix("quorate_out"), |registry| self.register(registry))
+        metrics_text(Registry::with_prefix("quorate_out"), |registry| {
+            self.register(registry);
+            self.role.register(registry.sub_registry_with_label(("output".into(), self.name.clone().into())));
+        })
     }
 
     /// Serves `/metrics` on this port.
     pub async fn serve(self: Arc<Self>, listener: TcpListener) {
-        crate::metrics::serve(listener, move || self.text()).await;
+        let metrics = Arc::clone(&self);
+        let is_ready = move || metrics.role.active.get() + metrics.role.standby.get() > 0;
+        crate::metrics::serve(listener, move || self.text(), is_ready).await;
     }
 }
 

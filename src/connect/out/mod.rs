@@ -63,6 +63,8 @@ pub enum OutputTarget {
     Lines(PathBuf),
 }
 
+const STANDBY: &str = "another process writes there; this one takes over when it stops";
+
 #[derive(Debug)]
 pub struct OutputConnector {
     pub outline: OutputConfig,
@@ -102,7 +104,8 @@ impl OutputConnector {
                 setup_backoff.reset();
                 has_worked = true;
             }
-            metrics.failures.inc();
+            let is_standby = matches!(trouble, ConnectorError::Held { .. });
+            metrics.attempt_ended(is_standby);
             let wait = match &trouble {
                 ConnectorError::Setup(_) if !has_worked => return Err(trouble),
                 ConnectorError::Setup(_) if matches!(self.outline.what(), OutputContent::Permissions { .. }) => {
@@ -116,7 +119,7 @@ impl OutputConnector {
                 | ConnectorError::Stuck(_)
                 | ConnectorError::Later(_) => backoff.next_pause(),
             };
-            listener(ConnectorEvent::Trouble(trouble.to_string()));
+            listener(ConnectorEvent::Trouble(if is_standby { STANDBY.to_owned() } else { trouble.to_string() }));
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
                 () = tokio::time::sleep(wait) => {}

@@ -63,9 +63,7 @@ impl PositionFile {
         let opened = options.write(true).create(true).truncate(false).mode(OWNER_ONLY).open(&lock);
         let file = opened.map_err(unusable(&lock))?;
         file.try_lock().map_err(|error| match error {
-            TryLockError::WouldBlock => {
-                ConnectorError::Later("another process writes there; this one takes over when it stops".to_owned())
-            }
+            TryLockError::WouldBlock => ConnectorError::target_locked(),
             TryLockError::Error(error) => unusable(&lock)(error),
         })?;
         Ok((Self { path: path.to_owned(), _lock: file }, read(path)?))
@@ -91,7 +89,7 @@ mod tests {
         let (keep, nothing) = PositionFile::lock::<u32>(&path).expect("free");
         assert_eq!(nothing, None);
         keep.put(&7).expect("writable");
-        assert!(matches!(PositionFile::lock::<u32>(&path), Err(ConnectorError::Later(_))));
+        assert!(matches!(PositionFile::lock::<u32>(&path), Err(ConnectorError::Held { .. })));
         assert_eq!(read::<u32>(&path), Ok(Some(7)));
         drop(keep);
         assert_eq!(PositionFile::lock::<u32>(&path).expect("free again").1, Some(7));

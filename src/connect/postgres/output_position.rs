@@ -44,7 +44,6 @@ pub fn schema_name(name: &str) -> String {
 impl PositionTable {
     /// Locks the schema of the output `name`, and creates it if it is missing.
     pub(crate) async fn lock(address: &Address, name: &str) -> Result<Self, ConnectorError> {
-        const TAKEN: &str = "another process writes there; this one takes over when it stops";
         let mut connection = Connection::open(address, false).await?;
         // The lock belongs to the session, which may have nothing to write for days.
         connection.disable_timeouts().await?;
@@ -56,7 +55,7 @@ impl PositionTable {
         let lock = format!("SELECT pg_try_advisory_lock(hashtextextended({}, 0))", literal(&schema));
         if field(&connection.query(&lock).await?, 0) != Some("t") {
             connection.close().await;
-            return Err(ConnectorError::Later(TAKEN.to_owned()));
+            return Err(ConnectorError::target_locked());
         }
         make(&mut connection, &schema).await?;
         let has_history_hash = add_history_hash(&mut connection, &schema).await?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, Bytes};
+use axum::response::IntoResponse as _;
 use http::header::{
     AUTHORIZATION, CONTENT_TYPE, ETAG, HOST, IF_MATCH, IF_NONE_MATCH, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE,
 };
@@ -29,6 +30,7 @@ use crate::cluster_api::ConnectorApi;
 use crate::error::ConnectorError;
 use crate::events::{ConnectorEvent, EventListener};
 use crate::mapping::Mapping;
+use crate::metrics::readiness;
 use crate::source_lease::SourceClaim;
 use crate::tls::decode;
 
@@ -46,6 +48,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const LAST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time between two readings of the token and the certificate.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a standby waits for the cluster at a probe, and repeats its answer.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const MIN_TOKEN_BYTES: usize = 32;
 
 /// Headers between connectors: the request was passed on, and creates this id; it was tried before; the response is
@@ -144,6 +148,8 @@ pub(super) struct Server<C> {
     awaits: bool,
     /// Whether this connector holds the source, and has read it.
     is_holder: watch::Sender<bool>,
+    /// Whether another connector held the source at the last probe, and when that was.
+    knows_holder: tokio::sync::Mutex<Option<(Instant, bool)>>,
     jobs: mpsc::Sender<Job>,
     permits: Semaphore,
     last_refusal: Mutex<Option<Timestamp>>,
@@ -182,6 +188,7 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
                 claim,
                 awaits,
                 is_holder,
+                knows_holder: tokio::sync::Mutex::default(),
                 jobs,
                 permits,
                 last_refusal: Mutex::default(),
@@ -235,8 +242,10 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
 
     async fn respond(&self, request: Request<Body>) -> Response<Body> {
         let (head, body) = request.into_parts();
-        if head.uri.path() == "/healthz" {
-            return Response::new(Body::from("ok\n"));
+        match head.uri.path() {
+            "/healthz" | "/livez" => return Response::new(Body::from("ok\n")),
+            "/readyz" => return readiness(self.is_ready().await).into_response(),
+            _ => {}
         }
         if !header(&head, AUTHORIZATION.as_str()).is_some_and(|value| self.endpoint.tokens.admits(&value)) {
             if head.headers.contains_key(AUTHORIZATION) {
@@ -258,6 +267,26 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
             Ok(request) => self.deliver(&head, request).await,
             Err(error) => to_http(error.into()),
         }
+    }
+
+    /// Whether this connector holds the source, or knows one that does. A probe needs no token, so probes share one answer.
+    async fn is_ready(&self) -> bool {
+        if *self.is_holder.borrow() {
+            return true;
+        }
+        let mut known = self.knows_holder.lock().await;
+        if known.is_none_or(|(at, _)| at.elapsed() >= PROBE_INTERVAL) {
+            let holder = tokio::time::timeout(PROBE_INTERVAL, self.holder()).await;
+            *known = Some((Instant::now(), holder.is_ok_and(|holder| holder.is_some())));
+        }
+        known.is_some_and(|(_, knows)| knows)
+    }
+
+    /// The other connector that holds the source.
+    async fn holder(&self) -> Option<Peer> {
+        let listed = self.cluster.list(ListSourcesRequest { source: self.claim.source.clone() }).await.ok()?;
+        let source = listed.sources.into_iter().find(|source| source.held && source.holder != self.claim.holder)?;
+        ScimPosition::read(&source.position).peer.filter(|peer| peer.address != self.address)
     }
 
     /// Tries until some connector has answered.
@@ -314,12 +343,7 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
     }
 
     async fn forward(&self, head: &Parts, request: &ScimRequest) -> Result<Response<Body>, NoResponse> {
-        let holder = async {
-            let listed = self.cluster.list(ListSourcesRequest { source: self.claim.source.clone() }).await.ok()?;
-            let source = listed.sources.into_iter().find(|source| source.held && source.holder != self.claim.holder)?;
-            ScimPosition::read(&source.position).peer.filter(|peer| peer.address != self.address)
-        };
-        let peer = holder.await.ok_or(NoResponse::NotSent)?;
+        let peer = self.holder().await.ok_or(NoResponse::NotSent)?;
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
         let mut passed =
             Request::builder().method(&head.method).uri(path).header(HOST, "connector").header(NEW_ID, &request.new_id);

@@ -108,6 +108,7 @@ fn services(shared: &Arc<Shared>, enabled: &EdgeServices, address: Option<Public
     // Probes need no key.
     let mut probes: Router = Router::new()
         .route("/healthz", get(async || text(StatusCode::OK, "alive\n")))
+        .route("/livez", get(async || text(StatusCode::OK, "alive\n")))
         .route("/readyz", get(readyz))
         .with_state(watched)
         .merge(health.layer(middleware::from_fn(only_grpc)));

@@ -14,7 +14,8 @@ use quorate_core::model::Revision;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::METRICS;
 use quorate_runtime::{log_info, log_warn};
-use quorate_storage::store::{Collector, FullCompaction};
+use quorate_state_machine::read_backups;
+use quorate_storage::store::{Collector, FullCompaction, StateStore};
 use tokio::sync::oneshot;
 
 use super::reserve::reserve_bytes;
@@ -38,6 +39,7 @@ pub(crate) struct Compactor {
     pub(super) options: DiskOptions,
     pub(super) collector: Arc<Mutex<Collector>>,
     pub(super) log: Weak<dyn LogDevice>,
+    pub(super) store: Weak<dyn StateStore>,
     pub(super) snapshots: Arc<Snapshots>,
     /// Held by the running compaction.
     pub(super) turn: Arc<tokio::sync::Mutex<()>>,
@@ -158,6 +160,10 @@ impl Compactor {
     async fn purge_log(&self, through: u64) -> io::Result<()> {
         let purged = || metrics_of(&self.snapshots.raft).purged.map_or(0, |id| id.index);
         if purged() < through {
+            let store = self.store.upgrade().ok_or_else(|| io::Error::other("the node is stopping"))?;
+            let locations = read_backups(&*store).map_err(io::Error::other)?;
+            drop(store);
+            self.snapshots.kept_log.release_shipped(&locations, purged(), through);
             self.snapshots.make_and_purge(through, monotonic() + SNAPSHOT_TIMEOUT).await.map_err(io::Error::other)?;
         }
         match purged() {

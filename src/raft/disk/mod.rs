@@ -68,7 +68,8 @@ impl Replica {
     ) {
         let compactor = self.compactor.get_or_init(|| {
             let (dir, log, snapshots) = (dir.to_owned(), Weak::clone(&log), Arc::clone(&self.snapshots));
-            Arc::new(Compactor { dir, options, collector, log, snapshots, turn: Arc::default() })
+            let store = Arc::downgrade(self.store());
+            Arc::new(Compactor { dir, options, collector, log, store, snapshots, turn: Arc::default() })
         });
         if !options.compaction_interval.is_zero() {
             self.run_beside(Arc::clone(compactor).run_every(options.compaction_interval));

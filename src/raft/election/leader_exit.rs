@@ -17,6 +17,7 @@ use openraft::raft::TransferLeaderRequest;
 use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_warn;
+use quorate_runtime::telemetry::EventKind;
 
 use super::Elections;
 use crate::leader_confirmation::read_core;
@@ -96,6 +97,7 @@ impl Elections {
             }
             if told.replace(vote) != Some(vote) {
                 log_warn!(leader = id.0, address = address.peer, "the leader's process has ended");
+                EventKind::ElectionCause.note(format!("the process of the leader, node {}, has ended", id.0));
             }
             if self.follow_after(id, vote).await.is_none() {
                 return;

@@ -14,7 +14,7 @@ use openraft::storage::Snapshot as RaftSnapshot;
 use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_error;
-use quorate_runtime::telemetry::{TRACE, continue_trace};
+use quorate_runtime::telemetry::{EventKind, TRACE, continue_trace};
 use quorate_state_machine::codec::{CodecError, RECORD_BYTES};
 use quorate_state_machine::{CommandBody, SupportedLevels, codec};
 use quorate_storage::store::FileEntry;
@@ -411,6 +411,7 @@ impl PeerService for PeerServer {
             }
             MessageKind::TransferLeader => {
                 let transfer: TransferRequest = decode(&envelope.payload)?;
+                EventKind::ElectionCause.note("the leader hands over to another voter");
                 let response = raft.handle_transfer_leader(transfer.into()).await.map_err(stopped)?;
                 Ok(Response::new(reply(replica, &response.map_err(TransferRefusal::from))))
             }

@@ -45,7 +45,7 @@ pub enum CallError {
     NotSent { address: String, reason: String },
     /// The machine at the address is up, but no process accepts connections: the other node has stopped, or not
     /// started.
-    #[error("{address} cannot be reached: {reason}")]
+    #[error("{address} cannot be reached: no node listens there")]
     NobodyListens { address: String, reason: String },
     /// The other node refused before it did anything.
     #[error("{address} refused: {reason}")]

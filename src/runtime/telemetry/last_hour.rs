@@ -28,6 +28,12 @@ pub struct Sample {
     pub checks: Option<Latency>,
     /// The latency of calls that write or delete relationships; `None` without any.
     pub writes: Option<Latency>,
+    /// The latency of calls that list resources or subjects; `None` without any.
+    pub lists: Option<Latency>,
+    /// Calls that the node could not answer.
+    pub errors: u64,
+    /// Calls that were refused for their key, or at a limit.
+    pub refusals: u64,
     /// The processor time of the process for each second: 1 is one busy core.
     pub cores: f64,
     /// The resident memory of the process.
@@ -71,12 +77,26 @@ type Counts = [u64; BUCKETS];
 
 static CHECKS: [AtomicU64; BUCKETS] = [const { AtomicU64::new(0) }; BUCKETS];
 static WRITES: [AtomicU64; BUCKETS] = [const { AtomicU64::new(0) }; BUCKETS];
+static LISTS: [AtomicU64; BUCKETS] = [const { AtomicU64::new(0) }; BUCKETS];
+static ERRORS: AtomicU64 = AtomicU64::new(0);
+static REFUSALS: AtomicU64 = AtomicU64::new(0);
 
-/// Counts a call of any protocol by the name of its method, if it checks or writes.
+/// Counts a call by the name of its gRPC code, if it has failed or was refused.
+pub fn count_outcome(code: &str) {
+    let counter = match code {
+        "INTERNAL" | "UNKNOWN" | "DATA_LOSS" | "UNAVAILABLE" | "DEADLINE_EXCEEDED" => &ERRORS,
+        "RESOURCE_EXHAUSTED" | "UNAUTHENTICATED" | "PERMISSION_DENIED" => &REFUSALS,
+        _ => return,
+    };
+    counter.fetch_add(1, Ordering::Relaxed);
+}
+
+/// Counts a call of any protocol by the name of its method, if it checks, writes or lists.
 pub fn count_latency(method: &str, time: Duration) {
     let counters = match method {
         "CheckPermission" | "CheckBulkPermissions" | "BulkCheckPermission" | "Check" | "BatchCheck" => &CHECKS,
         "WriteRelationships" | "DeleteRelationships" | "DeleteObject" | "Write" => &WRITES,
+        "LookupResources" | "LookupSubjects" | "ListObjects" | "StreamedListObjects" | "ListUsers" => &LISTS,
         _ => return,
     };
     counters[bucket(time)].fetch_add(1, Ordering::Relaxed);
@@ -120,6 +140,9 @@ struct Reading {
     wall_ms: u64,
     checks: Counts,
     writes: Counts,
+    lists: Counts,
+    errors: u64,
+    refusals: u64,
     processor_time: Duration,
     memory_bytes: u64,
     disk: Option<DiskSpace>,
@@ -133,6 +156,9 @@ impl Reading {
             wall_ms: wall_clock().0,
             checks: read(&CHECKS),
             writes: read(&WRITES),
+            lists: read(&LISTS),
+            errors: ERRORS.load(Ordering::Relaxed),
+            refusals: REFUSALS.load(Ordering::Relaxed),
             processor_time: process::processor_time(),
             memory_bytes: u64::try_from(process::resident_bytes()).unwrap_or(0),
             disk: DiskSpace::measure_data_folder(),
@@ -150,6 +176,9 @@ impl Reading {
             minute_ms: self.minute_ms(),
             checks: latency(&begin.checks, &self.checks),
             writes: latency(&begin.writes, &self.writes),
+            lists: latency(&begin.lists, &self.lists),
+            errors: self.errors - begin.errors,
+            refusals: self.refusals - begin.refusals,
             cores: used.div_duration_f64(self.taken.duration_since(begin.taken).max(Duration::from_millis(1))),
             memory_bytes: self.memory_bytes,
             disk: self.disk,
@@ -248,6 +277,9 @@ mod tests {
             wall_ms: seconds * 1_000,
             checks,
             writes: [0; BUCKETS],
+            lists: [0; BUCKETS],
+            errors: seconds,
+            refusals: 0,
             processor_time: passed / 2,
             memory_bytes: seconds,
             disk: None,
@@ -267,6 +299,7 @@ mod tests {
         assert_eq!(minutes, (31..=90).collect::<Vec<u64>>());
         let calls: Vec<u64> = samples.iter().filter_map(|sample| Some(sample.checks?.calls)).collect();
         assert_eq!((&calls[..59], calls[59]), (&[60; 59][..], 25), "the last minute is not over");
+        assert_eq!(Vec::from_iter(samples.iter().map(|sample| sample.errors)), calls);
         assert!(samples.iter().all(|sample| (sample.cores - 0.5).abs() < 1e-9 && sample.writes.is_none()));
 
         hour.add(Sample { minute_ms: 32 * MINUTE_MS, ..samples[0] });

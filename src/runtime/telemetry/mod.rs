@@ -2,6 +2,7 @@
 //!
 //! A leaf: must not know the logged and counted operations.
 
+mod events;
 mod last_hour;
 mod log_output;
 mod log_queue;
@@ -9,17 +10,20 @@ mod log_request;
 pub mod log_target;
 mod logging;
 mod metrics;
+mod older_processes;
 mod process;
 mod traces;
 mod warnings;
 
-pub use last_hour::{DiskSpace, LastHour, Latency, Sample, count_latency};
+pub use events::{Event, EventKind, note_election, recent_events};
+pub use last_hour::{DiskSpace, LastHour, Latency, Sample, count_latency, count_outcome};
 pub use logging::{LineFormat, LoggingError, finish_log, start_logging};
 pub use metrics::{
     CallLabels, CertificateLabels, ConnectionEndLabels, ConnectionLabels, EnforcementLabels, HandoverLabels,
     IngestLabels, IssuerLabels, LatencyLabels, LocalityLabels, METRICS, MemberLabels, Metrics, PartLabels,
     PositionLabels, ProblemLabels, RefusalLabels, RoleLabels, ShadowLabels, seconds,
 };
+pub use older_processes::{OlderProcess, note_process, older_processes};
 pub use traces::{TRACE, TRACEPARENT, TraceOptions, Traces, TracesError, continue_trace, may_trace, traceparent};
 pub use warnings::{Warning, WarningKind};
 

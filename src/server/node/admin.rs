@@ -29,7 +29,7 @@ use super::backup::Backups;
 use super::formation;
 use super::identity::Origin;
 use super::lifecycle::{LifecycleError, MembershipState, Node};
-use super::status::{from_sample, member_status, waiting_status};
+use super::status::{from_event, from_process, from_sample, member_status, waiting_status};
 
 /// A join ends after this long without progress, and has no other time limit. Repeating the request continues it.
 const JOIN_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -425,6 +425,8 @@ pub(super) fn own_status(node: &Node) -> wire::StatusResponse {
     }
     wire::StatusResponse {
         backups: backups.into_iter().map(ContinuousBackup::into_message).collect(),
+        events: quorate_runtime::telemetry::recent_events().into_iter().map(from_event).collect(),
+        older_processes: quorate_runtime::telemetry::older_processes().into_iter().map(from_process).collect(),
         warning_codes: warnings.iter().map(|warning| warning.kind.code().to_owned()).collect(),
         warnings: warnings.into_iter().map(|warning| warning.text).collect(),
         last_hour: node.last_hour().samples().into_iter().map(from_sample).collect(),

@@ -8,6 +8,7 @@ mod formation;
 mod identity;
 mod lifecycle;
 mod listeners;
+mod observer;
 mod open_files;
 mod peer_listener;
 mod raft_runtime;

@@ -19,6 +19,7 @@ use super::admin::{Admin, own_status};
 use super::identity::DataDir;
 use super::lifecycle::{LifecycleError, MembershipState, Node};
 use super::listeners::BoundListeners;
+use super::observer::observe;
 use super::raft_runtime::RaftRuntime;
 use super::secrets::Secrets;
 use super::trail::TrailFolder;
@@ -118,6 +119,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
         reason = faulted(&node) => Some(ServeError::Faulted(reason)),
         error = formation::enroll(&node) => Some(not_a_member(error)),
         never = node.last_hour().record() => match never {},
+        never = observe(&node) => match never {},
         never = suspension_ends::record(&node, audit.as_deref()) => match never {},
         never = secrets.keep_current(reload_timer, audit.as_deref()) => match never {},
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_core::model::{LocalityName, millis};
 use quorate_raft::{LocalReadStatus, MemberStatus, ReplicaStatus, Role};
-use quorate_runtime::telemetry::{Latency, METRICS, Sample};
+use quorate_runtime::telemetry::{Event, Latency, METRICS, OlderProcess, Sample};
 use quorate_state_machine::SupportedLevels;
 use quorate_wire::quorate::v1 as wire;
 use quorate_wire::quorate::v1::status_response::State;
@@ -113,11 +113,22 @@ pub(super) fn from_sample(sample: Sample) -> wire::Sample {
         minute_ms: sample.minute_ms,
         checks: sample.checks.map(from_latency),
         writes: sample.writes.map(from_latency),
+        lists: sample.lists.map(from_latency),
+        errors: sample.errors,
+        refusals: sample.refusals,
         cores: sample.cores,
         memory_bytes: sample.memory_bytes,
         disk_free_bytes: sample.disk.map_or(0, |disk| disk.free_bytes),
         disk_total_bytes: sample.disk.map_or(0, |disk| disk.total_bytes),
     }
+}
+
+pub(super) fn from_event(Event { time_ms, kind, message }: Event) -> wire::ClusterEvent {
+    wire::ClusterEvent { time_ms, kind: kind.code().to_owned(), message }
+}
+
+pub(super) fn from_process(OlderProcess { kind, name, version }: OlderProcess) -> wire::OlderProcess {
+    wire::OlderProcess { kind: kind.to_owned(), name, version: version.unwrap_or_default() }
 }
 
 #[cfg(test)]
@@ -202,6 +213,9 @@ mod tests {
             minute_ms: 20,
             checks: Some(Latency { calls: 21, median: Duration::from_micros(22), p99: Duration::from_micros(23) }),
             writes: None,
+            lists: None,
+            errors: 27,
+            refusals: 28,
             cores: 0.5,
             memory_bytes: 24,
             disk: Some(DiskSpace { free_bytes: 25, total_bytes: 26 }),
@@ -210,6 +224,9 @@ mod tests {
             minute_ms: 20,
             checks: Some(wire::Latency { calls: 21, median_us: 22, p99_us: 23 }),
             writes: None,
+            lists: None,
+            errors: 27,
+            refusals: 28,
             cores: 0.5,
             memory_bytes: 24,
             disk_free_bytes: 25,

@@ -305,11 +305,14 @@ pub struct SourceSummary {
     pub findings: SourceFindings,
     /// The number of sources that have exceeded their maximum silence.
     pub unavailable: u64,
+    /// The number of rows that cannot be applied.
+    pub failed_rows: u64,
 }
 
 impl SourceSummary {
     fn add(&mut self, state: &SourceState, now: TimestampMs) {
         *self.health.entry(state.health(now)).or_default() += 1;
+        self.failed_rows = self.failed_rows.saturating_add(state.counts.failed);
         let SourceFindings { compared_at, compared_rows, differences, unconfirmed, incomplete } = state.findings();
         let all = &mut self.findings;
         let times = [all.compared_at, compared_at].into_iter().filter(|at| *at > 0);

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::bucket::{PRIVATE, PUBLIC};
 use super::{ANN, LIMIT, Place, TOM, now, set, shipped, write};
-use crate::harness::{Cluster, Fault, SCHEMA, copy_folder, delete, eventually, run_at, touch};
+use crate::harness::{Cluster, Fault, SCHEMA, Settings, copy_folder, delete, eventually, run_at, touch};
 
 /// The private key of this one is lost.
 const OTHER_PUBLIC: &str = "age17u6mtlkfek7cluv4vs0xmhrdprqsh47zl8ndf2sjhp796qnwmy0q25uqzr";
@@ -99,4 +99,55 @@ async fn the_restore_of_a_store_names_the_key_that_it_lacks() {
     let refused = run_at(&cluster, 0, &restore).await;
     assert!(refused.code == Some(1) && refused.err.contains(OTHER_PUBLIC), "{refused:?}");
     assert!(refused.err.contains("--decrypt-with") && !refused.err.contains("--without-later"), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shorter_retention_applies_although_no_full_backup_can_be_written() {
+    let mut cluster = Cluster::form(1).await;
+    let mut place = Place::folder();
+    write(&cluster, 0, TOM).await;
+    let shipper = place.ship(&cluster, &["--base-every", "2s"]);
+    shipper.writes_bases(4).await;
+    shipper.stop().await;
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start().await;
+    write(&cluster, 0, ANN).await;
+    cluster.client(0).snapshot().await.unwrap();
+    // Like a full volume, this fails every full backup.
+    let no_directory = place.home.path().join("file");
+    fs::write(&no_directory, "").unwrap();
+    place.variables.push(("TMPDIR", no_directory.display().to_string()));
+    let shipper = place.ship(&cluster, &["--base-every", "2s", "--keep", "1s"]);
+    shipper.says("cannot write a full backup").await;
+    assert!(shipper.said().contains("removed "), "{}", shipper.said());
+    drop(shipper);
+    place.variables.clear();
+    assert_eq!(place.restore(&mut cluster, &[]).await.0, set(&[TOM]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_compaction_waits_only_for_the_log_that_is_not_shipped() {
+    let flags = ["--history-retain-ms", "1000", "--history-retain-entries", "3"].map(str::to_owned).into();
+    let cluster = Cluster::form_with(1, Settings { flags, ..Settings::default() }).await;
+    let place = Place::folder();
+    let shipper = place.ship(&cluster, &[]);
+    shipper.says("wrote the full backup").await;
+    shipped(&cluster, 0, &write(&cluster, 0, TOM).await).await;
+    Fault::Pause.inflict(shipper.child.id());
+    let deleted = cluster.client(0).write([delete(TOM)]).await.unwrap();
+    let compact = async || run_at(&cluster, 0, &["cluster", "compact", "--zookie", &deleted.token]).await;
+    eventually("a refusal for the backup", LIMIT, async || {
+        write(&cluster, 0, ANN).await;
+        let refused = compact().await;
+        assert_ne!(refused.code, Some(0), "{refused:?}");
+        refused.out.contains("still needs the log").then_some(()).ok_or(refused)
+    })
+    .await;
+    Fault::Resume.inflict(shipper.child.id());
+    eventually("a compaction", LIMIT, async || {
+        Some(compact().await).filter(|ran| ran.code != Some(0)).map_or(Ok(()), Err)
+    })
+    .await;
+    shipped(&cluster, 0, &write(&cluster, 0, ANN).await).await;
+    assert_eq!(place.bases().await.len(), 1, "its log has no gap");
 }

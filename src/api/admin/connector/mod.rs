@@ -18,6 +18,7 @@ use tonic::{Request, Response, Status};
 use crate::authzed::call;
 use crate::call_info::CallInfo;
 use crate::key_binding::binding;
+use crate::process_versions::note_connector;
 use crate::to_status;
 
 /// Serves the calls for sources.
@@ -144,6 +145,7 @@ impl ConnectorService for Connectors {
         request: Request<wire::OpenSourceRequest>,
     ) -> Result<Response<wire::OpenSourceResponse>, Status> {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
+        note_connector(&request, source.as_str(), &request.get_ref().holder);
         let open = convert::to_open(call.language, source, request.into_inner()).map_err(to_status)?;
         note_what(|| {
             let request = SourceRequest::Open { holder: open.holder.clone(), take_over: open.take_over };
@@ -168,6 +170,7 @@ impl ConnectorService for Connectors {
     async fn ingest(&self, request: Request<wire::IngestRequest>) -> Result<Response<wire::IngestResponse>, Status> {
         let (call, source) = self.reach(&request, &request.get_ref().source).await?;
         let binding = binding(&request)?;
+        note_connector(&request, source.as_str(), &request.get_ref().holder);
         let current_at = Some(request.get_ref().current_at_ms).filter(|time| *time > 0).map(TimestampMs);
         let (ingest, remainders) = convert::to_ingest(call, source.clone(), request.into_inner()).map_err(to_status)?;
         let session = ingest.session.clone();

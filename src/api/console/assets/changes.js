@@ -1,17 +1,23 @@
-// The changes of the last hour, and then new ones as they happen: one watch that begins in history.
+// The changes of the last hour, newest first, and new ones as they happen. A watch reads only forwards, so the hour is read in
+// periods, the newest first and several at once: a large load in one period does not hold up the others.
 
 import { keyring, stream } from "./api.js";
-import { alarm, code, count, h, morph, quiet } from "./dom.js";
+import { alarm, code, count, counted, h, morph, quiet } from "./dom.js";
 import { askAt, definitions } from "./form.js";
+import { remember } from "./link.js";
 import { linked, qualifiers, relationshipText } from "./names.js";
 import { author, timeText } from "./records.js";
 import { indexOf } from "./zookie.js";
 
 const KEPT = 200;
-const SHOWN_UPDATES = 50;
-/** The watch begins so many minutes ago. After `MAX_READ` updates from history, it skips ahead to the next of these times. */
-const MINUTES_AGO = [60, 10, 1, 0];
-const MAX_READ = 5000;
+/** A write with more updates is a bulk write. It is folded into one line, with a few of them as examples. */
+const SHOWN_UPDATES = 20;
+const EXAMPLES = 5;
+/** The periods begin so many minutes ago. */
+const MINUTES_AGO = [1, 2, 5, 10, 20, 40, 60];
+/** A browser has six connections to a node. */
+const READERS = 3;
+const BETWEEN_DRAWS = 50;
 const FIRST_PAUSE = 500;
 const LONGEST_PAUSE = 10_000;
 const KINDS = [
@@ -39,99 +45,132 @@ async function stateAt(time, signal, tries = 3) {
 
 const ago = (minutes) => new Date(Date.now() - minutes * 60_000).toISOString();
 
-/** Follows the changes, and reconnects if the stream breaks. Keeps the last ones, newest first. */
-class Tail {
-  changes = [];
-  /** The index up to which the watch has come, and the index at which history ends. */
+/** The updates that concern a search: each of its words is in the relationship, or in the key or the reason of the write. */
+function matching(words, updates, record) {
+  const open = words.filter((word) => !`${record?.key ?? ""} ${record?.reason ?? ""}`.toLowerCase().includes(word));
+  const matches = ({ relationship }) => open.every((word) => relationshipText(relationship).toLowerCase().includes(word));
+  return { found: open.length === 0 ? updates : updates.filter(matches), isWhole: open.length === 0 };
+}
+
+/** The lines for writes that are sorted by index: neighbouring bulk writes of one key and reason share a line. */
+function fold(writes) {
+  const origin = ({ record }) => JSON.stringify([record?.key, record?.reason, record?.operation]);
+  const lines = [];
+  for (const write of writes) {
+    const last = lines.at(-1);
+    if (write.isBulk && last?.[0].isBulk && origin(last[0]) === origin(write)) last.push(write);
+    else lines.push([write]);
+  }
+  return lines;
+}
+
+/** Reads the changes that match a search, and reconnects if a stream breaks. */
+class Feed {
+  writes = [];
+  /** The index that the newest watch has reached, and the one at or below which changes no longer fit in the list. */
   upTo = 0;
-  head = Infinity;
-  /** The updates read from history since the last skip. */
-  read = 0;
+  cutAt = 0;
+  isReading = true;
+  /** Why streams are interrupted now. */
+  errors = new Map();
   abort = new AbortController();
 
   /** Calls `changed` after each message, and `refused` when the key is no longer accepted. */
-  constructor(changed, refused) {
-    Object.assign(this, { changed, refused });
-    this.follow();
+  constructor(search, changed, refused) {
+    Object.assign(this, { words: search.toLowerCase().split(/\s+/).filter(Boolean), changed, refused });
+    this.retry(() => this.begin());
   }
 
-  get isLive() {
-    return this.upTo >= this.head;
-  }
-
-  async follow() {
-    const { signal } = this.abort;
-    let pause = FIRST_PAUSE;
-    while (!signal.aborted) {
+  /** Repeats `attempt` until it succeeds, or cannot. */
+  async retry(attempt) {
+    for (let pause = FIRST_PAUSE; !this.abort.signal.aborted; pause = Math.min(pause * 2, LONGEST_PAUSE)) {
       try {
-        if (!this.since) await this.begin(signal);
-        if (this.read > MAX_READ) await this.skip(signal);
-        this.error = undefined;
-        this.changed();
-        const start = this.token ? { optionalStartCursor: { token: this.token } } : {};
-        for await (const message of stream("/v1/watch", { ...start, optionalUpdateKinds: KINDS }, { signal, headers: WITH_RECORDS })) {
-          pause = FIRST_PAUSE;
-          this.take(message);
-          if (this.read > MAX_READ) break;
-        }
+        this.errors.delete(attempt);
+        return await attempt(() => (pause = FIRST_PAUSE));
       } catch (error) {
-        if (signal.aborted) return;
+        if (this.abort.signal.aborted) return;
         if (error.isAboutKey) return this.refused(error.message);
-        this.error = error.http === 403 ? `This key cannot read changes: ${error.message}` : `Interrupted (${error.message}); trying again.`;
-        if (error.http === 400 && this.token) {
-          // The history has expired meanwhile: missed changes are lost.
-          Object.assign(this, { token: undefined, upTo: 0, head: 0 });
-          this.keep({ gap: `The node could not continue the stream. Changes are missing here, up to ${timeText(Date.now())}.` });
-        }
-        this.changed();
+        this.errors.set(attempt, error.http === 403 ? `This key cannot read changes: ${error.message}` : `Interrupted (${error.message}); trying again.`);
         if (error.http === 403) return;
+      } finally {
+        this.changed();
       }
       await new Promise((wake) => setTimeout(wake, pause));
-      pause = Math.min(pause * 2, LONGEST_PAUSE);
     }
   }
 
-  /** Finds the state to begin at. If history is refused, new changes may still be readable. */
-  async begin(signal) {
+  /** Finds the periods, and has them read. If history is refused, new changes may still be readable. */
+  async begin() {
+    const { signal } = this.abort;
     const refusal = (error) => {
       if (error.isAboutKey || ![400, 403, 404].includes(error.http)) throw error;
       return { error, index: 0, time: ago(0) };
     };
-    const wanted = ago(MINUTES_AGO[0]);
-    const past = await stateAt(wanted, signal).catch(refusal);
-    const now = await stateAt(undefined, signal).catch(refusal);
-    const { token, index, time } = past.error ? now : past;
-    Object.assign(this, { token, upTo: index, head: now.index, since: time });
-    this.whyShort = past.error ? `History cannot be read: ${past.error.message}` : time !== wanted && "History does not reach back a whole hour.";
-  }
-
-  /** Leaves out a busy part of history, and marks the gap. */
-  async skip(signal) {
-    for (const minutes of MINUTES_AGO.slice(1)) {
-      // The node refuses a time in its future, which a browser with a wrong clock may name.
-      const state = await (minutes > 0 ? stateAt(ago(minutes), signal).catch(() => undefined) : stateAt(undefined, signal));
-      if (!(state?.index > this.upTo)) continue;
-      this.keep({ gap: `Too many changes: those from here to ${timeText(state.time)} were skipped. To list them: `, command: `watch --records --zookie ${this.token}` });
-      Object.assign(this, { token: state.token, upTo: state.index });
-      break;
+    const times = MINUTES_AGO.map(ago);
+    // The node refuses a time in its future, which a browser with a wrong clock may name.
+    const states = await Promise.all(times.map((time) => stateAt(time, signal).catch(refusal)));
+    const [past, now] = [states.at(-1), await stateAt(undefined, signal).catch(refusal)];
+    this.whyShort = past.error ? `History cannot be read: ${past.error.message}` : past.time !== times.at(-1) && "History does not reach back a whole hour.";
+    Object.assign(this, { upTo: now.index, since: (past.error ? now : past).time });
+    const periods = [];
+    for (const { error, token, index } of past.error ? [] : states) {
+      const end = periods.at(-1)?.from ?? now.index;
+      if (!error && index < end) periods.push({ token, index, from: index, end });
     }
-    this.read = 0;
+    this.follow({ token: now.token, index: now.index, end: Infinity });
+    const reader = async () => {
+      while (periods.length > 0) await this.follow(periods.shift());
+    };
+    Promise.all(Array.from({ length: READERS }, reader)).then(() => {
+      this.isReading = false;
+      this.changed();
+    });
   }
 
-  keep(change) {
-    this.changes.unshift(change);
-    if (this.changes.splice(KEPT).length > 0) this.isCut = true;
+  /** Reads the changes after `period.token`, up to the index `period.end`. */
+  follow(period) {
+    const isOver = () => period.index >= period.end || period.end <= this.cutAt;
+    return this.retry(async (succeeds) => {
+      if (isOver()) return;
+      const start = period.token ? { optionalStartCursor: { token: period.token } } : {};
+      try {
+        for await (const message of stream("/v1/watch", { ...start, optionalUpdateKinds: KINDS }, { signal: this.abort.signal, headers: WITH_RECORDS })) {
+          succeeds();
+          this.take(period, message);
+          if (isOver()) return;
+        }
+      } catch (error) {
+        if (error.http !== 400 || !period.token) throw error;
+        // The history has expired meanwhile.
+        this.writes.push({ index: period.index + 0.5, gap: "The node could not continue the stream. Changes are missing here." });
+        if (period.end < Infinity) return;
+        period.token = undefined;
+      }
+      throw new Error("the stream has ended");
+    });
   }
 
-  take({ changesThrough, schemaUpdated: schema, updates = [], fullRevisionMetadata, optionalTransactionMetadata: metadata }) {
-    this.token = changesThrough?.token ?? this.token;
-    this.upTo = Number(indexOf(this.token) ?? this.upTo);
-    if (schema || updates.length > 0) {
-      const [record, more] = [fullRevisionMetadata?.[1], updates.length - SHOWN_UPDATES];
-      this.keep({ index: this.upTo, token: this.token, record, schema, updates: updates.slice(0, SHOWN_UPDATES), more, metadata });
+  take(period, { changesThrough, schemaUpdated, updates = [], fullRevisionMetadata, optionalTransactionMetadata: metadata }) {
+    const token = (period.token = changesThrough?.token ?? period.token);
+    const index = (period.index = Number(indexOf(token) ?? period.index));
+    if (period.end === Infinity) this.upTo = index;
+    const record = fullRevisionMetadata?.[1];
+    const { found, isWhole } = matching(this.words, updates, record);
+    const [schema, isBulk] = [schemaUpdated && isWhole, found.length > SHOWN_UPDATES];
+    if ((schema || found.length > 0) && index <= period.end && index > this.cutAt) {
+      const deleted = found.filter(({ operation }) => operation === "OPERATION_DELETE").length;
+      const counts = { all: updates.length, found: found.length, deleted };
+      this.writes.push({ index, token, record, schema, metadata, isBulk, counts, updates: isBulk ? found.slice(0, EXAMPLES) : found });
     }
-    this.read = this.isLive ? 0 : this.read + updates.length;
     this.changed();
+  }
+
+  /** The newest lines. Forgets the others. */
+  lines() {
+    const lines = fold(this.writes.sort((a, b) => b.index - a.index));
+    if (lines.length > KEPT) this.cutAt = lines[KEPT][0].index;
+    this.writes = lines.slice(0, KEPT).flat();
+    return lines.slice(0, KEPT);
   }
 }
 
@@ -143,51 +182,74 @@ function update({ operation, relationship }) {
   return h("li", { class: word }, h("span", { class: `badge op ${word}` }, word), linked(relationshipText(relationship)), qualifiers(relationship));
 }
 
-function row(change) {
-  if (change.gap) return h("li", { class: "change gap" }, change.gap, change.command && command(change.command));
-  const { index, token, record, schema, updates, more, metadata } = change;
+/** Bulk writes as one line, which opens to a few updates of the newest. */
+function folded(writes) {
+  const [found, deleted] = ["found", "deleted"].map((name) => writes.reduce((sum, { counts }) => sum + counts[name], 0));
+  const part = (word, number, what) => number > 0 && [h("span", { class: `badge op ${word}` }, word), ` ${count(number)} ${what} `];
+  const several = writes.length > 1 && quiet("span", `in ${counted(writes.length, "write")}, from index ${writes.at(-1).index}`);
+  const line = h("summary", {}, part("touch", found - deleted, "written"), part("delete", deleted, "deleted"), several);
+  return h("details", { class: "bulk" }, line, h("ul", {}, writes[0].updates.map(update), quiet("li", `and ${count(found - EXAMPLES)} more; the search finds each`)));
+}
+
+function row(writes) {
+  const [{ gap, index, token, record, schema, updates, metadata, isBulk, counts }] = writes;
+  if (gap) return h("li", { class: "change gap" }, gap);
+  const what = writes.length > 1 ? " the last of these writes" : counts.found < counts.all ? ` all ${count(counts.all)} updates of this write` : "";
   return h(
     "li",
     { class: "change", "data-index": index },
     h("header", {}, h("span", { class: "index" }, index), record && h("time", { datetime: record.time }, timeText(record.time))),
-    h("ul", {}, schema && h("li", {}, h("span", { class: "badge op schema" }, "schema"), "new schema"), updates.map(update), more > 0 && quiet("li", `and ${count(more)} more`)),
+    isBulk ? folded(writes) : h("ul", {}, schema && h("li", {}, h("span", { class: "badge op schema" }, "schema"), "new schema"), updates.map(update)),
     h("p", { class: "quiet record" }, record ? author(record) : "The time and key of this write were not recorded."),
     metadata && quiet("p", "metadata ", code(JSON.stringify(metadata))),
-    updates.length > 0 && h("p", { class: "quiet small undo" }, "To undo: ", command(`relationship undo ${token}`)),
+    updates.length > 0 && h("p", { class: "quiet small undo" }, `To undo${what}: `, command(`relationship undo ${token}`)),
   );
 }
 
 /** Says which changes the list has. */
-function summary({ error, isLive, since, whyShort, isCut, changes, upTo }) {
-  if (error) return alarm(error);
+function summary({ errors, isReading, since, whyShort, cutAt, writes, words, upTo }) {
+  if (errors.size > 0) return alarm([...errors.values()][0]);
   const lead = (...text) => h("p", { class: "lead" }, text);
-  if (!isLive) return lead("Reading the last hour…");
-  const shown = isCut ? [`The newest ${KEPT} writes. To list the whole hour: `, command("watch --at 1h"), "."] : `${changes.length > 0 ? "Writes" : "No writes"} since ${timeText(since)}.`;
-  return [lead(shown, " New writes appear live", upTo > 0 && ` (now at index ${upTo})`, "."), whyShort && !isCut && h("p", { class: "notice short" }, whyShort)];
+  if (isReading) return lead("Reading the last hour. Writes may still be missing…");
+  const kind = words.length > 0 ? "matching writes" : "writes";
+  const shown = cutAt > 0 ? [`The newest ${KEPT} lines. Search, or list the whole hour: `, command("watch --at 1h"), "."] : `${writes.length > 0 ? "All" : "No"} ${kind} since ${timeText(since)}.`;
+  return [lead(shown, " New writes appear live", upTo > 0 && ` (now at index ${upTo})`, "."), whyShort && cutAt === 0 && h("p", { class: "notice short" }, whyShort)];
 }
 
 /** The page. */
-export function changesPage(root, { leave }) {
-  const state = h("div", { role: "status" });
-  const list = h("ol", { class: "changes" });
-  root.append(h("h1", {}, "Changes"), state, list);
+export function changesPage(root, { leave, values }) {
+  const [state, list] = [h("div", { role: "status" }), h("ol", { class: "changes" })];
+  const search = h("input", { id: "search", type: "search", value: values.search, autocomplete: "off", autocapitalize: "none", spellcheck: "false" });
   // How values of attributes are shown depends on the schema.
   const known = definitions();
-  let waiting = false;
+  let [feed, rows, waiting] = [undefined, new Map(), false];
   const draw = () => {
     waiting = false;
-    morph(state, h("div", { role: "status" }, summary(tail)));
-    if (!tail.isLive && !tail.error) return;
-    // A row never changes, so that a new write cannot replace the undo command that somebody has selected.
-    list.prepend(...tail.changes.filter((change) => !change.row).map((change) => (change.row = row(change))));
-    while (list.children.length > KEPT) list.lastChild.remove();
+    const named = feed.lines().map((writes) => [`${writes[0].index}/${writes.length}`, writes]);
+    morph(state, h("div", { role: "status" }, summary(feed)));
+    // A row neither changes nor moves, so that a new write cannot replace the undo command that somebody has selected.
+    const wanted = new Map(named.map(([name, writes]) => [name, rows.get(name) ?? row(writes)]));
+    for (const [name, element] of rows) if (!wanted.has(name)) element.remove();
+    [...wanted.values()].forEach((element, at) => list.children[at] === element || list.insertBefore(element, list.children[at] ?? null));
+    rows = wanted;
   };
   // Draws once for many messages.
   const changed = () => {
-    if (!waiting) known.then(() => requestAnimationFrame(draw));
+    if (!waiting) known.then(() => setTimeout(draw, BETWEEN_DRAWS));
     waiting = true;
   };
-  const tail = new Tail(changed, leave);
-  draw();
-  return () => tail.abort.abort();
+  const read = () => {
+    feed?.abort.abort();
+    feed = new Feed(search.value, changed, leave);
+    draw();
+  };
+  const submit = (event) => {
+    event.preventDefault();
+    remember({ search: search.value.trim() });
+    read();
+  };
+  const form = h("form", { class: "tools", role: "search", onsubmit: submit }, h("label", { for: "search" }, "Object, subject or key"), search, h("button", { type: "submit" }, "Search"));
+  root.append(h("h1", {}, "Changes"), form, state, list);
+  read();
+  return () => feed.abort.abort();
 }

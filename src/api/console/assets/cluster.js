@@ -1,13 +1,17 @@
 // The page of the cluster: its problems, who leads, who lags, and the last hour of each node.
 
-import { code, count, h, morph, percent, quiet, quoted, rate, s, span } from "./dom.js";
+import { code, count, h, morph, number, percent, quiet, quoted, rate, s, span } from "./dom.js";
 import { lastHour } from "./hour.js";
+import { timeText } from "./records.js";
 import { runbookLink } from "./runbook.js";
 
 const WIDTH = 240;
 const HEIGHT = 44;
 const LATE_MS = 2000;
 const LAGS = 100;
+const SHOWN_EVENTS = 15;
+/** Nodes see the same event within this time. */
+const SAME_EVENT_MS = 10_000;
 
 function tile(name, value, ...more) {
   return h("div", { class: "tile" }, h("span", { class: "label" }, name), h("span", { class: "figure" }, value), more);
@@ -82,7 +86,7 @@ function card(node, look) {
       !node.voter && node.state !== "learner" && h("span", { class: "badge plain" }, "no vote"),
       node.id === look.asked && h("span", { class: "badge plain", title: "This node serves the page" }, "this node"),
     ),
-    !node.answers && h("p", { class: "why" }, node.failure || "not a member"),
+    !node.answers && h("p", { class: "why" }, node.failure ? sentence(node.failure) : "not a member"),
     h(
       "dl",
       {},
@@ -117,10 +121,10 @@ function map(look) {
   return h("div", { class: "regions" }, regions.map(field));
 }
 
-/** A message of a node as a sentence; commands in it stand between backticks. */
-const sentence = (text) => quoted(`${text[0].toUpperCase()}${text.slice(1)}`);
+/** A message of a node as a sentence; commands in it stand between backticks. The number of a system error tells people nothing. */
+const sentence = (text) => quoted(`${text[0].toUpperCase()}${text.slice(1)}`.replace(/ \(os error \d+\)/g, ""));
 
-/** The list that the node has computed, which `quorate cluster status --check` fails for, too. */
+/** The list that the node has computed, which `quorate cluster status --check` fails for, too, and its notices. */
 function problems({ problems: all }) {
   const row = ({ code: kind, warning, critical, message, runbook }) =>
     h(
@@ -130,8 +134,17 @@ function problems({ problems: all }) {
       quiet("code", warning || kind),
       h("a", { href: runbookLink(runbook) }, "Runbook"),
     );
-  const none = h("li", { class: "good" }, h("span", { class: "what" }, "No problems."), h("a", { href: runbookLink("") }, "Runbooks"));
+  const none = h("li", { class: "good" }, h("span", { class: "what" }, "No problems in nodes, connectors or backups. Outputs report only to Prometheus."), h("a", { href: runbookLink("") }, "Runbooks"));
   return h("ul", { class: "problems", "aria-label": "Problems" }, all.length > 0 ? all.map(row) : none);
+}
+
+/** The events of all nodes, newest first. Each counts from when the first node saw it; a term has only one election. */
+function events(byNode) {
+  const all = [...byNode.values()].flat().map((it) => ({ ...it, time: number(it.timeMs) })).sort((a, b) => a.time - b.time);
+  const isSame = (one, later) => one.message === later.message && (one.kind === "ELECTION" || later.time - one.time < SAME_EVENT_MS);
+  const distinct = all.filter((event, at) => !all.slice(0, at).some((earlier) => isSame(earlier, event)));
+  const row = ({ time, kind, message }) => h("li", { "data-kind": kind }, quiet("time", timeText(time)), h("span", {}, sentence(message)));
+  return distinct.length > 0 && [h("h2", {}, "Recent events"), h("ol", { class: "events" }, distinct.slice(-SHOWN_EVENTS).reverse().map(row))];
 }
 
 function draw(look, history) {
@@ -143,11 +156,12 @@ function draw(look, history) {
 
 /** The page; what `watch` gives it is drawn for as long as it is shown. */
 export function clusterPage(root, { watch }) {
-  const [body, hour] = [h("div", {}), lastHour()];
-  root.append(body, hour.element);
+  const [body, hour, recent] = [h("div", {}), lastHour(), h("section", {})];
+  root.append(body, recent, hour.element);
   return watch(({ look, history, error }) => {
     root.classList.toggle("stale", Boolean(error));
     morph(body, h("div", {}, draw(look, history)));
+    morph(recent, h("section", {}, events(history.events)));
     hour.element.hidden = !look.isMember;
     hour.show(history.hours);
   });

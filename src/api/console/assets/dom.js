@@ -34,9 +34,9 @@ export const alarm = (...children) => h("p", { class: "notice bad", role: "alert
 /** A message, with the names that stand in backticks as code. */
 export const quoted = (message) => message.split(/`([^`]+)`/).map((piece, at) => (at % 2 ? code(piece) : piece));
 
-/** A table that scrolls sideways on a narrow screen. */
-export function wideTable(label, names, rows) {
-  const head = h("thead", {}, h("tr", {}, names.map((name) => h("th", { scope: "col" }, name))));
+/** A table that scrolls sideways on a narrow screen. The columns `numbers` are aligned to the right. */
+export function wideTable(label, names, rows, numbers = []) {
+  const head = h("thead", {}, h("tr", {}, names.map((name) => h("th", { scope: "col", class: numbers.includes(name) && "number" }, name))));
   return h("div", { class: "wide-table", tabindex: 0, role: "region", "aria-label": label }, h("table", {}, head, h("tbody", {}, rows)));
 }
 

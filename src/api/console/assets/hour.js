@@ -24,6 +24,9 @@ const CHARTS = [
   latency("checks", "Latency of checks"),
   latency("writes", "Latency of writes"),
   { name: "calls", title: "Calls", note: "checks and writes a minute", least: 10, text: count, of: (it) => number(it.checks?.calls) + number(it.writes?.calls) },
+  { name: "lists", title: "Lists", note: "calls a minute", least: 10, text: count, of: (it) => number(it.lists?.calls), more: (it) => it.lists && `99% in ${micros(number(it.lists.p99Us))}` },
+  { name: "errors", title: "Errors", note: "failed or late, a minute", least: 10, text: count, of: (it) => number(it.errors) },
+  { name: "refusals", title: "Refusals", note: "by limits or keys, a minute", least: 10, text: count, of: (it) => number(it.refusals) },
   { name: "processor", title: "CPU", note: "100% is one core", least: 0.1, text: percent, of: (it) => number(it.cores) },
   { name: "memory", title: "Memory", note: "resident", least: 2 ** 26, isBinary: true, text: bytes, of: (it) => number(it.memoryBytes) },
   {
@@ -55,7 +58,7 @@ function dotsOf(values, top, cursor) {
   return values.map((_, at) => (hasDot(at) ? `M${pointOf(values, at, top)}h0` : "")).join("");
 }
 
-function chart({ name, title, note, least, isBinary, text, of, more }, nodes, cursor) {
+function chart({ name, title, note, least, isBinary, text, of, more }, nodes, cursor, times) {
   const lines = nodes.map((node) => ({ ...node, values: node.samples.map((it) => it && of(it)) }));
   const top = topOf(Math.max(least, ...lines.flatMap(({ values }) => values.map((value) => value ?? 0))), isBinary);
   const reading = ({ id, colour, samples, values }) => {
@@ -76,7 +79,7 @@ function chart({ name, title, note, least, isBinary, text, of, more }, nodes, cu
       lines.map(({ id, colour, values }) => s("path", { class: `series ${colour}`, "data-node": id, d: lineOf(values, top) })),
       lines.map(({ colour, values }) => s("path", { class: `series dot ${colour}`, d: dotsOf(values, top, cursor) })),
     ),
-    h("span", { class: "note axis", "aria-hidden": "true" }, h("span", {}, "an hour ago"), h("span", {}, "now")),
+    h("span", { class: "note axis", "aria-hidden": "true" }, times.map((time) => h("span", {}, time))),
     h("ul", {}, lines.map(reading)),
   );
 }
@@ -94,9 +97,11 @@ export function lastHour() {
       return { id, colour: `colour-${at % COLOURS}`, samples: Array.from({ length: MINUTES }, (_, at) => byMinute.get(minuteAt(at))) };
     });
     const cursor = pointed ?? slider.valueAsNumber;
-    const clock = new Date(minuteAt(cursor)).toLocaleTimeString("en-GB", { timeStyle: "short" });
-    time.textContent = slider.ariaValueText = cursor === MINUTES - 1 || newest === 0 ? "This minute" : `At ${clock}`;
-    morph(charts, h("div", { class: "charts" }, CHARTS.map((it) => chart(it, nodes, cursor))));
+    // In UTC, like the times of writes and events.
+    const clock = (at) => new Date(minuteAt(at)).toISOString().slice(11, 16);
+    const times = newest === 0 ? [] : [clock(0), clock(MINUTES / 2), `${clock(MINUTES - 1)} UTC`];
+    time.textContent = slider.ariaValueText = cursor === MINUTES - 1 || newest === 0 ? "This minute" : `At ${clock(cursor)}`;
+    morph(charts, h("div", { class: "charts" }, CHARTS.map((it) => chart(it, nodes, cursor, times))));
   };
   const point = (event) => {
     const box = event.type === "pointermove" ? event.target.closest(".chart")?.querySelector("svg").getBoundingClientRect() : undefined;

@@ -66,7 +66,7 @@ function table(points, index, modes) {
   const order = (point) => STATES.indexOf(stateOf(point));
   const sorted = [...points].sort((a, b) => order(a) - order(b));
   return [
-    wideTable("Enforcement points", names, sorted.slice(0, SHOWN).map((point) => row(point, index, modes))),
+    wideTable("Enforcement points", names, sorted.slice(0, SHOWN).map((point) => row(point, index, modes)), ["Index", "Lag", "Lease", "Node"]),
     sorted.length > SHOWN && quiet("p", `${count(sorted.length - SHOWN)} more: `, code("quorate edge status")),
   ];
 }

@@ -42,11 +42,11 @@ function blocks(text) {
 function draw(text, wanted) {
   const [beginning, ...rest] = text.split(/^## /m).map((part) => /^(.*)\n([^]*)$/.exec(part).slice(1));
   const [title, body] = rest.find(([title]) => anchorOf(title) === wanted) ?? [];
+  const list = h("ul", { class: "runbooks" }, rest.map(([title]) => h("li", {}, h("a", { href: runbookLink(`#${anchorOf(title)}`) }, title))));
   return [
     h("h1", {}, title ?? "Runbooks"),
     title && [h("p", { class: "lead" }, "Runbook"), blocks(body), h("h2", {}, "For all runbooks")],
-    blocks(beginning[1]),
-    h("p", { class: "chips" }, rest.map(([title]) => h("a", { class: "chip", href: runbookLink(`#${anchorOf(title)}`) }, title))),
+    title ? [blocks(beginning[1]), h("h2", {}, "All runbooks"), list] : [list, h("h2", {}, "For all runbooks"), blocks(beginning[1])],
   ];
 }
 

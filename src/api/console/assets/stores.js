@@ -8,6 +8,7 @@ import { nothing } from "./pager.js";
 import { timeText } from "./records.js";
 
 const SHOWN_STORES = 200;
+const SHOWN_ROWS = 20;
 const PHASES = {
   RECONCILE_PHASE_NONE: "following",
   RECONCILE_PHASE_DUE: "to be read",
@@ -45,6 +46,12 @@ function sourceRow(source) {
 function sourcesList({ sources }) {
   if (sources.length === 0) return nothing("This key sees no connector in this store.");
   return wideTable("Connectors", ["Source", "Status", "Maximum silence", "Last report", "Rows", "Relations"], sources.map(sourceRow));
+}
+
+/** The rows of a source that have failed or wait. */
+function rowsList({ rows, cursor }, source) {
+  const shown = rows.map(({ table, key, reason, since }) => row(code(table), wrapping(code(key)), wrapping(h("bdi", {}, reason)), since ? timeText(since) : "–"));
+  return [wideTable(`Rows of ${source}`, ["Table", "Key", "Reason", "Since"], shown), cursor && more(`quorate connect sources rows ${source}`)];
 }
 
 function suspensionsList({ suspensions, nextPageToken }) {
@@ -92,11 +99,14 @@ export function storesPage(root, { store }) {
     return { stores: [(await ask("stores/get")).store], isOwn: true };
   };
   const stores = (list) => [storesList(list), list.isOwn && quiet("p", "This key may not list other stores. Open those that it is bound to by name.")];
+  const unapplied = ({ name: source }) =>
+    section(undefined, ["Rows of ", code(source), " that are not applied"], ask("sources/rows", { source, onlyUnapplied: true, limit: SHOWN_ROWS }), (rows) => rowsList(rows, source));
+  const sources = (list) => [sourcesList(list), list.sources.filter(({ counts }) => number(counts?.dead) + number(counts?.parked) > 0).map(unapplied)];
   root.append(
     h("h1", {}, "Stores"),
     h("p", { class: "lead" }, `Each store has its own schema, relationships, connectors and suspensions. As of ${timeText(Date.now())}.`),
     h("form", { class: "tools", onsubmit: submit }, h("label", { for: "other-store" }, "Name or id"), name, h("button", { type: "submit" }, "Open")),
-    section("sources", ["Connectors of ", code(store.name)], ask("sources/list"), sourcesList),
+    section("sources", ["Connectors of ", code(store.name)], ask("sources/list"), sources),
     section("suspensions", ["Suspensions in ", code(store.name)], ask("subjects/suspensions"), suspensionsList),
     section("stores", "Stores", ask("stores/list", { limit: SHOWN_STORES }).catch(own), stores),
   );

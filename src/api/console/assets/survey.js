@@ -69,6 +69,7 @@ function digest(overview, taken) {
       byIndex: local && number(local.readsByReadIndex),
       term: own ? number(own.term) : undefined,
       hour: own?.lastHour ?? [],
+      events: own?.events ?? [],
       hash: own?.stateHash ?? "",
       version: own?.version ?? "",
     };
@@ -86,7 +87,7 @@ function digest(overview, taken) {
     awaited,
     nodes,
     quarrel: quarrel(nodes),
-    problems: (overview.problems ?? []).toSorted((a, b) => Number(Boolean(b.critical)) - Number(Boolean(a.critical))),
+    problems: [...(overview.problems ?? []), ...(overview.notices ?? [])].toSorted((a, b) => Number(Boolean(b.critical)) - Number(Boolean(a.critical))),
   };
 }
 
@@ -111,6 +112,8 @@ class History {
   firstTerm = undefined;
   /** The last hour of each node, as it last told it: that of a silent node shows what happened before. */
   hours = new Map();
+  /** The same for its events. */
+  events = new Map();
 
   /** Adds an observation, and the values that need two of them. */
   add(look) {
@@ -121,7 +124,9 @@ class History {
       this.firstTerm = look.term;
       this.commits = [];
       this.hours.clear();
+      this.events.clear();
     }
+    for (const { id, events } of look.nodes) if (events.length > 0) this.events.set(id, events);
     this.hours = new Map(look.nodes.map(({ id, hour }) => [id, hour.length > 0 ? hour : (this.hours.get(id) ?? [])]));
     for (const node of look.nodes) {
       const then = isSame ? before.nodes.find((one) => one.id === node.id) : undefined;

@@ -28,6 +28,8 @@ pub(super) fn to_json(view: &ClusterOverview) -> Value {
     let mut json = status_json(view.asked());
     json["members"] = Value::Array(members);
     json["problems"] = problems(view).iter().map(problem_json).collect();
+    let process = |(kind, name, version): (&str, &str, &str)| json!({ "kind": kind, "name": name, "version": Some(version).filter(|version| !version.is_empty()) });
+    json["older_processes"] = view.older_processes().into_iter().map(process).collect();
     json
 }
 

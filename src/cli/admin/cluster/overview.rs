@@ -1,12 +1,12 @@
 //! The state of the cluster, combined from the answers of its nodes, and how people see it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::api::{divergence, warnings_of};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::{Output, table};
 use quorate_wire::quorate::v1::status_response::State;
-use quorate_wire::quorate::v1::{Member, MemberReport, Problem, StatusResponse};
+use quorate_wire::quorate::v1::{Member, MemberReport, OlderProcess, Problem, StatusResponse};
 
 /// Enough of a hash for a person to compare two.
 const HASH_SHOWN: usize = 12;
@@ -173,6 +173,12 @@ impl ClusterOverview {
         text
     }
 
+    /// The kind, name and version of each process that is older than a member that it uses.
+    pub(super) fn older_processes(&self) -> BTreeSet<(&str, &str, &str)> {
+        let all = self.members.iter().flatten().flat_map(|node_status| &node_status.older_processes);
+        all.map(|OlderProcess { kind, name, version }| (kind.as_str(), name.as_str(), version.as_str())).collect()
+    }
+
     /// Prints the state for people.
     pub(super) fn print(&self, output: &mut Output) -> Result<(), Failure> {
         let asked = &self.asked;
@@ -201,6 +207,10 @@ impl ClusterOverview {
                     output.line(format_args!("backup to {place}: up to index {index}, {seconds} s behind{full}"))?
                 }
             }
+        }
+        for (kind, name, version) in self.older_processes() {
+            let version = if version.is_empty() { "1.1.0 or earlier" } else { version };
+            output.line(format_args!("older than the cluster: {kind} {name}, version {version}"))?;
         }
         let mut columns =
             vec!["NODE", "STATE", "VOTE", "CLIENTS", "PEERS", "TERM", "OLDEST", "APPLIED", "LAG", "SNAPSHOT", "HASH"];

@@ -185,6 +185,7 @@ pub(super) async fn follow<S: StoreApi>(
     run: &OutputRun<'_>,
 ) -> Result<(), ConnectorError> {
     let position_table = PositionTable::lock(address, permissions.name).await?;
+    run.metrics.is_active();
     position_table.require_settings(|settings| settings == SETTINGS)?;
     let held = PartialReplica::default();
     let heard = UnappliedChanges::default();
