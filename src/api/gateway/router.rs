@@ -10,7 +10,7 @@ use tonic::service::Routes;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
-use tower::Layer as _;
+use tower::{Layer as _, ServiceExt as _};
 
 use super::dispatch::{Gateway, Services, refuse, respond};
 use super::routes::{GatewayCall, methods};
@@ -30,7 +30,7 @@ pub(crate) fn router(
 ) -> Router {
     let methods = methods();
     let description = openapi::describe(&methods).to_string();
-    let health = HealthClient::new(services.clone());
+    let health = services.clone();
     let services = with_middleware(services);
     let openfga = openfga::router(Gateway::new(services.clone(), key.clone()));
     authzen::add(call_router(methods, &services, &key), &services, &key, languages)
@@ -75,8 +75,11 @@ fn unknown(path: &str) -> Response<Body> {
 }
 
 /// Whether the node is ready for requests, according to the gRPC health service.
-async fn answer_health(mut health: HealthClient<Routes>) -> Response<Body> {
-    let answer = health.check(HealthCheckRequest::default()).await;
+async fn answer_health(services: Routes) -> Response<Body> {
+    // A client's body never reports its end, so the service would take it for interrupted. This request is always empty.
+    let empty_message = || tonic::body::Body::new(Body::from(&[0_u8; 5][..]));
+    let services = services.map_request(move |request: Request<tonic::body::Body>| request.map(|_| empty_message()));
+    let answer = HealthClient::new(services).check(HealthCheckRequest::default()).await;
     let status = answer.map_or(ServingStatus::Unknown, |answer| answer.get_ref().status());
     let code = if status == ServingStatus::Serving { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let text = serde_json::json!({ "status": status.as_str_name() }).to_string();
