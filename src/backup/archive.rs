@@ -22,10 +22,10 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{ListResult, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutPayload};
+use quorate_core::mutant::Mutant;
 use tokio::time::{sleep, timeout};
 
 use crate::manifest::is_name;
-use crate::mutant::Mutant;
 use crate::{
     Address, BackupError, BackupWriter, Entry, ErrorKind, Listing, Manifest, Predecessors, PublicKeys, Segment,
     StateInfo, bucket,
@@ -202,7 +202,10 @@ impl Archive {
         let read = async |(known, name): (Option<Entry>, String)| match known {
             Some(entry) => Some(entry),
             None => self.entry(&name).await.unwrap_or_else(|error| {
-                (!Mutant::UnreadableIsAbsent.is_on()).then(|| Entry::new(name, Err(error), Vec::new()))
+                if Mutant::UnreadableIsAbsent.is_on() {
+                    return None;
+                }
+                Some(Entry::new(name, Err(error), Vec::new()))
             }),
         };
         let entries: Vec<Option<Entry>> = stream::iter(names).map(read).buffered(CONCURRENT_BACKUPS).collect().await;

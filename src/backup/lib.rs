@@ -16,7 +16,6 @@ mod local_file;
 mod location;
 mod log;
 mod manifest;
-mod mutant;
 mod plan;
 mod repository;
 mod restore;

@@ -7,7 +7,7 @@
 use std::time::Instant;
 
 use quorate_core::model::{Error, ErrorCode, Revision};
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 
 use crate::ViewSource;
 
@@ -16,7 +16,10 @@ pub const UNSTABLE_REVISION: &str = "unstable_revision";
 
 /// Waits until `revision` is stable.
 pub async fn await_stable(views: &dyn ViewSource, revision: Revision, deadline: Instant) -> Result<(), Error> {
-    if views.is_stable(revision) || Mutant::ReadsDoNotWait.is_on() || views.becomes_stable(revision, deadline).await {
+    if Mutant::ReadsDoNotWait.is_on() {
+        return Ok(());
+    }
+    if views.is_stable(revision) || views.becomes_stable(revision, deadline).await {
         return Ok(());
     }
     let message = format!(

@@ -5,8 +5,8 @@
 use std::ops::ControlFlow;
 
 use quorate_core::model::{Error, ErrorCode, Revision, StoreId, TimestampMs};
+use quorate_core::mutant::Mutant;
 use quorate_raft::TimeGap;
-use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::{RestoredStore, last_noted, log_time, timed_since};
 use quorate_storage::store::{ExpiredChanges, KeyValues, StateStore, StoreError};
 
@@ -72,7 +72,10 @@ pub fn require_complete(state: &dyn KeyValues, id: StoreId, at: Revision) -> Res
 }
 
 fn restored(state: &dyn KeyValues, id: StoreId) -> Result<Option<RestoredStore>, StoreError> {
-    Ok(RestoredStore::read(state, id)?.filter(|_| !Mutant::RestoredStoreAnswersEarly.is_on()))
+    if Mutant::RestoredStoreAnswersEarly.is_on() {
+        return Ok(None);
+    }
+    RestoredStore::read(state, id)
 }
 
 fn before_restore(asked: &str, restored: RestoredStore) -> Error {

@@ -8,12 +8,12 @@ use futures::future::BoxFuture;
 use quorate_core::model::{
     Error, ErrorCode, Floors, Lineage, Revision, SilenceLimit, StoreId, SuspensionHistory, TimeBounds, TimestampMs,
 };
+use quorate_core::mutant::Mutant;
 use quorate_raft::{
     AppliedMark, CommitDemand, Fence, PreviousCluster, ReadIndex, ReadLeases, Replica, previous_clusters,
 };
 use quorate_runtime::clock::{BootInstant, WallClock, monotonic};
 use quorate_runtime::log_info;
-use quorate_runtime::mutants::Mutant;
 use quorate_runtime::telemetry::{METRICS, part_of_trace, seconds};
 use quorate_state_machine::{
     ClusterSettings, FeatureLevel, FloorTable, RunningShadows, Shadow, SilenceTable, stored_revision,
@@ -207,7 +207,8 @@ impl ReplicaViews {
     /// The revision of a linearizable read of a client. A lease says nothing about the age of the state: awaited writes count
     /// that from the node's read indexes. Nor does it cover an entry that is not stable yet, which the client may have `seen`.
     async fn local_revision(&self, seen: Revision, deadline: Instant) -> Result<Revision, Error> {
-        let covers = |applied: &Revision| *applied >= seen || Mutant::LeaseIgnoresZookie.is_on();
+        let needed = if Mutant::LeaseIgnoresZookie.is_on() { Revision::ZERO } else { seen };
+        let covers = |applied: &Revision| *applied >= needed;
         if let Some(applied) = self.read_leases.local_revision().filter(covers) {
             METRICS.local_reads.by_lease.inc();
             return Ok(applied);

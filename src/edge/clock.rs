@@ -8,14 +8,14 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use quorate_core::enforcement::SafetyRule;
 use quorate_core::model::{ClockGuard, ClockReading, TimeBounds, TimestampMs, millis};
+use quorate_core::mutant::Mutant;
 
 /// The time since some moment before this process began.
 #[cfg(target_os = "linux")]
 pub(crate) fn now() -> Duration {
     use nix::time::{ClockId, clock_gettime};
-    let clock = if SafetyRule::SleepCounts.holds() { ClockId::CLOCK_BOOTTIME } else { ClockId::CLOCK_MONOTONIC };
+    let clock = if Mutant::LeaseAsleep.is_on() { ClockId::CLOCK_MONOTONIC } else { ClockId::CLOCK_BOOTTIME };
     // If the clock fails, the lease counts as ended.
     clock_gettime(clock).map_or(Duration::MAX, Duration::from)
 }
@@ -26,7 +26,7 @@ pub(crate) fn now() -> Duration {
     use std::time::Instant;
     static BEGIN: LazyLock<(Instant, SystemTime)> = LazyLock::new(|| (Instant::now(), SystemTime::now()));
     let (instant, wall_time) = *BEGIN;
-    let by_day = if SafetyRule::SleepCounts.holds() { wall_time.elapsed().unwrap_or_default() } else { Duration::ZERO };
+    let by_day = if Mutant::LeaseAsleep.is_on() { Duration::ZERO } else { wall_time.elapsed().unwrap_or_default() };
     instant.elapsed().max(by_day)
 }
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_convert::{Consistency, RequiredFreshness, from_consistency, to_status};
-use quorate_core::enforcement::SafetyRule;
 use quorate_core::model::{Error, ErrorCode};
+use quorate_core::mutant::Mutant;
 use quorate_wire::authzed::v1 as wire;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -46,7 +46,10 @@ impl From<ForwardError> for Status {
 /// only what it does not hold, so the node must use the latest state. Requests for one exact state keep that.
 /// [`Shared::forward`] sends the zookies that this replaces as a header.
 pub(crate) fn forwarded_consistency(asked: Consistency) -> Option<wire::Consistency> {
-    let is_raised = !matches!(asked, Consistency::AtExactSnapshot(_)) && SafetyRule::AskAfresh.holds();
+    if Mutant::PointAsksWhoIsBehind.is_on() {
+        return Some(from_consistency(asked));
+    }
+    let is_raised = !matches!(asked, Consistency::AtExactSnapshot(_));
     Some(from_consistency(if is_raised { Consistency::FullyConsistent } else { asked }))
 }
 

@@ -13,6 +13,7 @@ use quorate_core::model::{
     Decision, EnforcementModes, Error, Floors, Language, ObjectRef, RelationName, Revision, Rollout, SilenceLimit,
     SubjectMap, SuspendedSubjects, SuspensionStart, TimeBounds, TimestampMs, TypeName,
 };
+use quorate_core::mutant::Mutant;
 use quorate_core::schema::{Schema, SilentSources};
 use quorate_core::store::TupleRow;
 use quorate_wire::quorate::v1::{FollowedSchema, PointFloors, PointModes};
@@ -129,7 +130,10 @@ impl State {
         object_type: &TypeName,
         permission: &RelationName,
     ) -> Result<(), Error> {
-        if self.silence_limits.is_empty() || quorate_core::mutant::chosen() == Some("edge-ignores-silence") {
+        if Mutant::EdgeIgnoresSilence.is_on() {
+            return Ok(());
+        }
+        if self.silence_limits.is_empty() {
             return Ok(());
         }
         let now = match clock::cluster_clock_ms() {

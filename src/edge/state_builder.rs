@@ -16,6 +16,7 @@ use quorate_core::model::{
     Rollout, RolloutBy, RolloutShare, SilenceLimit, SourceName, StoreId, SubjectMap, SuspensionStart,
     SuspensionUpdateKind, TimestampMs, TypeEnforcementMode, TypeName, TypeRelation,
 };
+use quorate_core::mutant::Mutant;
 use quorate_core::schema;
 use quorate_core::schema::Schema;
 use quorate_wire::authzed::v1::RelationshipUpdate;
@@ -89,8 +90,7 @@ impl StateBuilder {
     /// The same as a message, with the proof of its history.
     pub(crate) fn held_state(&self) -> Option<HeldState> {
         let held = self.held.as_ref()?;
-        let history_hash =
-            Some(held.history_hash).filter(|_| quorate_core::mutant::chosen() != Some("edge-proves-no-history"));
+        let history_hash = if Mutant::EdgeProvesNoHistory.is_on() { None } else { Some(held.history_hash) };
         Some(HeldState { lineage: self.lineage, index: held.at.index(), history_hash })
     }
 

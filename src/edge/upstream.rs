@@ -13,6 +13,7 @@ use futures::FutureExt as _;
 use quorate_convert::from_questions;
 use quorate_core::enforcement::{Predecessor, is_within_ceiling};
 use quorate_core::model::{Backoff, Revision};
+use quorate_core::mutant::Mutant;
 use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
 use quorate_wire::quorate::v1::follow_request::Message as Request;
 use quorate_wire::quorate::v1::follow_response::Message;
@@ -191,7 +192,8 @@ impl Upstream {
             if begin.elapsed() > MAX_BACKOFF {
                 backoff.reset();
             }
-            if ended.is_rejection() && quorate_core::mutant::chosen() != Some("rejection-is-outage") {
+            let is_rejection = if Mutant::RejectionIsOutage.is_on() { false } else { ended.is_rejection() };
+            if is_rejection {
                 self.start_over();
             }
             if !self.narrow_scope(&ended) {

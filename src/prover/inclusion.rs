@@ -13,10 +13,10 @@ use std::rc::Rc;
 
 use foldhash::{HashMap, HashSet};
 use quorate_core::model::{RelationName, TypeName};
+use quorate_core::mutant::Mutant;
 
 use crate::budget::{Exhausted, Meter};
 use crate::formula::{Formula, Node};
-use crate::mutants::Mutant;
 use crate::subjects::{Askers, SubjectKind, Subjects};
 use crate::system::System;
 use crate::vocabulary::{Atom, Tier, Vocabulary};

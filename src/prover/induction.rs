@@ -32,12 +32,12 @@ use std::collections::BTreeMap;
 
 use foldhash::{HashMap, HashSet};
 use quorate_core::model::TypeName;
+use quorate_core::mutant::Mutant;
 
 use crate::budget::{Exhausted, Meter};
 use crate::circuit::{Circuit, Lit};
 use crate::formula::{Formula, Node, index_in};
 use crate::inclusion::Inclusions;
-use crate::mutants::Mutant;
 use crate::subjects::Askers;
 use crate::system::System;
 use crate::vocabulary::{LabelId, Vocabulary};
@@ -221,9 +221,10 @@ impl<'a> Induction<'a> {
                 };
                 let Outcome::Refuted { core, hypothesis } = self.refute(neighbour, restart, meter)? else { continue };
                 used = used.into_iter().chain(hypothesis).min();
-                let is_early = hypothesis.is_some() && !Mutant::HypothesisAtEveryStage.is_on();
+                let is_early = if Mutant::HypothesisAtEveryStage.is_on() { false } else { hypothesis.is_some() };
                 let in_core = premises[1..].iter().copied().filter(|it| core.binary_search(&it.condition).is_ok());
-                let needed = in_core.chain(Some(witness).filter(|_| !Mutant::NeighbourAlwaysExists.is_on()));
+                let witness = if Mutant::NeighbourAlwaysExists.is_on() { None } else { Some(witness) };
+                let needed = in_core.chain(witness);
                 frame.circuit.require(needed.map(|it| !it.early.filter(|_| is_early).unwrap_or(it.exact)).collect());
                 continue 'choices;
             }
@@ -240,9 +241,11 @@ impl<'a> Induction<'a> {
 
 /// Whether the hypothesis about `earlier` refutes `goal`. If nothing descends in `earlier`, the goal after it restarts.
 fn is_covered(goal: &Goal, earlier: &Goal) -> bool {
+    let descending = if Mutant::HypothesisWithoutDescent.is_on() { &[][..] } else { &earlier.descending };
+    let conditions = if Mutant::HypothesisWithoutConditions.is_on() { &[][..] } else { &earlier.conditions };
     goal.object_type == earlier.object_type
-        && (is_subset(&earlier.descending, &goal.descending) || Mutant::HypothesisWithoutDescent.is_on())
-        && (is_subset(&earlier.conditions, &goal.conditions) || Mutant::HypothesisWithoutConditions.is_on())
+        && is_subset(descending, &goal.descending)
+        && is_subset(conditions, &goal.conditions)
 }
 
 fn is_subset(part: &[Condition], whole: &[Condition]) -> bool {
@@ -399,7 +402,7 @@ impl<'a> Frame<'a> {
             }
             let node = self.system.formulas.node(*part);
             let holds = self.circuit.is_true(self.exact[index]);
-            let descends = is_early || (holds && Mutant::EverythingDescends.is_on());
+            let descends = if Mutant::EverythingDescends.is_on() { is_early || holds } else { is_early };
             let exact = if holds { self.exact[index] } else { !self.exact[index] };
             match node {
                 Node::Not(operand) => is_needed[index_in(&self.parts, *operand)][0] = true,
@@ -421,7 +424,8 @@ impl<'a> Frame<'a> {
                     }
                 }
                 Node::Atom(id) => {
-                    let is_shared = self.vocabulary.atom(*id).is_global() || Mutant::NeighbourSharesFacts.is_on();
+                    let is_shared =
+                        if Mutant::NeighbourSharesFacts.is_on() { true } else { self.vocabulary.atom(*id).is_global() };
                     if is_shared && exact != self.circuit.constant(true) {
                         demands.global.push(Premise { condition: (*part, holds), exact, early: None });
                     }

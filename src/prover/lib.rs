@@ -13,7 +13,7 @@
 //! | the engine confirms it | `replay.rs` |
 //!
 //! A false proof is the one fault that matters. The first three steps say why each of their rules is sound, and
-//! `mutants.rs` lets tests break each. Knows no stored data and words no answer; no check runs any of it.
+//! `Mutant::PROVER` lets tests break each. Knows no stored data and words no answer; no check runs any of it.
 
 mod budget;
 mod circuit;
@@ -25,7 +25,6 @@ mod inclusion;
 mod induction;
 mod interner;
 mod invariants;
-mod mutants;
 mod proof_result;
 mod prover;
 mod question;

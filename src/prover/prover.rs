@@ -7,13 +7,13 @@ use std::cell::Cell;
 
 use foldhash::{HashMap, HashSet};
 use quorate_core::model::{RelationName, TypeName};
+use quorate_core::mutant::Mutant;
 use quorate_core::schema::Schema;
 
 use crate::budget::{Exhausted, Meter};
 use crate::formula::{Formula, Variable};
 use crate::inclusion::InclusionCache;
 use crate::induction::{Induction, Lemmas};
-use crate::mutants::Mutant;
 use crate::proof_result::{Example, ProofResult, Reason};
 use crate::question::{Question, Term};
 use crate::replay::Replay;
@@ -321,7 +321,10 @@ impl<'p> Reasoner<'p> {
         let proved =
             meter.within(meter.left() / 3, |it| induction.proves(object_type, premise.formula, conclusion, it));
         self.is_exhausted = proved.is_err();
-        proved.unwrap_or(Mutant::ExhaustionProves.is_on())
+        if Mutant::ExhaustionProves.is_on() {
+            return proved.unwrap_or(true);
+        }
+        proved.unwrap_or(false)
     }
 
     /// The smallest example for subjects of the first tier of `kinds` that has one.

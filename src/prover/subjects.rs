@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use foldhash::HashSet;
 use quorate_core::model::{RelationName, TypeName};
+use quorate_core::mutant::Mutant;
 use quorate_core::schema::{AllowedSubject, Member, Schema};
 
-use crate::mutants::Mutant;
 use crate::vocabulary::{Atom, Tier};
 
 /// The objects of a type, or one userset of each.

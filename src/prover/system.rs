@@ -10,12 +10,12 @@
 //!   the same set, if the step before did. So a permission that a change leaves alone is one formula in both schemas.
 
 use quorate_core::model::CaveatName;
+use quorate_core::mutant::Mutant;
 
 use crate::budget::{Exhausted, Meter};
 use crate::components::{components, is_cycle};
 use crate::formula::{Formula, Formulas, Node, Variable, index_in};
 use crate::interner::Interner;
-use crate::mutants::Mutant;
 use crate::subjects::Askers;
 use crate::translation::Translation;
 use crate::vocabulary::{Atom, Vocabulary};
@@ -99,7 +99,9 @@ impl System {
             let mut split = Interner::default();
             let classes = system.classes.iter().zip(&bodies).map(|pair| Variable(split.intern(pair) as usize));
             let classes: Vec<Variable> = classes.collect();
-            if split.len() <= class_count || (round == 1 && Mutant::MergeAtFirstSight.is_on()) {
+            let is_stable = split.len() <= class_count;
+            let is_stable = if Mutant::MergeAtFirstSight.is_on() { is_stable || round == 1 } else { is_stable };
+            if is_stable {
                 system.bodies = vec![Formula::FALSE; class_count];
                 system.classes.iter().zip(bodies).for_each(|(class, body)| system.bodies[class.0] = body);
                 break;
@@ -127,7 +129,7 @@ impl System {
             let is_recursive = is_cycle(&component, &references.all);
             for variable in component {
                 self.is_recursive[variable] = is_recursive;
-                self.paradoxes[variable] = paradox.filter(|_| !Mutant::ExclusionCyclesAreProved.is_on());
+                self.paradoxes[variable] = if Mutant::ExclusionCyclesAreProved.is_on() { None } else { paradox };
                 self.is_edited[variable] = is_edited;
             }
         }
@@ -150,7 +152,8 @@ impl System {
             if is_iterated {
                 component.iter().for_each(|variable| self.written_out[*variable] = Some(Formula::FALSE));
             }
-            let rounds = if is_iterated && !Mutant::OneLocalRound.is_on() { component.len() } else { 1 };
+            let rounds = if is_iterated { component.len() } else { 1 };
+            let rounds = if Mutant::OneLocalRound.is_on() { 1 } else { rounds };
             for variable in (0..rounds).flat_map(|_| component) {
                 bodies[*variable] = self.import(translation, translation.bodies[*variable], meter)?;
                 self.written_out[*variable] = is_monotone.then_some(bodies[*variable]);

@@ -10,6 +10,7 @@ use std::rc::Rc;
 
 use foldhash::HashMap;
 use quorate_core::model::{CaveatName, RelationName, TypeName};
+use quorate_core::mutant::Mutant;
 use quorate_core::schema::{
     AllowedSubject, Argument, ArrowKind, AttributeDefault, AttributeHolder, AttributeRef, AttributeType, Call,
     InvalidTuples, Member, Rewrite, Schema, TypeRestriction, WildcardSubjects,
@@ -18,7 +19,6 @@ use quorate_core::schema::{
 use crate::budget::{Exhausted, Meter};
 use crate::formula::{Formula, Formulas, Node, Variable};
 use crate::interner::Interner;
-use crate::mutants::Mutant;
 use crate::subjects::Subjects;
 use crate::values::result_for_default;
 use crate::vocabulary::{Atom, Attribute, DefaultValue, Invocation, Label, LabelId, Operand, Side, Tier, Vocabulary};
@@ -160,7 +160,8 @@ impl<'a> Translation<'a> {
         }
         // A userset has itself, whatever its rewrite says. That also covers a relationship that names the userset.
         let tier = self.subjects.tier_of(&at.object_type, &at.name);
-        if tier <= self.subjects.last_tier && !Mutant::UsersetLacksItself.is_on() {
+        let can_be_subject = if Mutant::UsersetLacksItself.is_on() { false } else { tier <= self.subjects.last_tier };
+        if can_be_subject {
             let object_type = at.object_type.clone();
             reasons.push(self.atom(Atom::IsSubject { object_type, relation: Some(at.name.clone()), tier }));
         }
@@ -225,8 +226,9 @@ impl<'a> Translation<'a> {
             const STATES: [[bool; 2]; 4] = [[true, true], [false, false], [true, false], [false, true]];
             let states = match &kind.caveat {
                 Some(name) if self.has_changed(name) => 4,
-                Some(_) if !Mutant::CaveatsAlwaysHold.is_on() => 2,
-                Some(_) | None => 1,
+                Some(_) if Mutant::CaveatsAlwaysHold.is_on() => 1,
+                Some(_) => 2,
+                None => 1,
             };
             for holds in STATES.into_iter().take(states) {
                 let (object_type, relation) = key.clone();
@@ -246,7 +248,8 @@ impl<'a> Translation<'a> {
             lines.flat_map(str::split_whitespace).collect()
         };
         let differs = || match (old.caveats.get(name), new.caveats.get(name)) {
-            (Some(before), Some(after)) if before != after && !Mutant::ChangedCaveatIsSame.is_on() => {
+            _ if Mutant::ChangedCaveatIsSame.is_on() => false,
+            (Some(before), Some(after)) if before != after => {
                 old.outline.is_model != new.outline.is_model
                     || before.parameters() != after.parameters()
                     || without_layout(before.expression()) != without_layout(after.expression())
@@ -263,12 +266,17 @@ impl<'a> Translation<'a> {
         if label.is_accepted[at.side] {
             return Some(label.holds[at.side]);
         }
-        if schema.strangers == InvalidTuples::Ignored && !Mutant::StaleTuplesAlwaysExclude.is_on() {
+        let is_ignored =
+            if Mutant::StaleTuplesAlwaysExclude.is_on() { false } else { schema.strangers == InvalidTuples::Ignored };
+        if is_ignored {
             return None;
         }
         // Nobody escapes a ban because this schema does not accept it, or does not know its caveat.
         let lacks_caveat = label.kind.caveat.as_ref().is_some_and(|name| !schema.caveats.contains_key(name));
-        Some(at.excludes && (lacks_caveat || label.holds[at.side]) && !Mutant::StaleTuplesNeverExclude.is_on())
+        if Mutant::StaleTuplesNeverExclude.is_on() {
+            return Some(false);
+        }
+        Some(at.excludes && (lacks_caveat || label.holds[at.side]))
     }
 
     /// The subject is among those of the relationships under the name of `at`.
@@ -287,8 +295,8 @@ impl<'a> Translation<'a> {
                     self.any(id, Meaning::Fact(is_subject))
                 }
                 AllowedSubject::Wildcard(object_type) => {
-                    let with_usersets =
-                        schema.everyone == WildcardSubjects::WithUsersets && !Mutant::WildcardsWithoutUsersets.is_on();
+                    let with_usersets = schema.everyone == WildcardSubjects::WithUsersets;
+                    let with_usersets = if Mutant::WildcardsWithoutUsersets.is_on() { false } else { with_usersets };
                     let both = [Atom::Wildcard(id), Atom::SubjectHasType { object_type, with_usersets }];
                     let both = both.map(|atom| self.atom(atom));
                     self.formulas.and(both.into())
@@ -342,9 +350,10 @@ impl<'a> Translation<'a> {
                 }
             }
         }
-        if kind == ArrowKind::Any || !Mutant::AllOfNothing.is_on() {
-            all.push(self.formulas.or(some));
+        if Mutant::AllOfNothing.is_on() && kind == ArrowKind::All {
+            return Ok(self.formulas.and(all));
         }
+        all.push(self.formulas.or(some));
         Ok(self.formulas.and(all))
     }
 
@@ -378,7 +387,7 @@ impl<'a> Translation<'a> {
         subject_type: Option<&TypeName>,
         meter: &mut Meter<'_>,
     ) -> Result<Formula, Exhausted> {
-        let unknown_counts = at.excludes && !Mutant::UnknownCallIsFalse.is_on();
+        let unknown_counts = if Mutant::UnknownCallIsFalse.is_on() { false } else { at.excludes };
         let (unknown, holds) = match call {
             Call::Flag(read) | Call::Has(read) => {
                 let Some(attribute) = self.attribute(at, read, subject_type) else { return Ok(Formula::FALSE) };
@@ -518,8 +527,13 @@ impl<'a> Translation<'a> {
         let is_of_subject = read.holder == AttributeHolder::Subject;
         let holder_type = if is_of_subject { subject_type? } else { &at.object_type }.clone();
         let in_schema = |side: Side| self.schemas[side].attribute(holder_type.as_str(), read.name.as_str());
-        let of_other = || in_schema(1 - at.side).filter(|_| Mutant::SubjectAttributesOfEitherSchema.is_on());
-        let AttributeType { value, is_set } = in_schema(at.side).or_else(of_other)?;
+        let declared = in_schema(at.side);
+        let declared = if Mutant::SubjectAttributesOfEitherSchema.is_on() {
+            declared.or(in_schema(1 - at.side))
+        } else {
+            declared
+        };
+        let AttributeType { value, is_set } = declared?;
         Some(Attribute { is_of_subject, holder_type, name: read.name.clone(), value_type: value, is_set })
     }
 }

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_core::model::{StoreId, TimestampMs, TupleKey};
+use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::{BootInstant, monotonic};
-use quorate_runtime::mutants::Mutant;
 use quorate_runtime::telemetry::METRICS;
 use quorate_runtime::{log_debug, log_error, log_warn};
 use quorate_state_machine::{Applied, ClusterSettings, CommandBody, FeatureLevel, Outcome, RemoveExpired};

@@ -45,8 +45,8 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{RaftState, ServerState};
 use parking_lot::Mutex;
 use quorate_core::model::{NodeId, Revision};
+use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
-use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::{FeatureLevel, codec};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -258,9 +258,9 @@ impl LeaderConfirmation {
         let is_recent = |asked| monotonic().saturating_duration_since(asked) <= self.timeout();
         let last_answer = self.peers.routes().last_answer(asker.node_id);
         let is_reached = last_answer.is_some_and(|(process, asked)| process == asker.process && is_recent(asked));
-        (leadership.is_backed_by(asker.vote) || Mutant::AnyAskerCounts.is_on())
-            && (is_reached || Mutant::CopiesTakePart.is_on())
-            && self.peers.standing().obstacle(MessageKind::ReportVote).is_none()
+        let is_reached = if Mutant::CopiesTakePart.is_on() { true } else { is_reached };
+        let is_backed = if Mutant::AnyAskerCounts.is_on() { true } else { leadership.is_backed_by(asker.vote) };
+        is_backed && is_reached && self.peers.standing().obstacle(MessageKind::ReportVote).is_none()
     }
 
     /// Time limit for a round, and for a question.

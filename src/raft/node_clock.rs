@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_core::model::{ClockGuard, ClockJump, ClockReading, NodeId, TimeBounds, TimestampMs};
+use quorate_core::mutant::Mutant;
 use quorate_io::atomic_file::{self, Access, Durability};
 use quorate_runtime::clock::{BootInstant, WallClock};
-use quorate_runtime::mutants::Mutant;
 use quorate_runtime::telemetry::{METRICS, Warning, WarningKind};
 use quorate_runtime::{log_info, log_warn};
 use quorate_state_machine::codec;
@@ -68,8 +68,10 @@ pub(crate) struct ClockReport {
 impl ClockReport {
     /// The time that has passed by both the trusted time and the wall clock.
     pub(crate) fn earliest(self) -> TimestampMs {
-        let jump = self.jump.filter(|_| !Mutant::DoubtEndsSuspensions.is_on());
-        TimestampMs(self.time.0.saturating_add_signed(jump.map_or(0, |jump| jump.ahead_ms.min(0))))
+        if Mutant::DoubtEndsSuspensions.is_on() {
+            return self.time;
+        }
+        TimestampMs(self.time.0.saturating_add_signed(self.jump.map_or(0, |jump| jump.ahead_ms.min(0))))
     }
 }
 
@@ -197,7 +199,10 @@ impl WallClock for NodeClock {
     fn bounds(&self) -> TimeBounds {
         self.with_guard(|guard, reading| {
             let trusted = guard.observe(reading);
-            TimeBounds::between(trusted, if Mutant::DoubtKeepsGrants.is_on() { trusted } else { reading.wall })
+            if Mutant::DoubtKeepsGrants.is_on() {
+                return TimeBounds::between(trusted, trusted);
+            }
+            TimeBounds::between(trusted, reading.wall)
         })
     }
 }

@@ -13,11 +13,10 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
-use quorate_core::enforcement::ReadLeaseRule;
 use quorate_core::model::Revision;
-use quorate_runtime::clock::monotonic;
 #[cfg(feature = "testing")]
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
+use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::{METRICS, part_of_trace, seconds};
 use quorate_state_machine::apply::ClusterSettings;
 use quorate_state_machine::codec::RECORD_BYTES;
@@ -134,7 +133,7 @@ impl Proposer {
     /// Proposes on this node, which must lead, for its own clients and for those of the nodes that forward. Says whether the
     /// outcome may be reported yet.
     pub(crate) async fn propose_for_client(&self, op_id: u128, body: Arc<CommandBody>) -> Attempt {
-        let awaits_holders = body.awaits_holders() && ReadLeaseRule::WriteWaits.holds();
+        let awaits_holders = if Mutant::WriteSkipsHolders.is_on() { false } else { body.awaits_holders() };
         match self.propose_here(op_id, body).await {
             Attempt::Applied(applied) if awaits_holders && self.stable.get() < applied.revision => {
                 Attempt::Unstable(applied)

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
-use quorate_runtime::mutants::Mutant;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{Instrument as _, Span};
@@ -96,7 +96,7 @@ where
                     pace.record(begun, monotonic());
                 }
                 // A result is also good for those who asked earlier, and whose own call is late or lost.
-                let is_good_for = |call: u64| call < ended || Mutant::ReadJoinsEarlierRound.is_on();
+                let is_good_for = |call: u64| if Mutant::ReadJoinsEarlierRound.is_on() { true } else { call < ended };
                 batches.retain_mut(|(call, batch)| {
                     let is_answered = *call == ended || (answer.is_ok() && is_good_for(*call));
                     if is_answered {

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, join_all};
 use quorate_core::model::{ClockGuard, Effect, Error, ErrorCode, NodeId, TimestampMs, TupleKey};
+use quorate_core::mutant::Mutant;
 use quorate_runtime::log_warn;
-use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::{CommandBody, FeatureLevel, RepairTime, codec};
 use quorate_storage::store::{ExpiredPage, StateStore, StoreError};
 use serde::{Deserialize, Serialize};
@@ -178,7 +178,10 @@ impl TimeRepair {
         let to = self.clock.wall();
         let plan = blocking::run_blocking(move || Ok::<_, io::Error>(TimeRepairPlan::read(&*store, from, to))).await;
         let plan = plan.map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))??;
-        if dry_run || !plan.is_needed || Mutant::RepairByOneClock.is_on() {
+        if Mutant::RepairByOneClock.is_on() {
+            return Ok(plan);
+        }
+        if dry_run || !plan.is_needed {
             return Ok(plan);
         }
         // A repair brings access back, so no single clock decides it.

@@ -4,7 +4,6 @@
 
 pub mod clock;
 pub mod config;
-pub mod mutants;
 pub mod request_attributes;
 pub mod security;
 pub mod sharing;

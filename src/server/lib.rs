@@ -10,7 +10,7 @@ pub use quorate_audit as audit;
 pub use quorate_consistency as consistency;
 pub use quorate_core::{caveat, enforcement, engine, model, schema, text_encoding};
 pub use quorate_raft as raft;
-pub use quorate_runtime::{clock, config, mutants, request_attributes, security, telemetry};
+pub use quorate_runtime::{clock, config, request_attributes, security, telemetry};
 pub use quorate_service as service;
 pub use quorate_state_machine as state_machine;
 pub use quorate_storage::{graph, store};

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use quorate_core::engine::{self, Budget, CancelToken, CheckItem, Explanation, ExplanationLimits};
 use quorate_core::model::{Decision, Error, SubjectRef};
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_runtime::telemetry::part_of_trace;
 use quorate_storage::store::StorageTier;
 

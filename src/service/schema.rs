@@ -13,9 +13,9 @@ use quorate_core::model::{
     Error, ErrorCode, FilterIndex, IdempotencyKey, Language, ModelUlid, Revision, SchemaVersionId, TimestampMs,
     TupleKey, limits,
 };
+use quorate_core::mutant::Mutant;
 use quorate_core::schema::Schema;
 use quorate_core::schema::compatibility::{OrphanFilter, never_allowed, orphaning};
-use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::{ProposalResult, SchemaRefusal};
 pub use reflection::{ComputableQuestion, ReflectionAnswer};
 
@@ -193,7 +193,8 @@ impl SchemaService {
             // Apply refuses the change unless this view's schema is still in force, so what holds here holds there.
             if let Predecessor::Only(expected) = predecessor {
                 let active = view.metadata().schema()?.map(|stored| stored.id());
-                if active != expected && !Mutant::ReplaceAnySchema.is_on() {
+                let active = if Mutant::ReplaceAnySchema.is_on() { expected } else { active };
+                if active != expected {
                     return Ok(Precheck::Refused(superseded(expected, active)));
                 }
             }

@@ -15,7 +15,7 @@ use quorate_core::model::{
     Error, ErrorCode, Lineage, Revision, StoreId, Tuple, TupleFilter, TupleKey, TupleUpdate, TypeName, UpdateKind,
     WriteRecord, limits,
 };
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_runtime::sharing::Client;
 use quorate_storage::store::{ChangeRecord, ReadView, history_hashes};
 use tokio::time::MissedTickBehavior;

@@ -1,4 +1,4 @@
-//! Deliberate bugs (`src/runtime/mutants.rs`): the simulation must find each, by an invariant that the bug breaks. A
+//! Deliberate bugs (`src/core/mutant/table.rs`): the simulation must find each, by an invariant that the bug breaks. A
 //! simulation that passes in spite of them proves nothing.
 
 use std::process::ExitCode;

@@ -140,7 +140,7 @@ pub(super) const MUTANTS: [Mutant; 46] = [
     },
     Mutant {
         id: "M10",
-        name: "judged-at-propose",
+        name: "validated-at-propose",
         bug: "preconditions are evaluated where a write is proposed, and not where it is applied",
         plan: CALM,
         meant: &[Property::ExactlyOnce, Property::Registers],

@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use quorate_core::model::Backoff;
+use quorate_core::mutant::Mutant;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::shipping::{DIVERGED, LogCursor};
 use super::{Cluster, Complaints, FullBackupStatus, LogRead, Progress, Route, Schedule};
-use crate::mutant::Mutant;
 use crate::restore::MAX_SKEW_MS;
 use crate::{
     Ancestry, BackupError, Entry, ErrorKind, Listing, Manifest, Plan, Planner, Position, Predecessors, Segment,
@@ -102,7 +102,11 @@ impl<'a, C: Cluster> Keeper<'a, C> {
     fn shipped(&self, progress: Progress) {
         self.works_for(MAX_STALL);
         self.has_shipped.set(true);
-        if self.checked_at.get().elapsed() < CHECK_LIFETIME || Mutant::StatusIsNotChecked.is_on() {
+        if Mutant::StatusIsNotChecked.is_on() {
+            self.progress.set(Some(progress));
+            return;
+        }
+        if self.checked_at.get().elapsed() < CHECK_LIFETIME {
             self.progress.set(Some(progress));
         }
     }
@@ -221,7 +225,10 @@ impl<'a, C: Cluster> Keeper<'a, C> {
     /// Compares each segment that a restore needs with its hash: once, and again if its size changes. Marks the damaged ones.
     async fn verify_segments(&self, listing: &mut Listing, verified: &mut VerifiedSegments) -> Result<(), BackupError> {
         let Ok(plan) = Planner::new(listing).plan(Target::Latest) else { return Ok(()) };
-        let is_due = |segment: &Segment| !verified.contains(&segment.content()) && !Mutant::SegmentsAreNotRead.is_on();
+        if Mutant::SegmentsAreNotRead.is_on() {
+            return Ok(());
+        }
+        let is_due = |segment: &Segment| !verified.contains(&segment.content());
         let due = Vec::from_iter(plan.segments.into_iter().rev().filter(is_due).take(SEGMENTS_PER_CHECK));
         let check = async |segment: Segment| (self.route.archive.check_segment(&segment).await, segment);
         let mut checks = stream::iter(due).map(check).buffered(CONCURRENT_SEGMENTS);

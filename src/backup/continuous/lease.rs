@@ -7,11 +7,11 @@ use std::pin::pin;
 use std::time::Duration;
 
 use quorate_core::model::Lineage;
+use quorate_core::mutant::Mutant;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::keeper::Keeper;
 use super::{Cluster, Complaints, LocationStatus, Overview, Progress, Report, Route, Schedule};
-use crate::mutant::Mutant;
 use crate::{Archive, BackupError, ErrorKind, PublicKeys};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
@@ -174,7 +174,9 @@ impl<C: Cluster> Process<'_, C> {
         let mut left_at = None;
         loop {
             sleep(REPORT_INTERVAL).await;
-            if keeper.is_working() || Mutant::LeaseNeedsNoProgress.is_on() {
+            let is_working = keeper.is_working();
+            let is_working = if Mutant::LeaseNeedsNoProgress.is_on() { true } else { is_working };
+            if is_working {
                 left_at = None;
                 match self.cluster.report(self.report_of(cluster, keeper)).await {
                     Ok(true) => {}

@@ -9,8 +9,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use quorate_core::mutant::Mutant;
+
 use super::{Cluster, Route};
-use crate::mutant::Mutant;
 use crate::plan::Ranked;
 use crate::{BackupError, ErrorKind, Listing, Plan, Planner, Target};
 
@@ -101,7 +102,10 @@ impl Schedule {
                 cluster.note(&format!("warning: an older full backup stays: {error}"));
                 Ok(error)
             };
-            for Plan { full, segments, .. } in replacements.iter().filter(|_| !Mutant::RetentionReadsNothing.is_on()) {
+            for Plan { full, segments, .. } in &replacements {
+                if Mutant::RetentionReadsNothing.is_on() {
+                    break;
+                }
                 for file in &full.files {
                     if let Err(error) = archive.check(full, file).await {
                         listing.entry_mut(&full.name).damage = Some(is_damage(error)?);

@@ -18,12 +18,12 @@ mod tests;
 use std::collections::BTreeSet;
 
 use quorate_core::model::{Lineage, TimestampMs};
+use quorate_core::mutant::Mutant;
 
 pub(crate) use self::order::Ranked;
 use self::order::{descends, rank};
 use crate::listing::Miss;
 use crate::log::link;
-use crate::mutant::Mutant;
 use crate::{BackupError, Entry, ErrorKind, Listing, Manifest, Position, Segment};
 
 /// How far one of two logs that are shipped side by side can be ahead of the other.
@@ -302,8 +302,10 @@ impl<'a> Planner<'a> {
     /// When a restore or a recovery replaced `cluster`, if a backup says so. Later states of `cluster` do not count.
     pub(crate) fn replaced_ms(&self, cluster: Lineage) -> Option<u64> {
         let ancestries = self.listing.manifests().filter_map(|it| it.predecessors.as_ref()?.ancestry.as_ref());
-        let time = ancestries.filter_map(|ancestry| *ancestry.get(&cluster)?).min();
-        time.filter(|_| !Mutant::ReplacedClusterCounts.is_on())
+        if Mutant::ReplacedClusterCounts.is_on() {
+            return None;
+        }
+        ancestries.filter_map(|ancestry| *ancestry.get(&cluster)?).min()
     }
 
     fn is_replaced_at(&self, cluster: Lineage, time: u64) -> bool {

@@ -8,8 +8,8 @@
 use std::collections::BTreeSet;
 
 use quorate_core::model::Lineage;
+use quorate_core::mutant::Mutant;
 
-use crate::mutant::Mutant;
 use crate::{Ancestry, Entry, Listing, Manifest, Position, Predecessors, StateInfo};
 
 /// A backup that is not stale, with its standing among the others.

@@ -25,12 +25,12 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt as _};
 use parking_lot::Mutex;
 use quorate_core::model::Lineage;
+use quorate_core::mutant::Mutant;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::{Instant, sleep};
 
 use self::bucket::{Bucket, Connection, Removal, Weather, archive};
 use self::site::{Machine, Record, Site, Status, write_files};
-use crate::mutant::{CHOSEN, Mutant};
 use crate::{
     Ancestry, BackupError, ErrorKind, Location, Plan, PrivateKeys, PublicKeys, Schedule, StateInfo, Target, restore,
     run_continuously,
@@ -480,8 +480,7 @@ fn simulate<T>(seed: u64, story: impl AsyncFnOnce(World) -> T) -> T {
     })
 }
 
-fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
-    CHOSEN.set(mutant);
+fn run(seed: u64) -> Result<(), String> {
     simulate(seed, async |mut world: World| {
         for _ in 0..EVENTS {
             world.happen().await?;
@@ -496,8 +495,7 @@ fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
 fn a_restore_gives_what_the_status_promised() {
     let usual = (0..number_in("QUORATE_SEEDS").unwrap_or(SEEDS)).chain(ONCE_FAILED);
     let seeds = number_in("QUORATE_SEED").map_or_else(|| Vec::from_iter(usual), |seed| vec![seed]).into_iter();
-    let failures =
-        Vec::from_iter(seeds.filter_map(|seed| Some(format!("QUORATE_SEED={seed}: {}", run(seed, None).err()?))));
+    let failures = Vec::from_iter(seeds.filter_map(|seed| Some(format!("QUORATE_SEED={seed}: {}", run(seed).err()?))));
     assert!(failures.is_empty(), "\n{}", failures.join("\n"));
 }
 
@@ -514,7 +512,7 @@ fn each_mutant_is_caught() {
         (Mutant::LeaseNeedsNoProgress, 1, "no standby took over"),
     ] {
         let caught = (first..first + 300)
-            .find_map(|seed| Some((seed, run(seed, Some(mutant)).err().filter(|it| it.contains(symptom))?)));
+            .find_map(|seed| Some((seed, mutant.during(|| run(seed)).err().filter(|it| it.contains(symptom))?)));
         println!("{mutant:?}: {caught:?}");
         assert!(caught.is_some(), "{mutant:?} survives");
     }

@@ -18,6 +18,7 @@ use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::note;
 use quorate_cli_data::floor::{self, FloorsByType};
 use quorate_core::model::Language;
+use quorate_core::mutant::Mutant;
 use quorate_wire::quorate::v1::floor::Least;
 use quorate_wire::quorate::v1::{
     Floor, GetFloorsRequest, GetFloorsResponse, GetRolloutRequest, ListSuspensionsRequest, SetFloorsRequest, Suspension,
@@ -150,7 +151,9 @@ impl RestrictionCopy {
                 Err(error) if error.code() == Code::Unimplemented => Ok(None),
                 Err(error) => Err(Failure::from(error).at(format_args!("the rollout of the {name}"))),
             };
-            if let Some(rollout) = self.unless_skipped(rollout)?.filter(|_| !ignores_rollouts()) {
+            let rollout = self.unless_skipped(rollout)?;
+            let rollout = if Mutant::MoveIgnoresRollout.is_on() { None } else { rollout };
+            if let Some(rollout) = rollout {
                 let message = format!(
                     "the {name} has a rollout of the schema version {}, so it decides checks by another schema than the other side",
                     rollout.version
@@ -287,7 +290,9 @@ impl RestrictionCopy {
 
     async fn read_source(&self) -> Result<Option<Restrictions>, Failure> {
         let mut read = self.read(&self.source).await.map_err(|failure| failure.at("the restrictions of the source"))?;
-        if let Some(restrictions) = read.as_mut().filter(|_| leaves_suspensions_behind()) {
+        if Mutant::MoveWithoutSuspensions.is_on()
+            && let Some(restrictions) = &mut read
+        {
             restrictions.suspensions = Some(Vec::new());
         }
         Ok(read)
@@ -372,16 +377,6 @@ pub(super) async fn tighten_at_stop(copies: Vec<&mut RestrictionCopy>) -> Result
         tightened?;
     }
     Ok(())
-}
-
-/// A deliberate bug. See `src/runtime/mutants.rs`.
-fn leaves_suspensions_behind() -> bool {
-    quorate_core::mutant::chosen() == Some("move-without-suspensions")
-}
-
-/// Another one.
-fn ignores_rollouts() -> bool {
-    quorate_core::mutant::chosen() == Some("move-ignores-rollout")
 }
 
 fn listed<'r>(restrictions: &'r Restrictions, side: &str) -> Result<&'r [Suspension], Failure> {

@@ -16,6 +16,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_core::mutant::Mutant;
 use serde::{Deserialize, Serialize};
 
 use super::horizons::{Horizons, is_zero, milliseconds};
@@ -70,11 +71,6 @@ const INNER_STEP: u64 = 32;
 /// The most servers whose transactions are remembered.
 const MAX_SERVERS: usize = 16;
 
-/// A deliberate bug: a change with an earlier position counts as repeated, however late it was committed.
-fn trusts_positions() -> bool {
-    quorate_core::mutant::chosen() == Some("positions-outlast-a-move")
-}
-
 impl VersionOrder {
     /// The version of the next change, wherever it comes from: newer than all before.
     pub(super) fn next(&mut self) -> RowVersion {
@@ -120,7 +116,10 @@ impl VersionOrder {
 
     /// For a change that is certainly new: the position that all earlier transactions of its log precede.
     pub(super) fn log_reached_by(&self, origin: &Origin) -> Option<u64> {
-        let is_new = origin.snapshot == SnapshotMarker::No && self.horizons.is_later(origin) && !trusts_positions();
+        if Mutant::PositionsOutlastAMove.is_on() {
+            return None;
+        }
+        let is_new = origin.snapshot == SnapshotMarker::No && self.horizons.is_later(origin);
         match origin.commits {
             CommitOrder::After(commit) => commit.or(origin.position),
             CommitOrder::Binlog { .. } => origin.position,
@@ -148,7 +147,8 @@ impl VersionOrder {
                 let latest = known.map_or(self.horizons.committed_at(), |last| last.time);
                 let time = latest.max(milliseconds(origin.time));
                 let is_later = latest > 0 && time > latest;
-                let is_new = self.is_new(gtid, origin.time) || (is_later && !trusts_positions());
+                let is_later = if Mutant::PositionsOutlastAMove.is_on() { false } else { is_later };
+                let is_new = self.is_new(gtid, origin.time) || is_later;
                 if origin.snapshot == SnapshotMarker::No {
                     self.horizons.note(Some(position), origin);
                     if let Some(generation) = self.horizons.earlier_generation(Some(position), origin) {

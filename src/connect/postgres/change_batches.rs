@@ -6,6 +6,8 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
+use quorate_core::mutant::Mutant;
+
 use super::column_types::{LAST_BUILT_IN, bind, kind_named, kind_of};
 use super::error::PostgresError;
 use super::pgoutput::{Lsn, Message, OldRow, Relation, decode};
@@ -42,17 +44,11 @@ pub(super) struct FollowedTable {
 impl FollowedTables {
     /// The table that `relation` describes; `None` if it is not mapped.
     fn find(&self, relation: &Relation) -> Option<&FollowedTable> {
-        if !is_known_by_name() {
-            return self.tables.get(&relation.id);
+        if Mutant::TablesByName.is_on() {
+            return self.tables.values().find(|it| it.name.schema == relation.schema && it.name.name == relation.name);
         }
-        let is_it = |table: &&FollowedTable| table.name.schema == relation.schema && table.name.name == relation.name;
-        self.tables.values().find(is_it)
+        self.tables.get(&relation.id)
     }
-}
-
-/// A deliberate bug: the stream finds tables by their names. See `src/runtime/mutants.rs`.
-fn is_known_by_name() -> bool {
-    quorate_core::mutant::chosen() == Some("tables-by-name")
 }
 
 /// The changes up to a position.

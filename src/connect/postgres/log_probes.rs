@@ -9,6 +9,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use quorate_core::mutant::Mutant;
 use tokio::sync::watch;
 
 use super::address::Address;
@@ -44,9 +45,9 @@ impl LogProbes {
 
     /// Removes the probes up to the `stored` position, and returns the time of the last one.
     pub(super) fn take_reached(&self, stored: Lsn) -> Option<u64> {
-        let needs_no_stream = quorate_core::mutant::chosen() == Some("probe-needs-no-stream");
+        let stored = if Mutant::ProbeNeedsNoStream.is_on() { Lsn(u64::MAX) } else { stored };
         let mut pending = self.pending();
-        let reached = pending.iter().take_while(|probe| probe.end <= stored || needs_no_stream).count();
+        let reached = pending.iter().take_while(|probe| probe.end <= stored).count();
         pending.drain(..reached).next_back().map(|probe| probe.time_ms)
     }
 

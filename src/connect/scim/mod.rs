@@ -37,8 +37,3 @@ pub use position::describe;
 pub use preview::preview;
 pub use server::{BearerTokens, ScimEndpoint, TokenFileError};
 pub use tables::ScimTables;
-
-/// Whether the deliberate bug of this name is on. See `src/runtime/mutants.rs`.
-fn is_mutant(name: &str) -> bool {
-    quorate_core::mutant::chosen() == Some(name)
-}

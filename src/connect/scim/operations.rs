@@ -4,15 +4,16 @@
 use http::{Method, StatusCode};
 use jiff::Timestamp;
 use quorate_core::model::limits;
+use quorate_core::mutant::Mutant;
 use serde_json::{Value, json};
 
 use super::attributes::ResourceKind;
 use super::directory::{Directory, Resource, RowId};
+use super::discovery;
 use super::message::{ScimError, ScimRequest, ScimResponse, shown};
 use super::patch::{Draft, deactivates};
 use super::search::Parameters;
 use super::tables::{ScimTables, content};
-use super::{discovery, is_mutant};
 
 /// What a resource may still grow by after it was accepted: its version and its round get more digits, and it may become a
 /// successor.
@@ -173,7 +174,10 @@ impl<'o> Operations<'o> {
         let mut resource = Resource { attributes, is_active, round, ..before.cloned().unwrap_or_default() };
         let subject = self.tables.subject(self.directory, &resource);
         if subject != resource.subject {
-            if let Some(former) = resource.subject.take().filter(|_| !is_mutant("leaver-forgets-names")) {
+            if Mutant::LeaverForgetsNames.is_on() {
+                resource.subject = None;
+            }
+            if let Some(former) = resource.subject.take() {
                 resource.former_subjects.insert(former, resource.is_successor);
             }
             resource.former_subjects.retain(|former, _| Some(former) != subject.as_ref());
@@ -288,10 +292,10 @@ impl<'o> Operations<'o> {
     /// that the newcomer would inherit what was given to somebody else.
     fn check_external_id(&self, id: &str, before: &Resource, after: &Resource) -> Result<(), ScimError> {
         let Some(known) = before.attributes["externalId"].as_str() else { return Ok(()) };
-        if after.attributes["externalId"] == known
-            || self.tables.allows_external_id_change
-            || is_mutant("name-is-a-person")
-        {
+        if Mutant::NameIsAPerson.is_on() {
+            return Ok(());
+        }
+        if after.attributes["externalId"] == known || self.tables.allows_external_id_change {
             return Ok(());
         }
         let kind = before.kind();

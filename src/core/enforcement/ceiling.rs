@@ -3,9 +3,12 @@
 
 use std::time::Duration;
 
-use super::SafetyRule;
+use crate::mutant::Mutant;
 
 /// Whether a point may answer from a state of this age. `None` is an unknown age, which may be any.
 pub fn is_within_ceiling(age: Option<Duration>, ceiling: Duration) -> bool {
-    !SafetyRule::Ceiling.holds() || age.is_some_and(|age| age <= ceiling)
+    if Mutant::EdgeWithoutCeiling.is_on() {
+        return true;
+    }
+    age.is_some_and(|age| age <= ceiling)
 }

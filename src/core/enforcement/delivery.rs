@@ -4,7 +4,7 @@
 //! Most writes change nothing that a point holds. It decides the same with and without them, so it need not confirm
 //! them: the node that reads the log for it confirms them in its place, also when the point is silent or has ended.
 
-use super::SafetyRule;
+use crate::mutant::Mutant;
 
 /// What a node has told a point, and what the point has confirmed. Indexes never go back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -64,7 +64,8 @@ impl DeliveryState {
 
     /// The index that the point decides by, at least: its answers are the same as from the state there.
     pub fn decides_by(&self) -> u64 {
-        let read = if self.is_current() || !SafetyRule::SpeakForWhoKnows.holds() { self.read } else { 0 };
+        let read = if self.is_current() { self.read } else { 0 };
+        let read = if Mutant::PointSpokenForEarly.is_on() { self.read } else { read };
         self.confirmed.max(self.settled).max(read)
     }
 }

@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{DRIFT_PERCENT, SafetyRule};
+use super::DRIFT_PERCENT;
+use crate::mutant::Mutant;
 
 /// A registered point, as recorded in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -55,11 +56,11 @@ impl LeaseTable {
     pub fn follow(&mut self, term: u64, registered: impl IntoIterator<Item = PointRegistration>, now: Duration) {
         if term != self.term {
             let kept =
-                if SafetyRule::GiveUpInSameTerm.holds() { BTreeMap::new() } else { std::mem::take(&mut self.points) };
+                if Mutant::PointGivenUpLate.is_on() { std::mem::take(&mut self.points) } else { BTreeMap::new() };
             *self = Self { term, points: kept };
         }
         let before = std::mem::take(&mut self.points);
-        let just_renewed = Some(now).filter(|_| SafetyRule::LeasesOutliveLeaders.holds());
+        let just_renewed = if Mutant::LeasesEndWithLeader.is_on() { None } else { Some(now) };
         self.points = registered
             .into_iter()
             .map(|PointRegistration { instance, at, lease: _ }| {
@@ -80,7 +81,8 @@ impl LeaseTable {
     /// `asked` is when a majority was asked whether this node leads, and `None` unless the majority confirmed it. The state
     /// that this table follows must have been read after `asked`.
     pub fn grant(&mut self, instance: u64, at: u64, arrived: Duration, asked: Option<Duration>) -> bool {
-        if SafetyRule::GrantByMajority.holds() && asked.is_none_or(|asked| asked < arrived) {
+        let asked = if Mutant::LeaseWithoutMajority.is_on() { Some(arrived) } else { asked };
+        if asked.is_none_or(|asked| asked < arrived) {
             return false;
         }
         let Some(known) = self.registered(instance, at).filter(|known| !known.given_up) else { return false };
@@ -103,11 +105,10 @@ impl LeaseTable {
         }
         // A point that is not in this table yet may have renewed its lease just now.
         let left = known.map_or(max_lease_remainder(point.lease), |known| left(known, point.lease, now));
-        if left.is_zero() || !SafetyRule::AwaitSilent.holds() {
-            PointReadiness::Silent
-        } else {
-            PointReadiness::MayAllow(left)
+        if Mutant::SilentPointIgnored.is_on() {
+            return PointReadiness::Silent;
         }
+        if left.is_zero() { PointReadiness::Silent } else { PointReadiness::MayAllow(left) }
     }
 
     /// Stops granting renewals for this registration in this term, since the entry that fences it is on its way.
@@ -151,7 +152,10 @@ impl LeaseTable {
 
 /// How long a point can hold the lease of a renewal that arrived just now.
 fn max_lease_remainder(lease: Duration) -> Duration {
-    if SafetyRule::WaitLonger.holds() { lease + lease * DRIFT_PERCENT / 100 } else { lease }
+    if Mutant::LeaseWithoutMargin.is_on() {
+        return lease;
+    }
+    lease + lease * DRIFT_PERCENT / 100
 }
 
 fn left(known: &PointLease, lease: Duration, now: Duration) -> Duration {

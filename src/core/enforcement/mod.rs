@@ -13,7 +13,8 @@
 //!   write waits until each point decides by the write's index, or can hold no lease any more.
 //! - A [`Relay`] stands between the two: a point that serves downstream points.
 //!
-//! Messages decide about live points, a clock only about silent ones. [`SafetyRule`] lists what the promise depends on.
+//! Messages decide about live points, a clock only about silent ones.
+//! [`Mutant::BARRIER`](crate::mutant::Mutant::BARRIER) lists the rules that the guarantee depends on.
 //! Clocks may differ by [`DRIFT_PERCENT`] in speed, and in nothing else.
 //!
 //! `read_leases` uses the same table for another promise: linearizable reads that ask no leader.
@@ -27,7 +28,6 @@ mod point;
 mod predecessor;
 mod read_leases;
 mod relay;
-mod rules;
 #[cfg(test)]
 mod simulation;
 
@@ -37,10 +37,9 @@ pub use leases::{LeaseTable, PointReadiness, PointRegistration};
 pub use point::{CheckGuard, EnforcementPoint};
 pub use predecessor::Predecessor;
 pub use read_leases::{
-    ClockReading, HolderRegistration, LeaseGrantor, LeaseHolder, LeaseRefusal, READ_LEASE, ReadLeaseRule, stable_index,
+    ClockReading, HolderRegistration, LeaseGrantor, LeaseHolder, LeaseRefusal, READ_LEASE, stable_index,
 };
 pub use relay::Relay;
-pub use rules::SafetyRule;
 
 /// By how many percent the leader waits longer than a lease lasts, since its clock may go faster than the point's.
 pub const DRIFT_PERCENT: u32 = 3;

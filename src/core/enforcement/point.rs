@@ -8,9 +8,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use crate::mutant::Mutant;
 use arc_swap::ArcSwap;
-
-use super::SafetyRule;
 
 #[cfg(test)]
 pub(super) mod image;
@@ -81,7 +80,7 @@ impl Default for EnforcementPoint {
 impl EnforcementPoint {
     /// Creates a point without a state. It has no lease, whatever a copy on a disk says.
     pub fn new() -> Self {
-        let lease_end = if SafetyRule::NoLeaseAtStart.holds() { 0 } else { u64::MAX };
+        let lease_end = if Mutant::LeaseBeforeStart.is_on() { u64::MAX } else { 0 };
         Self {
             lease_end: AtomicU64::new(lease_end),
             from: AtomicU64::new(0),
@@ -93,7 +92,7 @@ impl EnforcementPoint {
 
     /// Records that the entry at `registered_at` registered the point, with leases that last for `lease`.
     pub fn registered(&self, registered_at: u64, lease: Duration) {
-        if SafetyRule::NothingBeforeRegistration.holds() {
+        if !Mutant::PointAnswersFromBefore.is_on() {
             self.from.fetch_max(registered_at, SeqCst);
         }
         self.rest().lease = lease;
@@ -132,7 +131,7 @@ impl EnforcementPoint {
         let mut rest = self.rest();
         let (_, sent) = rest.renewals.iter().find(|(sent, _)| *sent == number).copied()?;
         rest.renewals.retain(|(sent, _)| *sent > number);
-        let begins = if SafetyRule::CountFromSending.holds() { sent } else { now };
+        let begins = if Mutant::LeaseFromReply.is_on() { now } else { sent };
         self.lease_end.fetch_max(nanos(begins + lease), SeqCst);
         Some(sent)
     }
@@ -159,7 +158,7 @@ impl EnforcementPoint {
     pub fn confirmed(&self) -> u64 {
         let mut rest = self.rest();
         let newest = self.newest.load(SeqCst);
-        if !SafetyRule::ConfirmWhenDrained.holds() {
+        if Mutant::PointConfirmsEarly.is_on() {
             return newest;
         }
         rest.older.retain(|view| view.running.load(SeqCst) > 0);
@@ -186,7 +185,10 @@ impl EnforcementPoint {
     /// Whether the check may answer now. If not, the point is *unavailable*, whatever the check has found. The guard must be
     /// kept until the answer is sent.
     pub fn may_answer(&self, guard: &CheckGuard, now: Duration) -> bool {
-        !SafetyRule::LookAgain.holds() || (self.has_lease(now) && guard.index() >= self.from.load(SeqCst))
+        if Mutant::LeaseLookedAtOnce.is_on() {
+            return true;
+        }
+        self.has_lease(now) && guard.index() >= self.from.load(SeqCst)
     }
 
     /// How much of the lease is left.
@@ -196,7 +198,10 @@ impl EnforcementPoint {
 
     fn has_lease(&self, now: Duration) -> bool {
         let end = self.lease_end.load(SeqCst);
-        nanos(now) < end || (end > 0 && !SafetyRule::LeaseEnds.holds())
+        if Mutant::LeaseWithoutEnd.is_on() {
+            return end > 0;
+        }
+        nanos(now) < end
     }
 
     fn rest(&self) -> MutexGuard<'_, RenewalState> {

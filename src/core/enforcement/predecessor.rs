@@ -1,7 +1,7 @@
 //! The process that used a point's folder before. Writes need not wait for one that has ended, but a folder can be
 //! copied, and then its earlier user still runs.
 
-use super::SafetyRule;
+use crate::mutant::Mutant;
 
 /// The instance that a point found in its folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,6 +14,9 @@ pub struct Predecessor {
 impl Predecessor {
     /// The instance, if it has certainly ended. Otherwise writes wait for it as for any other point.
     pub fn ended(self) -> Option<u64> {
-        (self.is_verified || !SafetyRule::SuccessorHoldsLock.holds()).then_some(self.instance)
+        if Mutant::SuccessorFromACopy.is_on() {
+            return Some(self.instance);
+        }
+        self.is_verified.then_some(self.instance)
     }
 }

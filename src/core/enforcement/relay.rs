@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{LeaseTable, PointReadiness, PointRegistration, SafetyRule};
+use super::{LeaseTable, PointReadiness, PointRegistration};
+use crate::mutant::Mutant;
 
 /// What one process of a point knows of its downstream points.
 ///
@@ -48,9 +49,10 @@ impl Relay {
     pub fn fenced(&mut self, now: Duration) {
         self.former.retain(|_, former| former.end > now);
         for point in std::mem::take(&mut self.below).into_values() {
-            if let PointReadiness::MayAllow(left) = self.leases.readiness(point, u64::MAX, now)
-                && SafetyRule::LeasesOutliveRegistrations.holds()
-            {
+            if Mutant::RelayForgetsFollowers.is_on() {
+                break;
+            }
+            if let PointReadiness::MayAllow(left) = self.leases.readiness(point, u64::MAX, now) {
                 let confirmed = self.leases.known(point, now).0.max(point.at);
                 let end = now + left;
                 let former = self.former.entry(point.instance).or_insert(FormerLease { confirmed, end });
@@ -72,7 +74,7 @@ impl Relay {
     /// Returns the lowest index that it may answer from; `None` while this point is not registered itself.
     pub fn register(&mut self, instance: u64, index: u64, lease: Duration, now: Duration) -> Option<u64> {
         let from = self.is_registered.then_some(self.from);
-        let at = if SafetyRule::NothingBeforeRegistration.holds() { index.max(from?) } else { index };
+        let at = if Mutant::PointAnswersFromBefore.is_on() { index } else { index.max(from?) };
         let known = self.below.entry(instance).or_insert(PointRegistration { instance, at, lease });
         let at = known.at;
         self.follow(now);
@@ -85,7 +87,7 @@ impl Relay {
         let lease = self.below.get(&instance)?.lease;
         // A relay's own lease proves that it leads its downstream points, so no majority is asked.
         let is_granted = !own.is_zero() && self.leases.grant(instance, at, now, Some(now));
-        let lasts = if SafetyRule::LeaseWithinLease.holds() { own.min(lease) } else { lease };
+        let lasts = if Mutant::LeaseOutlastsRelay.is_on() { lease } else { own.min(lease) };
         is_granted.then_some(lasts)
     }
 
@@ -117,7 +119,7 @@ impl Relay {
     /// The index that can be confirmed for all, where `own` is what this point alone could confirm. Removes points that
     /// were silent for too long: they have to register again.
     pub fn confirmed(&mut self, own: u64, now: Duration) -> u64 {
-        if !SafetyRule::ConfirmForOthers.holds() {
+        if Mutant::RelayConfirmsAlone.is_on() {
             return own;
         }
         self.former.retain(|_, former| former.end > now);
@@ -137,7 +139,10 @@ impl Relay {
     /// Whether no downstream point can allow anything. Only then may this point be reported as ended.
     pub fn is_alone(&self, now: Duration) -> bool {
         let mut instances = self.below.keys().chain(self.former.keys());
-        !SafetyRule::LeasesOutliveRelays.holds() || instances.all(|instance| self.is_silent(*instance, now))
+        if Mutant::LeasesEndWithRelay.is_on() {
+            return true;
+        }
+        instances.all(|instance| self.is_silent(*instance, now))
     }
 
     /// Whether every lease that this point granted to a downstream point has ended.

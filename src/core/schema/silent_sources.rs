@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::{Question, Schema, stored_for_known};
 use crate::model::{Error, ErrorCode, RelationName, Revision, SilenceLimit, TimestampMs, TypeName, TypeRelation};
+use crate::mutant::Mutant;
 
 /// The sources that one answer must not depend on. Almost always empty, and then free.
 #[derive(Debug, Clone, Default)]
@@ -29,7 +30,7 @@ impl SilentSources {
         }
         let question = Question { definition: object_type.clone(), member: Some(permission.clone()) };
         let mut read = stored_for_known(schema, &[question]);
-        if crate::mutant::chosen() == Some("silence-ignores-other-types") {
+        if Mutant::SilenceIgnoresOtherTypes.is_on() {
             read.retain(|(of, _)| of == object_type);
         }
         let is_read = |owned: &TypeRelation| read.contains(&(owned.object_type.clone(), owned.relation.clone()));

@@ -1,5 +1,6 @@
 //! Breaks each rule of the prover in turn. The search must then contradict one of its proofs, or it could not notice that rule.
 
+use quorate_core::mutant::Mutant;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
@@ -7,7 +8,6 @@ use super::hand_made::hand_made;
 use super::random::cases;
 use super::trial::Trial;
 use crate::Budget;
-use crate::mutants::Mutant;
 
 fn catches(trial: &Trial, mutant: Mutant) -> bool {
     // Examples do not matter here, so their search is kept small.
@@ -20,7 +20,7 @@ fn catches(trial: &Trial, mutant: Mutant) -> bool {
 
 /// The mutants that none of the trials catches.
 fn survivors(trials: impl Iterator<Item = (String, Trial)>) -> Vec<Mutant> {
-    let mut alive = Mutant::ALL.to_vec();
+    let mut alive = Mutant::PROVER.to_vec();
     for (name, trial) in trials {
         for mutant in alive.extract_if(.., |mutant| catches(&trial, *mutant)) {
             println!("{mutant:?}: {name}");
@@ -47,5 +47,5 @@ fn random_schemas_alone_catch_nearly_all_mutants() {
     });
     let alive = survivors(trials);
     println!("not caught: {alive:?}");
-    assert!(alive.len() * 5 <= Mutant::ALL.len());
+    assert!(alive.len() * 5 <= Mutant::PROVER.len());
 }

@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use openraft::raft::TransferLeaderRequest;
 use quorate_core::model::NodeId;
+use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
-use quorate_runtime::mutants::Mutant;
 
 use super::Elections;
 use super::probes::PROBE_INTERVAL;

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use quorate_core::model::{NodeId, Revision, StoreId};
+use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
-use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::{FeatureLevel, codec};
 use tokio::sync::watch;
 use tokio::time::{sleep, sleep_until, timeout_at};
@@ -51,7 +51,8 @@ impl KnownNodes {
     /// The nodes that may still answer. The leader gives read indexes to a removed node until it has applied the removal
     /// itself, which may be later than here: so such a node counts for twice `max_wait`.
     fn answering(&self, max_wait: Duration, now: Duration) -> Vec<NodeId> {
-        let is_recent = |removed: Duration| now < removed + 2 * max_wait && !Mutant::AwaitSkipsRemoved.is_on();
+        let now = if Mutant::AwaitSkipsRemoved.is_on() { Duration::MAX } else { now };
+        let is_recent = |removed: Duration| now < removed + 2 * max_wait;
         self.0.iter().filter(|(_, removed)| removed.is_none_or(is_recent)).map(|(node_id, _)| *node_id).collect()
     }
 }
@@ -152,7 +153,8 @@ impl EnforcementPoints {
         self.note_cluster();
         let me = self.peers.node_id();
         let nodes = self.known_nodes.lock().answering(max_wait, self.now());
-        let others = nodes.into_iter().filter(|node_id| *node_id != me && !Mutant::AwaitSkipsNodes.is_on());
+        let nodes = if Mutant::AwaitSkipsNodes.is_on() { Vec::new() } else { nodes };
+        let others = nodes.into_iter().filter(|node_id| *node_id != me);
         let waits = others.map(|node_id| async move {
             tokio::select! {
                 biased;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use quorate_core::model::{Effect, Error, ErrorCode};
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_runtime::telemetry::{Warning, WarningKind};
 use quorate_runtime::{log_error, log_warn};
 use quorate_state_machine::entry::LogPosition;

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_core::model::NodeId;
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_state_machine::codec;
 use serde::{Deserialize, Serialize};
 
@@ -122,7 +122,10 @@ impl Fencing {
     /// The process of member `node_id` that answers at `address`. Other members, and other clusters, refuse the question.
     pub(super) async fn process_at(&self, address: &str, node_id: NodeId) -> Option<u64> {
         let answer = self.peers.ask_process(address, node_id, OLD_ADDRESS_TIMEOUT).await;
-        answer.ok().filter(|_| !Mutant::CopiesTakePart.is_on())
+        if Mutant::CopiesTakePart.is_on() {
+            return None;
+        }
+        answer.ok()
     }
 
     /// The process that this node reaches as member `node_id`, if any answers. `sender` claims to be that member, and is
@@ -132,7 +135,10 @@ impl Fencing {
         if node_id == self.peers.node_id() {
             return Some(peers.process());
         }
-        if sender == 0 || peers.routes().process_of(node_id) == Some(sender) || Mutant::CopiesTakePart.is_on() {
+        if Mutant::CopiesTakePart.is_on() {
+            return Some(sender);
+        }
+        if sender == 0 || peers.routes().process_of(node_id) == Some(sender) {
             return Some(sender);
         }
         let Some(address) = peers.address(node_id) else { return Some(sender) };

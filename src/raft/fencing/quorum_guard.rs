@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
 use quorate_core::model::NodeId;
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 
 use crate::leader_confirmation::is_quorum;
 use crate::network::MessageKind;
@@ -22,7 +22,10 @@ pub(crate) fn may_split(voters: &[BTreeSet<NodeId>], silent: &BTreeSet<NodeId>, 
     let is_hidden_majority = |set: &BTreeSet<NodeId>| {
         set.len() > 1 && set.contains(&node_id) && is_quorum(std::slice::from_ref(set), silent)
     };
-    silent.contains(&node_id) && voters.iter().any(is_hidden_majority) && !Mutant::CopyJoinsMinority.is_on()
+    if Mutant::CopyJoinsMinority.is_on() {
+        return false;
+    }
+    silent.contains(&node_id) && voters.iter().any(is_hidden_majority)
 }
 
 /// How this process relates to its member's address in the membership.

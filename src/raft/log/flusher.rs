@@ -12,8 +12,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
+use quorate_core::mutant::Mutant;
 use quorate_runtime::log_warn;
-use quorate_runtime::mutants::Mutant;
 use quorate_runtime::telemetry::{METRICS, seconds};
 use rocksdb::DB;
 
@@ -61,7 +61,7 @@ impl Flusher {
         mark: SyncFile,
         counters: Arc<LogCounters>,
     ) -> io::Result<Self> {
-        let mut mark = Some(mark).filter(|_| !Mutant::AckBeforeFsync.is_on());
+        let (mut mark, syncs) = if Mutant::AckBeforeFsync.is_on() { (None, false) } else { (Some(mark), true) };
         let delay_file = std::env::var_os("QUORATE_SYNC_DELAY_FILE").filter(|_| cfg!(debug_assertions));
         let sync = move || {
             let begin = Instant::now();
@@ -70,7 +70,7 @@ impl Flusher {
             }
             let end = end.load(Ordering::Acquire);
             let covered = SyncPosition { sequence: db.latest_sequence_number(), end };
-            let outcome = db.flush_wal(!Mutant::AckBeforeFsync.is_on()).map_err(|e| e.to_string());
+            let outcome = db.flush_wal(syncs).map_err(|e| e.to_string());
             if outcome.is_ok()
                 && let Some(Err(error)) = mark.as_mut().map(|mark| mark.note(covered))
             {

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_core::model::NodeId;
+use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
-use quorate_runtime::mutants::Mutant;
 use quorate_runtime::telemetry::{Warning, WarningKind};
 use quorate_runtime::{log_info, log_warn};
 use quorate_state_machine::codec;
@@ -303,7 +303,10 @@ impl Discovery {
         let is_original = |seen: &&Sighting| {
             seen.node_id == node_id && seen.process != process && (seen.address == known.peer || has_lost_entries)
         };
-        if let Some(original) = reported.iter().find(is_original).filter(|_| !Mutant::CopiesTakePart.is_on()) {
+        if Mutant::CopiesTakePart.is_on() {
+            return;
+        }
+        if let Some(original) = reported.iter().find(is_original) {
             self.fencing.raise_fence(Fence::Copy { node_id, original: original.address.clone() }).await;
         }
     }

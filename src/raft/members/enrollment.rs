@@ -16,9 +16,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate_core::model::{Lineage, NodeId, NodeIdentity};
+use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
-use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::NodeAddress;
 
 use super::MemberChanges;

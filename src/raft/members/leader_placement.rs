@@ -11,9 +11,9 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorate_core::model::{Backoff, Effect, Error, ErrorCode, LocalityName, NodeId};
+use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;
-use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::{CommandBody, FeatureLevel};
 
 use super::{MemberChangeError, MemberChanges, safety_rules};
@@ -158,9 +158,11 @@ impl PlacementTask {
         let is_home = |id| settings.is_home(id);
         let can_lead = |id| safety_rules::ready(&membership, id).is_ok();
         let would_stay = |id| {
-            Mutant::HomeIgnoresLatency.is_on()
-                || !latencies.has_slow_disk(id)
-                    && latencies.better_leader(id, Subject::Candidate, &is_home, &can_lead).is_none()
+            if Mutant::HomeIgnoresLatency.is_on() {
+                return true;
+            }
+            !latencies.has_slow_disk(id)
+                && latencies.better_leader(id, Subject::Candidate, &is_home, &can_lead).is_none()
         };
         if !membership.leads {
             return None;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::model::NodeId;
+use quorate_core::mutant::Mutant;
 use quorate_runtime::log_warn;
-use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::codec;
 use serde::{Deserialize, Serialize};
 
@@ -71,7 +71,12 @@ impl MemberChanges {
         let addresses: BTreeMap<NodeId, String> =
             stored.membership().nodes().map(|(id, at)| (*id, at.peer.clone())).collect();
         let own_list = self.discovery.listed.get().map_or(&[][..], Vec::as_slice);
-        if !means_this_cluster(&membership, &addresses, own_list, &node) && !Mutant::AdmitsAnyList.is_on() {
+        let is_meant = if Mutant::AdmitsAnyList.is_on() {
+            true
+        } else {
+            means_this_cluster(&membership, &addresses, own_list, &node)
+        };
+        if !is_meant {
             return Err(Rejection::NotConfirmed(format!(
                 "the cluster that answers, {:016x}, does not list this node, and its members ({}) do not match this node's \
                  cluster.peers. Either a name leads to the wrong cluster, or cluster.peers does not spell the addresses as \
@@ -133,10 +138,11 @@ fn may_replace(
     }
     let has_voter = |listed: &&String| membership.voters.iter().any(|id| addresses.get(id) == Some(*listed));
     match node.listed.iter().find(|listed| !has_voter(listed)) {
-        Some(vacant) if !Mutant::ReplacesTwoAtOnce.is_on() => {
+        Some(_) if Mutant::ReplacesTwoAtOnce.is_on() => Ok(()),
+        Some(vacant) => {
             Err(format!("voters are replaced one at a time, and there is none at {vacant} yet, so node {old} stays"))
         }
-        Some(_) | None => Ok(()),
+        None => Ok(()),
     }
 }
 

@@ -12,8 +12,8 @@ use std::collections::HashMap;
 
 use parking_lot::Mutex;
 use quorate_core::model::NodeId;
+use quorate_core::mutant::Mutant;
 use quorate_runtime::log_error;
-use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::entry::LogPosition;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -127,7 +127,8 @@ impl Acknowledgements {
         if mark.vote != vote || missing.index > mark.log_id.index {
             return Ok(());
         }
-        if before < Some(missing.index) && !Mutant::OvertakingFences.is_on() {
+        let is_overtaking = if Mutant::OvertakingFences.is_on() { false } else { before < Some(missing.index) };
+        if is_overtaking {
             return Err(AcknowledgedConflict::Overtaking { node_id, missing: missing.index });
         }
         let lost = LogLost { node_id, acknowledged: mark.log_id.index, missing: missing.index };

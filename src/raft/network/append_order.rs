@@ -5,7 +5,7 @@
 //! takes turns.
 
 use futures::future::poll_immediate;
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
 
@@ -33,7 +33,10 @@ impl AppendOrder {
 impl Turn {
     /// Returns once the append before this one has entered Raft, or never will.
     pub(super) async fn begin(&mut self) {
-        if let Some(previous) = self.previous.take().filter(|_| !Mutant::AppendsOutOfTurn.is_on()) {
+        if Mutant::AppendsOutOfTurn.is_on() {
+            self.previous = None;
+        }
+        if let Some(previous) = self.previous.take() {
             // Nothing is ever sent: the error is the end of that turn.
             let _ = previous.await;
         }

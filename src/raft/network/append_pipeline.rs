@@ -29,8 +29,8 @@ use futures::{FutureExt as _, StreamExt as _};
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use quorate_core::model::NodeId;
+use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
-use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::codec;
 use serde::de::DeserializeOwned;
 

@@ -18,8 +18,8 @@ use openraft::raft::{
     VoteResponse,
 };
 use quorate_core::model::NodeId;
+use quorate_core::mutant::Mutant;
 use quorate_runtime::log_warn;
-use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::{NodeAddress, codec};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_core::model::{NodeId, NodeIdentity};
+use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
-use quorate_runtime::mutants::Mutant;
 use quorate_runtime::telemetry::{part_of_trace, traceparent};
 use quorate_runtime::{log_error, log_info, log_warn};
 use quorate_state_machine::FeatureLevel;
@@ -409,7 +409,10 @@ impl Peers {
     /// Every message names its cluster and its node, and any other node refuses it. Such a connection would never break by
     /// itself, so it would outlast the stale DNS record that led to it.
     fn reconnect_if_refused(&self, rpc: Rpc, address: &str, error: &CallError) {
-        if matches!(error, CallError::Refused { .. }) && !Mutant::KeepsWrongConnection.is_on() {
+        if Mutant::KeepsWrongConnection.is_on() {
+            return;
+        }
+        if matches!(error, CallError::Refused { .. }) {
             self.reconnect(rpc, address);
         }
     }

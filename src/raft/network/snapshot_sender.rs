@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use quorate_core::model::NodeId;
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_runtime::{log_info, log_warn};
 use quorate_state_machine::codec;
 use quorate_wire::quorate::peer::{SnapshotPart, snapshot_part};

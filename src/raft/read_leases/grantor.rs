@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_core::enforcement::{HolderRegistration, LeaseGrantor, LeaseRefusal, READ_LEASE, ReadLeaseRule};
+use quorate_core::enforcement::{HolderRegistration, LeaseGrantor, LeaseRefusal, READ_LEASE};
 use quorate_core::model::{NodeId, Revision};
+use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_warn;
 use quorate_runtime::telemetry::METRICS;
@@ -107,17 +108,15 @@ impl ReadLeases {
             let term = state.leases.term();
             (term, now, state.caught_up_in == Some(term))
         })?;
-        let floor = if ReadLeaseRule::Confirmed.holds() {
-            self.node.proposer.confirmation().confirm().await.ok()?
-        } else {
+        let floor = if Mutant::ReadLeaseWithoutMajority.is_on() {
             self.applied()
+        } else {
+            self.node.proposer.confirmation().confirm().await.ok()?
         };
         // An earlier leader may have fenced the holder. Fences of this term are known before they are proposed, so later grants
         // need not wait for apply: an entry that takes long would cost every holder its registration.
-        if !is_caught_up
-            && ReadLeaseRule::EarlierFences.holds()
-            && !self.has_applied(floor, monotonic() + CALL_TIMEOUT).await
-        {
+        let is_caught_up = if Mutant::ReadLeaseDespiteFence.is_on() { true } else { is_caught_up };
+        if !is_caught_up && !self.has_applied(floor, monotonic() + CALL_TIMEOUT).await {
             return None;
         }
         self.as_leader(|state, now| {

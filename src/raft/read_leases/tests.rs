@@ -4,7 +4,7 @@
 use std::cell::Cell;
 
 use futures::future::{join, join_all};
-use quorate_core::enforcement::{READ_LEASE, ReadLeaseRule};
+use quorate_core::enforcement::READ_LEASE;
 use quorate_core::model::{CounterName, ErrorCode, IdempotencyKey, StoreId, TupleFilter};
 use quorate_state_machine::{ChangeCounter, ChangeReadLeases, CommandBody, FeatureLevel, KeyedRequest};
 use quorate_storage::store::StoreError;
@@ -378,21 +378,21 @@ fn a_lease_ends_when_the_time_of_day_runs_ahead() {
 
 /// Asserts that `history`, which returns whether a read could be stale, ends so without the rule and only then.
 #[track_caller]
-fn needs<F: Future<Output = bool>>(rule: ReadLeaseRule, history: impl Fn() -> F) {
+fn needs<F: Future<Output = bool>>(rule: Mutant, history: impl Fn() -> F) {
     assert!(!run(history()), "a read under a lease would miss a write");
-    assert!(rule.dropped(|| run(history())), "nothing happens without {rule:?}");
+    assert!(rule.during(|| run(history())), "nothing happens without {rule:?}");
 }
 
 #[test]
 fn a_write_waits_for_the_holders() {
     for id in [1, 2] {
-        needs(ReadLeaseRule::WriteWaits, || async move { write(&with_leases(&ONE_HOLDER).await, id).await.1 });
+        needs(Mutant::WriteSkipsHolders, || async move { write(&with_leases(&ONE_HOLDER).await, id).await.1 });
     }
 }
 
 #[test]
 fn a_late_grant_gives_no_later_lease() {
-    needs(ReadLeaseRule::FromRequest, || async {
+    needs(Mutant::ReadLeaseFromReply, || async {
         let cluster = with_leases(&ONE_HOLDER).await;
         renewed(&cluster).await;
         cluster.net.hold_replies(|message| message.from == 4);
@@ -405,7 +405,7 @@ fn a_late_grant_gives_no_later_lease() {
 
 #[test]
 fn a_deposed_leader_grants_nothing() {
-    needs(ReadLeaseRule::Confirmed, || async {
+    needs(Mutant::ReadLeaseWithoutMajority, || async {
         let cluster = with_leases(&ONE_HOLDER).await;
         cluster.net.lose(|message| [1, 4].contains(&message.from) != [1, 4].contains(&message.to));
         cluster.replace_first().await;
@@ -415,7 +415,7 @@ fn a_deposed_leader_grants_nothing() {
 
 #[test]
 fn a_new_holder_first_applies_what_was_acknowledged_without_it() {
-    needs(ReadLeaseRule::Floor, || async {
+    needs(Mutant::ReadLeaseWithoutFloor, || async {
         let cluster = upgraded(&ONE_HOLDER).await;
         cluster.net.delay_appends(4, ms(300));
         name(&cluster, &["far"]).await.unwrap();
@@ -435,7 +435,7 @@ fn a_new_holder_first_applies_what_was_acknowledged_without_it() {
 
 #[test]
 fn a_lease_is_usable_only_from_its_registration_on() {
-    needs(ReadLeaseRule::Registration, || async {
+    needs(Mutant::ReadLeaseBeforeRegistration, || async {
         let cluster = upgraded(&ONE_HOLDER).await;
         name(&cluster, &["far"]).await.unwrap();
         cluster.net.hold_replies(|message| is(message, MessageKind::ReportVote));
@@ -457,7 +457,7 @@ fn a_lease_is_usable_only_from_its_registration_on() {
 
 #[test]
 fn a_new_leader_grants_nothing_to_a_holder_that_the_last_one_has_fenced() {
-    needs(ReadLeaseRule::EarlierFences, || async {
+    needs(Mutant::ReadLeaseDespiteFence, || async {
         let cluster = with_leases(&ONE_HOLDER).await;
         let first = cluster.node(1);
         let (instance, holder) = first.read_leases().table().holders.clone().pop_first().unwrap();
@@ -480,7 +480,7 @@ fn a_new_leader_grants_nothing_to_a_holder_that_the_last_one_has_fenced() {
 
 #[test]
 fn a_new_leader_waits_for_the_leases_of_the_last() {
-    needs(ReadLeaseRule::NewLeader, || async {
+    needs(Mutant::ReadLeasesEndWithLeader, || async {
         let cluster = with_leases(&ONE_HOLDER).await;
         renewed(&cluster).await;
         cut_off(&cluster, 4);
@@ -491,7 +491,7 @@ fn a_new_leader_waits_for_the_leases_of_the_last() {
 
 #[test]
 fn a_write_outlasts_the_lease_of_a_holder_with_a_slow_clock() {
-    needs(ReadLeaseRule::Drift, || async {
+    needs(Mutant::ReadLeaseWithoutMargin, || async {
         let cluster = with_leases(&[HOME, HOME, HOME, Member::learner(0).in_region("far")]).await;
         renewed(&cluster).await;
         let left = lease_left(&cluster, 4);

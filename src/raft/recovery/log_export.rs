@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use quorate_core::model::{Effect, Error, ErrorCode, Lineage, Revision, TimestampMs, limits};
+use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::WallClock;
-use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::{
     BackupTable, ChangeBackups, CommandBody, FeatureLevel, Founding, FullBackup, Refusal, read_backups,
     read_full_backups,

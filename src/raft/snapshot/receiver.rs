@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use quorate_core::model::NodeId;
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_storage::store::{FileEntry, verify_checkpoint, verify_tables};
 
 use super::files::SnapshotFiles;

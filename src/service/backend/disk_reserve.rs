@@ -6,9 +6,9 @@
 
 use quorate_consistency::Requirement;
 use quorate_core::model::{Effect, Error, ErrorCode, Tuple, TupleUpdate, UpdateKind};
+use quorate_core::mutant::Mutant;
 use quorate_core::schema::{DependencyGraph, Schema};
 use quorate_raft::DiskShortage;
-use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::{
     Applied, CommandBody, GuardedUndo, OpenfgaChange, PrescannedChange, StoreSize, TupleChange,
 };
@@ -125,7 +125,10 @@ fn only_grant(read_context: &ReadContext, tuples: &[Tuple]) -> Result<bool, Erro
 /// Whether one of `tuples` can take access away under `schema`.
 fn may_revoke(schema: &Schema, tuples: &[Tuple]) -> bool {
     let graph = DependencyGraph::of(schema);
-    !Mutant::FullDiskRefusesBans.is_on() && tuples.iter().any(|tuple| graph.may_restrict(&tuple.key))
+    if Mutant::FullDiskRefusesBans.is_on() {
+        return false;
+    }
+    tuples.iter().any(|tuple| graph.may_restrict(&tuple.key))
 }
 
 #[cfg(test)]

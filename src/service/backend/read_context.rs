@@ -13,8 +13,8 @@ use quorate_core::model::{
     Error, ErrorCode, ObjectRef, Revision, Rollout, SchemaReleases, SchemaVersionId, StoreId, SuspendedSubjects,
     TimeBounds, TimestampMs,
 };
+use quorate_core::mutant::Mutant;
 use quorate_core::schema::SilentSources;
-use quorate_runtime::mutants::Mutant;
 use quorate_runtime::request_attributes::{note_consistency, note_view};
 use quorate_storage::store::ReadView;
 
@@ -141,7 +141,8 @@ impl ReadContext {
         if let Some(pinned) = self.pinned {
             return pinned;
         }
-        let rolled_out = self.rollout().filter(|(rollout, _)| is_in(rollout) != Mutant::WrongVersion.is_on());
+        let rolled_out = self.rollout().filter(|(rollout, _)| is_in(rollout));
+        let rolled_out = if Mutant::WrongVersion.is_on() { self.rollout().xor(rolled_out) } else { rolled_out };
         rolled_out.map_or(SchemaChoice::Active, |(_, version)| version)
     }
 
@@ -362,8 +363,9 @@ impl Backend {
     ) -> Result<Arc<dyn ReadView>, Error> {
         note_consistency(strictest(&requirements.steps));
         let is_exact = matches!(requirements.steps.last(), Some(Requirement::AtExactSnapshot(_)));
+        let at_least = if is_exact { Revision::ZERO } else { call.at_least };
         let ignores_zookies = Mutant::LeaseIgnoresZookie.is_on() || Mutant::SkipWait.is_on();
-        let at_least = if is_exact || ignores_zookies { Revision::ZERO } else { call.at_least };
+        let at_least = if ignores_zookies { Revision::ZERO } else { at_least };
         for _ in 0..ATTEMPTS {
             let mut view = None;
             for step in &requirements.steps {

@@ -8,8 +8,9 @@ use futures::future::BoxFuture;
 use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{FutureExt as _, StreamExt as _};
 use quorate_consistency::{Requirement, ViewSource};
-use quorate_core::enforcement::{Predecessor, SafetyRule};
+use quorate_core::enforcement::Predecessor;
 use quorate_core::model::{Error, ErrorCode, Revision, StoreId, limits, millis};
+use quorate_core::mutant::Mutant;
 use quorate_raft::{EnforcementPoints, PointConnection, RenewalResult, SharedDeliveryState};
 use quorate_runtime::clock::monotonic;
 use quorate_state_machine::{ChangePoints, FeatureLevel, PointChange, PointRefusal, PointTable, RegisterPoint};
@@ -286,7 +287,10 @@ async fn is_fresh_for_lease(views: &dyn ViewSource, store: StoreId, max_stalenes
     let deadline = monotonic() + REFRESH_TIMEOUT;
     // The state of a point is older than that of its node, so the node tries to stay well within the ceiling.
     let wanted = Requirement::MaxStaleness { bound: ceiling / 4, local_only: false };
-    if !SafetyRule::Ceiling.holds() || views.view(store, wanted, deadline).await.is_ok() {
+    if Mutant::EdgeWithoutCeiling.is_on() {
+        return true;
+    }
+    if views.view(store, wanted, deadline).await.is_ok() {
         return true;
     }
     let bound = ceiling.max(max_staleness.unwrap_or_default()).saturating_sub(LEASE).max(LEASE);

@@ -11,8 +11,8 @@ use quorate_core::caveat::{CaveatContext, ValueType};
 use quorate_core::model::{
     CaveatUse, Error, ErrorCode, ObjectId, ObjectRef, Qualifiers, Revision, Tuple, TupleKey, limits,
 };
+use quorate_core::mutant::Mutant;
 use quorate_core::schema::{AttributeDefault, AttributeType, Dependent, Member, Schema, TypeMember};
-use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::{StoreError, TupleReader};
 use serde_json::Value as Json;
 

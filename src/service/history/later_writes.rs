@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use quorate_core::model::{Author, Revision, StoreId, TupleKey};
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_state_machine::{IntentSearch, TrailAction, TrailRecord};
 use quorate_storage::store::intents::IntentKind;
 use quorate_storage::store::{KeyValues, StoreError, ViewMetadata};
@@ -59,7 +59,10 @@ impl<'a> LaterWrites<'a> {
         let mut last_undos: HashMap<Revision, Revision> = HashMap::new();
         let mut operations: HashMap<u64, Revision> = HashMap::new();
         // Newest first: an undo can be taken back too.
-        for undo in search.undos()?.into_iter().rev().filter(|_| !Mutant::UndosAreLaterChanges.is_on()) {
+        for undo in search.undos()?.into_iter().rev() {
+            if Mutant::UndosAreLaterChanges.is_on() {
+                break;
+            }
             if let Some(own_undo) = later.taken_back.get(&undo.at).or_else(|| operations.get(&undo.operation)) {
                 if last_undos.get(&undo.of).is_some_and(|last| last < own_undo) {
                     later.revived.insert(undo.of);

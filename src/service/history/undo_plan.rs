@@ -10,8 +10,8 @@ use quorate_consistency::{Change, ChangeSource, Zookie};
 use quorate_core::model::{
     Author, Error, ErrorCode, Revision, SourceName, Tuple, TupleKey, TupleUpdate, UpdateKind, limits,
 };
+use quorate_core::mutant::Mutant;
 use quorate_core::schema::Schema;
-use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::{CommandBody, GuardedUndo, SourceState, UndoTuples, WriteTuples};
 use quorate_storage::store::intents::{self, IntentKind};
 use quorate_storage::store::{KeyValues, StoreError};
@@ -383,7 +383,7 @@ impl<'a> Planner<'a> {
             }
         }
         let range = self.later.range;
-        let skips_others = self.request.allows_new_access || Mutant::UndoIgnoresLaterGrants.is_on();
+        let skips_others = if Mutant::UndoIgnoresLaterGrants.is_on() { true } else { self.request.allows_new_access };
         let end = if skips_others { range.through } else { self.latest.zookie.revision };
         let mut differences = BTreeSet::new();
         let mut read = 0;

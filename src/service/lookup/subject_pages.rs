@@ -4,7 +4,7 @@ use futures::future::BoxFuture;
 use quorate_consistency::{AnswerTypes, Zookie};
 use quorate_core::engine::{BatchContext, FoundSubject, LookupBudget, SubjectLookup, SubjectQuestion};
 use quorate_core::model::{Error, ObjectRef, RelationName, SubjectRef, SuspendedSubjects, TupleKey, limits};
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_storage::store::TupleReader;
 
 use super::{LookupService, LookupSubjects, SubjectStream};

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 
 use foldhash::{HashMap, HashSet};
 use quorate_core::model::{Error, ErrorCode, ObjectRef, RelationName, RowName, StoreId, Tuple, TypeRelation, limits};
+use quorate_core::mutant::Mutant;
 use quorate_core::schema::{AttributeType, Schema};
-use quorate_runtime::mutants::Mutant;
 use quorate_storage::store::KeyValues;
 
 use super::{RowRemainder, RowState, RowUpdate};
@@ -59,7 +59,10 @@ impl MarkedAttributes {
         given: &[Tuple],
         owned: &[TypeRelation],
     ) -> Result<Vec<Tuple>, Error> {
-        if self.0.is_empty() || Mutant::FailedRowGivesNothing.is_on() {
+        if Mutant::FailedRowGivesNothing.is_on() {
+            return Ok(Vec::new());
+        }
+        if self.0.is_empty() {
             return Ok(Vec::new());
         }
         let known = || sent.tuples().chain(remainder.into_iter().flat_map(RowRemainder::tuples));

@@ -10,8 +10,8 @@ use foldhash::{HashMap, HashSet};
 use quorate_core::model::{
     CaveatUse, Error, ObjectRef, Qualifiers, Revision, RowName, TimestampMs, Tuple, TupleKey, limits,
 };
+use quorate_core::mutant::Mutant;
 use quorate_core::schema::{AccessEffect, AttributeType, DependencyGraph, Member};
-use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::FeatureLevel;
 
 use super::RowUpdate;

@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use quorate_audit::{HISTORY_REPLACED, TrailEvent, TrailLine};
 use quorate_core::model::{Lineage, Revision, StoreId, TupleUpdate};
+use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::wall_clock;
-use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::{Founding, TrailHead, TrailRecord};
 use quorate_storage::store::{StateStore, StoreError};
 use serde_json::json;

@@ -13,8 +13,8 @@ use quorate_core::model::{
     Effect, Error, ErrorCode, IdempotencyKey, Language, Precondition, Revision, TupleKey, TupleUpdate, UpdateKind,
     limits,
 };
+use quorate_core::mutant::Mutant;
 use quorate_core::schema::Schema;
-use quorate_runtime::mutants::Mutant;
 use quorate_state_machine::{Prescanned, ProposalResult, WriteRefusal};
 use quorate_storage::store::metadata_of;
 

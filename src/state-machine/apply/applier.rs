@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::model::{Language, NodeId, Revision, StoreId, SuspensionHistory, TimestampMs, TupleKey};
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_storage::store::{MetaKey, StateBatch, StateStore, StoreError, history_hashes};
 
 use super::applied_state::AppliedState;

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use quorate_core::model::{
     ObjectId, ObjectRef, PreconditionKind, Revision, StoreId, TupleFilter, TupleKey, TupleUpdate, UpdateKind,
 };
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_storage::store::intents::{self, IntentKind};
 use quorate_storage::store::{KeyValues, ScanOrder, StateBatch, StoreError};
 use serde::{Deserialize, Serialize};
@@ -212,7 +212,10 @@ impl IntentSearch<'_> {
         counts: impl Fn(Revision, u64) -> Result<bool, StoreError>,
     ) -> Result<BTreeMap<TupleKey, Revision>, StoreError> {
         let mut found = BTreeMap::new();
-        if keys.is_empty() || Mutant::UndoIgnoresIntents.is_on() {
+        if Mutant::UndoIgnoresIntents.is_on() {
+            return Ok(found);
+        }
+        if keys.is_empty() {
             return Ok(found);
         }
         // Most filters name an object, and are then compared only with the tuples that have its id.

@@ -1,7 +1,7 @@
 //! Changes to stores whose language has models.
 
 use quorate_core::model::{ModelUlid, Qualifiers, StoreId, TimestampMs, Tuple, TupleUpdate, UpdateKind};
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_storage::store::{StateBatch, StateStore, StoreError, metadata_of};
 
 use super::command_context::CommandContext;
@@ -22,7 +22,8 @@ pub(super) fn change<S: StateStore>(
             write_model(batch, context, write)
         }
         OpenfgaChange::ReplaceModel { write, replaces, request: _ } => {
-            match preconditions::schema(batch, write.store, *replaces)?.filter(|_| !Mutant::ReplaceAnyModel.is_on()) {
+            match preconditions::schema(batch, write.store, *replaces)? {
+                Some(_) if Mutant::ReplaceAnyModel.is_on() => write_model(batch, context, write),
                 Some(refusal) => Ok(Outcome::Refused(refusal)),
                 None => write_model(batch, context, write),
             }

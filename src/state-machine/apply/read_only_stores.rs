@@ -4,7 +4,7 @@
 //! Apply decides, and not the node that takes a write, so no write that follows the change in the log gets past it.
 
 use quorate_core::model::{Author, StoreId};
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_storage::store::{KeyValues, StateBatch, StoreError};
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +50,9 @@ pub(super) fn promote<B: StateBatch>(batch: &mut B, store: StoreId) -> Result<Ou
 
 /// Whether a read-only store takes `change` from everybody: restrictions, administration, and the cluster's own work.
 pub(super) fn stays_possible(change: &CommandBody) -> bool {
+    if Mutant::ReadOnlyDeletesObjects.is_on() && matches!(change, CommandBody::DeleteObject(_)) {
+        return true;
+    }
     matches!(
         change,
         CommandBody::ChangeSuspensions(_)
@@ -58,7 +61,7 @@ pub(super) fn stays_possible(change: &CommandBody) -> bool {
             | CommandBody::ChangePoints(_)
             | CommandBody::AlterStore(_)
             | CommandBody::RemoveExpired(_)
-    ) || (Mutant::ReadOnlyDeletesObjects.is_on() && matches!(change, CommandBody::DeleteObject(_)))
+    )
 }
 
 /// Refuses a change of `store` that its author may not make. `stays_possible` exempts the change while the store is read-only.
@@ -76,8 +79,11 @@ pub(super) fn refuse<B: StateBatch>(
         return Ok(None);
     };
     let is_migration = context.author.is_some_and(|author| author.operation == Author::MOVE && author.key == writer);
+    if Mutant::PromotedTakesMigration.is_on() && is_promoted {
+        return Ok(None);
+    }
     Ok(if is_promoted {
-        (is_migration && !Mutant::PromotedTakesMigration.is_on()).then_some(Refusal::StorePromoted)
+        is_migration.then_some(Refusal::StorePromoted)
     } else {
         (!is_migration && !stays_possible).then_some(Refusal::StoreReadOnly { writer })
     })

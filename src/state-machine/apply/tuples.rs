@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use quorate_core::model::{Qualifiers, StoreId, Tuple, TupleFilter, TupleKey, TupleUpdate, UpdateKind, limits};
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_storage::store::{ReadView, StateBatch, StateStore, StoreChange, StoreError, TupleReader};
 
 use super::command_context::CommandContext;
@@ -258,7 +258,7 @@ pub(super) fn remove_expired<B: StateBatch>(
 ) -> Result<Outcome, StoreError> {
     let mut updates = Vec::with_capacity(remove.keys.len());
     let mut told = DeleteEvents::at(context.level);
-    let is_over = |it: &Qualifiers| it.expired(remove.until) || Mutant::RemoveReplaced.is_on();
+    let is_over = |it: &Qualifiers| if Mutant::RemoveReplaced.is_on() { true } else { it.expired(remove.until) };
     for key in &remove.keys {
         let Some(qualifiers) = batch.lookup(remove.store, key)?.filter(is_over) else { continue };
         batch.delete(remove.store, context.at, key)?;

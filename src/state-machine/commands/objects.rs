@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use quorate_core::model::{ObjectRef, StoreId, Tuple, TupleFilter};
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_storage::store::{ReadView, StoreError};
 use serde::{Deserialize, Serialize};
 
@@ -26,9 +26,11 @@ impl DeleteObject {
         for filter in TupleFilter::of_object(&self.object) {
             view.tuples().scan(&filter, None, &mut |row| {
                 let key = &row.tuple.key;
-                let is_forgotten = Mutant::ObjectKeepsUsersets.is_on() && key.subject.relation.is_some();
+                if Mutant::ObjectKeepsUsersets.is_on() && filter.subject.is_some() && key.subject.relation.is_some() {
+                    continue;
+                }
                 // The scan by resource has found the tuples that name the object on both sides.
-                if filter.subject.is_none() || (key.resource != self.object && !is_forgotten) {
+                if filter.subject.is_none() || key.resource != self.object {
                     tuples.push(row.tuple);
                 }
                 if tuples.len() as u64 > self.limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

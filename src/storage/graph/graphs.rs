@@ -12,7 +12,7 @@ use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard};
 use quorate_core::graph::{Graph, GraphRevision, GraphView, GraphWriter};
 use quorate_core::model::{Revision, StoreId};
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_runtime::{log_info, log_warn};
 
 use super::view::GraphedView;

@@ -12,8 +12,8 @@ use quorate_core::model::{
     Counter, IdempotencyKey, ObjectRef, Qualifiers, RelationName, Revision, SchemaReleases, StoreId, SubjectFilter,
     TimestampMs, TupleFilter, TupleKey, TypeName, WriteRecord,
 };
+use quorate_core::mutant::Mutant;
 use quorate_core::store::DeletedTuples;
-use quorate_runtime::mutants::Mutant;
 
 use super::record::{RecentChanges, TupleRange};
 use crate::store::{

@@ -11,7 +11,7 @@ use quorate_cli_common::interrupt::Interrupt;
 use quorate_cli_common::output::{counted, note, print_answer, progress};
 use quorate_cli_migrate::{StoreWriter, copy_restrictions};
 use quorate_core::model::{Error, ErrorCode, StoreName, StoreRef};
-use quorate_core::mutant;
+use quorate_core::mutant::Mutant;
 use quorate_wire::openfga::v1::ListStoresRequest;
 use quorate_wire::quorate::v1::{
     CompleteStoreRequest, CreateStoreRequest, DeleteStoreRequest, DeletedStoreCopy, GetStoreRequest,
@@ -264,11 +264,13 @@ async fn fill(
         // It is deleted. A backup that has the deletion knows who was suspended then.
         let unknown = match Original::open(cluster, args, reference(&original.store)?, Moment::LATEST).await {
             Ok(last) => {
-                if mutant::chosen() != Some("restored-store-forgets-last") {
+                if !Mutant::RestoredStoreForgetsLast.is_on() {
                     copy_restrictions(&last.connection, &target, copy).await?;
                 }
                 let own = running.read(async |node| node.backups().list_backups(ListBackupsRequest {}).await).await?;
-                if !last.backup.server.has_deletion && mutant::chosen() != Some("restore-needs-no-deletion") {
+                let has_deletion =
+                    if Mutant::RestoreNeedsNoDeletion.is_on() { true } else { last.backup.server.has_deletion };
+                if !has_deletion {
                     Some("the backup ends before the store's deletion".to_owned())
                 } else {
                     // A restore may have brought the store back into this cluster, with new suspensions and another deletion.
@@ -292,9 +294,9 @@ async fn fill(
         }
     }
     // Or the store that has taken its place.
-    if let Some(today) = today.or(find(&running, &original.store.name).await?).filter(|it| it.language == copy.language)
-        && mutant::chosen() != Some("restored-store-forgets-today")
-    {
+    let today = today.or(find(&running, &original.store.name).await?).filter(|it| it.language == copy.language);
+    let today = if Mutant::RestoredStoreForgetsToday.is_on() { None } else { today };
+    if let Some(today) = today {
         copy_restrictions(&cluster.clone().in_store(reference(&today)?), &target, copy).await?;
     }
     Ok((relationships, unowned))

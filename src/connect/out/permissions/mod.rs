@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 
 use quorate_convert::{to_stored_tuple, to_suspension_update};
 use quorate_core::model::{ObjectRef, Revision, SuspensionUpdateKind, TimestampMs, TupleKey};
-use quorate_core::mutant;
+use quorate_core::mutant::Mutant;
 use quorate_core::schema::{Question, Schema};
 use quorate_edge::{PartialReplica, PartialReplicaState};
 use quorate_wire::authzed::v1::Relationship;
@@ -115,7 +115,8 @@ impl UnappliedChanges {
                     self.expiring.clear();
                 }
                 let is_new = self.schema.replace(schema.written_at) != Some(schema.written_at);
-                self.is_whole |= is_new && mutant::chosen() != Some("tables-ignore-schema-changes");
+                let is_new = if Mutant::TablesIgnoreSchemaChanges.is_on() { false } else { is_new };
+                self.is_whole |= is_new;
             }
             Message::Relationships(page) => {
                 for relationship in page.relationships.iter().filter(|it| it.optional_expires_at.is_some()) {
@@ -229,7 +230,7 @@ impl<S: StoreApi> TableUpdater<'_, S> {
 
     /// Closes the tables because of `error`. Returns the error that ends the attempt.
     async fn fail_closed(&mut self, error: ConnectorError) -> ConnectorError {
-        if mutant::chosen() == Some("tables-stay-open") {
+        if Mutant::TablesStayOpen.is_on() {
             return error;
         }
         match self.position_table.close_functions(&error.to_string()).await {

@@ -5,11 +5,10 @@
 //! Clocks stay at one value, and a tick moves all recorded times back instead. So there are finitely many states, and
 //! the search covers runs of any length.
 
+use crate::mutant::Mutant;
 use stateright::{Checker as _, Model, Property};
 use world::Upstream::{Cluster, Relay};
 use world::{Step, Upstream, World};
-
-use super::SafetyRule;
 
 mod world;
 
@@ -84,14 +83,14 @@ fn moving_relay(elections: u64, hazards: &'static [Hazard]) -> Scenario {
 /// The protocol in one kind of world, perhaps without one of its rules.
 struct Protocol {
     scenario: Scenario,
-    dropped: Option<SafetyRule>,
+    dropped: Option<Mutant>,
 }
 
 impl Protocol {
     /// A rule is dropped for one thread, and the search has threads of its own.
     fn under_rules<T>(&self, run: impl FnOnce() -> T) -> T {
         match self.dropped {
-            Some(rule) => rule.dropped(run),
+            Some(rule) => rule.during(run),
             None => run(),
         }
     }
@@ -127,7 +126,7 @@ impl Model for Protocol {
 }
 
 /// The shortest run in which a point allows what was revoked; `None` if there is none.
-fn counterexample(scenario: Scenario, dropped: Option<SafetyRule>) -> Option<Vec<Step>> {
+fn counterexample(scenario: Scenario, dropped: Option<Mutant>) -> Option<Vec<Step>> {
     let search = Protocol { scenario, dropped }.checker().target_state_count(MAX_STEPS).spawn_bfs().join();
     let found = search.discovery(SAFE).map(stateright::Path::into_actions);
     println!("without {dropped:?}: {} states, {} steps: {found:?}", search.unique_state_count(), search.state_count());
@@ -177,25 +176,24 @@ fn nothing_revoked_is_allowed_below_a_relay_that_moves_while_the_other_is_fenced
 
 #[test]
 fn each_rule_that_is_dropped_has_a_counterexample() {
-    use SafetyRule as R;
     let scenario = |rule| match rule {
-        R::LeasesOutliveLeaders | R::GrantByMajority | R::GiveUpInSameTerm => LEADERS,
-        R::ConfirmWhenDrained
-        | R::SleepCounts
-        | R::LookAgain
-        | R::WaitLonger
-        | R::CountFromSending
-        | R::NothingBeforeRegistration
-        | R::LeaseEnds
-        | R::AwaitSilent => CHECKS,
-        R::SpeakForWhoKnows | R::AskAfresh => SCOPE,
-        R::Ceiling => CEILING,
-        R::NoLeaseAtStart | R::SuccessorHoldsLock => FOLDERS,
-        R::ConfirmForOthers | R::LeaseWithinLease | R::LeasesOutliveRelays => RELAY,
-        R::LeasesOutliveRegistrations => moving_relay(0, &[Hazard::FirstStaysFenced]),
+        Mutant::LeasesEndWithLeader | Mutant::LeaseWithoutMajority | Mutant::PointGivenUpLate => LEADERS,
+        Mutant::PointConfirmsEarly
+        | Mutant::LeaseAsleep
+        | Mutant::LeaseLookedAtOnce
+        | Mutant::LeaseWithoutMargin
+        | Mutant::LeaseFromReply
+        | Mutant::PointAnswersFromBefore
+        | Mutant::LeaseWithoutEnd
+        | Mutant::SilentPointIgnored => CHECKS,
+        Mutant::PointSpokenForEarly | Mutant::PointAsksWhoIsBehind => SCOPE,
+        Mutant::EdgeWithoutCeiling => CEILING,
+        Mutant::LeaseBeforeStart | Mutant::SuccessorFromACopy => FOLDERS,
+        Mutant::RelayConfirmsAlone | Mutant::LeaseOutlastsRelay | Mutant::LeasesEndWithRelay => RELAY,
+        Mutant::RelayForgetsFollowers => moving_relay(0, &[Hazard::FirstStaysFenced]),
+        other => panic!("{other:?} has no scenario"),
     };
-    let rules = SafetyRule::ALL.into_iter().map(|(rule, _)| rule);
-    let unneeded: Vec<SafetyRule> =
-        rules.filter(|rule| counterexample(scenario(*rule), Some(*rule)).is_none()).collect();
+    let rules = Mutant::BARRIER.iter().copied();
+    let unneeded: Vec<Mutant> = rules.filter(|rule| counterexample(scenario(*rule), Some(*rule)).is_none()).collect();
     assert_eq!(unneeded, [], "nothing shows that these are needed");
 }

@@ -9,8 +9,9 @@ use std::time::Duration;
 use super::{Hazard, Scenario};
 use crate::enforcement::point::image::{PointImage, RENEWAL};
 use crate::enforcement::{
-    DeliveryState, LeaseTable, PointReadiness, PointRegistration, Predecessor, Relay, SafetyRule, is_within_ceiling,
+    DeliveryState, LeaseTable, PointReadiness, PointRegistration, Predecessor, Relay, is_within_ceiling,
 };
+use crate::mutant::Mutant;
 
 /// What all clocks say.
 const NOW: Duration = Duration::from_secs(10);
@@ -327,16 +328,14 @@ impl World {
         let seconds = |ticks: u8| Duration::from_secs(ticks.into());
         let is_overdue = self.since_revocation > CEILING && is_within_ceiling(point.age.map(seconds), seconds(CEILING));
         // Unless it is asked for the latest state, a node may be as far behind as the point.
-        let depends_on_point = self.is_in_scope || !SafetyRule::AskAfresh.holds();
+        let depends_on_point = self.is_in_scope || Mutant::PointAsksWhoIsBehind.is_on();
         (self.is_enforced || is_overdue) && depends_on_point && point.may_answer_stale()
     }
 
     fn take(&mut self, scenario: &Scenario, step: Step) -> Option<()> {
         match step {
             Step::Tick => self.tick(scenario, SLOW_TICK),
-            Step::Sleep => {
-                self.tick(scenario, if SafetyRule::SleepCounts.holds() { SLOW_TICK } else { Duration::ZERO })
-            }
+            Step::Sleep => self.tick(scenario, if !Mutant::LeaseAsleep.is_on() { SLOW_TICK } else { Duration::ZERO }),
             Step::Revoke => self.leader.index = REVOKED,
             Step::Elect | Step::Reelect => {
                 if step == Step::Elect {
@@ -411,7 +410,7 @@ impl World {
     /// Applies the entry that fences a point.
     fn fence(&mut self) {
         if let Some(Fencing { point, registered_at, term }) = self.fencing.take()
-            && (term == self.leader.term || !SafetyRule::GiveUpInSameTerm.holds())
+            && (term == self.leader.term || Mutant::PointGivenUpLate.is_on())
             && self.leader.registered[point] == Some(registered_at)
         {
             self.leader.remove(point);

@@ -67,7 +67,7 @@ impl PointImage {
     /// Lets time pass under a clock that stays at `now`. Leases that have ended become equal.
     pub(in crate::enforcement) fn age(&mut self, by: Duration, lease: Duration, now: Duration) {
         let end = self.lease_end.saturating_sub(nanos(by));
-        let ended = u64::from(self.lease_end > 0 && !SafetyRule::LeaseEnds.holds());
+        let ended = if Mutant::LeaseWithoutEnd.is_on() { u64::from(self.lease_end > 0) } else { 0 };
         self.lease_end = if end > nanos(now) { end } else { ended };
         let sent = self.renewal.map(|sent| sent.saturating_sub(by));
         self.renewal = sent.map(|sent| if sent + lease > now { sent } else { Duration::ZERO });

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
-use super::{READ_LEASE, ReadLeaseRule, stable_index};
+use super::{READ_LEASE, stable_index};
 use crate::enforcement::{DRIFT_PERCENT, LeaseTable, PointReadiness, PointRegistration};
+use crate::mutant::Mutant;
 
 /// A registered holder, as recorded in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -19,7 +20,8 @@ pub struct HolderRegistration {
 impl HolderRegistration {
     fn as_point(self) -> PointRegistration {
         // Without the rule, the table's margin only makes up for what is missing here.
-        let lease = if ReadLeaseRule::Drift.holds() { READ_LEASE } else { READ_LEASE * 100 / (100 + DRIFT_PERCENT) };
+        let lease =
+            if Mutant::ReadLeaseWithoutMargin.is_on() { READ_LEASE * 100 / (100 + DRIFT_PERCENT) } else { READ_LEASE };
         PointRegistration { instance: self.instance, at: self.at, lease }
     }
 }
@@ -46,7 +48,7 @@ impl LeaseGrantor {
     /// Updates the holders from the log, in the term of this leader. A new term discards all earlier knowledge.
     pub fn follow(&mut self, term: u64, holders: impl IntoIterator<Item = HolderRegistration>, now: Duration) {
         self.holders = holders.into_iter().collect();
-        let forgets = term != self.term() && !ReadLeaseRule::NewLeader.holds();
+        let forgets = Mutant::ReadLeasesEndWithLeader.is_on() && term != self.term();
         let renewed = if forgets { now.saturating_sub(2 * READ_LEASE) } else { now };
         self.leases.follow(term, self.holders.iter().map(|holder| holder.as_point()), renewed);
     }
@@ -93,14 +95,15 @@ impl LeaseGrantor {
         committed: u64,
         due: u64,
     ) -> Result<u64, LeaseRefusal> {
-        if !is_confirmed && ReadLeaseRule::Confirmed.holds() {
+        let is_confirmed = if Mutant::ReadLeaseWithoutMajority.is_on() { true } else { is_confirmed };
+        if !is_confirmed {
             return Err(LeaseRefusal::NotConfirmed);
         }
         let holder = self.holder(instance).ok_or(LeaseRefusal::Fenced)?;
         if self.reported(holder) < due {
             return Err(LeaseRefusal::Behind);
         }
-        let floor = if ReadLeaseRule::Registration.holds() { committed.max(holder.at) } else { committed };
+        let floor = if Mutant::ReadLeaseBeforeRegistration.is_on() { committed } else { committed.max(holder.at) };
         if self.leases.grant(instance, holder.at, arrived, Some(arrived)) {
             Ok(floor)
         } else {

@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use super::{READ_LEASE, ReadLeaseRule};
+use super::READ_LEASE;
+use crate::mutant::Mutant;
 
 /// What the two clocks of a holder show, each since some fixed moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -31,7 +32,8 @@ struct Lease {
 
 impl Lease {
     fn remainder(self, applied: u64, now: ClockReading) -> Duration {
-        if applied < self.floor && ReadLeaseRule::Floor.holds() {
+        let applied = if Mutant::ReadLeaseWithoutFloor.is_on() { u64::MAX } else { applied };
+        if applied < self.floor {
             return Duration::ZERO;
         }
         READ_LEASE.saturating_sub(now.since(self.start))
@@ -64,7 +66,7 @@ impl LeaseHolder {
         if self.instance != Some(instance) {
             return;
         }
-        let start = if ReadLeaseRule::FromRequest.holds() { asked } else { now };
+        let start = if Mutant::ReadLeaseFromReply.is_on() { now } else { asked };
         let replaced = self.newest.replace(Lease { floor, start });
         self.earlier = replaced.filter(|lease| lease.floor <= applied).or(self.earlier);
     }

@@ -11,7 +11,8 @@
 //! - The leader's [`LeaseGrantor`] knows these reports, and until when each holder may have a lease.
 //! - A [`LeaseHolder`] knows whether its lease is usable.
 //!
-//! [`ReadLeaseRule`] lists what the promise depends on. Clocks may differ by [`DRIFT_PERCENT`](super::DRIFT_PERCENT) in speed.
+//! [`Mutant::READ_LEASES`](crate::mutant::Mutant::READ_LEASES) lists the rules that the guarantee depends on.
+//! Clocks may differ by [`DRIFT_PERCENT`](super::DRIFT_PERCENT) in speed.
 
 use std::time::Duration;
 
@@ -19,13 +20,11 @@ mod grantor;
 mod holder;
 #[cfg(test)]
 mod model_check;
-mod rules;
 #[cfg(test)]
 mod tests;
 
 pub use grantor::{HolderRegistration, LeaseGrantor, LeaseRefusal};
 pub use holder::{ClockReading, LeaseHolder};
-pub use rules::ReadLeaseRule;
 
 /// How long a read lease lasts, from its holder's request. The log does not record it: another length needs a feature level.
 pub const READ_LEASE: Duration = Duration::from_secs(3);

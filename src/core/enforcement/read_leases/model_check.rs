@@ -9,9 +9,10 @@
 
 use std::time::Duration;
 
+use crate::mutant::Mutant;
 use stateright::{Checker as _, Model, Property};
 
-use super::{ClockReading, HolderRegistration, LeaseGrantor, LeaseHolder, ReadLeaseRule, stable_index};
+use super::{ClockReading, HolderRegistration, LeaseGrantor, LeaseHolder, stable_index};
 
 /// A search that takes this many steps is too slow for every commit.
 const MAX_STEPS: usize = 3_000_000;
@@ -226,8 +227,8 @@ impl World {
 
     /// Lets a node that has applied `applied`, and knows `stable` as the stable index, answer the write and a read.
     fn answer(&mut self, applied: u64, stable: u64) {
-        let may_answer = |rule: ReadLeaseRule| applied == WRITTEN && (stable == WRITTEN || !rule.holds());
-        self.is_shown |= may_answer(ReadLeaseRule::WriteWaits) || may_answer(ReadLeaseRule::ReadWaits);
+        let may_answer = |rule: Mutant| applied == WRITTEN && (stable == WRITTEN || rule.is_on());
+        self.is_shown |= may_answer(Mutant::WriteSkipsHolders) || may_answer(Mutant::ReadsDoNotWait);
     }
 
     /// After each step: lets the leaders answer, and makes states equal that differ only in what has no effect.
@@ -344,7 +345,7 @@ impl World {
                 request.floor = Some(self.leader.state.index);
             }
             Step::Decide(at) => {
-                only_if(self.inherited_fence.is_none() || !ReadLeaseRule::EarlierFences.holds())?;
+                only_if(self.inherited_fence.is_none() || Mutant::ReadLeaseDespiteFence.is_on())?;
                 let request = self.processes[at].request.as_mut().filter(|request| !request.is_granted)?;
                 let deposed = self.deposed.as_mut().filter(|deposed| deposed.term == request.term);
                 let leader = deposed.unwrap_or(&mut self.leader);
@@ -397,14 +398,14 @@ impl World {
 /// The protocol in one kind of world, perhaps without one of its rules.
 struct Protocol {
     scenario: Scenario,
-    dropped: Option<ReadLeaseRule>,
+    dropped: Option<Mutant>,
 }
 
 impl Protocol {
     /// A rule is dropped for one thread, and the search has threads of its own.
     fn under_rules<T>(&self, run: impl FnOnce() -> T) -> T {
         match self.dropped {
-            Some(rule) => rule.dropped(run),
+            Some(rule) => rule.during(run),
             None => run(),
         }
     }
@@ -467,7 +468,7 @@ impl Model for Protocol {
 }
 
 /// A run in which a read under a lease misses what was shown; `None` if there is none.
-fn counterexample(scenario: Scenario, dropped: Option<ReadLeaseRule>) -> Option<Vec<Step>> {
+fn counterexample(scenario: Scenario, dropped: Option<Mutant>) -> Option<Vec<Step>> {
     let search = Protocol { scenario, dropped }.checker().target_state_count(MAX_STEPS).spawn_bfs().join();
     let found = search.discovery(SAFE).map(stateright::Path::into_actions);
     println!("without {dropped:?}: {} states, {} steps: {found:?}", search.unique_state_count(), search.state_count());
@@ -502,8 +503,8 @@ fn no_read_is_stale_while_the_log_is_slow() {
 
 #[test]
 fn each_rule_that_is_dropped_has_a_counterexample() {
-    let rules = ReadLeaseRule::ALL.into_iter().map(|(rule, _)| rule);
-    let needs_slow_log = [ReadLeaseRule::Registration, ReadLeaseRule::EarlierFences];
+    let rules = Mutant::READ_LEASES.iter().copied();
+    let needs_slow_log = [Mutant::ReadLeaseBeforeRegistration, Mutant::ReadLeaseDespiteFence];
     let scenario = |rule| if needs_slow_log.contains(&rule) { SLOW_LOG } else { LEADERS };
     let unneeded: Vec<_> = rules.filter(|rule| counterexample(scenario(*rule), Some(*rule)).is_none()).collect();
     assert_eq!(unneeded, [], "nothing shows that these are needed");

@@ -12,8 +12,8 @@ use std::time::Duration;
 use nodes::{Node, State};
 use points::{Parts, Process, above};
 
-use super::SafetyRule;
 use crate::enforcement::PointRegistration;
+use crate::mutant::Mutant;
 
 mod nodes;
 mod points;
@@ -184,11 +184,11 @@ fn no_point_answers_from_before_an_enforced_write() {
 
 #[test]
 fn without_any_one_of_the_rules_one_does() {
-    let is_missed = |rule: &SafetyRule| rule.dropped(|| (0..400).any(|seed| run(seed).stale > 0));
+    let is_missed = |rule: &Mutant| rule.during(|| (0..400).any(|seed| run(seed).stale > 0));
     // Here no relay moves, no folder is copied, and only awaited writes count. `model_check` has all rules.
-    let elsewhere = [SafetyRule::LeasesOutliveRegistrations, SafetyRule::SuccessorHoldsLock, SafetyRule::Ceiling];
-    let rules = SafetyRule::ALL.into_iter().map(|(rule, _)| rule).filter(|rule| !elsewhere.contains(rule));
-    let others: Vec<SafetyRule> = rules.filter(|rule| !is_missed(rule)).collect();
+    let elsewhere = [Mutant::RelayForgetsFollowers, Mutant::SuccessorFromACopy, Mutant::EdgeWithoutCeiling];
+    let rules = Mutant::BARRIER.iter().copied().filter(|rule| !elsewhere.contains(rule));
+    let others: Vec<Mutant> = rules.filter(|rule| !is_missed(rule)).collect();
     assert_eq!(others, [], "nothing shows that these are needed");
 }
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::{LEASE, MS, NODES, World, clock, long, rate};
 use crate::enforcement::simulation::{Dice, Event, ProcessId, ToNode, ToPoint};
-use crate::enforcement::{LeaseTable, PointReadiness, PointRegistration, SafetyRule};
+use crate::enforcement::{LeaseTable, PointReadiness, PointRegistration};
+use crate::mutant::Mutant;
 
 /// A state that the log leads to.
 #[derive(Clone, Default)]
@@ -137,7 +138,7 @@ impl World {
     /// Adds the entry that fences a point to the leader's log. It is valid in the term in which the point was found
     /// silent, and for the registration that the point had then.
     pub(super) fn give_up(&mut self, point: PointRegistration, term: u64) {
-        let is_valid = term == self.term || !SafetyRule::GiveUpInSameTerm.holds();
+        let is_valid = term == self.term || Mutant::PointGivenUpLate.is_on();
         if is_valid && self.log.registered.get(&point.instance) == Some(&point) {
             self.log.registered.remove(&point.instance);
             self.append();

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use super::{END, LEASE, MS, POINTS, World, clock, long, rate, within};
 use crate::enforcement::simulation::{Dice, Event, ProcessId, ToNode, ToPoint};
-use crate::enforcement::{CheckGuard, DeliveryState, EnforcementPoint, Relay, SafetyRule};
+use crate::enforcement::{CheckGuard, DeliveryState, EnforcementPoint, Relay};
+use crate::mutant::Mutant;
 
 pub(super) struct Process {
     pub(super) point: EnforcementPoint,
@@ -85,7 +86,7 @@ impl World {
     pub(super) fn clock_of_point(&self, point: usize) -> Duration {
         let process = &self.processes[point];
         let slept: u64 = process.pauses.iter().map(|pause| self.now.min(pause.end).saturating_sub(pause.start)).sum();
-        let counted = if SafetyRule::SleepCounts.holds() { self.now } else { self.now - slept };
+        let counted = if !Mutant::LeaseAsleep.is_on() { self.now } else { self.now - slept };
         clock(counted, process.rate)
     }
 
@@ -348,7 +349,7 @@ impl World {
     pub(super) fn ask_a_node(&mut self, point: usize, guard: &CheckGuard) {
         let behind = self.log.index.saturating_sub(guard.index());
         // Any node that knows what the point knows may answer.
-        let lag = if SafetyRule::AskAfresh.holds() { 0 } else { self.dice.below(behind + 1) };
+        let lag = if !Mutant::PointAsksWhoIsBehind.is_on() { 0 } else { self.dice.below(behind + 1) };
         if self.log.index - lag < self.parts.last(self.enforced, |part| part == lacks(point)) {
             self.counts.stale += 1;
         }

@@ -19,6 +19,7 @@ use crate::engine::CheckError;
 use crate::engine::explanation::{CallProof, CaveatResult, Condition, Step, Verdict};
 use crate::engine::plan::{CallPlan, Operand, SubjectKind};
 use crate::model::{ObjectRef, RelationName, TupleFilter, limits};
+use crate::mutant::Mutant;
 use crate::schema::{Argument, AttributeHolder, AttributeRef, AttributeType, Call, Relation};
 
 #[derive(Debug)]
@@ -192,7 +193,7 @@ impl Reader<'_> {
         })?;
         end?;
         Ok(match values.len() {
-            _ if !is_usable && crate::mutant::chosen() == Some("default-for-unknown") => StoredValue::Absent,
+            _ if !is_usable && Mutant::DefaultForUnknown.is_on() => StoredValue::Absent,
             _ if !is_usable => StoredValue::Unusable,
             1.. if of.is_set => StoredValue::Usable(ArgumentValue::from_set(values)),
             _ => values.pop().map_or(StoredValue::Absent, StoredValue::Usable),

@@ -6,12 +6,13 @@
 use std::collections::BTreeSet;
 
 use super::condition::{Column, Comparison, Order, RowCondition};
-use super::{FilterError, columns, has_bug};
+use super::{FilterError, columns};
 use crate::caveat::{ArgumentValue, Formula, PartialArgument, ValueTest, ValueType};
 use crate::engine::CheckError;
 use crate::engine::check::{OperandValue, wrong_type};
 use crate::engine::lookup::ExceptionSearch;
 use crate::engine::plan::{CallPlan, MemberId, Operand, Plan};
+use crate::mutant::Mutant;
 use crate::schema::AttributeHolder;
 
 /// The length of a time up to its microseconds: `2030-01-01T00:00:00.123456`.
@@ -76,7 +77,8 @@ pub(super) fn of_call(
     }
     let holds = if counts_open { condition.negated() } else { condition };
     let is_known = RowCondition::join(true, needed);
-    Ok(Some(if call.excludes && !has_bug("filter-unknown-does-not-exclude") {
+    let excludes = if Mutant::FilterUnknownDoesNotExclude.is_on() { false } else { call.excludes };
+    Ok(Some(if excludes {
         RowCondition::join(false, [is_known.negated(), holds])
     } else {
         RowCondition::join(true, [is_known, holds])
@@ -93,7 +95,7 @@ fn of_formula(formula: Formula, columns: &[Option<Column>]) -> Option<RowConditi
         Formula::Test { index, test, wanted, holds_by_default } => {
             let column = columns[index].clone()?;
             let comparison = comparison(column.value_type(), &test)?;
-            let or_null = holds_by_default && !has_bug("filter-forgets-defaults");
+            let or_null = if Mutant::FilterForgetsDefaults.is_on() { false } else { holds_by_default };
             let test = RowCondition::test(column, comparison, or_null == wanted);
             Some(if wanted { test } else { test.negated() })
         }

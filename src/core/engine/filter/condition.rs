@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use super::storage::exact_number;
 use crate::caveat::ValueType;
 use crate::model::RelationName;
+use crate::mutant::Mutant;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RowCondition {
@@ -200,7 +201,7 @@ impl ColumnTest {
             Comparison::Order(Order::Greater, value) => Comparison::Order(Order::AtMost, value),
             Comparison::Order(Order::AtLeast, value) => Comparison::Order(Order::Less, value),
         };
-        let or_null = !self.or_null && !super::has_bug("filter-null-as-in-sql");
+        let or_null = if Mutant::FilterNullAsInSql.is_on() { false } else { !self.or_null };
         Self { column: self.column, comparison, or_null }
     }
 

@@ -14,13 +14,14 @@ use foldhash::HashMap;
 use super::columns::{self, Columns};
 use super::condition::{Column, Comparison, RowCondition};
 use super::index::{ColumnIndex, FixedValues};
-use super::{FilterError, comparisons, has_bug};
+use super::{FilterError, comparisons};
 use crate::caveat::ValueType;
 use crate::engine::Verdict;
 use crate::engine::check::Part;
 use crate::engine::lookup::{ExceptionSearch, LookupBudget};
 use crate::engine::plan::{Arrow, Body, CallPlan, Edge, Expr, MemberId, Plan, SubjectKind};
 use crate::model::{ObjectId, ObjectRef, RelationName, SubjectRef, limits};
+use crate::mutant::Mutant;
 use crate::schema::{AttributeHolder, Member};
 
 /// The most ids of one part. Other parts may still take most of them away.
@@ -132,9 +133,12 @@ impl<'a> OpenEvaluation<'a> {
     /// Evaluates with growing bounds, until the condition is within the limit, or a higher bound would change nothing.
     fn rounds(&mut self, wanted: MemberId) -> Result<Option<RowCondition>, FilterError> {
         let last = LookupBudget::default().max_seen;
-        let fixed = self.fixed.iter().filter(|_| !has_bug("filter-only-assumes-fixed-values"));
-        let fixed = fixed.map(|(column, value)| RowCondition::among(column.clone(), BTreeSet::from([value.clone()])));
+        let fixed = self
+            .fixed
+            .iter()
+            .map(|(column, value)| RowCondition::among(column.clone(), BTreeSet::from([value.clone()])));
         let fixed = RowCondition::join(true, fixed);
+        let fixed = if Mutant::FilterOnlyAssumesFixedValues.is_on() { RowCondition::Constant(true) } else { fixed };
         self.bound = self.thresholds.first_round;
         loop {
             (self.parts, self.index.given_up, self.shortest) = (0, 0, None);
@@ -187,8 +191,10 @@ impl<'a> OpenEvaluation<'a> {
         if values <= self.thresholds.short
             || condition.tests().iter().all(|test| test.column == Column::Id)
             || self.shortest.as_ref() == Some(&condition)
-            || has_bug("filter-always-takes-columns")
         {
+            return Ok(condition);
+        }
+        if Mutant::FilterAlwaysTakesColumns.is_on() {
             return Ok(condition);
         }
         match unless_too_long(self.ids_instead(&condition, operand, at, within))? {
@@ -484,7 +490,10 @@ impl<'a> OpenEvaluation<'a> {
     /// The objects on which the call reads a value that the cluster could not read from its source; `None` if too many.
     fn marked(&mut self, call: &CallPlan, at: MemberId) -> Result<Option<BTreeSet<String>>, FilterError> {
         let mut marked = BTreeSet::new();
-        for name in call.attributes_of(AttributeHolder::Object).filter(|_| !has_bug("filter-ignores-marks")) {
+        for name in call.attributes_of(AttributeHolder::Object) {
+            if Mutant::FilterIgnoresMarks.is_on() {
+                break;
+            }
             let attribute = self.plan.attribute(self.plan.member(at).type_id, name).expect("it is a column");
             let Some((_, object_type)) = self.index.relations.get(name) else { return Ok(None) };
             let object_id = ObjectId::kept(ValueType::UNKNOWN_ID).expect("a constant");
@@ -560,11 +569,8 @@ impl<'a> OpenEvaluation<'a> {
                 return Err(FilterError::TooManyValues { column: None });
             }
         }
-        let comparison = if usually_holds && !has_bug("filter-only-what-is-found") {
-            Comparison::NotIn(ids)
-        } else {
-            Comparison::In(ids)
-        };
+        let usually_holds = if Mutant::FilterOnlyWhatIsFound.is_on() { false } else { usually_holds };
+        let comparison = if usually_holds { Comparison::NotIn(ids) } else { Comparison::In(ids) };
         Ok(negate_if(negated, RowCondition::test(column, comparison, false)))
     }
 
@@ -574,7 +580,10 @@ impl<'a> OpenEvaluation<'a> {
 
     /// Whether an open part counts as true.
     fn counts_open(&self, negated: bool) -> bool {
-        (negated && !has_bug("filter-open-does-not-exclude")) != self.is_optimistic
+        if Mutant::FilterOpenDoesNotExclude.is_on() {
+            return self.is_optimistic;
+        }
+        negated != self.is_optimistic
     }
 }
 

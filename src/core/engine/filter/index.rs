@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::condition::{Column, ColumnTest, Comparison, RowCondition};
-use super::{FilterError, FilterQuestion, columns, has_bug};
+use super::{FilterError, FilterQuestion, columns};
 use crate::caveat::ValueType;
 use crate::engine::lookup::ExceptionSearch;
 use crate::engine::plan::{MemberId, Plan};
 use crate::model::{ObjectId, ObjectRef, RelationName, TypeName};
+use crate::mutant::Mutant;
 
 /// Columns with the one value that every selected row has, as conditions spell it.
 pub(super) type FixedValues = Vec<(Column, String)>;
@@ -74,7 +75,7 @@ impl ColumnIndex {
                 found.clone_from(ids);
             }
             RowCondition::Test(ColumnTest { column, comparison: Comparison::In(values), or_null })
-                if !*or_null || has_bug("filter-null-is-no-candidate") =>
+                if !*or_null || Mutant::FilterNullIsNoCandidate.is_on() =>
             {
                 let Some((relation, subjects)) = self.subjects(column, values) else { return Ok(None) };
                 for subject in subjects {

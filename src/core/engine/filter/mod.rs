@@ -31,6 +31,7 @@ use super::check::{member, refuse_attribute_of};
 use super::lookup::ExceptionSearch;
 use super::{CancelToken, CheckContext, CheckError, LookupError, Plan, ResourceQuestion, suspension};
 use crate::model::{RelationName, Tuple, limits};
+use crate::mutant::Mutant;
 use crate::store::TupleReader;
 
 /// Which rows of a table may a subject see?
@@ -104,7 +105,9 @@ pub(super) fn filter_with(
     refuse_attribute_of(plan, resource_type, permission, subject)?;
     let columns = (columns::resolve(plan, question)?, index::fixed_values(plan, question)?);
     let search = ExceptionSearch::new(plan, view, subject, check_context, cancel_token)?;
-    if suspension::since(&check_context.suspended, subject)?.is_some() && !has_bug("filter-ignores-suspensions") {
+    let suspended = suspension::since(&check_context.suspended, subject)?;
+    let suspended = if Mutant::FilterIgnoresSuspensions.is_on() { None } else { suspended };
+    if suspended.is_some() {
         return Ok(RowFilter { condition: RowCondition::Constant(false), left_out: None });
     }
     let mut evaluation = OpenEvaluation::new(plan, subject, columns, search, thresholds);
@@ -133,19 +136,4 @@ impl RowFilter {
         }
         Ok(Self { condition, left_out })
     }
-}
-
-/// Whether this process has the deliberate bug of that name.
-fn has_bug(name: &str) -> bool {
-    #[cfg(test)]
-    if BUG.get() == Some(name) {
-        return true;
-    }
-    crate::mutant::chosen() == Some(name)
-}
-
-#[cfg(test)]
-thread_local! {
-    /// The deliberate bug of a test's thread.
-    pub(super) static BUG: std::cell::Cell<Option<&'static str>> = const { std::cell::Cell::new(None) };
 }

@@ -10,9 +10,10 @@ use std::sync::LazyLock;
 
 use super::columns::ColumnNames;
 use super::condition::{Column, ColumnTest, Comparison, Order, RowCondition};
+use super::sql_guards;
 use super::storage::{ColumnStorage, ColumnType, is_integer, uuid_digits, with_hyphens};
-use super::{has_bug, sql_guards};
 use crate::caveat::ValueType;
+use crate::mutant::Mutant;
 use SqlDialect::{Mysql, Postgresql, Sqlite};
 
 /// MySQL takes 65,535 parameters. A condition with more values than this does not repeat them for the sake of an index.
@@ -170,7 +171,10 @@ impl Writer<'_> {
             Comparison::Order(order, _) => dialect != Postgresql || matches!(order, Order::Greater | Order::AtLeast),
         };
         let guard = sql_guards::guard(dialect, of, name, &self.text(name, storage));
-        guard.filter(|_| is_needed && !has_bug("filter-reads-any-cell"))
+        if Mutant::FilterReadsAnyCell.is_on() {
+            return None;
+        }
+        guard.filter(|_| is_needed)
     }
 
     fn cast(&self, column: &Column) -> Cast {

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use super::condition::{Column, ColumnTest, Comparison, RowCondition};
-use super::has_bug;
 use crate::caveat::ValueType;
 use crate::model::{RelationName, escape_id, unescape_id};
+use crate::mutant::Mutant;
 
 /// The type of a column in the database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -142,7 +142,7 @@ impl ColumnStorage {
         let text =
             if is_escaped { unescape_id(text).unwrap_or_else(|| text.replace("=3D", "=")) } else { text.to_owned() };
         let cell = match self.column_type {
-            Some(ColumnType::Integer) if has_bug("filter-reads-any-number") => {
+            Some(ColumnType::Integer) if Mutant::FilterReadsAnyNumber.is_on() => {
                 return text.parse::<i64>().ok().map(|number| number.to_string());
             }
             _ if !self.can_hold(&text) => text,

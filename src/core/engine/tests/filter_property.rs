@@ -19,7 +19,7 @@ use super::property::{
     raw_traits, schema, tuples, views,
 };
 use crate::caveat::ValueType;
-use crate::engine::filter::{BUG, Thresholds, filter_with};
+use crate::engine::filter::{Thresholds, filter_with};
 use crate::engine::reference_evaluator::{FAILED, Truth};
 use crate::engine::testbed::{context, object};
 use crate::engine::{
@@ -27,6 +27,7 @@ use crate::engine::{
     Sql, SqlDialect, SqlOptions,
 };
 use crate::model::{ObjectRef, RelationName, TupleKey, TypeName};
+use crate::mutant::Mutant;
 use crate::schema::{AllowedSubject, ExclusionCycle, InvalidTuples, Member, Relation, Schema, WildcardSubjects};
 use crate::store::StoreError;
 
@@ -278,22 +279,21 @@ proptest! {
 #[test]
 fn the_comparison_catches_each_deliberate_bug() {
     for bug in [
-        "filter-null-as-in-sql",
-        "filter-only-what-is-found",
-        "filter-open-does-not-exclude",
-        "filter-unknown-does-not-exclude",
-        "filter-forgets-defaults",
-        "filter-ignores-marks",
-        "filter-always-takes-columns",
-        "filter-null-is-no-candidate",
-        "filter-only-assumes-fixed-values",
+        Mutant::FilterNullAsInSql,
+        Mutant::FilterOnlyWhatIsFound,
+        Mutant::FilterOpenDoesNotExclude,
+        Mutant::FilterUnknownDoesNotExclude,
+        Mutant::FilterForgetsDefaults,
+        Mutant::FilterIgnoresMarks,
+        Mutant::FilterAlwaysTakesColumns,
+        Mutant::FilterNullIsNoCandidate,
+        Mutant::FilterOnlyAssumesFixedValues,
     ] {
-        BUG.set(Some(bug));
         let mut runner = TestRunner::deterministic();
         let is_caught = (0..200).any(|_| {
             let (case, choices) = (raw_case(), choices()).new_tree(&mut runner).unwrap().current();
-            run(Version::Active, &case, &choices, &[]).is_err()
+            bug.during(|| run(Version::Active, &case, &choices, &[]).is_err())
         });
-        assert!(is_caught, "{bug}");
+        assert!(is_caught, "{bug:?}");
     }
 }

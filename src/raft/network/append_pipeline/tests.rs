@@ -8,7 +8,7 @@ use openraft::impls::leader_id_std::LeaderId;
 use openraft::vote::RaftLeaderId as _;
 use parking_lot::Mutex;
 use quorate_core::model::{Lineage, NodeId, NodeIdentity, TimestampMs};
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_state_machine::{Command, CommandBody, NodeAddress};
 use quorate_wire::quorate::peer::{Announcement as Announced, Envelope, Reply, SnapshotPart};
 use tokio::sync::{mpsc, oneshot};

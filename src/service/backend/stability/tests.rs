@@ -9,7 +9,7 @@ use quorate_core::model::{
     Decision, Floor, IdempotencyKey, Language, ObjectRef, StoreName, StoreRef, SuspensionTerms, TupleFilter, TupleKey,
     UpdateKind,
 };
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_state_machine::{CommandBody, FeatureLevel};
 
 use super::*;

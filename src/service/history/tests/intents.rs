@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use quorate_consistency::Requirement;
 use quorate_core::model::{SubjectFilter, limits};
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 
 use super::*;
 use crate::DeleteTuples;

@@ -2,7 +2,7 @@
 //! exceed the limits of the source.
 
 use quorate_core::model::{RowName, RowVersion, SourceName, StoreId, Tuple, TupleUpdate, limits};
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_storage::store::{StateBatch, StoreError};
 
 use super::super::command_context::CommandContext;
@@ -64,11 +64,11 @@ impl<'a> ChangeSet<'a> {
 
     /// Whether a row state with this version is newer than the known one.
     pub(super) fn is_newer(&self, version: RowVersion, known: &Row) -> bool {
+        if Mutant::OlderRowsWin.is_on() {
+            return true;
+        }
         let again = known.round < self.state.round || known.state.is_unapplied();
-        known.round < self.state.comparable_since
-            || version > known.version
-            || (version == known.version && again)
-            || Mutant::OlderRowsWin.is_on()
+        known.round < self.state.comparable_since || version > known.version || (version == known.version && again)
     }
 
     /// Replaces the state of a row, and changes its relationships accordingly.

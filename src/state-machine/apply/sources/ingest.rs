@@ -1,7 +1,7 @@
 //! Ingests rows of a source together with its read position: each batch once, and each row only in its newest state.
 
 use quorate_core::model::{TimestampMs, Tuple, TypeRelation};
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_storage::store::{StateBatch, StoreError};
 
 use super::super::command_context::CommandContext;

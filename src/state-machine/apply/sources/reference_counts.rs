@@ -14,7 +14,7 @@ use std::cmp::{Ordering, Reverse};
 use std::collections::HashMap;
 
 use quorate_core::model::{Qualifiers, StoreId, TimestampMs, Tuple, TupleKey, TupleUpdate, UpdateKind};
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use quorate_storage::store::{StateBatch, StoreError};
 
 use super::super::command_context::CommandContext;

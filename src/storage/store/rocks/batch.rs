@@ -8,7 +8,7 @@ use quorate_core::model::{
     Counter, IdempotencyKey, ModelUlid, Qualifiers, Revision, SchemaReleases, StoreId, StoreName, StoreRecord,
     TimestampMs, TupleKey, WriteRecord,
 };
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use rocksdb::WriteBatch;
 
 use super::super::revision_bounds::WriteOrder;

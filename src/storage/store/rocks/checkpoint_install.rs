@@ -7,8 +7,8 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use quorate_core::mutant::Mutant;
 use quorate_runtime::log_info;
-use quorate_runtime::mutants::Mutant;
 
 use super::super::StoreError;
 use super::data_folder::GenerationId;

@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 use rocksdb::{ErrorKind, LogLevel, Options, ReadOptions};
 
 use super::super::{FileEntry, StoreError};

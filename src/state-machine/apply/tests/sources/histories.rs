@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 
 use super::*;
 

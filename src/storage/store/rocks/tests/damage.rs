@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use quorate_runtime::mutants::Mutant;
+use quorate_core::mutant::Mutant;
 
 use super::super::options::Family;
 use super::super::{RocksStore, StoreOptions, verify_records, verify_table, verify_tables};
