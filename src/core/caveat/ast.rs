@@ -55,7 +55,7 @@ pub(super) enum Kind {
     /// A chain of `||`.
     Or(Vec<Expr>),
     /// `condition ? yes : no`.
-    Verdict(Box<[Expr; 3]>),
+    Ternary(Box<[Expr; 3]>),
     List(Vec<Element>),
     Map(Vec<Entry>),
     /// `range.all(variable, …)` and its kind.
@@ -154,7 +154,7 @@ impl Kind {
             Self::Index { operand, index, .. } => operand.depth.max(index.depth),
             Self::Call { target, args, .. } => deepest(args).max(target.as_ref().map_or(0, |t| t.depth)),
             Self::Operator { operands, .. } | Self::And(operands) | Self::Or(operands) => deepest(operands),
-            Self::Verdict(parts) => deepest(&**parts),
+            Self::Ternary(parts) => deepest(&**parts),
             Self::List(elements) => elements.iter().map(|e| e.value.depth).max().unwrap_or(0),
             Self::Map(entries) => entries.iter().map(|e| e.key.depth.max(e.value.depth)).max().unwrap_or(0),
             Self::Fold(fold) => {

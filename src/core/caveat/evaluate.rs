@@ -108,7 +108,7 @@ impl<'a> Evaluator<'a> {
             Node::Operator { operator, operands } => self.operator(*operator, operands),
             Node::And(operands) => self.logical(operands, false),
             Node::Or(operands) => self.logical(operands, true),
-            Node::Verdict(parts) => self.ternary(parts),
+            Node::Ternary(parts) => self.ternary(parts),
             Node::Call { function, args, takes_int } => self.call(*function, args, *takes_int),
             Node::Matches { text, pattern } => match self.evaluate(text)? {
                 Value::String(text) => {

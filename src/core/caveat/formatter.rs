@@ -18,7 +18,7 @@ pub(super) fn canonical(expr: &Expr) -> String {
 /// How loosely an expression binds as an operand; 0 if it is not an operator between operands.
 fn looseness(kind: &Kind) -> u8 {
     match kind {
-        Kind::Verdict(_) => 8,
+        Kind::Ternary(_) => 8,
         Kind::Or(_) => 7,
         Kind::And(_) => 6,
         Kind::Operator { operator, .. } => match operator {
@@ -90,7 +90,7 @@ impl Writer {
             Kind::Operator { operator, operands } => self.operator(*operator, operands, looseness(&expr.kind)),
             Kind::And(operands) => self.chain("&&", operands, 6),
             Kind::Or(operands) => self.chain("||", operands, 7),
-            Kind::Verdict(parts) => {
+            Kind::Ternary(parts) => {
                 let [condition, yes, no] = &**parts;
                 self.operand(condition, takes_several(&condition.kind));
                 self.out.push_str(" ? ");
@@ -332,8 +332,10 @@ mod tests {
                 "a == 1 && a == 2 && a == 3 && a == 4 && a == 5 && a == 6 && a == 7 && a == 8 &&\na == 9 && a == 10 && a == 11",
             ),
             (
-                "(a == 1 || a == 2 || a == 3 || a == 4 || a == 5 || a == 6 || a == 7 || a == 8 || a == 9) && s == 'a long long long long text' && s != 'another text that is long'",
-                "(a == 1 || a == 2 || a == 3 || a == 4 || a == 5 || a == 6 || a == 7 || a == 8 ||\na == 9) && s == \"a long long long long text\" && s != \"another text that is long\"",
+                "(a == 1 || a == 2 || a == 3 || a == 4 || a == 5 || a == 6 || a == 7 || a == 8 || a == 9) && s == 'a long \
+                 long long long text' && s != 'another text that is long'",
+                "(a == 1 || a == 2 || a == 3 || a == 4 || a == 5 || a == 6 || a == 7 || a == 8 ||\na == 9) && s == \"a long \
+                 long long long text\" && s != \"another text that is long\"",
             ),
             ("a == 1 == b", "a == 1 == b"),
             ("a == 1 == (a == 2)", "a == 1 == (a == 2)"),

@@ -140,7 +140,7 @@ impl Parser {
             let yes = self.or()?;
             self.expect(":")?;
             let no = self.expression()?;
-            Kind::Verdict(Box::new([condition, yes, no])).at(at)?
+            Kind::Ternary(Box::new([condition, yes, no])).at(at)?
         } else {
             condition
         };

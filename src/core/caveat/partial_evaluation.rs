@@ -99,7 +99,7 @@ impl PartialEvaluator<'_> {
                 Some(Formula::Junction { is_all: matches!(node, Node::And(_)) == wanted, parts })
             }
             Node::Operator { operator: Operator::Not, operands } => self.when(operands.first()?, !wanted),
-            Node::Verdict(parts) => {
+            Node::Ternary(parts) => {
                 let [condition, yes, no] = &**parts;
                 let mut branch = |taken, result| {
                     let parts = vec![self.when(condition, taken)?, self.when(result, wanted)?];

@@ -98,7 +98,7 @@ impl Checker<'_> {
             }
             Kind::And(operands) => Ok((Node::And(self.bools("&&", operands, expr.at)?), Type::Bool)),
             Kind::Or(operands) => Ok((Node::Or(self.bools("||", operands, expr.at)?), Type::Bool)),
-            Kind::Verdict(parts) => self.ternary(parts, expr.at),
+            Kind::Ternary(parts) => self.ternary(parts, expr.at),
             Kind::List(elements) => self.list(elements),
             Kind::Map(entries) => self.map(entries),
             Kind::Fold(fold) => self.fold(fold),
@@ -210,7 +210,7 @@ impl Checker<'_> {
             [self.check(&parts[0])?, self.check(&parts[1])?, self.check(&parts[2])?];
         let types = [a, b, c];
         let result = ternary_result(&types).ok_or_else(|| mismatch("? :", &types, at))?;
-        Ok((Node::Verdict(Box::new([condition, yes, no])), result))
+        Ok((Node::Ternary(Box::new([condition, yes, no])), result))
     }
 
     fn list(&mut self, elements: &[Element]) -> TypeCheckResult {

@@ -34,7 +34,7 @@ pub(super) enum Node {
     },
     And(Vec<Node>),
     Or(Vec<Node>),
-    Verdict(Box<[Node; 3]>),
+    Ternary(Box<[Node; 3]>),
     Call {
         function: Function,
         args: Vec<Node>,
