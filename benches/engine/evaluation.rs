@@ -5,8 +5,7 @@ use std::hint::black_box;
 use criterion::{BenchmarkId, Criterion};
 use quorate::caveat::CaveatContext;
 use quorate::engine::{
-    BatchContext, Budget, CheckContext, LookupBudget, ResourceLookup, ResourceQuestion, SubjectLookup, SubjectQuestion,
-    check,
+    BatchContext, Budget, CheckContext, LookupBudget, ResourceLookup, ResourceQuery, SubjectLookup, SubjectQuery, check,
 };
 use quorate::model::{Decision, ObjectRef, SubjectRef, TimestampMs, TypeName};
 
@@ -83,16 +82,13 @@ fn lookups(criterion: &mut Criterion, world: &World) {
     let type_name = |name: &str| TypeName::new(name).expect("a valid name");
     group.bench_function("1,000 resources", |b| {
         b.iter(|| {
-            let question = ResourceQuestion {
-                resource_type: type_name("doc"),
-                permission: relation("view"),
-                subject: user("many"),
-            };
+            let query =
+                ResourceQuery { resource_type: type_name("doc"), permission: relation("view"), subject: user("many") };
             let circumstances = CheckContext::without_suspensions(TimestampMs(0), CaveatContext::new());
             let bounds = LookupBudget::default();
             let begun = TimestampMs(1);
             let mut lookup =
-                ResourceLookup::new(&world.plan, question, circumstances, begun, 0, bounds).expect("a valid question");
+                ResourceLookup::new(&world.plan, query, circumstances, begun, 0, bounds).expect("a valid question");
             let mut found = 0;
             while let Some(batch) = lookup
                 .next_batch(&world.plan, &*world.view.tuples(), &BatchContext::default(), usize::MAX)
@@ -105,7 +101,7 @@ fn lookups(criterion: &mut Criterion, world: &World) {
     });
     group.bench_function("1,000 subjects", |b| {
         b.iter(|| {
-            let question = SubjectQuestion {
+            let query = SubjectQuery {
                 resource: object("doc", "wide"),
                 permission: relation("view"),
                 subject_type: type_name("user"),
@@ -113,8 +109,7 @@ fn lookups(criterion: &mut Criterion, world: &World) {
             };
             let circumstances = CheckContext::without_suspensions(TimestampMs(0), CaveatContext::new());
             let bounds = LookupBudget::default();
-            let mut lookup =
-                SubjectLookup::new(&world.plan, question, circumstances, bounds).expect("a valid question");
+            let mut lookup = SubjectLookup::new(&world.plan, query, circumstances, bounds).expect("a valid question");
             let mut found = 0;
             while let Some(batch) =
                 lookup.next_batch(&world.plan, &*world.view.tuples(), &BatchContext::default()).expect("it ends")

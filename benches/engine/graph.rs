@@ -12,8 +12,8 @@ use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::enforcement::EnforcementPoint;
 use quorate_core::engine::{
-    BatchContext, Budget, CheckContext, LookupBudget, Plan, ResourceLookup, ResourceQuestion, SubjectLookup,
-    SubjectQuestion, check,
+    BatchContext, Budget, CheckContext, LookupBudget, Plan, ResourceLookup, ResourceQuery, SubjectLookup, SubjectQuery,
+    check,
 };
 use quorate_core::graph::{GraphRevision, GraphView, GraphWriter, RelationSet};
 use quorate_core::model::{
@@ -27,7 +27,7 @@ const VIEWERS: u64 = 10;
 const USERS: u64 = 20_000;
 /// Viewers of the wide document, and documents that one user may view.
 const WIDE: u64 = 1_000;
-/// Questions that are asked again and again.
+/// Queries that are asked again and again.
 const FEW: usize = 64;
 const GROUPS: u64 = 81;
 
@@ -192,7 +192,7 @@ fn benches(criterion: &mut Criterion) {
             );
         });
     }
-    // The same few questions again, whose data the processor's caches hold: what it computes, without waits for memory.
+    // The same few queries again, whose data the processor's caches hold: what it computes, without waits for memory.
     let few: Vec<_> = (0..FEW).map(|_| flat(0)).collect();
     let key = |(resource, subject)| TupleKey { resource, relation: viewer_relation.clone(), subject };
     let keys: Vec<_> = few.iter().cloned().map(key).collect();
@@ -252,15 +252,15 @@ fn benches(criterion: &mut Criterion) {
 }
 
 fn resources(plan: &Plan, view: &dyn TupleReader) -> u64 {
-    let question = ResourceQuestion {
+    let query = ResourceQuery {
         resource_type: TypeName::new("doc").expect("a valid name"),
         permission: relation("view"),
         subject: subject("user", "many", ""),
     };
     let check_context = CheckContext::without_suspensions(TimestampMs(0), CaveatContext::new());
     let begun = TimestampMs(1);
-    let mut lookup = ResourceLookup::new(plan, question, check_context, begun, 0, LookupBudget::default())
-        .expect("a valid question");
+    let mut lookup =
+        ResourceLookup::new(plan, query, check_context, begun, 0, LookupBudget::default()).expect("a valid question");
     let mut found = 0;
     while let Some(batch) = lookup.next_batch(plan, view, &BatchContext::default(), usize::MAX).expect("it ends") {
         found += batch.len() as u64;
@@ -269,7 +269,7 @@ fn resources(plan: &Plan, view: &dyn TupleReader) -> u64 {
 }
 
 fn subjects(plan: &Plan, view: &dyn TupleReader) -> u64 {
-    let question = SubjectQuestion {
+    let query = SubjectQuery {
         resource: object("doc", "wide"),
         permission: relation("view"),
         subject_type: TypeName::new("user").expect("a valid name"),
@@ -277,7 +277,7 @@ fn subjects(plan: &Plan, view: &dyn TupleReader) -> u64 {
     };
     let mut lookup = SubjectLookup::new(
         plan,
-        question,
+        query,
         CheckContext::without_suspensions(TimestampMs(0), CaveatContext::new()),
         LookupBudget::default(),
     )

@@ -1,4 +1,4 @@
-//! A call over the loopback interface that asks nothing: what any RPC costs before there is a question in it.
+//! A call over the loopback interface that asks nothing: what any RPC costs before there is a query in it.
 
 use criterion::Criterion;
 use tokio::net::TcpListener;

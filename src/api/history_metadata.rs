@@ -1,4 +1,4 @@
-//! The middleware that passes the past of a question, or the author of a write, from the metadata to the service. It runs
+//! The middleware that passes the past of a query, or the author of a write, from the metadata to the service. It runs
 //! after the key was admitted, and requires the further scopes that some calls need.
 
 use futures::TryFutureExt as _;

@@ -76,7 +76,7 @@ pub(crate) fn redact_tree(binding: &KeyBinding, tree: &mut ExpandedTree) {
     }
 }
 
-/// Takes out of the error of a question the object at which relationships form a cycle, if it is of another type.
+/// Takes out of the error of a query the object at which relationships form a cycle, if it is of another type.
 pub(crate) fn redact_error(binding: &KeyBinding, error: Error) -> Error {
     let resource = error.details.iter().find(|(name, _)| *name == "resource");
     match resource.and_then(|(_, resource)| resource.split_once(':')) {

@@ -11,7 +11,7 @@
 //! | key, its scope, and quotas | needs a key | before the body | `auth.rs`, `quotas/` |
 //! | audit log | needs a key | needs a key | `audit/recorder.rs` |
 //! | metadata that the call does not obey | needs a key | needs a key | `headers/names.rs` |
-//! | the past of a question, the author of a write | needs a key | needs a key | `history_metadata.rs` |
+//! | the past of a query, the author of a write | needs a key | needs a key | `history_metadata.rs` |
 //! | decompression of AuthZed's clients | all calls | all calls | `decompression.rs` |
 //!
 //! Calls on the short path (`shortcut.rs`) pass the same functions as all others. The gateway calls the services in this
@@ -166,7 +166,8 @@ impl Middleware<Body> for ServiceMiddleware {
     }
 }
 
-/// Refuses metadata that a call does not obey or understand, and answers `quorate-await` for writes on which no decision depends.
+/// Refuses metadata that a call does not obey or understand, and answers `quorate-await` for writes on which no decision
+/// depends.
 fn with_own_metadata<E: Send + 'static>(
     mut request: Request<Body>,
     call: impl FnOnce(Request<Body>) -> AnswerFuture<E>,

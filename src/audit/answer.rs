@@ -81,7 +81,7 @@ impl CheckAnswer {
     pub const ALLOWED: Self = Self(Cow::Borrowed("allowed"));
     pub const DENIED: Self = Self(Cow::Borrowed("denied"));
     pub const CONDITIONAL: Self = Self(Cow::Borrowed("conditional"));
-    /// The question failed within a bulk check.
+    /// The query failed within a bulk check.
     pub const ERROR: Self = Self(Cow::Borrowed("error"));
     /// A gateway's rule allows everybody.
     pub const OPEN: Self = Self(Cow::Borrowed("open"));

@@ -1,12 +1,12 @@
 //! The decisions of one call, and the lines that they get. Nodes and edges both use this, so their lines are the same.
 //!
-//! | a question | gets |
+//! | a query | gets |
 //! |---|---|
 //! | of a chosen type | a line of its own, with the path if it was allowed |
 //! | in a call of the sample | a place in the line of its call |
 //! | that was denied | a place in the line of its call, if the rate allows that line |
 //!
-//! All other questions are only counted: most calls get no line, and must not pay for its words.
+//! All other queries are only counted: most calls get no line, and must not pay for its words.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::answer::{AnswerSummary, CheckAnswer};
 use crate::line::{Line, PathStep, Selection};
 use crate::policy::AuditPolicy;
 use crate::request::{ContextualRelationships, RequestSummary};
-use crate::summary::{LIST_BYTES, LIST_ITEMS, ListSize, TruncatedList, question_text, values};
+use crate::summary::{LIST_BYTES, LIST_ITEMS, ListSize, TruncatedList, query_text, values};
 
 /// The limit for the explanation that a path is taken from.
 pub const PATH_LIMITS: ExplanationLimits = ExplanationLimits { nodes: 400, bytes: LIST_BYTES };
@@ -30,36 +30,36 @@ pub struct Decisions {
     is_bulk: bool,
     count: u64,
     recorded: Vec<RecordedCheck>,
-    /// All questions, if the call is in the sample.
-    all: Questions,
+    /// All queries, if the call is in the sample.
+    all: Queries,
     /// Those that were not allowed, and have no line of their own.
-    denied: Questions,
-    /// The values in the context of the last question that was listed.
+    denied: Queries,
+    /// The values in the context of the last query that was listed.
     context: Option<Value>,
     /// The contextual relationships of the call.
     brought: Vec<TupleKey>,
 }
 
-/// A question of a chosen type.
+/// A query of a chosen type.
 #[derive(Debug, Clone, PartialEq)]
 struct RecordedCheck {
-    question: String,
+    query: String,
     answer: CheckAnswer,
     context: Option<Value>,
     path: Option<Vec<PathStep>>,
     is_path_whole: bool,
 }
 
-/// Questions, and the answers to those that are shown.
+/// Queries, and the answers to those that are shown.
 #[derive(Debug, Clone, PartialEq, Default)]
-struct Questions {
+struct Queries {
     texts: TruncatedList,
     answers: Vec<CheckAnswer>,
 }
 
-impl Questions {
+impl Queries {
     fn add(&mut self, item: &CheckItem, answer: &CheckAnswer) {
-        if self.texts.include(|| question_text(item)) {
+        if self.texts.include(|| query_text(item)) {
             self.answers.push(answer.clone());
         }
     }
@@ -67,20 +67,20 @@ impl Questions {
 
 impl Decisions {
     pub(crate) fn new(policy: Arc<AuditPolicy>, is_sampled: bool, is_bulk: bool) -> Self {
-        let all = Questions::default();
-        let denied = Questions::default();
+        let all = Queries::default();
+        let denied = Queries::default();
         let recorded = Vec::new();
         let brought = Vec::new();
         Self { policy, is_sampled, is_bulk, count: 0, recorded, all, denied, context: None, brought }
     }
 
-    /// Notes a decision; `None` for a question that failed. Returns a place if the line needs a path: give it to
+    /// Notes a decision; `None` for a query that failed. Returns a place if the line needs a path: give it to
     /// [`Decisions::explain`].
     pub fn add(&mut self, item: &CheckItem, decision: Option<&Decision>) -> Option<usize> {
         self.note(item, decision.map_or(CheckAnswer::ERROR, CheckAnswer::from), decision == Some(&Decision::Allowed))
     }
 
-    /// Notes a question that a gateway took for this `answer`, because it got no decision.
+    /// Notes a query that a gateway took for this `answer`, because it got no decision.
     pub fn add_refused(&mut self, item: &CheckItem, answer: impl Into<CheckAnswer>) {
         self.note(item, answer.into(), false);
     }
@@ -92,9 +92,9 @@ impl Decisions {
             self.all.add(item, &answer);
         }
         if self.policy.types.contains(item.resource.object_type.as_str()) {
-            let question = question_text(item);
+            let query = query_text(item);
             let context = context();
-            self.recorded.push(RecordedCheck { question, answer, context, path: None, is_path_whole: !is_allowed });
+            self.recorded.push(RecordedCheck { query, answer, context, path: None, is_path_whole: !is_allowed });
             return is_allowed.then(|| self.recorded.len() - 1);
         }
         if !self.is_bulk && (self.is_sampled || !is_allowed) {
@@ -111,7 +111,7 @@ impl Decisions {
         self.brought.extend(tuples.iter().map(|tuple| tuple.key.clone()));
     }
 
-    /// Gives the allowed question at `index` its path.
+    /// Gives the allowed query at `index` its path.
     pub fn explain(&mut self, index: usize, explanation: &Explanation) {
         let mut path = Vec::new();
         self.collect_path(&explanation.root, &mut path);
@@ -188,7 +188,7 @@ impl Decisions {
             // The call failed before anything was decided.
             return vec![Line { selected: Some(Selection::Sample), ..call }];
         }
-        // All lines repeat what the request says beside its questions.
+        // All lines repeat what the request says beside its queries.
         let request = call.what.as_ref();
         let gateway = request.and_then(RequestSummary::gateway);
         let brought = request.and_then(RequestSummary::contextual).cloned().or_else(|| {
@@ -200,28 +200,28 @@ impl Decisions {
             selected: Some(selected),
             ..call.clone()
         };
-        let check_line = |selected, question: &str, context: &Option<Value>, answer: &CheckAnswer| {
+        let check_line = |selected, query: &str, context: &Option<Value>, answer: &CheckAnswer| {
             let what = RequestSummary::Check {
-                check: question.to_owned(),
+                check: query.to_owned(),
                 context: context.clone(),
                 brought: brought.clone(),
                 gateway: gateway.cloned().map(Box::new),
             };
             line(selected, what, AnswerSummary::Check(answer.clone()))
         };
-        let call_line = listed.map(|(selected, Questions { texts, answers })| match (texts.shown(), &answers[..]) {
-            ([question], [answer]) if !self.is_bulk => check_line(selected, question, &self.context, answer),
-            (questions, _) => {
-                let size = ListSize::new(self.count, questions.len());
+        let call_line = listed.map(|(selected, Queries { texts, answers })| match (texts.shown(), &answers[..]) {
+            ([query], [answer]) if !self.is_bulk => check_line(selected, query, &self.context, answer),
+            (queries, _) => {
+                let size = ListSize::new(self.count, queries.len());
                 let denied = (selected == Selection::Denied).then_some(texts.size().count);
-                let what = RequestSummary::Checks { checks: questions.to_vec(), size, brought: brought.clone() };
+                let what = RequestSummary::Checks { checks: queries.to_vec(), size, brought: brought.clone() };
                 line(selected, what, AnswerSummary::Checks { decisions: answers.clone(), size, denied })
             }
         });
         let own_lines = self.recorded.iter().map(|recorded| Line {
             path: recorded.path.clone(),
             path_incomplete: !recorded.is_path_whole,
-            ..check_line(Selection::Type, &recorded.question, &recorded.context, &recorded.answer)
+            ..check_line(Selection::Type, &recorded.query, &recorded.context, &recorded.answer)
         });
         call_line.into_iter().chain(own_lines).collect()
     }
@@ -245,7 +245,7 @@ mod tests {
         }
     }
 
-    /// The lines of a call whose questions are about these types, and allowed or not.
+    /// The lines of a call whose queries are about these types, and allowed or not.
     fn lines(is_sampled: bool, has_rate: bool, asked: &[(&str, bool)]) -> Vec<Value> {
         let names = |name: &str| NameSet::new(&[name.to_owned()]).expect("a name");
         let policy = AuditPolicy { types: names("payment"), caveat_values: names("amount"), ..AuditPolicy::default() };
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn one_question_has_at_most_one_line_for_the_strongest_reason() {
+    fn one_query_has_at_most_one_line_for_the_strongest_reason() {
         for (is_sampled, has_rate, asked, expected) in [
             (false, true, ("document", true), None),
             (true, false, ("document", true), Some("sample")),

@@ -55,7 +55,7 @@ pub use request::{
     resource_lookup, subject_lookup,
 };
 pub use stored_line::{LineHead, StoredCall, StoredLine};
-pub use summary::{LIST_BYTES, LIST_ITEMS, ListSize, TruncatedList, question_text, relationship_text};
+pub use summary::{LIST_BYTES, LIST_ITEMS, ListSize, TruncatedList, query_text, relationship_text};
 pub use trail_line::{HISTORY_REPLACED, TRAIL_KIND, TrailEvent, TrailLine, TrailPosition};
 
 /// Filters of the log of a process know the audit log by this name.

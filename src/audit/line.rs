@@ -76,7 +76,7 @@ pub struct PathStep {
     /// The index of the change that wrote it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub written_at: Option<u64>,
-    /// Whether it came with the question, and is not stored.
+    /// Whether it came with the query, and is not stored.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub brought: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -316,7 +316,7 @@ mod tests {
 
     use super::*;
 
-    fn line(question: String) -> Line {
+    fn line(query: String) -> Line {
         let caller = Caller {
             request_id: "r\n\"1".to_owned(),
             key: Some("billing".to_owned()),
@@ -330,7 +330,7 @@ mod tests {
         Line {
             time: Timestamp::from_millisecond(1_750_000_000_123).expect("in range"),
             node: Some(2),
-            what: Some(RequestSummary::check(question)),
+            what: Some(RequestSummary::check(query)),
             index: Some(7),
             repetition: Some(false),
             ..Line::new(Kind::Change, caller)

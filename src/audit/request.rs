@@ -3,14 +3,14 @@
 //! The JSON has no tag, so a reader takes the first variant whose fields are there, and ignores further fields. A
 //! variant must therefore stand before those whose fields it includes. Names of fields never change.
 
-use quorate_core::engine::{ResourceQuestion, SubjectQuestion};
+use quorate_core::engine::{ResourceQuery, SubjectQuery};
 use quorate_core::model::{SubjectRelationFilter, TupleFilter};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::summary::{ListSize, TruncatedList, is_default};
 
-/// What a call asks for. Questions and relationships are written as `document:plan#viewer@user:tom`.
+/// What a call asks for. Queries and relationships are written as `document:plan#viewer@user:tom`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum RequestSummary {
@@ -32,11 +32,11 @@ pub enum RequestSummary {
         #[serde(skip_serializing_if = "Option::is_none")]
         brought: Option<ContextualRelationships>,
     },
-    /// A request of a gateway that stands for no question.
+    /// A request of a gateway that stands for no query.
     Gateway(GatewayRequest),
     Lookup {
         #[serde(flatten)]
-        question: Lookup,
+        query: Lookup,
         #[serde(skip_serializing_if = "Option::is_none")]
         brought: Option<ContextualRelationships>,
     },
@@ -108,7 +108,7 @@ pub enum RequestSummary {
     LeftOut(String),
 }
 
-/// The relationships that came with a question.
+/// The relationships that came with a query.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ContextualRelationships {
     pub relationships: Vec<String>,
@@ -139,7 +139,7 @@ pub struct HttpRequest {
     pub path: String,
 }
 
-/// A question whose answer is a list or a tree. It lacks the ids that it asks for.
+/// A query whose answer is a list or a tree. It lacks the ids that it asks for.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Lookup {
@@ -364,9 +364,9 @@ impl RequestSummary {
         Self::Check { check, context: None, brought: None, gateway: None }
     }
 
-    /// A bulk check of these questions.
-    pub fn checks(questions: &TruncatedList) -> Self {
-        Self::Checks { checks: questions.shown().to_vec(), size: questions.size(), brought: None }
+    /// A bulk check of these queries.
+    pub fn checks(queries: &TruncatedList) -> Self {
+        Self::Checks { checks: queries.shown().to_vec(), size: queries.size(), brought: None }
     }
 
     /// A write of these updates, without conditions.
@@ -384,7 +384,7 @@ impl RequestSummary {
         Self::Source { source: source.to_owned(), request: request.into(), rows: None }
     }
 
-    /// The contextual relationships, if the request is a question that has some.
+    /// The contextual relationships, if the request is a query that has some.
     pub(crate) fn contextual(&self) -> Option<&ContextualRelationships> {
         match self {
             Self::Check { brought, .. } | Self::Checks { brought, .. } | Self::Lookup { brought, .. } => {
@@ -394,7 +394,7 @@ impl RequestSummary {
         }
     }
 
-    /// Adds contextual relationships to a question.
+    /// Adds contextual relationships to a query.
     pub fn with_contextual(mut self, relationships: &TruncatedList) -> Self {
         if let Self::Check { brought, .. } | Self::Checks { brought, .. } | Self::Lookup { brought, .. } = &mut self {
             *brought = ContextualRelationships::from_list(relationships);
@@ -426,8 +426,8 @@ impl From<AdminRequest> for RequestSummary {
 }
 
 impl From<Lookup> for RequestSummary {
-    fn from(question: Lookup) -> Self {
-        Self::Lookup { question, brought: None }
+    fn from(query: Lookup) -> Self {
+        Self::Lookup { query, brought: None }
     }
 }
 
@@ -451,13 +451,13 @@ impl From<&TupleFilter> for FilterSummary {
     }
 }
 
-pub fn resource_lookup(question: &ResourceQuestion) -> RequestSummary {
-    let ResourceQuestion { resource_type, permission, subject } = question;
+pub fn resource_lookup(query: &ResourceQuery) -> RequestSummary {
+    let ResourceQuery { resource_type, permission, subject } = query;
     Lookup::Resources { lookup_resources: format!("{resource_type}#{permission}@{subject}") }.into()
 }
 
-pub fn subject_lookup(question: &SubjectQuestion) -> RequestSummary {
-    let SubjectQuestion { resource, permission, subject_type, subject_relation } = question;
+pub fn subject_lookup(query: &SubjectQuery) -> RequestSummary {
+    let SubjectQuery { resource, permission, subject_type, subject_relation } = query;
     let relation = subject_relation.as_ref().map(|relation| format!("#{relation}")).unwrap_or_default();
     Lookup::Subjects { lookup_subjects: format!("{resource}#{permission}@{subject_type}{relation}") }.into()
 }

@@ -1,4 +1,4 @@
-//! How lines write questions, relationships and lists. Values of caveats appear only as far as the operator allows.
+//! How lines write queries, relationships and lists. Values of caveats appear only as far as the operator allows.
 
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::CheckItem;
@@ -114,7 +114,7 @@ pub fn relationship_text(tuple: &Tuple, allowed: &NameSet) -> String {
     text
 }
 
-pub fn question_text(item: &CheckItem) -> String {
+pub fn query_text(item: &CheckItem) -> String {
     format!("{}#{}@{}", item.resource, item.permission, item.subject)
 }
 

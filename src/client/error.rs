@@ -15,7 +15,7 @@ pub struct Error {
     message: String,
 }
 
-/// The kinds of [`Error`]. Whether a write took effect is a separate question: see [`Error::effect`].
+/// The kinds of [`Error`]. Whether a write took effect is a separate query: see [`Error::effect`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {

@@ -36,7 +36,7 @@ impl From<&Object> for Subject {
     }
 }
 
-/// The question whether a subject has a permission. By default, the node answers from the state that it has, which may
+/// The query whether a subject has a permission. By default, the node answers from the state that it has, which may
 /// lack the latest writes.
 #[derive(Debug, Clone)]
 pub struct Check {

@@ -82,7 +82,7 @@ pub trait MessageStream<M>: Send {
 
 pub trait StoreApi: Sync {
     type Changes: MessageStream<WatchResponse>;
-    /// A stream of the relationships that some questions depend on.
+    /// A stream of the relationships that some queries depend on.
     type Scope: MessageStream<Message>;
 
     /// A zookie of the newest state.

@@ -202,7 +202,7 @@ pub(super) fn json_of(kind: ColumnKind, text: &str) -> Result<Json, String> {
 }
 
 /// The elements of an array as PostgreSQL writes it, and whether there is one without a value: `{a,"b, c",NULL}`. Arrays of
-/// several dimensions have braces inside, which do not matter to the question whether they have an element.
+/// several dimensions have braces inside, which do not matter to the query whether they have an element.
 pub(super) fn elements(kind: ElementKind, text: &str) -> Result<(Vec<Json>, bool), String> {
     // Bounds that do not begin at 1 stand in front: `[0:1]={a,b}`.
     let broken = || format!("{text:?} is not an array");

@@ -1,5 +1,5 @@
 //! Views of a backup: one state that never changes, with the history that it had, also that of stores which were deleted since.
-//! Whoever can read its files can read everything, so questions meet no floors.
+//! Whoever can read its files can read everything, so queries meet no floors.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,7 +25,7 @@ pub struct BackupViews {
 }
 
 impl BackupViews {
-    /// Views of the backup that was taken at this time, for questions about `point`: a name means the store that had it then.
+    /// Views of the backup that was taken at this time, for queries about `point`: a name means the store that had it then.
     pub fn new(mut state: BackupState, taken: TimestampMs, point: RestorePoint) -> Self {
         state.deleted.retain(|store| point == RestorePoint::Latest || point.is_before(store.at, store.time));
         Self { state, taken, has_floors: false }

@@ -1,4 +1,4 @@
-//! Checks: the question of a request, and the decision that it gets.
+//! Checks: the query of a request, and the decision that it gets.
 
 use prost::Message as _;
 use prost_types::Struct;

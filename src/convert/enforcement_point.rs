@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn questions_survive_the_way_there_and_back() {
+    fn queries_survive_the_way_there_and_back() {
         let questions: Vec<Question> = ["document", "document#view"].map(|text| text.parse().expect("valid")).into();
         for language in Language::ALL {
             assert_eq!(to_questions(language, from_questions(&questions)), Ok(questions.clone()));
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn the_language_of_the_store_says_which_names_a_question_can_have() {
+    fn the_language_of_the_store_says_which_names_a_query_can_have() {
         for text in ["Document", "document#can-view"] {
             let questions = vec![text.parse::<Question>().expect("valid")];
             assert!(to_questions(Language::Spicedb, from_questions(&questions)).is_err(), "{text}");

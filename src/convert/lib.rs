@@ -25,8 +25,8 @@ pub use filters::to_column_storage;
 pub use freshness::{Consistency, RequiredFreshness, from_consistency, to_consistency};
 pub use json::{from_context, from_json_text, to_context, to_json_text};
 pub use lookups::{
-    encode_batch, encode_found_resource, encode_found_subject, is_of_known_objects, to_resource_question,
-    to_subject_question, with_known_objects,
+    encode_batch, encode_found_resource, encode_found_subject, is_of_known_objects, to_resource_query,
+    to_subject_query, with_known_objects,
 };
 pub use proofs::{Note, ProofForm, ProofOutline, ProofRecipient, from_explanation, typed_explanation};
 pub use reflection::{from_caveat, from_definition, from_planned, from_schema_change};

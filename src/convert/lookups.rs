@@ -1,9 +1,9 @@
-//! Lookups: from messages to questions, and from results to messages.
+//! Lookups: from messages to queries, and from results to messages.
 
 use prost::Message as _;
 use prost::bytes::Bytes;
 use quorate_core::caveat::CaveatContext;
-use quorate_core::engine::{ExcludedSubject, FoundSubject, ResourceQuestion, SubjectQuestion};
+use quorate_core::engine::{ExcludedSubject, FoundSubject, ResourceQuery, SubjectQuery};
 use quorate_core::model::{Decision, Error, Language, ObjectId, RelationName, TypeName};
 use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::LookupPermissionship;
@@ -19,33 +19,33 @@ const USUAL_MESSAGE_BYTES: usize = 192;
 /// Why encoding cannot fail.
 const GROWS: &str = "a vector grows as needed";
 
-/// The question of a lookup of resources in a store of this language.
-pub fn to_resource_question(
+/// The query of a lookup of resources in a store of this language.
+pub fn to_resource_query(
     language: Language,
     request: &wire::LookupResourcesRequest,
-) -> Result<(ResourceQuestion, CaveatContext), Error> {
-    let question = ResourceQuestion {
+) -> Result<(ResourceQuery, CaveatContext), Error> {
+    let query = ResourceQuery {
         resource_type: TypeName::of(language, required("resource_object_type", &request.resource_object_type)?)?,
         permission: to_permission(language, &request.permission)?,
         subject: to_subject(language, request.subject.clone())?,
     };
-    Ok((question, to_request_context(request.context.as_ref())?))
+    Ok((query, to_request_context(request.context.as_ref())?))
 }
 
-/// The question of a lookup of subjects, and whether wildcards are wanted among them.
-pub fn to_subject_question(
+/// The query of a lookup of subjects, and whether wildcards are wanted among them.
+pub fn to_subject_query(
     language: Language,
     request: &wire::LookupSubjectsRequest,
-) -> Result<(SubjectQuestion, CaveatContext, bool), Error> {
+) -> Result<(SubjectQuery, CaveatContext, bool), Error> {
     let subject_relation = Some(request.optional_subject_relation.as_str()).filter(|name| !name.is_empty());
-    let question = SubjectQuestion {
+    let query = SubjectQuery {
         resource: to_resource(language, request.resource.clone())?,
         permission: to_permission(language, &request.permission)?,
         subject_type: TypeName::of(language, required("subject_object_type", &request.subject_object_type)?)?,
         subject_relation: subject_relation.map(|name| RelationName::of(language, name)).transpose()?,
     };
     let wildcards = request.wildcard_option() != WildcardOption::ExcludeWildcards;
-    Ok((question, to_request_context(request.context.as_ref())?, wildcards))
+    Ok((query, to_request_context(request.context.as_ref())?, wildcards))
 }
 
 /// Encodes one message for each of `items`. The messages share one buffer.

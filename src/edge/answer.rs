@@ -1,4 +1,4 @@
-//! The result of a question: an answer, or why the edge has none.
+//! The result of a query: an answer, or why the edge has none.
 
 use quorate_convert::Zookie;
 use quorate_core::engine::CheckError;
@@ -14,7 +14,7 @@ pub struct Answer {
     pub zookie: Zookie,
 }
 
-/// Why an edge cannot answer a question. None of these means a denial, let alone an allow.
+/// Why an edge cannot answer a query. None of these means a denial, let alone an allow.
 #[derive(Debug, thiserror::Error)]
 pub enum NoAnswer {
     /// The edge may not answer now: it is loading, has no lease, or was fenced by the cluster.
@@ -22,20 +22,20 @@ pub enum NoAnswer {
     Unavailable,
     /// The edge does not hold all relationships that the answer depends on.
     #[error(
-        "the edge does not have the data for this question; ask a node, or add the permission to the edge's \
+        "the edge does not have the data for this query; ask a node, or add the permission to the edge's \
              --question"
     )]
     NotHeld,
-    /// The question requires a newer state than the edge has.
-    #[error("the edge has no state that is fresh enough for this question; ask a node")]
+    /// The query requires a newer state than the edge has.
+    #[error("the edge has no state that is fresh enough for this query; ask a node")]
     NotFresh,
     /// The floor of a type requires more than the edge can guarantee.
     #[error("objects of type `{0}` have a floor that the edge cannot guarantee now; ask a node")]
     BelowFloor(TypeName),
-    /// The question takes more work than the calling thread should do.
-    #[error("the question takes too much work to be answered at once")]
+    /// The query takes more work than the calling thread should do.
+    #[error("the query takes too much work to be answered at once")]
     Large,
-    /// A node would refuse the question too: it is invalid, or, with the code `Unavailable`, it depends on a source that has
+    /// A node would refuse the query too: it is invalid, or, with the code `Unavailable`, it depends on a source that has
     /// exceeded its maximum silence.
     #[error(transparent)]
     Wrong(Error),

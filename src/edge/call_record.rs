@@ -8,7 +8,7 @@ use futures::FutureExt as _;
 use http::{HeaderMap, HeaderValue};
 use quorate_audit::{
     ACTOR, AuditLog, CheckAnswer, Decisions, GatewayRequest, HttpRequest, RequestSummary, TruncatedList, is_request_id,
-    question_text,
+    query_text,
 };
 use quorate_convert::Zookie;
 use quorate_core::enforcement::{CheckGuard, EnforcementPoint};
@@ -33,11 +33,11 @@ pub(crate) struct CallRecord {
     pub(crate) is_refused: bool,
     /// The decisions, if the call has checks.
     pub(crate) decisions: Option<Decisions>,
-    /// The question that a gateway's request stands for.
-    question: Option<CheckItem>,
+    /// The query that a gateway's request stands for.
+    query: Option<CheckItem>,
     /// The request, if the call may get a line. Boxed, since the future of every call contains this record.
     pub(crate) what: Option<Box<RequestSummary>>,
-    /// The answer to a gateway whose request stands for no question.
+    /// The answer to a gateway whose request stands for no query.
     pub(crate) answer: Option<CheckAnswer>,
     /// Whether a gateway lets the request pass whatever is decided, since another system decides.
     pub(crate) is_shadow: bool,
@@ -127,12 +127,12 @@ pub(crate) fn note_forwarded<'a>(
     note(|record| record.index = Zookie::decode(token).ok().map(|zookie| zookie.revision.index()));
 }
 
-/// Notes the question that a gateway's request with these headers stands for.
-pub(crate) fn note_gateway_question(item: &CheckItem, headers: &HeaderMap) {
+/// Notes the query that a gateway's request with these headers stands for.
+pub(crate) fn note_gateway_query(item: &CheckItem, headers: &HeaderMap) {
     note(|record| {
         if record.is_gateway {
             record.adopt_request_id(headers);
-            record.question = Some(item.clone());
+            record.query = Some(item.clone());
         }
     });
 }
@@ -155,7 +155,7 @@ impl Shared {
         self.settings.audit.as_deref()
     }
 
-    /// Whether all checks of this question's type are recorded.
+    /// Whether all checks of this query's type are recorded.
     pub(crate) fn records_all(&self, item: &CheckItem) -> bool {
         self.audit_log().is_some_and(|log| log.policy().types.contains(item.resource.object_type.as_str()))
     }
@@ -167,8 +167,8 @@ impl Shared {
             let decisions = log.begin_decisions(is_bulk);
             record.what = decisions.is_sampled().then(|| {
                 Box::new(match items {
-                    [item] if !is_bulk => RequestSummary::check(question_text(item)),
-                    _ => RequestSummary::checks(&TruncatedList::from_items(items, question_text)),
+                    [item] if !is_bulk => RequestSummary::check(query_text(item)),
+                    _ => RequestSummary::checks(&TruncatedList::from_items(items, query_text)),
                 })
             });
             record.decisions = Some(decisions);
@@ -206,10 +206,10 @@ impl Shared {
             GateDecision::Unavailable(why) => (CheckAnswer::UNAVAILABLE, Some(why)),
         };
         note(|record| {
-            let is_wanted = match (&mut record.decisions, &record.question) {
-                (Some(decisions), Some(question)) => {
+            let is_wanted = match (&mut record.decisions, &record.query) {
+                (Some(decisions), Some(query)) => {
                     if decisions.is_empty() {
-                        decisions.add_refused(question, answer);
+                        decisions.add_refused(query, answer);
                     }
                     decisions.is_wanted()
                 }
@@ -225,12 +225,12 @@ impl Shared {
             // A query may have secrets, and the error of a caveat its values.
             let path = original.target.split('?').next().unwrap_or_default();
             let request = HttpRequest { method: cut(original.method), host: original.host.map(cut), path: cut(path) };
-            let why = why.filter(|_| record.question.is_none() || matches!(own, GateDecision::Unavailable(_)));
+            let why = why.filter(|_| record.query.is_none() || matches!(own, GateDecision::Unavailable(_)));
             let mode = is_shadow.then(|| GatewayRequest::SHADOW.to_owned());
             let gateway = GatewayRequest { request, why: why.map(|why| cut(why)), mode };
-            let what = match &record.question {
-                Some(question) => {
-                    let check = question_text(question);
+            let what = match &record.query {
+                Some(query) => {
+                    let check = query_text(query);
                     RequestSummary::Check { check, context: None, brought: None, gateway: Some(Box::new(gateway)) }
                 }
                 None => RequestSummary::Gateway(gateway),

@@ -1,4 +1,4 @@
-//! Forwards questions that this edge cannot answer to a node, if that is enabled.
+//! Forwards queries that this edge cannot answer to a node, if that is enabled.
 
 use std::time::Duration;
 
@@ -54,9 +54,9 @@ pub(crate) fn forwarded_consistency(asked: Consistency) -> Option<wire::Consiste
 }
 
 impl Shared {
-    /// Sends a question to a node, if the reason `why` allows it, and returns the answer if the edge may still give one.
+    /// Sends a query to a node, if the reason `why` allows it, and returns the answer if the edge may still give one.
     ///
-    /// While the node's answer is on its way, a write may take back what it allows. So the question has a ticket, like
+    /// While the node's answer is on its way, a write may take back what it allows. So the query has a ticket, like
     /// one that is answered from memory: a write that changes what this edge holds waits for the answer, unless the lease
     /// ends first, and then there is none. A write that changes only what the edge does not hold waits for no edge, and
     /// may overtake the answer, as if the client had asked the node itself. The ticket of a list lasts only until the
@@ -87,7 +87,7 @@ impl Shared {
         if self.may_answer(&point, ticket.as_ref()) { Ok(answer) } else { Err(refuse(NoAnswer::Unavailable)) }
     }
 
-    /// The error for a question that is not forwarded.
+    /// The error for a query that is not forwarded.
     pub(crate) fn refuse(&self, why: NoAnswer) -> Error {
         match why {
             NoAnswer::Wrong(error) => return error,

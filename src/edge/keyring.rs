@@ -10,7 +10,7 @@ use quorate_wire::quorate::v1::ListKeyUseResponse;
 
 /// Keys that are managed elsewhere, such as in a file.
 pub trait Keyring: Debug + Send + Sync {
-    /// What the questions of the bearer of a key are limited to, or why it may ask none.
+    /// What the queries of the bearer of a key are limited to, or why it may ask none.
     fn may_ask(&self, key: &str) -> Result<KeyBinding, Error>;
 
     /// The name of a key, for the audit log.

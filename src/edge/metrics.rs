@@ -17,11 +17,11 @@ labels! {
 
 metrics! {
     pub(crate) struct Metrics {
-        /// Questions answered from memory.
+        /// Queries answered from memory.
         pub(crate) answered: Counter, "answered";
-        /// Questions answered by a node.
+        /// Queries answered by a node.
         pub(crate) forwarded: Counter, "forwarded";
-        /// Questions that could not be answered.
+        /// Queries that could not be answered.
         pub(crate) unavailable: Counter, "unavailable";
         /// Answers compared with those of the cluster.
         pub(crate) compared: Counter, "compared";

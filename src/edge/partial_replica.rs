@@ -1,4 +1,4 @@
-//! The state of an edge without the edge: for programs that need the relationships behind some questions, one state
+//! The state of an edge without the edge: for programs that need the relationships behind some queries, one state
 //! after the other, but do not decide by them. Converts messages to states.
 
 use quorate_convert::Zookie;
@@ -11,7 +11,7 @@ use quorate_wire::quorate::v1::follow_response::Message;
 use crate::state::State;
 use crate::state_builder::{StateBuilder, StateBuilderError};
 
-/// The relationships behind some questions, from the messages of `EdgeService.Follow`.
+/// The relationships behind some queries, from the messages of `EdgeService.Follow`.
 #[derive(Default)]
 pub struct PartialReplica(StateBuilder);
 
@@ -63,7 +63,7 @@ impl PartialReplicaState {
         self.0.zookie
     }
 
-    /// The relationships. Reports relations that the questions do not need as not held.
+    /// The relationships. Reports relations that the queries do not need as not held.
     #[must_use]
     pub fn view(&self) -> &GraphView {
         &self.0.view

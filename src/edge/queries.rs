@@ -1,4 +1,4 @@
-//! Questions from other processes: they may wait for a newer state, use a separate thread, or be answered by a node.
+//! Queries from other processes: they may wait for a newer state, use a separate thread, or be answered by a node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use quorate_convert::{Zookie, ZookieList};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{
     BatchContext, Budget, CancelToken, CheckError, CheckItem, Explanation, FoundResource, FoundSubject, LookupBudget,
-    LookupError, ResourceLookup, ResourceQuestion, SubjectLookup, SubjectQuestion,
+    LookupError, ResourceLookup, ResourceQuery, SubjectLookup, SubjectQuery,
 };
 use quorate_core::model::{Decision, Error, ObjectRef, RelationName, Revision, TypeName};
 use quorate_core::store::StoreError;
@@ -21,9 +21,9 @@ use crate::state::State;
 
 /// The longest list that an edge returns. Longer lists come from a node, which streams them.
 const MAX_LIST_ITEMS: usize = 100_000;
-/// The time limit for a question that takes a separate thread.
+/// The time limit for a query that takes a separate thread.
 const EVALUATION_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most questions answered together on the calling thread; more take a separate thread.
+/// The most queries answered together on the calling thread; more take a separate thread.
 const MAX_INLINE_CHECKS: usize = 16;
 
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(crate) struct ListResult<T> {
     pub(crate) since: Zookie,
 }
 
-/// The answers to questions from one state.
+/// The answers to queries from one state.
 struct Answers {
     decisions: Vec<Result<Decision, Error>>,
     /// For the audit log: why each was allowed, if its type is recorded. Empty without a log.
@@ -70,7 +70,7 @@ impl Shared {
         }
     }
 
-    /// Answers one question. Rare paths are boxed: otherwise their futures would enlarge that of every question.
+    /// Answers one query. Rare paths are boxed: otherwise their futures would enlarge that of every query.
     pub(crate) async fn ask(self: &Arc<Self>, item: &CheckItem, freshness: &Freshness) -> Result<Answer, NoAnswer> {
         self.note_checks(std::slice::from_ref(item), false, freshness);
         self.await_state(freshness).await?;
@@ -97,7 +97,7 @@ impl Shared {
         Box::pin(self.pool.run(EVALUATION_TIMEOUT, work)).await
     }
 
-    /// Answers many questions from one state. An invalid question does not affect the others.
+    /// Answers many queries from one state. An invalid query does not affect the others.
     pub(crate) async fn ask_all(
         self: &Arc<Self>,
         items: Arc<Vec<CheckItem>>,
@@ -116,7 +116,7 @@ impl Shared {
             shared.answer(|state| {
                 shared.meets_floors(state, items.iter().map(|item| &item.resource.object_type))?;
                 let answers = items.iter().map(|item| match state.check(item, budget) {
-                    // If one question needs a node, all are sent there, since all answers must come from one state.
+                    // If one query needs a node, all are sent there, since all answers must come from one state.
                     Err(error @ CheckError::Store(_)) => Err(error),
                     Err(error) if is_first && is_budget_exceeded(&error) => Err(error),
                     answered => Ok(state.refuse_silent_check(item).and(answered.map_err(Error::from))),
@@ -153,18 +153,17 @@ impl Shared {
     /// All objects of a type on which a subject has a permission.
     pub(crate) async fn resources(
         self: &Arc<Self>,
-        question: ResourceQuestion,
+        query: ResourceQuery,
         context: CaveatContext,
         freshness: &Freshness,
     ) -> Result<ListResult<FoundResource>, NoAnswer> {
-        self.note_lookup(|| resource_lookup(&question), freshness);
-        let about = (question.resource_type.clone(), question.permission.clone(), question.subject.object.clone());
+        self.note_lookup(|| resource_lookup(&query), freshness);
+        let about = (query.resource_type.clone(), query.permission.clone(), query.subject.object.clone());
         self.list(about, freshness, move |state, cancel_token| {
-            let plan = state.plan_for_list(&question.subject.object);
+            let plan = state.plan_for_list(&query.subject.object);
             let check_context = state.check_context(context);
             let now = check_context.now.earliest;
-            let mut lookup =
-                ResourceLookup::new(plan, question.clone(), check_context, now, 0, LookupBudget::default())?;
+            let mut lookup = ResourceLookup::new(plan, query.clone(), check_context, now, 0, LookupBudget::default())?;
             gather(|| {
                 let turn = BatchContext { now: state.now(), cancel_token: cancel_token.clone() };
                 lookup.next_batch(plan, &state.view, &turn, usize::MAX)
@@ -176,16 +175,16 @@ impl Shared {
     /// All subjects of a kind that have a permission on an object.
     pub(crate) async fn subjects(
         self: &Arc<Self>,
-        question: SubjectQuestion,
+        query: SubjectQuery,
         context: CaveatContext,
         freshness: &Freshness,
     ) -> Result<ListResult<FoundSubject>, NoAnswer> {
-        self.note_lookup(|| subject_lookup(&question), freshness);
-        let about = (question.resource.object_type.clone(), question.permission.clone(), question.resource.clone());
+        self.note_lookup(|| subject_lookup(&query), freshness);
+        let about = (query.resource.object_type.clone(), query.permission.clone(), query.resource.clone());
         self.list(about, freshness, move |state, cancel_token| {
-            let plan = state.plan_for_list(&question.resource);
+            let plan = state.plan_for_list(&query.resource);
             let check_context = state.check_context(context);
-            let mut lookup = SubjectLookup::new(plan, question.clone(), check_context, LookupBudget::default())?;
+            let mut lookup = SubjectLookup::new(plan, query.clone(), check_context, LookupBudget::default())?;
             gather(|| {
                 lookup.next_batch(
                     plan,

@@ -1,6 +1,6 @@
 //! What the tasks of an edge share: its newest state, the lease under which it may answer, and the rules for answers.
 //!
-//! A question takes no lock and never waits: the state is one pointer, which is replaced atomically, and the lease
+//! A query takes no lock and never waits: the state is one pointer, which is replaced atomically, and the lease
 //! consists of a few numbers.
 
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use crate::thread_pool::ThreadPool;
 
 /// Filters of the log know this code by this name.
 const LOG_TARGET: &str = "quorate_edge::edge";
-/// The limits for a question on the calling thread: some hundred microseconds, and a small part of its stack.
+/// The limits for a query on the calling thread: some hundred microseconds, and a small part of its stack.
 const INLINE_MAX_DEPTH: u32 = 64;
 const INLINE_MAX_STEPS: u64 = 256;
 const INLINE_MAX_CAVEAT_STEPS: u64 = 5_000;
@@ -152,7 +152,7 @@ impl Shared {
         Some(NotReady { kind, message: message.to_owned() })
     }
 
-    /// The schema language of the store, which defines the valid names in questions. While the edge loads, it has no
+    /// The schema language of the store, which defines the valid names in queries. While the edge loads, it has no
     /// answers, and must not call a name wrong that its store may have: OpenFGA's rules accept the names of both.
     pub(crate) fn language(&self) -> Language {
         self.state.load().as_deref().map_or(Language::Openfga, State::language)
@@ -232,7 +232,7 @@ impl Shared {
         }
     }
 
-    /// The limits for a question on the calling thread.
+    /// The limits for a query on the calling thread.
     pub(crate) fn inline_budget() -> Budget {
         Budget {
             max_depth: INLINE_MAX_DEPTH,
@@ -308,7 +308,8 @@ impl Shared {
     pub(crate) fn handle_divergence(&self, what: &str) {
         self.discard();
         self.metrics.differences.inc();
-        tracing::error!(target: LOG_TARGET, %what, "the edge differs from the cluster, which is a bug; it loads everything again before \
+        tracing::error!(target: LOG_TARGET, %what, "the edge differs from the cluster, which is a bug; it loads everything \
+            again before \
                                 it answers");
         self.reload_needed.notify_one();
     }

@@ -117,13 +117,13 @@ impl State {
         }
     }
 
-    /// What the engine needs besides a question with this context.
+    /// What the engine needs besides a query with this context.
     pub(crate) fn check_context(&self, context: CaveatContext) -> CheckContext {
         CheckContext { now: self.now(), context, suspended: self.suspended.clone() }
     }
 
-    /// Fails if a permission depends on a source that has exceeded its maximum silence. The cluster's clock comes with each lease
-    /// and runs on without the cluster, so this machine's clock counts only while that of the cluster is unknown.
+    /// Fails if a permission depends on a source that has exceeded its maximum silence. The cluster's clock comes with each
+    /// lease and runs on without the cluster, so this machine's clock counts only while that of the cluster is unknown.
     pub(crate) fn refuse_silent(
         &self,
         plan: &Plan,
@@ -152,7 +152,7 @@ impl State {
         )
     }
 
-    /// The answer to one question.
+    /// The answer to one query.
     pub(crate) fn check(&self, item: &CheckItem, budget: &Budget) -> Result<Decision, CheckError> {
         let CheckItem { resource, permission, subject, context } = item;
         let check_context = self.check_context(context.clone());

@@ -1,4 +1,4 @@
-//! Converts the messages of a node, in the order of the log, to states that can answer questions. No network and no
+//! Converts the messages of a node, in the order of the log, to states that can answer queries. No network and no
 //! clock: the copy on the disk consists of the same messages.
 //!
 //! The edge holds the relations that the node says it sends, and never those that this program believes to need: a

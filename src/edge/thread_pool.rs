@@ -1,4 +1,4 @@
-//! Threads for questions that take more work or stack than a network thread has. Their number is small, and a question
+//! Threads for queries that take more work or stack than a network thread has. Their number is small, and a query
 //! is cancelled when its caller stops waiting.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,7 +13,7 @@ use crate::answer::NoAnswer;
 
 /// Filters of the log know this code by this name.
 const LOG_TARGET: &str = "quorate_edge::queries";
-/// The stack for the deepest question.
+/// The stack for the deepest query.
 const STACK_BYTES: usize = 16 << 20;
 
 pub(crate) struct ThreadPool {
@@ -45,7 +45,7 @@ impl ThreadPool {
             let _ = sender.send(done);
         });
         if let Err(error) = spawned {
-            tracing::warn!(target: LOG_TARGET, %error, "no thread could be started for a question");
+            tracing::warn!(target: LOG_TARGET, %error, "no thread could be started for a query");
             return Err(NoAnswer::Large);
         }
         let done = receiver.await.unwrap_or(Err(NoAnswer::Unavailable));

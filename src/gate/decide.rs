@@ -1,8 +1,8 @@
 //! The interface between protocols and the source of decisions: a node with its services, or an edge with the
 //! relationships that it holds.
 //!
-//! Invariant: only [`Decision::Allowed`] gives access. A question without an answer is a [`DecisionError`], which says
-//! whether the question, the client, or the current situation is the reason; a protocol never turns any of them into an
+//! Invariant: only [`Decision::Allowed`] gives access. A query without an answer is a [`DecisionError`], which says
+//! whether the query, the client, or the current situation is the reason; a protocol never turns any of them into an
 //! allow.
 
 use std::fmt;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use http::HeaderMap;
 use quorate_convert::{Consistency, RequiredFreshness, ZookieList};
 use quorate_core::caveat::CaveatContext;
-use quorate_core::engine::{CheckItem, ResourceQuestion, SubjectQuestion};
+use quorate_core::engine::{CheckItem, ResourceQuery, SubjectQuery};
 use quorate_core::model::{
     Decision, EnforcementMode, Error, ErrorCode, Language, ObjectId, ObjectRef, RelationName, TypeName,
 };
@@ -21,7 +21,7 @@ use tonic::Code;
 
 use crate::gate_decision::{GateDecision, OriginalRequest};
 
-/// Answers questions about access.
+/// Answers queries about access.
 pub trait Decide: Send + Sync {
     /// Whose decisions count at a gateway, for resources of a type: while an older system is being replaced, these may
     /// be its decisions. `subject` is `None` if the client is unknown.
@@ -36,7 +36,7 @@ pub trait Decide: Send + Sync {
         Language::Spicedb
     }
 
-    /// Refuses the values for conditions if a question cannot have as many. Then the other questions of the same request
+    /// Refuses the values for conditions if a query cannot have as many. Then the other queries of the same request
     /// need not fail.
     fn fits(&self, context: &CaveatContext) -> Result<(), DecisionError> {
         let _ = context;
@@ -51,33 +51,33 @@ pub trait Decide: Send + Sync {
 
     fn check(
         &self,
-        question: CheckItem,
-        asking: &QuestionContext<'_>,
+        query: CheckItem,
+        asking: &QueryContext<'_>,
     ) -> impl Future<Output = Result<Answer, DecisionError>> + Send;
 
-    /// Answers several questions from one state, in order. One without an answer does not affect the others.
+    /// Answers several queries from one state, in order. One without an answer does not affect the others.
     fn check_all(
         &self,
-        questions: Vec<CheckItem>,
-        asking: &QuestionContext<'_>,
+        queries: Vec<CheckItem>,
+        asking: &QueryContext<'_>,
     ) -> impl Future<Output = Result<Answers, DecisionError>> + Send;
 
     /// Finds the objects of a type on which a subject has a permission.
     fn resources(
         &self,
-        question: ResourceQuestion,
+        query: ResourceQuery,
         context: CaveatContext,
         page: Page,
-        asking: &QuestionContext<'_>,
+        asking: &QueryContext<'_>,
     ) -> impl Future<Output = Result<FoundObjects, DecisionError>> + Send;
 
     /// Finds the objects of a type that have a permission on a resource.
     fn subjects(
         &self,
-        question: SubjectQuestion,
+        query: SubjectQuery,
         context: CaveatContext,
         page: Page,
-        asking: &QuestionContext<'_>,
+        asking: &QueryContext<'_>,
     ) -> impl Future<Output = Result<FoundObjects, DecisionError>> + Send;
 
     /// The permissions of a type by name, or its relations if it has no permissions. In OpenFGA's models, all relations:
@@ -85,7 +85,7 @@ pub trait Decide: Send + Sync {
     fn permissions(
         &self,
         of: &TypeName,
-        asking: &QuestionContext<'_>,
+        asking: &QueryContext<'_>,
     ) -> impl Future<Output = Result<Vec<RelationName>, DecisionError>> + Send;
 }
 
@@ -106,52 +106,44 @@ impl<D: Decide> Decide for Arc<D> {
         D::record_decision(self, original, decision);
     }
 
-    async fn check(&self, question: CheckItem, asking: &QuestionContext<'_>) -> Result<Answer, DecisionError> {
-        D::check(self, question, asking).await
+    async fn check(&self, query: CheckItem, asking: &QueryContext<'_>) -> Result<Answer, DecisionError> {
+        D::check(self, query, asking).await
     }
 
-    async fn check_all(
-        &self,
-        questions: Vec<CheckItem>,
-        asking: &QuestionContext<'_>,
-    ) -> Result<Answers, DecisionError> {
-        D::check_all(self, questions, asking).await
+    async fn check_all(&self, queries: Vec<CheckItem>, asking: &QueryContext<'_>) -> Result<Answers, DecisionError> {
+        D::check_all(self, queries, asking).await
     }
 
     async fn resources(
         &self,
-        question: ResourceQuestion,
+        query: ResourceQuery,
         context: CaveatContext,
         page: Page,
-        asking: &QuestionContext<'_>,
+        asking: &QueryContext<'_>,
     ) -> Result<FoundObjects, DecisionError> {
-        D::resources(self, question, context, page, asking).await
+        D::resources(self, query, context, page, asking).await
     }
 
     async fn subjects(
         &self,
-        question: SubjectQuestion,
+        query: SubjectQuery,
         context: CaveatContext,
         page: Page,
-        asking: &QuestionContext<'_>,
+        asking: &QueryContext<'_>,
     ) -> Result<FoundObjects, DecisionError> {
-        D::subjects(self, question, context, page, asking).await
+        D::subjects(self, query, context, page, asking).await
     }
 
-    async fn permissions(
-        &self,
-        of: &TypeName,
-        asking: &QuestionContext<'_>,
-    ) -> Result<Vec<RelationName>, DecisionError> {
+    async fn permissions(&self, of: &TypeName, asking: &QueryContext<'_>) -> Result<Vec<RelationName>, DecisionError> {
         D::permissions(self, of, asking).await
     }
 }
 
 #[derive(Debug, Clone)]
-pub struct QuestionContext<'a> {
+pub struct QueryContext<'a> {
     /// The required freshness of the answer.
     pub freshness: Freshness,
-    /// The headers of the request that the question comes from: for a gateway, those of the original request.
+    /// The headers of the request that the query comes from: for a gateway, those of the original request.
     pub headers: &'a HeaderMap,
 }
 
@@ -163,7 +155,7 @@ pub enum Freshness {
     Fast,
     /// At least the state of this zookie.
     AtLeast(String),
-    /// A state with everything that was acknowledged before the question, and with that of this zookie.
+    /// A state with everything that was acknowledged before the query, and with that of this zookie.
     Full(Option<String>),
 }
 
@@ -196,7 +188,7 @@ pub struct Answer {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answers {
-    /// One decision for each question, in order.
+    /// One decision for each query, in order.
     pub decisions: Vec<Result<Decision, DecisionError>>,
     /// The state that all answers come from.
     pub zookie: String,
@@ -207,7 +199,7 @@ pub struct Answers {
 pub struct Page {
     /// The most results; `None` for the decider's own limit.
     pub limit: Option<usize>,
-    /// The value of [`FoundObjects::next`] in the previous answer; the rest of the question must not change.
+    /// The value of [`FoundObjects::next`] in the previous answer; the rest of the query must not change.
     pub token: Option<String>,
 }
 
@@ -223,14 +215,14 @@ pub struct FoundObjects {
     pub zookie: String,
 }
 
-/// Why a question has no answer.
+/// Why a query has no answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DecisionError {
     /// The reason for programs.
     pub cause: Cause,
     /// The reason for people, and what to do about it.
     pub message: String,
-    /// When the question may be repeated, if that is known.
+    /// When the query may be repeated, if that is known.
     pub retry_after: Option<Duration>,
 }
 
@@ -241,12 +233,12 @@ pub enum Cause {
     Unknown,
     /// A condition cannot take its values: no access. A search cannot tell what else would be found.
     Unfit,
-    /// The question is invalid: for example, a value is too long, or a page does not exist.
+    /// The query is invalid: for example, a value is too long, or a page does not exist.
     Malformed,
     NoStore,
     /// The client sent no credentials.
     Unauthenticated,
-    /// The credentials are wrong, or do not allow this question.
+    /// The credentials are wrong, or do not allow this query.
     Forbidden,
     /// There are too many requests.
     Busy,

@@ -19,7 +19,7 @@ use crate::gate_decision::{GateDecision, OriginalRequest};
 use crate::response::{DeniedResponse, grant, granted};
 use crate::rules::single;
 
-/// The path for gateways' questions, if headers describe the original request.
+/// The path for gateways' queries, if headers describe the original request.
 pub const PATH: &str = "/auth";
 
 /// Where a gateway puts the method and the target of the original request. Must be configured, never guessed: a client
@@ -61,7 +61,7 @@ impl Origin {
             HeaderName::from_static("x-forwarded-uri"),
             HeaderName::from_static("x-forwarded-host"),
         ];
-        const FORGOTTEN: &str = "this edge was started without --origin, and the question has the header X-Forwarded-Uri: add \
+        const FORGOTTEN: &str = "this edge was started without --origin, and the query has the header X-Forwarded-Uri: add \
                                  --origin x-forwarded-uri if Caddy or Traefik asks, or --origin x-original-uri if nginx, \
                                  HAProxy or Apache httpd does";
         let headers = &request.headers;

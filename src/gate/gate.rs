@@ -1,4 +1,4 @@
-//! Decides about requests for gateways: the rules convert a request to a question, which a decider answers within a
+//! Decides about requests for gateways: the rules convert a request to a query, which a decider answers within a
 //! time limit.
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,9 +9,9 @@ use quorate_core::engine::CheckItem;
 use quorate_core::model::{Decision, EnforcementMode, TypeName};
 
 use crate::claims::{Tokens, Trust};
-use crate::decide::{Answer, Cause, Decide, QuestionContext};
+use crate::decide::{Answer, Cause, Decide, QueryContext};
 use crate::gate_decision::{GateDecision, Grant, OriginalRequest};
-use crate::id_encoding::encode_question;
+use crate::id_encoding::encode_query;
 use crate::reloadable_rules::ReloadableRules;
 use crate::rules::{Claims, MappingError, RuleResult, Rules};
 
@@ -89,7 +89,7 @@ impl<D: Decide> Gate<D> {
     fn mode(&self, explained: &Explained) -> EnforcementMode {
         match (&explained.mapped, &explained.resource_type) {
             (RuleResult::Open | RuleResult::Unclear(_), _) | (_, None) => EnforcementMode::Enforce,
-            (RuleResult::Question { item, .. }, Some(of)) => self.decider.mode(of, Some(&item.subject.object)),
+            (RuleResult::Query { item, .. }, Some(of)) => self.decider.mode(of, Some(&item.subject.object)),
             (RuleResult::Anonymous(_) | RuleResult::Refused(_), Some(of)) => self.decider.mode(of, None),
         }
     }
@@ -107,22 +107,22 @@ impl<D: Decide> Gate<D> {
                 self.warn_of_unclear_request(&why);
                 return GateDecision::Unavailable(why);
             }
-            RuleResult::Question { item, freshness } => (item, freshness),
+            RuleResult::Query { item, freshness } => (item, freshness),
         };
-        let item = match encode_question(self.decider.language(), *item) {
+        let item = match encode_query(self.decider.language(), *item) {
             Ok(item) => Box::new(item),
             Err(error) => return GateDecision::Denied(error.to_string()),
         };
-        let asking = QuestionContext { freshness, headers: original.headers };
+        let asking = QueryContext { freshness, headers: original.headers };
         let answer = self.decider.check(CheckItem::clone(&item), &asking);
         match tokio::time::timeout(self.timeout, answer).await {
             Err(_) => GateDecision::Unavailable(format!("no answer within {:?}", self.timeout)),
             Ok(Ok(Answer { decision, zookie })) => match decision {
                 Decision::Allowed => GateDecision::Allowed(Grant::Answered { item, zookie }),
-                Decision::Denied => GateDecision::Denied(format!("{} is denied", question_text(&item))),
+                Decision::Denied => GateDecision::Denied(format!("{} is denied", query_text(&item))),
                 Decision::Conditional { missing } => GateDecision::Denied(format!(
                     "{}: a condition needs more values: {}",
-                    question_text(&item),
+                    query_text(&item),
                     missing.join(", ")
                 )),
             },
@@ -137,14 +137,14 @@ impl<D: Decide> Gate<D> {
     }
 }
 
-fn question_text(CheckItem { resource, permission, subject, .. }: &CheckItem) -> String {
+fn query_text(CheckItem { resource, permission, subject, .. }: &CheckItem) -> String {
     format!("{resource}#{permission}@{subject}")
 }
 
 /// The meaning of a request, and the rule for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explained {
-    /// The question, or why there is none.
+    /// The query, or why there is none.
     pub mapped: RuleResult,
     /// The path of the rule, and the line where the rule begins; `None` if no rule matches the request.
     pub rule: Option<(String, usize)>,

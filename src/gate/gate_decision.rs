@@ -32,7 +32,7 @@ pub enum GateDecision {
 pub enum Grant {
     /// The rule allows everybody.
     Open,
-    /// The decider allowed the question.
+    /// The decider allowed the query.
     Answered {
         item: Box<CheckItem>,
         /// The state that the answer comes from.

@@ -35,8 +35,8 @@ pub(crate) fn from_id_in(language: Language, id: &ObjectId) -> String {
     }
 }
 
-/// Converts a question with ids from [`to_id`] for a store of this language.
-pub(crate) fn encode_question(language: Language, mut item: CheckItem) -> Result<CheckItem, NameError> {
+/// Converts a query with ids from [`to_id`] for a store of this language.
+pub(crate) fn encode_query(language: Language, mut item: CheckItem) -> Result<CheckItem, NameError> {
     if language != Language::Spicedb {
         for object in [&mut item.resource, &mut item.subject.object] {
             object.object_id = to_id_in(language, &from_id(&object.object_id))?;
@@ -136,9 +136,9 @@ mod tests {
             subject: SubjectRef::direct(object("beth=40the-smiths=2Ecom")),
             context: CaveatContext::new(),
         };
-        let asked = encode_question(Language::Openfga, item()).expect("valid");
+        let asked = encode_query(Language::Openfga, item()).expect("valid");
         assert_eq!(format!("{} {}", asked.resource, asked.subject), "user:a@b user:beth@the-smiths.com");
-        assert_eq!(encode_question(Language::Spicedb, item()), Ok(item()));
+        assert_eq!(encode_query(Language::Spicedb, item()), Ok(item()));
     }
 
     /// All texts of up to five of these characters, which are those that could cause a collision.

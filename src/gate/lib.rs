@@ -1,4 +1,4 @@
-//! Converts requests of other protocols to questions about access, and the answers back: AuthZEN, Envoy's `ext_authz`,
+//! Converts requests of other protocols to queries about access, and the answers back: AuthZEN, Envoy's `ext_authz`,
 //! and the forward-auth of nginx, Caddy and Traefik. Must not know where decisions come from: a node and an edge both
 //! serve this, each by its own [`Decide`].
 
@@ -22,7 +22,7 @@ mod tests;
 
 pub use check_messages::{bulk_check_request, bulk_decision, check_request, limit_context};
 pub use claims::{Tokens, Trust};
-pub use decide::{Answer, Answers, Cause, Decide, DecisionError, FoundObjects, Freshness, Page, QuestionContext};
+pub use decide::{Answer, Answers, Cause, Decide, DecisionError, FoundObjects, Freshness, Page, QueryContext};
 pub use envoy::ExtAuthz;
 pub use gate::{DECISION_TIMEOUT, Explained, Gate, explain};
 pub use gate_decision::{GateDecision, Grant, OriginalRequest};

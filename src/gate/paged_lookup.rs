@@ -4,7 +4,7 @@
 
 use quorate_convert::{from_context, from_object, from_subject, to_status};
 use quorate_core::caveat::CaveatContext;
-use quorate_core::engine::{ResourceQuestion, SubjectQuestion};
+use quorate_core::engine::{ResourceQuery, SubjectQuery};
 use quorate_core::model::{Error, ErrorCode, ObjectId};
 use quorate_wire::authzed::v1::consistency::Requirement;
 use quorate_wire::authzed::v1::{
@@ -21,7 +21,7 @@ const MAX_PAGE_RESULTS: usize = 1000;
 
 #[derive(Debug, Clone)]
 pub struct PagedLookup<Q> {
-    pub question: Q,
+    pub query: Q,
     pub context: CaveatContext,
     pub page: Page,
     /// The consistency of the first page.
@@ -35,19 +35,19 @@ impl Page {
     }
 }
 
-impl PagedLookup<ResourceQuestion> {
+impl PagedLookup<ResourceQuery> {
     /// Makes the page with `call`. The token is the cursor of the lookup.
     pub async fn resources<F>(self, call: impl FnOnce(LookupResourcesRequest) -> F) -> Result<FoundObjects, Status>
     where
         F: Future<Output = Result<Response<Streaming<LookupResourcesResponse>>, Status>>,
     {
-        let Self { question, context, page, consistency } = self;
+        let Self { query, context, page, consistency } = self;
         let max_results = page.max_results();
         let message = LookupResourcesRequest {
             consistency,
-            resource_object_type: question.resource_type.to_string(),
-            permission: question.permission.to_string(),
-            subject: Some(from_subject(&question.subject)),
+            resource_object_type: query.resource_type.to_string(),
+            permission: query.permission.to_string(),
+            subject: Some(from_subject(&query.subject)),
             context: (!context.is_empty()).then(|| from_context(&context)),
             // A cursor is valid for one limit only, but here each page may have its own limit.
             optional_limit: 0,
@@ -73,7 +73,7 @@ impl PagedLookup<ResourceQuestion> {
     }
 }
 
-impl PagedLookup<SubjectQuestion> {
+impl PagedLookup<SubjectQuery> {
     /// Makes the page with `call`. These lookups have no pages of their own. So each further page repeats the lookup at
     /// the state of the page before, and skips the results already returned. A floor forbids that state: then the page is
     /// of a later one that meets the floor. Either list must begin with the results already returned, or else their number
@@ -82,17 +82,17 @@ impl PagedLookup<SubjectQuestion> {
     where
         F: Future<Output = Result<Response<Streaming<LookupSubjectsResponse>>, Status>>,
     {
-        let Self { question, context, page, consistency } = self;
-        let asked = format!("{}#{}@{} {context}", question.resource, question.permission, question.subject_type);
+        let Self { query, context, page, consistency } = self;
+        let asked = format!("{}#{}@{} {context}", query.resource, query.permission, query.subject_type);
         let digest = short_digest(blake3::hash(asked.as_bytes()));
         let start = page.token.as_deref().map(|token| PageStart::parse(token, &digest).ok_or_else(foreign_token));
         let start = start.transpose()?;
         let message = LookupSubjectsRequest {
             consistency,
-            resource: Some(from_object(&question.resource)),
-            permission: question.permission.to_string(),
-            subject_object_type: question.subject_type.to_string(),
-            optional_subject_relation: question.subject_relation.map(|name| name.to_string()).unwrap_or_default(),
+            resource: Some(from_object(&query.resource)),
+            permission: query.permission.to_string(),
+            subject_object_type: query.subject_type.to_string(),
+            optional_subject_relation: query.subject_relation.map(|name| name.to_string()).unwrap_or_default(),
             context: (!context.is_empty()).then(|| from_context(&context)),
             ..LookupSubjectsRequest::default()
         };
@@ -163,7 +163,7 @@ struct PageStart {
 }
 
 impl PageStart {
-    /// `None` unless the token belongs to the question with this digest.
+    /// `None` unless the token belongs to the query with this digest.
     fn parse(token: &str, digest: &str) -> Option<Self> {
         let (skipped, rest) = token.split_once('.')?;
         let (of, rest) = rest.split_once('.')?;

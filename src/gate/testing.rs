@@ -3,15 +3,15 @@
 use http::HeaderMap;
 use parking_lot::Mutex;
 use quorate_core::caveat::CaveatContext;
-use quorate_core::engine::{CheckItem, ResourceQuestion, SubjectQuestion};
+use quorate_core::engine::{CheckItem, ResourceQuery, SubjectQuery};
 use quorate_core::model::{Decision, EnforcementMode, Language, ObjectId, ObjectRef, RelationName, TypeName};
 
-use crate::decide::{Answer, Answers, Cause, Decide, DecisionError, FoundObjects, Freshness, Page, QuestionContext};
+use crate::decide::{Answer, Answers, Cause, Decide, DecisionError, FoundObjects, Freshness, Page, QueryContext};
 
 /// The state that it answers from.
 pub(crate) const ZOOKIE: &str = "zookie-7";
 
-/// Allows the questions listed as `resource#permission@subject`, and records all questions.
+/// Allows the queries listed as `resource#permission@subject`, and records all queries.
 #[derive(Debug, Default)]
 pub(crate) struct FixedDecider {
     pub(crate) allowed: Vec<&'static str>,
@@ -26,7 +26,7 @@ pub(crate) struct FixedDecider {
     /// Whose decisions count, if not its own.
     pub(crate) mode: Option<EnforcementMode>,
     pub(crate) asked: Mutex<Vec<String>>,
-    /// The contexts of questions that had one, as JSON.
+    /// The contexts of queries that had one, as JSON.
     pub(crate) contexts: Mutex<Vec<String>>,
     pub(crate) freshness: Mutex<Option<Freshness>>,
 }
@@ -40,7 +40,7 @@ impl FixedDecider {
         Self { silent: Some(cause), ..Self::default() }
     }
 
-    async fn begin(&self, asking: &QuestionContext<'_>) -> Result<(), DecisionError> {
+    async fn begin(&self, asking: &QueryContext<'_>) -> Result<(), DecisionError> {
         *self.freshness.lock() = Some(asking.freshness.clone());
         if self.hangs {
             std::future::pending::<()>().await;
@@ -87,38 +87,34 @@ impl Decide for FixedDecider {
         if is_large { Err(DecisionError::new(Cause::Malformed, "the context is too large")) } else { Ok(()) }
     }
 
-    async fn check(&self, question: CheckItem, asking: &QuestionContext<'_>) -> Result<Answer, DecisionError> {
+    async fn check(&self, query: CheckItem, asking: &QueryContext<'_>) -> Result<Answer, DecisionError> {
         self.begin(asking).await?;
-        if !question.context.is_empty() {
-            self.contexts.lock().push(question.context.to_json_text());
+        if !query.context.is_empty() {
+            self.contexts.lock().push(query.context.to_json_text());
         }
-        match question.resource.object_id.as_str() {
+        match query.resource.object_id.as_str() {
             "slow" => std::future::pending().await,
             "fenced" => Err(DecisionError::unavailable("fenced")),
-            _ => Ok(Answer { decision: self.evaluate(&question)?, zookie: ZOOKIE.to_owned() }),
+            _ => Ok(Answer { decision: self.evaluate(&query)?, zookie: ZOOKIE.to_owned() }),
         }
     }
 
-    async fn check_all(
-        &self,
-        questions: Vec<CheckItem>,
-        asking: &QuestionContext<'_>,
-    ) -> Result<Answers, DecisionError> {
+    async fn check_all(&self, queries: Vec<CheckItem>, asking: &QueryContext<'_>) -> Result<Answers, DecisionError> {
         self.begin(asking).await?;
-        let decisions = questions.iter().map(|question| self.evaluate(question)).collect();
+        let decisions = queries.iter().map(|query| self.evaluate(query)).collect();
         Ok(Answers { decisions, zookie: ZOOKIE.to_owned() })
     }
 
     async fn resources(
         &self,
-        question: ResourceQuestion,
+        query: ResourceQuery,
         _: CaveatContext,
         page: Page,
-        asking: &QuestionContext<'_>,
+        asking: &QueryContext<'_>,
     ) -> Result<FoundObjects, DecisionError> {
         self.begin(asking).await?;
-        let end = format!("#{}@{}", question.permission, question.subject);
-        let begin = format!("{}:", question.resource_type);
+        let end = format!("#{}@{}", query.permission, query.subject);
+        let begin = format!("{}:", query.resource_type);
         let ids = self.allowed.iter().filter_map(|fact| fact.strip_suffix(end.as_str())?.strip_prefix(begin.as_str()));
         let after = page.token.and_then(|token| token.parse().ok()).unwrap_or(0);
         let mut ids: Vec<ObjectId> = ids.skip(after).map(|id| ObjectId::kept(id).expect("valid")).collect();
@@ -130,13 +126,13 @@ impl Decide for FixedDecider {
 
     async fn subjects(
         &self,
-        question: SubjectQuestion,
+        query: SubjectQuery,
         _: CaveatContext,
         _: Page,
-        asking: &QuestionContext<'_>,
+        asking: &QueryContext<'_>,
     ) -> Result<FoundObjects, DecisionError> {
         self.begin(asking).await?;
-        let begin = format!("{}#{}@{}:", question.resource, question.permission, question.subject_type);
+        let begin = format!("{}#{}@{}:", query.resource, query.permission, query.subject_type);
         let ids = self.allowed.iter().filter_map(|fact| fact.strip_prefix(begin.as_str()));
         let ids: Vec<ObjectId> = ids.map(|id| ObjectId::new(id).expect("valid")).collect();
         let everybody = ids.iter().any(ObjectId::is_wildcard);
@@ -144,11 +140,7 @@ impl Decide for FixedDecider {
         Ok(FoundObjects { ids, everybody_but: everybody.then(Vec::new), next: None, zookie: ZOOKIE.to_owned() })
     }
 
-    async fn permissions(
-        &self,
-        of: &TypeName,
-        asking: &QuestionContext<'_>,
-    ) -> Result<Vec<RelationName>, DecisionError> {
+    async fn permissions(&self, of: &TypeName, asking: &QueryContext<'_>) -> Result<Vec<RelationName>, DecisionError> {
         self.begin(asking).await?;
         if of.as_str() == "nothing" {
             return Err(DecisionError::new(Cause::Unknown, "there is no type `nothing`"));

@@ -7,7 +7,7 @@
 //! scopes = ["read"]
 //! stores = ["acme"]  # by name or id; without it, all of them
 //! sources = ["crm"]  # what it may connect; without it, all of them
-//! types = ["document"] # that its enforcement points answer questions about; without it, all of them
+//! types = ["document"] # that its enforcement points answer queries about; without it, all of them
 //! points = 10        # enforcement points at the same time
 //! rate = 500         # requests a second; with burst, and concurrent: all three may be left out
 //! only.read.types = ["document"] # limits of single scopes: see `scope_limits.rs`

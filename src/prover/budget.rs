@@ -8,10 +8,10 @@ const STEPS_PER_CANCEL_CHECK: u64 = 4096;
 /// What one call may spend. A step is about a tenth of a microsecond.
 #[derive(Debug, Clone)]
 pub struct Budget {
-    /// The steps of all questions together.
+    /// The steps of all queries together.
     pub steps: u64,
-    /// The steps of one question, so that a hard one leaves something for the others.
-    pub steps_per_question: u64,
+    /// The steps of one query, so that a hard one leaves something for the others.
+    pub steps_per_query: u64,
     /// How many objects of each type the search for an example may use.
     pub objects_per_type: usize,
     /// Who waits for the answer. What is left when nobody does stays undecided.
@@ -23,7 +23,7 @@ impl Default for Budget {
     fn default() -> Self {
         Self {
             steps: 300_000_000,
-            steps_per_question: 20_000_000,
+            steps_per_query: 20_000_000,
             objects_per_type: 4,
             cancel_token: CancelToken::default(),
         }
@@ -33,7 +33,7 @@ impl Default for Budget {
 impl Budget {
     /// For the warnings about a schema, which nobody asked for.
     pub fn for_warnings() -> Self {
-        Self { steps: 3_000_000, steps_per_question: 100_000, ..Self::default() }
+        Self { steps: 3_000_000, steps_per_query: 100_000, ..Self::default() }
     }
 
     /// The same limits, for work on behalf of `cancel_token`.

@@ -9,7 +9,7 @@ use quorate_core::schema::{InvalidTuples, Member, Schema};
 use crate::budget::{Budget, Meter};
 use crate::proof_result::{Example, ProofResult, Reason};
 use crate::prover::Prover;
-use crate::question::Question;
+use crate::query::Query;
 use crate::schedule::decide_all;
 use crate::vocabulary::Side;
 
@@ -150,14 +150,14 @@ fn decide(
     };
     // If the steps run out, then rather on a member that is new or gone, about which there is less to learn.
     asked.sort_by_key(|(index, _)| (!members[*index].is_edited, members[*index].presence != Presence::Kept));
-    let question = |(index, side): &Asked| {
+    let query = |(index, side): &Asked| {
         let MemberComparison { object_type, name, .. } = &members[*index];
         let [premise, conclusion] = [*side, 1 - side].map(|side| prover.term(side, object_type, name));
-        Question { object_type: object_type.clone(), premise, conclusion }
+        Query { object_type: object_type.clone(), premise, conclusion }
     };
-    let questions: Vec<Question> = asked.iter().map(question).collect();
+    let queries: Vec<Query> = asked.iter().map(query).collect();
     let edited = asked.partition_point(|(index, _)| members[*index].is_edited);
-    asked.into_iter().zip(decide_all(&mut prover, &questions, edited, meter)).collect()
+    asked.into_iter().zip(decide_all(&mut prover, &queries, edited, meter)).collect()
 }
 
 #[cfg(test)]

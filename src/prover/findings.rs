@@ -8,7 +8,7 @@ use quorate_core::schema::{AllowedSubject, AttributeHolder, Member, Rewrite, Sch
 use crate::budget::{Budget, Exhausted, Meter};
 use crate::formula::Formula;
 use crate::prover::Prover;
-use crate::question::Question;
+use crate::query::Query;
 use crate::subjects::is_person;
 use crate::translation::Reading;
 use crate::vocabulary::{Atom, Tier, Vocabulary};
@@ -235,8 +235,8 @@ impl Inspection<'_> {
         let premise = self.prover.term(0, object_type, name);
         let mut conclusion = premise.clone();
         conclusion.formula = Formula::FALSE;
-        let question = Question { object_type: object_type.clone(), premise, conclusion };
-        if !self.prover.proves(&question, Tier::Objects, &mut self.meter) {
+        let query = Query { object_type: object_type.clone(), premise, conclusion };
+        if !self.prover.proves(&query, Tier::Objects, &mut self.meter) {
             return Ok(false);
         }
         let translated =
@@ -328,8 +328,8 @@ impl Inspection<'_> {
             terms[usize::from(is_wider)].formula = self.formula(rule, rewrite, excludes)?;
             terms[usize::from(!is_wider)].formula = self.formula(rule, &rest, excludes)?;
             let [premise, conclusion] = terms;
-            let question = Question { object_type: object_type.clone(), premise, conclusion };
-            let is_same = self.prover.proves(&question, Tier::AcceptedUsersets, &mut self.meter)
+            let query = Query { object_type: object_type.clone(), premise, conclusion };
+            let is_same = self.prover.proves(&query, Tier::AcceptedUsersets, &mut self.meter)
                 && (!self.prover.system.is_recursive[variable.0] || self.is_same_throughout(&reading, &rest)?);
             if !is_same {
                 return Ok(false);
@@ -351,8 +351,8 @@ impl Inspection<'_> {
         let mut prover = Prover::of_change(self.schema, &changed, &mut self.meter)?;
         Ok([0, 1].into_iter().all(|side| {
             let [premise, conclusion] = [side, 1 - side].map(|side| prover.term_of(Reading { side, ..at.clone() }));
-            let question = Question { object_type: at.object_type.clone(), premise, conclusion };
-            prover.proves(&question, Tier::AcceptedUsersets, &mut self.meter)
+            let query = Query { object_type: at.object_type.clone(), premise, conclusion };
+            prover.proves(&query, Tier::AcceptedUsersets, &mut self.meter)
         }))
     }
 }

@@ -87,7 +87,7 @@ pub(crate) struct Inclusions {
     left_out: Kinds,
     numbers: HashMap<Pair, usize>,
     entries: Vec<Entry>,
-    /// The entries to look at. Work that ran out of steps goes on with the next question.
+    /// The entries to look at. Work that ran out of steps goes on with the next query.
     pending: Vec<usize>,
     /// The entries before this one do not change any more.
     settled: usize,

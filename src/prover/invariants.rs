@@ -7,7 +7,7 @@ use crate::budget::{Budget, Exhausted, Meter};
 use crate::formula::Formula;
 use crate::proof_result::{ProofResult, Reason};
 use crate::prover::Prover;
-use crate::question::Question;
+use crate::query::Query;
 use crate::schedule::decide_all;
 use crate::subjects::{Askers, Mentions};
 use crate::translation::Reading;
@@ -35,8 +35,8 @@ pub fn decide_invariants(
     let verdicts = match assuming(&extended, assumptions, &mut meter) {
         Ok(mut prover) => {
             let numbered = (assumptions.len()..).zip(invariants);
-            let questions: Vec<_> = numbered.map(|(number, invariant)| question(&prover, number, invariant)).collect();
-            decide_all(&mut prover, &questions, questions.len(), &mut meter)
+            let queries: Vec<_> = numbered.map(|(number, invariant)| query(&prover, number, invariant)).collect();
+            decide_all(&mut prover, &queries, queries.len(), &mut meter)
         }
         Err(Exhausted) => vec![ProofResult::Undecided(Reason::OutOfBudget); invariants.len()],
     };
@@ -81,7 +81,7 @@ pub fn vacuities(
             (_, Rewrite::Nil) => &[],
             (premise, _) => std::slice::from_ref(premise),
         };
-        let whole = question(&prover, number, claim);
+        let whole = query(&prover, number, claim);
         let empty = parts.iter().find(|part| is_empty(&mut prover, whole.clone(), part, &mut meter) == Ok(true));
         let cause = empty.map(|part| (part, VacuityKind::NobodyCanHave)).or_else(|| {
             let mut meetings = meetings(claim).into_iter().filter(|_| number >= assumptions.len());
@@ -117,11 +117,11 @@ fn meetings(claim: &Implication) -> Vec<(&Rewrite, Vec<&Rewrite>)> {
 /// Whether each of the operands, which are within `question`, is for some type of subject, and none is for all of them.
 fn are_apart(
     prover: &mut Prover<'_>,
-    question: &Question,
+    query: &Query,
     operands: &[&Rewrite],
     meter: &mut Meter<'_>,
 ) -> Result<bool, Exhausted> {
-    let formulas = operands.iter().map(|operand| formula(prover, question, operand, meter));
+    let formulas = operands.iter().map(|operand| formula(prover, query, operand, meter));
     let formulas = formulas.collect::<Result<Vec<_>, _>>()?;
     let cone = prover.system.cone(&prover.translation.vocabulary, formulas.iter().copied(), meter)?;
     let objects = prover.translation.subjects.kinds.iter().filter(|kind| kind.tier == Tier::Objects);
@@ -138,11 +138,11 @@ fn are_apart(
 
 fn formula(
     prover: &mut Prover<'_>,
-    question: &Question,
+    query: &Query,
     part: &Rewrite,
     meter: &mut Meter<'_>,
 ) -> Result<Formula, Exhausted> {
-    let at = Reading::asked(0, &question.object_type, &question.premise.name);
+    let at = Reading::asked(0, &query.object_type, &query.premise.name);
     let translated = prover.translation.rewrite(&at, part, meter)?;
     prover.system.import(&prover.translation, translated, meter)
 }
@@ -150,13 +150,13 @@ fn formula(
 /// Whether it is proved that no object has `part`, which is within the premise of `question`.
 fn is_empty(
     prover: &mut Prover<'_>,
-    mut question: Question,
+    mut query: Query,
     part: &Rewrite,
     meter: &mut Meter<'_>,
 ) -> Result<bool, Exhausted> {
-    question.premise.formula = formula(prover, &question, part, meter)?;
-    question.conclusion.formula = Formula::FALSE;
-    Ok(prover.proves(&question, Tier::Objects, meter))
+    query.premise.formula = formula(prover, &query, part, meter)?;
+    query.conclusion.formula = Formula::FALSE;
+    Ok(prover.proves(&query, Tier::Objects, meter))
 }
 
 /// The names of the permissions for the two sides of a claim. No language allows a blank in a name.
@@ -177,9 +177,9 @@ pub fn with_sides<'a>(schema: &Schema, claims: impl Iterator<Item = &'a Implicat
     extended
 }
 
-fn question(prover: &Prover<'_>, number: usize, claim: &Implication) -> Question {
+fn query(prover: &Prover<'_>, number: usize, claim: &Implication) -> Query {
     let [premise, conclusion] = side_names(number).map(|name| prover.term(0, &claim.object_type, &name));
-    Question { object_type: claim.object_type.clone(), premise, conclusion }
+    Query { object_type: claim.object_type.clone(), premise, conclusion }
 }
 
 /// A prover for a schema from [`with_sides`], whose first claims are the assumptions.
@@ -190,7 +190,7 @@ fn assuming<'a>(
 ) -> Result<Prover<'a>, Exhausted> {
     let mut prover = Prover::of_schema(extended, meter)?;
     for (number, assumption) in assumptions.iter().enumerate() {
-        prover.assume(question(&prover, number, assumption));
+        prover.assume(query(&prover, number, assumption));
     }
     Ok(prover)
 }

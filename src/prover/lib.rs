@@ -1,15 +1,16 @@
 //! Proofs about schemas, for all relationships: what a change allows, whether invariants hold, which parts do nothing.
 //!
 //! With the subject fixed, a schema speaks only of an object and its neighbours: it is a system of equations in modal
-//! logic, and a check asks for its least solution. Every question here is whether one formula implies another.
+//! logic, and a check asks for its least solution. Every query here is whether one formula implies another.
 //!
 //! | step | in |
 //! |---|---|
 //! | schemas become equations over shared facts | `translation.rs`, `vocabulary.rs`, `subjects.rs` |
-//! | members that are built alike become one, which settles most questions | `system.rs` |
-//! | the others are proved by their shape, or by induction, one object at a time | `prover.rs`, `inclusion.rs`, `induction.rs` |
+//! | members that are built alike become one, which settles most queries | `system.rs` |
+//! | the others are proved by their shape, or by induction, one object at a time | `prover.rs`, `inclusion.rs`, `induction.rs`
+//! |
 //! | after all proofs, small worlds are searched for examples | `schedule.rs`, `search.rs`, `world.rs`, `values.rs` |
-//! | an example is passed on to other questions | `reuse.rs` |
+//! | an example is passed on to other queries | `reuse.rs` |
 //! | the engine confirms it | `replay.rs` |
 //!
 //! A false proof is the one fault that matters. The first three steps say why each of their rules is sound, and
@@ -27,7 +28,7 @@ mod interner;
 mod invariants;
 mod proof_result;
 mod prover;
-mod question;
+mod query;
 mod replay;
 mod reuse;
 mod schedule;

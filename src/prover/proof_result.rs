@@ -1,4 +1,4 @@
-//! The four answers to a question about all data.
+//! The four answers to a query about all data.
 
 use quorate_core::caveat::CaveatContext;
 use quorate_core::model::{CaveatName, ObjectRef, RelationName, SubjectRef, TimestampMs, Tuple, TypeName};
@@ -49,7 +49,7 @@ pub struct Example {
     pub relationships: Vec<Tuple>,
     /// The context of the check. A relationship's caveat has all its values stored with it.
     pub context: CaveatContext,
-    /// Whether the subject is a userset that no relation accepts, and the question is proved for all objects and all other
+    /// Whether the subject is a userset that no relation accepts, and the query is proved for all objects and all other
     /// usersets. A userset has itself, so `document:d#edit` gains `view` when `view = owner` becomes `view = edit`, even if
     /// `edit = owner`. Only comparisons ask about such usersets.
     pub is_only_for_unaccepted_usersets: bool,
@@ -63,7 +63,7 @@ impl Example {
     /// The expiration of each relationship that needs one: 2100-01-01T00:00:00Z.
     pub const EXPIRATION: TimestampMs = TimestampMs(4_102_444_800_000);
 
-    /// The verdict on a question that is proved for the subjects before `tier`.
+    /// The verdict on a query that is proved for the subjects before `tier`.
     pub(crate) fn after_proofs_below(self, tier: Tier) -> ProofResult {
         ProofResult::Example(Box::new(Self {
             is_only_for_unaccepted_usersets: tier == Tier::OtherUsersets,

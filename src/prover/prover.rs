@@ -1,6 +1,6 @@
-//! Decides one question for every kind of subject: tries to prove it, and searches an example where that fails.
+//! Decides one query for every kind of subject: tries to prove it, and searches an example where that fails.
 //!
-//! Invariant: a question is proved only if [`Reasoner::doubts`] or [`Prover::proves_by_shape`] has found a proof for each
+//! Invariant: a query is proved only if [`Reasoner::doubts`] or [`Prover::proves_by_shape`] has found a proof for each
 //! class of subjects. Running out of steps leaves a class in doubt.
 
 use std::cell::Cell;
@@ -15,7 +15,7 @@ use crate::formula::{Formula, Variable};
 use crate::inclusion::InclusionCache;
 use crate::induction::{Induction, Lemmas};
 use crate::proof_result::{Example, ProofResult, Reason};
-use crate::question::{Question, Term};
+use crate::query::{Query, Term};
 use crate::replay::Replay;
 use crate::search::Search;
 use crate::subjects::{Askers, Mentions, SubjectKind};
@@ -34,11 +34,11 @@ const FEW_GATES: usize = 60_000;
 const LONGEST_CHAIN: usize = 6;
 const TIERS: [Tier; 3] = [Tier::Objects, Tier::AcceptedUsersets, Tier::OtherUsersets];
 
-/// Answers questions about two schemas, or about one.
+/// Answers queries about two schemas, or about one.
 pub(crate) struct Prover<'a> {
     pub(crate) translation: Translation<'a>,
     pub(crate) system: System,
-    pub(crate) assumptions: Vec<Question>,
+    pub(crate) assumptions: Vec<Query>,
     /// What the assumptions say of each object of a type.
     assumed: Vec<(TypeName, Formula)>,
     /// For each schema, once it is asked for: the formulas that hold for no subject that only this schema knows.
@@ -91,7 +91,7 @@ impl<'a> Prover<'a> {
     }
 
     /// Takes a claim for granted. Lemmas stay true, since there is only less data to consider.
-    pub(crate) fn assume(&mut self, assumption: Question) {
+    pub(crate) fn assume(&mut self, assumption: Query) {
         let formulas = &mut self.system.formulas;
         let lacks_premise = formulas.not(assumption.premise.formula);
         let holds = formulas.or(vec![lacks_premise, assumption.conclusion.formula]);
@@ -99,20 +99,20 @@ impl<'a> Prover<'a> {
         self.assumptions.push(assumption);
     }
 
-    /// Whether the question is proved for the subjects up to `last_tier`. Searches no example.
-    pub(crate) fn proves(&mut self, question: &Question, last_tier: Tier, meter: &mut Meter<'_>) -> bool {
-        let steps = meter.budget.steps_per_question;
-        meter.within(steps, |meter| self.first_doubt(question, last_tier, meter)) == Ok(None)
+    /// Whether the query is proved for the subjects up to `last_tier`. Searches no example.
+    pub(crate) fn proves(&mut self, query: &Query, last_tier: Tier, meter: &mut Meter<'_>) -> bool {
+        let steps = meter.budget.steps_per_query;
+        meter.within(steps, |meter| self.first_doubt(query, last_tier, meter)) == Ok(None)
     }
 
-    /// Whether the question is proved for all subjects without a solver.
-    pub(crate) fn proves_by_shape(&mut self, question: &Question, meter: &mut Meter<'_>) -> bool {
-        let Question { premise, conclusion, .. } = question;
+    /// Whether the query is proved for all subjects without a solver.
+    pub(crate) fn proves_by_shape(&mut self, query: &Query, meter: &mut Meter<'_>) -> bool {
+        let Query { premise, conclusion, .. } = query;
         let Self { translation, system, inclusions, .. } = self;
         let mut tiers = TIERS.into_iter().filter(|tier| *tier <= translation.subjects.last_tier);
         let pair = (premise.formula, conclusion.formula);
-        let holds = question.is_evident()
-            || (question.paradox().is_none()
+        let holds = query.is_evident()
+            || (query.paradox().is_none()
                 && tiers.all(|tier| inclusions.of_tier(tier).proves(pair, system, &translation.vocabulary, meter)));
         premise.formula == Formula::FALSE || (holds && self.is_closed_to_own_subjects(premise, meter) == Ok(true))
     }
@@ -138,14 +138,14 @@ impl<'a> Prover<'a> {
         Ok(known.as_ref().is_some_and(|closed| closed.contains(&term.formula)))
     }
 
-    /// The first tier up to `last_tier` for which the question has no proof; an error if more steps might give one.
+    /// The first tier up to `last_tier` for which the query has no proof; an error if more steps might give one.
     pub(crate) fn first_doubt(
         &mut self,
-        question: &Question,
+        query: &Query,
         last_tier: Tier,
         meter: &mut Meter<'_>,
     ) -> Result<Option<Tier>, Exhausted> {
-        let (mut reasoner, _) = self.reasoner(question, meter)?;
+        let (mut reasoner, _) = self.reasoner(query, meter)?;
         for tier in TIERS.into_iter().filter(|tier| *tier <= last_tier) {
             if !reasoner.doubts(tier, 1, meter)?.is_empty() {
                 return if reasoner.is_exhausted { Err(Exhausted) } else { Ok(Some(tier)) };
@@ -155,14 +155,14 @@ impl<'a> Prover<'a> {
     }
 
     /// Searches the smallest example for the subjects for which there is no proof.
-    pub(crate) fn decide(&mut self, question: &Question, meter: &mut Meter<'_>) -> ProofResult {
-        let steps = meter.budget.steps_per_question;
-        let verdict = meter.within(steps, |meter| self.decide_by_tiers(question, meter));
+    pub(crate) fn decide(&mut self, query: &Query, meter: &mut Meter<'_>) -> ProofResult {
+        let steps = meter.budget.steps_per_query;
+        let verdict = meter.within(steps, |meter| self.decide_by_tiers(query, meter));
         verdict.unwrap_or(ProofResult::Undecided(Reason::OutOfBudget))
     }
 
-    fn decide_by_tiers(&mut self, question: &Question, meter: &mut Meter<'_>) -> Result<ProofResult, Exhausted> {
-        let (mut reasoner, contexts) = self.reasoner(question, meter)?;
+    fn decide_by_tiers(&mut self, query: &Query, meter: &mut Meter<'_>) -> Result<ProofResult, Exhausted> {
+        let (mut reasoner, contexts) = self.reasoner(query, meter)?;
         let mut unproved = Vec::new();
         let most = meter.budget.objects_per_type.min(MAX_OBJECTS);
         let usual = most.clamp(1, USUAL_OBJECTS);
@@ -222,16 +222,16 @@ impl<'a> Prover<'a> {
 
     fn reasoner<'p>(
         &'p mut self,
-        question: &'p Question,
+        query: &'p Query,
         meter: &mut Meter<'_>,
     ) -> Result<(Reasoner<'p>, &'p mut StoredContexts), Exhausted> {
         let Self { translation, system, assumptions, assumed, inclusions, lemmas, contexts, replay, .. } = self;
-        let sides = [question.premise.formula, question.conclusion.formula];
+        let sides = [query.premise.formula, query.conclusion.formula];
         let cone = system.cone(&translation.vocabulary, assumed.iter().map(|it| it.1).chain(sides), meter)?;
-        let paradox = question.paradox().or_else(|| assumptions.iter().find_map(Question::paradox));
+        let paradox = query.paradox().or_else(|| assumptions.iter().find_map(Query::paradox));
         let mentions = Mentions::of(cone.atoms());
         let reasoner = Reasoner {
-            question,
+            query,
             translation,
             system,
             assumptions,
@@ -250,17 +250,17 @@ impl<'a> Prover<'a> {
 }
 
 struct Reasoner<'p> {
-    question: &'p Question,
+    query: &'p Query,
     translation: &'p Translation<'p>,
     system: &'p System,
-    assumptions: &'p [Question],
+    assumptions: &'p [Query],
     assumed: &'p [(TypeName, Formula)],
     inclusions: &'p mut InclusionCache,
     lemmas: &'p mut HashMap<Askers, Lemmas>,
     replay: &'p Replay<'p>,
     cone: Cone<'p>,
     mentions: Mentions<'p>,
-    /// A variable that excludes itself, and that the question or an assumption depends on.
+    /// A variable that excludes itself, and that the query or an assumption depends on.
     paradox: Option<Variable>,
     /// Whether a search has passed over a world for want of values.
     lacks_values: Cell<bool>,
@@ -271,12 +271,12 @@ struct Reasoner<'p> {
 impl<'p> Reasoner<'p> {
     /// A kind for each class of the tier for which there is no proof, but at most `limit`.
     fn doubts(&mut self, tier: Tier, limit: usize, meter: &mut Meter<'_>) -> Result<Vec<&'p SubjectKind>, Exhausted> {
-        let Question { premise, conclusion, .. } = self.question;
+        let Query { premise, conclusion, .. } = self.query;
         let kinds = &self.translation.subjects.kinds;
         let kinds = &kinds[kinds.partition_point(|it| it.tier < tier)..kinds.partition_point(|it| it.tier <= tier)];
         meter.spend(1 + kinds.len() / 4)?;
         let is_shared = |kind: &SubjectKind| kind.is_known[conclusion.side];
-        let is_evident = self.question.is_evident() || self.is_included(&Askers::Tier(tier), meter);
+        let is_evident = self.query.is_evident() || self.is_included(&Askers::Tier(tier), meter);
         let asking = kinds.iter().filter(|kind| kind.is_known[premise.side] && !(is_evident && is_shared(kind)));
         let mut classes = self.mentions.representatives(asking);
         if tier == Tier::Objects {
@@ -301,9 +301,9 @@ impl<'p> Reasoner<'p> {
         Ok(doubts)
     }
 
-    /// Whether the shapes of the two sides prove the question for those of the askers that both schemas know.
+    /// Whether the shapes of the two sides prove the query for those of the askers that both schemas know.
     fn is_included(&mut self, askers: &Askers, meter: &mut Meter<'_>) -> bool {
-        let pair = (self.question.premise.formula, self.question.conclusion.formula);
+        let pair = (self.query.premise.formula, self.query.conclusion.formula);
         self.paradox.is_none()
             && self.inclusions.of(askers).is_some_and(|it| it.proves(pair, self.system, self.cone.vocabulary, meter))
     }
@@ -314,7 +314,7 @@ impl<'p> Reasoner<'p> {
         if self.paradox.is_some() {
             return false;
         }
-        let Question { object_type, premise, .. } = self.question;
+        let Query { object_type, premise, .. } = self.query;
         let lemmas = self.lemmas.entry(askers.clone()).or_default();
         let inclusions = self.inclusions.of(&askers);
         let induction = Induction::new(self.system, self.cone.vocabulary, self.assumed, &askers, lemmas, inclusions);
@@ -335,10 +335,10 @@ impl<'p> Reasoner<'p> {
         contexts: &mut StoredContexts,
         meter: &mut Meter<'_>,
     ) -> Result<Option<Example>, Exhausted> {
-        let Self { question, assumptions, assumed, replay, .. } = *self;
+        let Self { query, assumptions, assumed, replay, .. } = *self;
         let has_paradox = self.paradox.is_some();
         let search = Search {
-            question,
+            query,
             cone: &self.cone,
             assumptions,
             assumed,

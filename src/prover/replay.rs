@@ -13,7 +13,7 @@ use quorate_core::store::{MemoryStore, OverlayReader, TupleReader};
 
 use crate::budget::{Exhausted, Meter};
 use crate::proof_result::Example;
-use crate::question::Question;
+use crate::query::Query;
 use crate::subjects::is_person;
 use crate::vocabulary::Side;
 use crate::world::{Object, Relationship, Target};
@@ -142,8 +142,8 @@ impl<'a> Replay<'a> {
     pub(crate) fn run(
         &self,
         candidate: &Candidate,
-        question: &Question,
-        assumptions: &[Question],
+        query: &Query,
+        assumptions: &[Query],
         meter: &mut Meter<'_>,
     ) -> Result<Replayed, Exhausted> {
         let Example { resource, subject, relationships, context, .. } = &candidate.example;
@@ -158,9 +158,9 @@ impl<'a> Replay<'a> {
             OverlayReader::new(Box::new(empty), Revision::ZERO, relationships.iter().filter(is_read).cloned())
         });
         let context = CheckContext::without_suspensions(TimestampMs(0), context.clone());
-        let mut is_broken = |question: &Question, resource: &ObjectRef, subject: &SubjectRef| {
+        let mut is_broken = |query: &Query, resource: &ObjectRef, subject: &SubjectRef| {
             meter.spend(2 * STEPS_PER_CHECK)?;
-            let [premise, conclusion] = [&question.premise, &question.conclusion]
+            let [premise, conclusion] = [&query.premise, &query.conclusion]
                 .map(|it| self.check(it.side, &views[it.side], resource, &it.name, subject, &context));
             meter.spend(((premise.caveat_steps + conclusion.caveat_steps) / CAVEAT_STEPS_PER_STEP) as usize)?;
             Ok(match (premise.is_allowed, conclusion.is_allowed) {
@@ -169,7 +169,7 @@ impl<'a> Replay<'a> {
                 (None, _) | (_, None) => None,
             })
         };
-        if is_broken(question, resource, subject)? != Some(true) {
+        if is_broken(query, resource, subject)? != Some(true) {
             return Ok(Replayed::Rejected);
         }
         let others = candidate.objects.iter().map(|(object, name)| (Some(object), SubjectRef::direct(name.clone())));

@@ -1,4 +1,4 @@
-//! Lets one example serve other questions: as it is, or with one more relationship that leads to its resource.
+//! Lets one example serve other queries: as it is, or with one more relationship that leads to its resource.
 //!
 //! A change near the root of a hierarchy reaches hundreds of permissions, each through one that has an example already. The
 //! engine confirms such an example in a thousandth of the steps that a search would take.
@@ -14,44 +14,43 @@ use crate::formula::{Formula, Node};
 use crate::interner::Interner;
 use crate::proof_result::{Example, ProofResult};
 use crate::prover::Prover;
-use crate::question::Question;
+use crate::query::Query;
 use crate::replay::{Candidate, Replayed};
 use crate::vocabulary::{LabelId, Tier};
 use crate::world::{Relationship, Target, qualifiers};
 
-/// A question that so many examples of its own type have not served is offered no more of them.
+/// A query that so many examples of its own type have not served is offered no more of them.
 const MAX_MISSES: u8 = 8;
 
-/// The questions that wait for an example.
+/// The queries that wait for an example.
 pub(crate) struct Reuse<'q> {
-    questions: &'q [Question],
-    /// For each question that has no example yet: the first tier for which it has no proof.
+    queries: &'q [Query],
+    /// For each query that has no example yet: the first tier for which it has no proof.
     wanted: Vec<Option<Tier>>,
     misses: Vec<u8>,
     by_type: HashMap<&'q TypeName, Vec<usize>>,
-    /// The questions that ask whether a formula holds of a neighbour, each with the label that leads there.
+    /// The queries that ask whether a formula holds of a neighbour, each with the label that leads there.
     by_neighbour: HashMap<Formula, Vec<(usize, LabelId)>>,
 }
 
 impl<'q> Reuse<'q> {
-    /// Leaves out the questions for which the steps do not suffice.
+    /// Leaves out the queries for which the steps do not suffice.
     pub(crate) fn new(
         prover: &Prover<'_>,
-        questions: &'q [Question],
+        queries: &'q [Query],
         wanted: Vec<Option<Tier>>,
         meter: &mut Meter<'_>,
     ) -> Self {
-        let misses = vec![0; questions.len()];
-        let mut this =
-            Self { questions, wanted, misses, by_type: HashMap::default(), by_neighbour: HashMap::default() };
+        let misses = vec![0; queries.len()];
+        let mut this = Self { queries, wanted, misses, by_type: HashMap::default(), by_neighbour: HashMap::default() };
         let formulas = &prover.system.formulas;
-        for (index, question) in questions.iter().enumerate() {
-            if this.wanted[index].is_none() || question.paradox().is_some() {
+        for (index, query) in queries.iter().enumerate() {
+            if this.wanted[index].is_none() || query.paradox().is_some() {
                 continue;
             }
-            let sides = [question.premise.formula, question.conclusion.formula];
+            let sides = [query.premise.formula, query.conclusion.formula];
             let Ok(parts) = formulas.parts(sides, |_| None, meter) else { break };
-            this.by_type.entry(&question.object_type).or_default().push(index);
+            this.by_type.entry(&query.object_type).or_default().push(index);
             for part in parts {
                 if let Node::Any(label, variable) | Node::Every(label, variable) = formulas.node(part) {
                     this.by_neighbour.entry(prover.system.body(*variable)).or_default().push((index, *label));
@@ -61,7 +60,7 @@ impl<'q> Reuse<'q> {
         this
     }
 
-    /// Passes the example of the question at `first` on to all that it serves, the nearest first.
+    /// Passes the example of the query at `first` on to all that it serves, the nearest first.
     pub(crate) fn spread(
         &mut self,
         prover: &mut Prover<'_>,
@@ -70,11 +69,11 @@ impl<'q> Reuse<'q> {
         meter: &mut Meter<'_>,
     ) -> Result<(), Exhausted> {
         self.wanted[first] = None;
-        // Each question that has got an example, and whether no other had these relationships before.
+        // Each query that has got an example, and whether no other had these relationships before.
         let mut served = VecDeque::from([(first, true)]);
         while let Some((source, is_new)) = served.pop_front() {
             let ProofResult::Example(example) = verdicts[source].clone() else { continue };
-            let Question { object_type, premise, conclusion } = &self.questions[source];
+            let Query { object_type, premise, conclusion } = &self.queries[source];
             let alike = self.by_type.get(object_type).filter(|_| is_new).into_iter().flatten().map(|it| (*it, None));
             let leading =
                 [premise, conclusion].into_iter().filter_map(|it| self.by_neighbour.get(&it.formula)).flatten();
@@ -88,7 +87,7 @@ impl<'q> Reuse<'q> {
                     continue;
                 }
                 let Some(candidate) = candidate(prover, &example, label, meter)? else { continue };
-                if prover.replay.run(&candidate, &self.questions[index], &prover.assumptions, meter)?
+                if prover.replay.run(&candidate, &self.queries[index], &prover.assumptions, meter)?
                     == Replayed::Confirmed
                 {
                     verdicts[index] = candidate.example.after_proofs_below(tier);

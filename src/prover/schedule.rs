@@ -1,44 +1,44 @@
-//! Shares one budget among many questions: proofs first, examples after.
+//! Shares one budget among many queries: proofs first, examples after.
 //!
 //! A proof is what lets a change pass, and an example only explains why one does not. So no example is searched until each
-//! question has had its attempts at a proof, the cheap ones first.
+//! query has had its attempts at a proof, the cheap ones first.
 
 use crate::budget::{Exhausted, Meter};
 use crate::proof_result::{ProofResult, Reason};
 use crate::prover::Prover;
-use crate::question::Question;
+use crate::query::Query;
 use crate::reuse::Reuse;
 use crate::vocabulary::Tier;
 
-/// With more questions than this without a proof, an example that was passed on is not replaced by the smallest.
-const MANY_QUESTIONS: usize = 48;
-/// A first attempt at a proof has one in so many of the steps of a question.
+/// With more queries than this without a proof, an example that was passed on is not replaced by the smallest.
+const MANY_QUERIES: usize = 48;
+/// A first attempt at a proof has one in so many of the steps of a query.
 const FIRST_ATTEMPT: u64 = 64;
-/// One in so many of all steps is kept for the examples of urgent questions. The others get no more than that together.
+/// One in so many of all steps is kept for the examples of urgent queries. The others get no more than that together.
 const EXAMPLES: u64 = 10;
 
-/// The verdict on each question. The first `urgent` ones are those that somebody has asked, or whose permission is edited.
+/// The verdict on each query. The first `urgent` ones are those that somebody has asked, or whose permission is edited.
 pub(crate) fn decide_all(
     prover: &mut Prover<'_>,
-    questions: &[Question],
+    queries: &[Query],
     urgent: usize,
     meter: &mut Meter<'_>,
 ) -> Vec<ProofResult> {
     let share = meter.budget.steps / EXAMPLES;
-    let doubts = meter.within(meter.left().saturating_sub(share), |meter| prove_all(prover, questions, meter));
-    let unproved: Vec<usize> = (0..questions.len()).filter(|index| doubts[*index].is_some()).collect();
-    let mut verdicts = vec![ProofResult::Proved; questions.len()];
+    let doubts = meter.within(meter.left().saturating_sub(share), |meter| prove_all(prover, queries, meter));
+    let unproved: Vec<usize> = (0..queries.len()).filter(|index| doubts[*index].is_some()).collect();
+    let mut verdicts = vec![ProofResult::Proved; queries.len()];
     unproved.iter().for_each(|index| verdicts[*index] = ProofResult::Undecided(Reason::OutOfBudget));
-    let mut reuse = Reuse::new(prover, questions, doubts, meter);
+    let mut reuse = Reuse::new(prover, queries, doubts, meter);
     let mut search = |indexes: &[usize], meter: &mut Meter<'_>| {
         for (done, &index) in indexes.iter().enumerate() {
             let has_example = matches!(verdicts[index], ProofResult::Example(_));
-            if has_example && unproved.len() > MANY_QUESTIONS {
+            if has_example && unproved.len() > MANY_QUERIES {
                 continue;
             }
-            // A hard question leaves something for those behind it.
+            // A hard query leaves something for those behind it.
             let steps = meter.left() / (indexes.len() - done).min(8) as u64;
-            let verdict = meter.within(steps, |meter| prover.decide(&questions[index], meter));
+            let verdict = meter.within(steps, |meter| prover.decide(&queries[index], meter));
             if !has_example || matches!(&verdict, ProofResult::Example(it) if !it.is_open_for_objects) {
                 verdicts[index] = verdict;
             }
@@ -50,19 +50,19 @@ pub(crate) fn decide_all(
     };
     let (first, others) = unproved.split_at(unproved.partition_point(|index| *index < urgent));
     search(first, meter);
-    meter.within(if unproved.len() > MANY_QUESTIONS { share } else { meter.left() }, |meter| search(others, meter));
+    meter.within(if unproved.len() > MANY_QUERIES { share } else { meter.left() }, |meter| search(others, meter));
     verdicts
 }
 
-/// For each question, the first tier of subjects for which it has no proof.
-fn prove_all(prover: &mut Prover<'_>, questions: &[Question], meter: &mut Meter<'_>) -> Vec<Option<Tier>> {
-    let most = meter.budget.steps_per_question;
-    let by_shape = |question| meter.within(most, |meter| prover.proves_by_shape(question, meter));
-    let by_shape = questions.iter().map(by_shape).map(|is_proved| if is_proved { Ok(None) } else { Err(Exhausted) });
+/// For each query, the first tier of subjects for which it has no proof.
+fn prove_all(prover: &mut Prover<'_>, queries: &[Query], meter: &mut Meter<'_>) -> Vec<Option<Tier>> {
+    let most = meter.budget.steps_per_query;
+    let by_shape = |query| meter.within(most, |meter| prover.proves_by_shape(query, meter));
+    let by_shape = queries.iter().map(by_shape).map(|is_proved| if is_proved { Ok(None) } else { Err(Exhausted) });
     let mut doubts: Vec<Result<Option<Tier>, Exhausted>> = by_shape.collect();
     for steps in [most / FIRST_ATTEMPT, most] {
-        for (question, doubt) in questions.iter().zip(&mut doubts).filter(|(_, doubt)| doubt.is_err()) {
-            *doubt = meter.within(steps, |meter| prover.first_doubt(question, Tier::OtherUsersets, meter));
+        for (query, doubt) in queries.iter().zip(&mut doubts).filter(|(_, doubt)| doubt.is_err()) {
+            *doubt = meter.within(steps, |meter| prover.first_doubt(query, Tier::OtherUsersets, meter));
         }
     }
     doubts.into_iter().map(|doubt| doubt.unwrap_or(Some(Tier::Objects))).collect()

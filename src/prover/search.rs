@@ -9,7 +9,7 @@ use crate::budget::{Exhausted, Meter};
 use crate::circuit::Lit;
 use crate::formula::Formula;
 use crate::proof_result::Example;
-use crate::question::Question;
+use crate::query::Query;
 use crate::replay::{Candidate, Replay, Replayed};
 use crate::subjects::SubjectKind;
 use crate::system::Cone;
@@ -21,10 +21,10 @@ const MAX_REJECTIONS: usize = 40;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Search<'a> {
-    pub(crate) question: &'a Question,
-    /// Has the question and the assumptions.
+    pub(crate) query: &'a Query,
+    /// Has the query and the assumptions.
     pub(crate) cone: &'a Cone<'a>,
-    pub(crate) assumptions: &'a [Question],
+    pub(crate) assumptions: &'a [Query],
     /// What the assumptions say of each object of a type.
     pub(crate) assumed: &'a [(TypeName, Formula)],
     pub(crate) replay: &'a Replay<'a>,
@@ -48,7 +48,7 @@ impl Search<'_> {
         meter: &mut Meter<'_>,
     ) -> Result<(), Exhausted> {
         // The resource is the first object of its type. A subject of the same type is another one, or that one.
-        let is_alike = kind.object_type == self.question.object_type && self.size > 1;
+        let is_alike = kind.object_type == self.query.object_type && self.size > 1;
         for subject in [self.size - 1].into_iter().chain(is_alike.then_some(0)) {
             if best.as_ref().is_some_and(|it| it.relationships.is_empty()) {
                 break;
@@ -90,11 +90,11 @@ impl Solution {
 
 impl Attempt<'_> {
     fn run(&mut self, best: &mut Option<Example>, meter: &mut Meter<'_>) -> Result<(), Exhausted> {
-        let question = self.search.question;
-        let mut wanted = vec![(question.premise.formula, true)];
-        wanted.extend(self.kind.is_known[question.conclusion.side].then_some((question.conclusion.formula, false)));
+        let query = self.search.query;
+        let mut wanted = vec![(query.premise.formula, true)];
+        wanted.extend(self.kind.is_known[query.conclusion.side].then_some((query.conclusion.formula, false)));
         self.require(&wanted, self.kind, self.subject, meter)?;
-        for object in [(question.object_type.clone(), 0), (self.kind.object_type.clone(), self.subject)] {
+        for object in [(query.object_type.clone(), 0), (self.kind.object_type.clone(), self.subject)] {
             let exists = self.world.exists(object);
             self.world.circuit.require(vec![exists]);
         }
@@ -183,7 +183,7 @@ impl Attempt<'_> {
         assumed: &[Lit],
         meter: &mut Meter<'_>,
     ) -> Result<Option<Solution>, Exhausted> {
-        let Search { question, assumptions, replay, .. } = *self.search;
+        let Search { query, assumptions, replay, .. } = *self.search;
         loop {
             let mut assumed = assumed.to_vec();
             if let Some(at_most) = at_most.filter(|it| *it < self.world.rows.len()) {
@@ -198,10 +198,10 @@ impl Attempt<'_> {
                 return Ok(None);
             }
             let Some((relationships, context)) = self.world.data(meter)? else { continue };
-            let resource = (question.object_type.clone(), 0);
+            let resource = (query.object_type.clone(), 0);
             let subject = ((self.kind.object_type.clone(), self.subject), self.kind.relation.clone());
             let candidate = Candidate::new(replay.schemas, resource, subject, relationships, context);
-            match replay.run(&candidate, question, assumptions, meter)? {
+            match replay.run(&candidate, query, assumptions, meter)? {
                 Replayed::Confirmed => {
                     let is_stored = self.world.rows.iter().map(|row| self.world.circuit.is_true(row.is_stored));
                     return Ok(Some(Solution { example: candidate.example, is_stored: is_stored.collect() }));

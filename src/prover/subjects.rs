@@ -1,4 +1,4 @@
-//! Who may ask: each type of object and each userset. A question is decided for each kind of subject, or for many at once.
+//! Who may ask: each type of object and each userset. A query is decided for each kind of subject, or for many at once.
 
 use std::collections::BTreeSet;
 

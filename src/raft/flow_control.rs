@@ -66,7 +66,7 @@ struct PeerFollowers {
 impl Followers for PeerFollowers {
     fn ids(&self) -> BTreeSet<NodeId> {
         let heard = self.peers.heard();
-        // Earlier versions do not know the question.
+        // Earlier versions do not know the query.
         let can_answer = |voter: &NodeId| {
             heard.get(voter).is_some_and(|(_, announced)| announced.levels.highest >= FeatureLevel::SUSPENSIONS)
         };

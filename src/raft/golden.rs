@@ -315,12 +315,12 @@ fn clocks_and_votes(golden: &mut Golden) {
     use crate::ClockAnswer;
     use crate::leader_confirmation::VoteReport;
     use crate::node_clock::SavedJump;
-    use crate::time_repair::ClockQuestion;
+    use crate::time_repair::ClockQuery;
 
     let time = TimestampMs(55);
     golden.record("repair_time", &CommandBody::RepairTime(RepairTime { from: TimestampMs(77), to: time }));
     golden.record("saved_jump", &SavedJump { to: time, ahead_ms: 7 });
-    golden.record("clock_question", &ClockQuestion { time, confirm: true });
+    golden.record("clock_question", &ClockQuery { time, confirm: true });
     golden.record("clock_answers", &[ClockAnswer::Differs, ClockAnswer::Agrees, ClockAnswer::Confirmed]);
     golden.record("vote_report", &VoteReport { vote: Vote::new_committed(3, NodeId(2)), disk_is_prompt: true });
 }

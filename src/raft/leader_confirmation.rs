@@ -17,23 +17,23 @@
 //! Votes, commit index and membership come from the core's state, never from its metrics: those are published after the
 //! answers, so they may still show a vote that was given up, or miss a write that was acknowledged. No clock is involved.
 //!
-//! Each round has its own count. Rounds share questions (`shared_calls`), but only the reply to a question that was sent after
+//! Each round has its own count. Rounds share queries (`shared_calls`), but only the reply to a query that was sent after
 //! the round began counts in it. No reply to an append counts.
 //!
-//! Voters of earlier versions do not know the question. They are asked for a pre-vote in term 0, which changes nothing either,
+//! Voters of earlier versions do not know the query. They are asked for a pre-vote in term 0, which changes nothing either,
 //! and whose refusal names their vote. A node that must not take part refuses both as it refuses any message.
 //!
 //! # The vote of a voter that asks
 //!
 //! A voter that asks for a read index sends its vote along, read after its reads began. That is all that the argument needs of
-//! a voter, so the vote counts like a reply, and with three voters no question is sent.
+//! a voter, so the vote counts like a reply, and with three voters no query is sent.
 //! - **It counts in the asker's round alone.** It may be older than another node's read, or than a request for a lease.
 //! - **Memberships:** it counts in those sets of the leader's membership that have the asker. Which majorities overlap follows
 //!   from the leader's log, so it does not matter that the vote was read before the membership.
-//! - **Copies:** a question goes to the member's address, but a request can come from anywhere, also from a copy that holds a
+//! - **Copies:** a query goes to the member's address, but a request can come from anywhere, also from a copy that holds a
 //!   vote which its original has given up. So only the process counts that last answered at that address, and only while it
 //!   keeps answering: an address may pass to another process. Any other asker gets a round without its vote.
-//! - **Fences and `quorum_guard`:** a fenced node sends no request. A leader that may not send the question counts no asker.
+//! - **Fences and `quorum_guard`:** a fenced node sends no request. A leader that may not send the query counts no asker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -61,9 +61,9 @@ use crate::shared_calls::{Answer, NEAR, SharedCalls};
 use crate::state_machine::Raft;
 use crate::tasks;
 
-/// Questions that a near voter may leave unanswered before rounds share them. Rounds end without the slowest voters, and must
+/// Queries that a near voter may leave unanswered before rounds share them. Rounds end without the slowest voters, and must
 /// not pile up work there.
-const NEAR_QUESTIONS: usize = 8;
+const NEAR_QUERIES: usize = 8;
 /// How long a round waits for the quickest voters before it asks the others too.
 const RESERVE_DELAY: Duration = Duration::from_millis(2);
 /// After this time, a round asks all voters at once again, to find the quickest.
@@ -182,16 +182,16 @@ pub(crate) async fn read_core<T: Send + 'static>(
 pub(crate) struct LeaderConfirmation {
     raft: Raft,
     peers: Arc<Peers>,
-    /// The questions to each voter.
-    questions: Mutex<BTreeMap<NodeId, SharedCalls<VoteReport>>>,
+    /// The queries to each voter.
+    queries: Mutex<BTreeMap<NodeId, SharedCalls<VoteReport>>>,
     quickest: Mutex<QuickestVoters>,
-    /// That of Raft. A round may begin on the runtime of clients, whose load must not delay the questions of all later ones.
+    /// That of Raft. A round may begin on the runtime of clients, whose load must not delay the queries of all later ones.
     runtime: Handle,
 }
 
 impl LeaderConfirmation {
     pub(crate) fn new(raft: Raft, peers: Arc<Peers>) -> Self {
-        Self { raft, peers, questions: Mutex::default(), quickest: Mutex::default(), runtime: Handle::current() }
+        Self { raft, peers, queries: Mutex::default(), quickest: Mutex::default(), runtime: Handle::current() }
     }
 
     /// Confirms with a quorum that this node leads, and returns the index to wait for.
@@ -253,7 +253,7 @@ impl LeaderConfirmation {
         leadership.ok_or_else(|| Rejection::NotConfirmed("the leader has stopped".into()))?
     }
 
-    /// Whether an asker's vote is as good as its reply to a question would be.
+    /// Whether an asker's vote is as good as its reply to a query would be.
     fn counts(&self, asker: &AskerVote, leadership: &Leadership) -> bool {
         let is_recent = |asked| monotonic().saturating_duration_since(asked) <= self.timeout();
         let last_answer = self.peers.routes().last_answer(asker.node_id);
@@ -263,7 +263,7 @@ impl LeaderConfirmation {
         is_backed && is_reached && self.peers.standing().obstacle(MessageKind::ReportVote).is_none()
     }
 
-    /// Time limit for a round, and for a question.
+    /// Time limit for a round, and for a query.
     fn timeout(&self) -> Duration {
         Duration::from_millis(self.raft.config().election_timeout_max)
     }
@@ -305,24 +305,23 @@ impl LeaderConfirmation {
         true
     }
 
-    /// The reply of a voter to a question that is sent after now.
+    /// The reply of a voter to a query that is sent after now.
     async fn ask(&self, leadership: &Leadership, id: NodeId) -> Option<(NodeId, VoteReport)> {
         let report = {
-            let mut questions = self.questions.lock();
-            questions.retain(|id, _| leadership.membership.get_node(id).is_some());
-            questions.entry(id).or_insert_with(|| self.start_questions(id)).ask(Span::none()).ok()?
+            let mut queries = self.queries.lock();
+            queries.retain(|id, _| leadership.membership.get_node(id).is_some());
+            queries.entry(id).or_insert_with(|| self.start_queries(id)).ask(Span::none()).ok()?
         };
         Some((id, report.await.ok()?.ok()?))
     }
 
-    /// Questions run in a task, and outlast their rounds: the connection to a distant voter would never get to open its stream.
-    fn start_questions(&self, id: NodeId) -> SharedCalls<VoteReport> {
+    /// Queries run in a task, and outlast their rounds: the connection to a distant voter would never get to open its stream.
+    fn start_queries(&self, id: NodeId) -> SharedCalls<VoteReport> {
         let (peers, timeout) = (Arc::clone(&self.peers), self.timeout());
-        let (questions, serving) =
-            SharedCalls::new(NEAR_QUESTIONS, move || ask_for_vote(Arc::clone(&peers), id, timeout));
+        let (queries, serving) = SharedCalls::new(NEAR_QUERIES, move || ask_for_vote(Arc::clone(&peers), id, timeout));
         let _on_raft = self.runtime.enter();
         tasks::spawn(serving);
-        questions
+        queries
     }
 }
 

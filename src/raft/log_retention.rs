@@ -233,7 +233,7 @@ fn catching_up(metrics: &RaftMetrics<TypeConfig>) -> BTreeMap<NodeId, u64> {
     others.map(|(id, matched)| (*id, matched.map_or(0, |id| id.index))).collect()
 }
 
-/// The time since this leader sent the last question that the member has answered.
+/// The time since this leader sent the last query that the member has answered.
 fn silence(metrics: &RaftMetrics<TypeConfig>, node_id: NodeId) -> Option<Duration> {
     let heard = metrics.heartbeat.as_ref()?.get(&node_id).copied().flatten()?;
     Some(heard.elapsed())

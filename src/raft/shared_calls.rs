@@ -1,4 +1,4 @@
-//! Calls whose answers are shared by all who waited when the call began: those for a read index, and a leader's questions to
+//! Calls whose answers are shared by all who waited when the call began: those for a read index, and a leader's queries to
 //! one voter.
 //!
 //! Invariant: nobody gets the answer of a call that began before they asked. It may be older than something that they know.

@@ -32,9 +32,9 @@ const MAX_NAMED_BYTES: usize = 1 << 20;
 /// Relationships that are read at a time.
 const PAGE: usize = 1024;
 
-/// The question whether a member's wall clock shows about this time.
+/// The query whether a member's wall clock shows about this time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ClockQuestion {
+pub(crate) struct ClockQuery {
     pub(crate) time: TimestampMs,
     /// Whether the member then stops doubting its clock.
     pub(crate) confirm: bool,
@@ -130,7 +130,7 @@ pub struct TimeRepair {
 impl TimeRepair {
     /// Makes every member whose wall clock agrees with this node's stop doubting it.
     pub fn confirm_time(&self) -> BoxFuture<'_, ClockSurvey> {
-        Box::pin(self.survey_clocks(ClockQuestion { time: self.clock.wall(), confirm: true }))
+        Box::pin(self.survey_clocks(ClockQuery { time: self.clock.wall(), confirm: true }))
     }
 
     /// Sets the log's time back to this node's wall clock, if it is ahead; with `dry_run`, only says what that would do.
@@ -185,7 +185,7 @@ impl TimeRepair {
             return Ok(plan);
         }
         // A repair brings access back, so no single clock decides it.
-        let survey = self.survey_clocks(ClockQuestion { time: self.clock.wall(), confirm: false }).await;
+        let survey = self.survey_clocks(ClockQuery { time: self.clock.wall(), confirm: false }).await;
         let voters = self.leader.voters();
         let time = survey.time.to_rfc3339();
         let differing = survey.members(Some(ClockAnswer::Differs));
@@ -203,29 +203,24 @@ impl TimeRepair {
         Ok(plan)
     }
 
-    async fn survey_clocks(&self, question: ClockQuestion) -> ClockSurvey {
-        let asked = self.peers.others().into_iter().map(|(id, address)| self.ask_about_clock(id, address, question));
+    async fn survey_clocks(&self, query: ClockQuery) -> ClockSurvey {
+        let asked = self.peers.others().into_iter().map(|(id, address)| self.ask_about_clock(id, address, query));
         let asked: Vec<_> = asked.collect();
         let mut answers: BTreeMap<NodeId, Option<ClockAnswer>> = join_all(asked).await.into_iter().collect();
-        answers.insert(self.peers.node_id(), Some(self.answer_about_clock(question)));
-        ClockSurvey { time: question.time, answers }
+        answers.insert(self.peers.node_id(), Some(self.answer_about_clock(query)));
+        ClockSurvey { time: query.time, answers }
     }
 
-    async fn ask_about_clock(
-        &self,
-        id: NodeId,
-        address: String,
-        question: ClockQuestion,
-    ) -> (NodeId, Option<ClockAnswer>) {
-        let payload = codec::encode(&question);
+    async fn ask_about_clock(&self, id: NodeId, address: String, query: ClockQuery) -> (NodeId, Option<ClockAnswer>) {
+        let payload = codec::encode(&query);
         // An earlier version refuses the message.
         let reply =
             self.peers.call(Rpc::Heartbeat, &address, id, MessageKind::CompareClock, payload, ANSWER_TIMEOUT).await;
         (id, reply.ok().and_then(|reply| codec::decode(&reply).ok()))
     }
 
-    /// This node's answer to a question about its clock.
-    pub(crate) fn answer_about_clock(&self, ClockQuestion { time, confirm }: ClockQuestion) -> ClockAnswer {
+    /// This node's answer to a query about its clock.
+    pub(crate) fn answer_about_clock(&self, ClockQuery { time, confirm }: ClockQuery) -> ClockAnswer {
         let clock = &self.clock;
         if confirm && clock.follow_to(time) {
             log_warn!(time = time.to_rfc3339(), "an operator has confirmed the jump of the clock");

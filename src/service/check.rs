@@ -1,4 +1,4 @@
-//! Checks: one question, or many at once. All questions of a request are answered from one view.
+//! Checks: one query, or many at once. All queries of a request are answered from one view.
 
 pub(crate) mod decision_log;
 
@@ -16,7 +16,7 @@ use quorate_runtime::request_attributes::with_decisions;
 use quorate_runtime::telemetry::METRICS;
 use quorate_storage::store::StorageTier;
 
-use crate::backend::{Backend, PendingCheck, QuestionState, ReadContext, ReadPath};
+use crate::backend::{Backend, PendingCheck, QueryState, ReadContext, ReadPath};
 use crate::evaluation::EvaluationContext;
 use crate::tuples::validation::check_count;
 use crate::{Call, Consistency, ItemAnswer, ShadowService};
@@ -57,7 +57,7 @@ pub struct CheckAnswer {
     pub raised: Option<RaisedFloor>,
 }
 
-/// The answers to many questions, in their order.
+/// The answers to many queries, in their order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BulkCheckAnswer {
     /// The answers. An item that fails does not affect the others.
@@ -83,7 +83,7 @@ impl CheckService {
     pub fn check<'a>(
         &'a self,
         call: Call,
-        state: impl Into<QuestionState<'a>>,
+        state: impl Into<QueryState<'a>>,
         item: CheckItem,
         explain: Explain,
     ) -> BoxFuture<'a, Result<CheckAnswer, Error>> {
@@ -93,7 +93,7 @@ impl CheckService {
     fn check_boxed<'a>(
         &'a self,
         call: Call,
-        state: QuestionState<'a>,
+        state: QueryState<'a>,
         item: CheckItem,
         explain: Explain,
     ) -> BoxFuture<'a, Result<CheckAnswer, Error>> {
@@ -108,17 +108,17 @@ impl CheckService {
     async fn check_by(
         &self,
         call: Call,
-        state: QuestionState<'_>,
+        state: QueryState<'_>,
         item: CheckItem,
         explain: Explain,
         path: ReadPath<'_>,
     ) -> Result<CheckAnswer, Error> {
         let types = AnswerTypes::Type(&item.resource.object_type);
-        let read_context = self.backend.read_context_of_question(call, state, types, path).await?;
+        let read_context = self.backend.read_context_of_query(call, state, types, path).await?;
         self.check_from(call, read_context, item, explain).await
     }
 
-    /// Answers one question from a given read context.
+    /// Answers one query from a given read context.
     pub(crate) async fn check_from(
         &self,
         call: Call,
@@ -164,7 +164,7 @@ impl CheckService {
         Ok(CheckAnswer { answer, zookie, raised })
     }
 
-    /// Answers one question about the latest state, whatever bound the request has. Call it before content is changed;
+    /// Answers one query about the latest state, whatever bound the request has. Call it before content is changed;
     /// keep the zookie with the content, and use it for the checks of its readers (Zanzibar, section 2.4.4).
     ///
     /// It trusts no read lease, and its zookie is stable: no later linearizable read is older than the content.
@@ -172,11 +172,11 @@ impl CheckService {
         Box::pin(self.check_by(call, (&Consistency::FullyConsistent).into(), item, Explain::No, ReadPath::Leader))
     }
 
-    /// Answers many questions.
+    /// Answers many queries.
     pub fn check_bulk<'a>(
         &'a self,
         call: Call,
-        state: impl Into<QuestionState<'a>>,
+        state: impl Into<QueryState<'a>>,
         items: Vec<CheckItem>,
         explain: Explain,
     ) -> BoxFuture<'a, Result<BulkCheckAnswer, Error>> {
@@ -186,7 +186,7 @@ impl CheckService {
     fn check_bulk_boxed<'a>(
         &'a self,
         call: Call,
-        state: QuestionState<'a>,
+        state: QueryState<'a>,
         items: Vec<CheckItem>,
         explain: Explain,
     ) -> BoxFuture<'a, Result<BulkCheckAnswer, Error>> {
@@ -200,7 +200,7 @@ impl CheckService {
     async fn check_bulk_by(
         &self,
         call: Call,
-        state: QuestionState<'_>,
+        state: QueryState<'_>,
         items: Vec<CheckItem>,
         explain: Explain,
         path: ReadPath<'_>,
@@ -209,7 +209,7 @@ impl CheckService {
         check_count(count)?;
         let types: BTreeSet<_> = items.iter().map(|item| &item.resource.object_type).collect();
         let scope = AnswerTypes::Types(types.into_iter().collect());
-        let read_context = self.backend.read_context_of_question(call, state, scope, path).await?;
+        let read_context = self.backend.read_context_of_query(call, state, scope, path).await?;
         let explanation_limits = match explain {
             Explain::No => None,
             Explain::Yes => {

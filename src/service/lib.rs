@@ -52,7 +52,7 @@ mod trail;
 mod tuples;
 mod watch;
 
-pub use backend::{QuestionState, ServiceLimits, WriteReceipt, with_author};
+pub use backend::{QueryState, ServiceLimits, WriteReceipt, with_author};
 pub use backup::{BackupRequest, BackupStream, ContinuousBackup};
 pub use call::{Call, Past};
 pub use check::{BulkCheckAnswer, CheckAnswer, CheckService, Explain};
@@ -78,7 +78,7 @@ pub use quorate_consistency::RaisedFloor;
 pub use quorate_convert::{Consistency, StalenessBound};
 pub use quorate_core::engine::{
     CaveatProof, CaveatResult, CheckItem, Condition, ExcludedSubject, ExpandedBody, ExpandedTree, Explanation,
-    FoundResource, FoundSubject, Proof, ResourceQuestion, Step, SubjectQuestion, TupleProof, Verdict,
+    FoundResource, FoundSubject, Proof, ResourceQuery, Step, SubjectQuery, TupleProof, Verdict,
 };
 pub use quorate_core::model::{Lineage, NodeId, RolloutShare, SchemaVersionId};
 pub use quorate_raft::{
@@ -89,7 +89,7 @@ pub use quorate_state_machine::{
     BackupProgress, BackupRecord, BackupTable, ChangeBackups, FeatureLevel, FullBackup, StoreSize,
 };
 pub use quorate_storage::store::Footprint;
-pub use schema::{ComputableQuestion, ReflectionAnswer, SchemaAnswer, SchemaService, WriteSchema};
+pub use schema::{ComputableQuery, ReflectionAnswer, SchemaAnswer, SchemaService, WriteSchema};
 pub use schema_releases::{ReleaseService, ReleasedSchema};
 pub use schema_versions::{SchemaVersion, SchemaVersions, VersionService};
 pub use services::Services;

@@ -15,14 +15,14 @@ use quorate_consistency::{AnswerTypes, RaisedFloor, Zookie};
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{
     self, BatchContext, CancelToken, ExpandedTree, FoundResource, FoundSubject, LookupBudget, ResourceLookup,
-    ResourceQuestion, SubjectQuestion,
+    ResourceQuery, SubjectQuery,
 };
 use quorate_core::model::{Decision, Error, ObjectId, ObjectRef, RelationName, Tuple, limits};
 use quorate_storage::store::TupleReader;
 pub use subject_pages::SubjectCursors;
 use tokio::sync::watch;
 
-use crate::backend::{Backend, QuestionState, ReadPath};
+use crate::backend::{Backend, QueryState, ReadPath};
 use crate::cursor::{Digest, LookupCursors, StreamPosition};
 use crate::request_digest::PagedRead;
 use crate::schema_cache::ReadySchema;
@@ -38,13 +38,13 @@ pub(crate) const BATCHES_AHEAD: usize = 2;
 pub struct LookupResources {
     /// The required freshness. Ignored if there is a cursor.
     pub consistency: Consistency,
-    pub question: ResourceQuestion,
+    pub query: ResourceQuery,
     pub context: CaveatContext,
     /// The most results to return; 0 for all.
     pub limit: usize,
     /// Continues after the result with this cursor, at the same state. All other fields must be unchanged.
     pub cursor: Option<String>,
-    /// Relationships that count beside the stored ones, as in [`QuestionState`].
+    /// Relationships that count beside the stored ones, as in [`QueryState`].
     pub contextual: Vec<Tuple>,
 }
 
@@ -81,11 +81,11 @@ impl ResourceStream {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LookupSubjects {
     pub consistency: Consistency,
-    pub question: SubjectQuestion,
+    pub query: SubjectQuery,
     pub context: CaveatContext,
     /// Whether the results include `*`, which stands for every subject of its type, if it has the permission.
     pub wildcards: bool,
-    /// Relationships that count beside the stored ones, as in [`QuestionState`].
+    /// Relationships that count beside the stored ones, as in [`QueryState`].
     pub contextual: Vec<Tuple>,
 }
 
@@ -112,7 +112,7 @@ pub struct ExpandAnswer {
 
 impl LookupResources {
     fn digest(&self, call: Call) -> Digest {
-        let ResourceQuestion { resource_type, permission, subject } = &self.question;
+        let ResourceQuery { resource_type, permission, subject } = &self.query;
         let names = [
             resource_type.as_str(),
             permission.as_str(),
@@ -147,7 +147,7 @@ impl LookupService {
         Box::pin(async move {
             validation::check_limit(request.limit, limits::LOOKUP_LIMIT)?;
             let digest = request.digest(call);
-            let scope = AnswerTypes::Type(&request.question.resource_type);
+            let scope = AnswerTypes::Type(&request.query.resource_type);
             let (read_context, resume_position) = self
                 .backend
                 .resume_stream(call, &request.consistency, request.cursor.as_deref(), digest, scope)
@@ -158,14 +158,12 @@ impl LookupService {
             let zookie = read_context.zookie;
             let raised = read_context.raised.clone();
             let (walked_at, count) = resume_position.map(StreamPosition::candidates).transpose()?.unwrap_or((now, 0));
-            let LookupResources { question, context, limit, .. } = request;
-            let version = read_context.version_of_list(&question.subject.object);
-            self.backend
-                .refuse_silent(call, &read_context, version, &question.resource_type, &question.permission)
-                .await?;
+            let LookupResources { query, context, limit, .. } = request;
+            let version = read_context.version_of_list(&query.subject.object);
+            self.backend.refuse_silent(call, &read_context, version, &query.resource_type, &query.permission).await?;
             let check_context = read_context.check_context(context);
             let begin = move |ready: &ReadySchema, bounds: LookupBudget| {
-                ResourceLookup::new(&ready.plan, question.clone(), check_context.clone(), walked_at, count, bounds)
+                ResourceLookup::new(&ready.plan, query.clone(), check_context.clone(), walked_at, count, bounds)
             };
             // Results beyond the limit must not be evaluated.
             let mut left = if limit == 0 { usize::MAX } else { limit };
@@ -202,7 +200,7 @@ impl LookupService {
     pub fn expand<'a>(
         &'a self,
         call: Call,
-        state: impl Into<QuestionState<'a>>,
+        state: impl Into<QueryState<'a>>,
         resource: ObjectRef,
         permission: RelationName,
     ) -> BoxFuture<'a, Result<ExpandAnswer, Error>> {
@@ -212,13 +210,13 @@ impl LookupService {
     fn expand_boxed<'a>(
         &'a self,
         call: Call,
-        state: QuestionState<'a>,
+        state: QueryState<'a>,
         resource: ObjectRef,
         permission: RelationName,
     ) -> BoxFuture<'a, Result<ExpandAnswer, Error>> {
         Box::pin(async move {
             let types = AnswerTypes::Type(&resource.object_type);
-            let read_context = self.backend.read_context_of_question(call, state, types, ReadPath::Local).await?;
+            let read_context = self.backend.read_context_of_query(call, state, types, ReadPath::Local).await?;
             let zookie = read_context.zookie;
             let raised = read_context.raised.clone();
             let expand = move |cancel_token: &CancelToken| {
@@ -260,7 +258,7 @@ mod tests {
     fn documents_of(user: &str, limit: usize, cursor: Option<String>) -> LookupResources {
         LookupResources {
             consistency: Consistency::FullyConsistent,
-            question: ResourceQuestion {
+            query: ResourceQuery {
                 resource_type: TypeName::new("document").expect("valid"),
                 permission: RelationName::new("view").expect("valid"),
                 subject: SubjectRef::new("user", user, "").expect("valid"),
@@ -375,7 +373,7 @@ mod tests {
             ["document:a#viewer@user:*", "document:a#viewer@user:b", "document:a#owner@user:c"].map(str::to_owned),
         )
         .await;
-        let question = |permission: &str| SubjectQuestion {
+        let query = |permission: &str| SubjectQuery {
             resource: key("document:a#view@user:x").resource,
             permission: RelationName::new(permission).expect("valid"),
             subject_type: TypeName::new("user").expect("valid"),
@@ -383,7 +381,7 @@ mod tests {
         };
         let lookup = |permission, wildcards| LookupSubjects {
             consistency: Consistency::FullyConsistent,
-            question: question(permission),
+            query: query(permission),
             context: CaveatContext::new(),
             wildcards,
             contextual: Vec::new(),
@@ -405,7 +403,7 @@ mod tests {
         assert_eq!(error.code, ErrorCode::UnknownRelation);
 
         let before = Zookie { revision: Revision::new(node.applied().index() - 1), ..latest.expect("asked") };
-        let resource = || question("view").resource;
+        let resource = || query("view").resource;
         let exactly = Consistency::AtExactSnapshot(before.encode());
         for (consistency, subjects) in [(exactly, 0), (Consistency::FullyConsistent, 2)] {
             let viewer = RelationName::new("viewer").expect("valid");

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use quorate_core::engine::CancelToken;
 use quorate_core::model::{Error, ErrorCode, limits};
 use quorate_runtime::clock::wall_clock;
-use quorate_validation::{Environment, Questions, Report, Sections, SentFiles, ValidationProblem};
+use quorate_validation::{Environment, Queries, Report, Sections, SentFiles, ValidationProblem};
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 
@@ -48,14 +48,14 @@ impl PlaygroundService {
         &self,
         call: Call,
         files: SentFiles,
-        questions: Questions,
+        queries: Queries,
     ) -> BoxFuture<'_, Result<Report, Error>> {
         Box::pin(async move {
-            check_size(&files, questions.bytes())?;
+            check_size(&files, queries.bytes())?;
             self.with_turn(call, files, move |files, path, text, cancel_token| {
                 let environment = Environment { files, now: wall_clock(), cancel_token: Some(cancel_token.clone()) };
                 let mut report = match text {
-                    Ok(text) => quorate_validation::validate_and_answer(&environment, path, &text, &questions),
+                    Ok(text) => quorate_validation::validate_and_answer(&environment, path, &text, &queries),
                     Err(problem) => problem.into(),
                 };
                 for problem in report.problems.iter_mut().chain(&mut report.warnings) {
@@ -154,14 +154,14 @@ mod tests {
         let main = "schemaFile: openfga/mod.rs";
         let report = services
             .playground
-            .validate_files(call(), sent(&[("a.yaml", main)]), Questions::default())
+            .validate_files(call(), sent(&[("a.yaml", main)]), Queries::default())
             .await
             .expect("validated");
         assert!(report.problems[0].at(Path::new("a.yaml")).ends_with("not among the files that were sent; add it"));
         let files = sent(&[("a.yaml", main), ("mod.rs", "\ndefinition user { relation own: nobody }")]);
         let problem = services
             .playground
-            .validate_files(call(), files, Questions::default())
+            .validate_files(call(), files, Queries::default())
             .await
             .expect("validated")
             .problems
@@ -176,20 +176,20 @@ mod tests {
         for files in [vec![], vec![("a.zed", long.as_str())], vec![("a.zed", ""); 101], vec![("", "")]] {
             let refused = services
                 .playground
-                .validate_files(call(), sent(&files), Questions::default())
+                .validate_files(call(), sent(&files), Queries::default())
                 .await
                 .expect_err("out of bounds");
             assert_eq!(refused.code, ErrorCode::InvalidArgument);
         }
         let files = sent(&[("a.zed", "definition user {}")]);
-        let questions = Questions { check: None, compare_with: Some(long) };
-        let refused = services.playground.validate_files(call(), files.clone(), questions).await.expect_err("too long");
+        let queries = Queries { check: None, compare_with: Some(long) };
+        let refused = services.playground.validate_files(call(), files.clone(), queries).await.expect_err("too long");
         assert_eq!(refused.code, ErrorCode::InvalidArgument);
         let other = services.playground.permit.try_acquire().expect("it is free");
         let refused = services
             .beside()
             .playground
-            .validate_files(call(), files.clone(), Questions::default())
+            .validate_files(call(), files.clone(), Queries::default())
             .await
             .expect_err("it is taken");
         assert_eq!((refused.code, refused.message.as_str()), (ErrorCode::ResourceExhausted, BUSY));
@@ -197,7 +197,7 @@ mod tests {
         assert_eq!(
             services
                 .playground
-                .validate_files(call(), files, Questions::default())
+                .validate_files(call(), files, Queries::default())
                 .await
                 .expect("it is free again")
                 .problems,
@@ -218,7 +218,7 @@ mod tests {
         );
         let late = services
             .playground
-            .validate_files(call(), sent(&[("a.fga.yaml", &text)]), Questions::default())
+            .validate_files(call(), sent(&[("a.fga.yaml", &text)]), Queries::default())
             .await
             .expect_err("90 million checks");
         assert_eq!((late.code, late.message.as_str()), (ErrorCode::DeadlineExceeded, LATE));

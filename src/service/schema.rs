@@ -17,7 +17,7 @@ use quorate_core::mutant::Mutant;
 use quorate_core::schema::Schema;
 use quorate_core::schema::compatibility::{OrphanFilter, never_allowed, orphaning};
 use quorate_state_machine::{ProposalResult, SchemaRefusal};
-pub use reflection::{ComputableQuestion, ReflectionAnswer};
+pub use reflection::{ComputableQuery, ReflectionAnswer};
 
 use self::orphans::{SearchBounds, search};
 use crate::backend::{Backend, Precheck, ReadContext, keyed};
@@ -52,7 +52,7 @@ impl From<String> for WriteSchema {
     }
 }
 
-/// Reads and replaces the active schema, previews changes, and answers questions about its content.
+/// Reads and replaces the active schema, previews changes, and answers queries about its content.
 #[derive(Clone)]
 pub struct SchemaService {
     backend: Arc<Backend>,

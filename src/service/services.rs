@@ -28,7 +28,7 @@ pub struct Services {
     pub tuples: TupleService,
     /// Registers counters, and counts their tuples.
     pub counters: CounterService,
-    /// Reads and replaces the active schema, previews changes, and answers questions about its content.
+    /// Reads and replaces the active schema, previews changes, and answers queries about its content.
     pub schemas: SchemaService,
     /// Lists, reads and compares the versions of a schema.
     pub versions: VersionService,

@@ -1,4 +1,4 @@
-//! Suspensions as use cases: suspending subjects, resuming them, and the list. Their effect on a question is determined
+//! Suspensions as use cases: suspending subjects, resuming them, and the list. Their effect on a query is determined
 //! with its read context.
 
 use std::collections::BTreeSet;

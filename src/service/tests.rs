@@ -9,8 +9,8 @@ use quorate_core::model::{ErrorCode, TupleFilter, UpdateKind};
 use crate::stream_sender::StreamReceiver;
 use crate::testing::{SCHEMA, TestNode, call, key, update};
 use crate::{
-    Call, Consistency, ExportTuples, LookupResources, LookupSubjects, ReadTuples, ResourceQuestion, Services,
-    SubjectQuestion, Watch, WatchEvent, WatchKinds, WatchStart, WriteTuples,
+    Call, Consistency, ExportTuples, LookupResources, LookupSubjects, ReadTuples, ResourceQuery, Services,
+    SubjectQuery, Watch, WatchEvent, WatchKinds, WatchStart, WriteTuples,
 };
 
 /// More than can wait for the reader of any stream.
@@ -49,7 +49,7 @@ async fn ends(services: &Services, call: Call) -> Vec<(&'static str, End)> {
     let read = services.tuples.read_tuples(call, read).await.expect("valid").pages;
     let export = ExportTuples { page_tuples: 500, ..ExportTuples::default() };
     let export = services.tuples.export_tuples(call, export).await.expect("valid").pages;
-    let question = ResourceQuestion {
+    let query = ResourceQuery {
         resource_type: asked.resource.object_type.clone(),
         permission: asked.relation.clone(),
         subject: asked.subject.clone(),
@@ -57,20 +57,20 @@ async fn ends(services: &Services, call: Call) -> Vec<(&'static str, End)> {
     let context = CaveatContext::new();
     let resources = LookupResources {
         consistency: consistency.clone(),
-        question,
+        query,
         context: context.clone(),
         limit: 0,
         cursor: None,
         contextual: Vec::new(),
     };
     let resources = services.lookups.lookup_resources(call, resources).await.expect("valid").batches;
-    let question = SubjectQuestion {
+    let query = SubjectQuery {
         resource: asked.resource,
         permission: asked.relation,
         subject_type: asked.subject.object.object_type,
         subject_relation: None,
     };
-    let subjects = LookupSubjects { consistency, question, context, wildcards: true, contextual: Vec::new() };
+    let subjects = LookupSubjects { consistency, query, context, wildcards: true, contextual: Vec::new() };
     let subjects = services.lookups.lookup_subjects(call, subjects).await.expect("valid").batches;
     let (read, export, resources, subjects) = tokio::join!(
         drain(read, Vec::len),

@@ -26,14 +26,14 @@ pub struct ExplainedCheck {
 
 /// Parses `document:1#view@user:emil`, optionally followed by ` with {"hour": 9}`.
 pub(crate) fn parse_check(rules: NamingRules, text: &str) -> Result<CheckItem, String> {
-    let (question, context) = match text.trim().split_once(" with ") {
+    let (query, context) = match text.trim().split_once(" with ") {
         None => (text.trim(), CaveatContext::new()),
-        Some((question, json)) => {
+        Some((query, json)) => {
             let context = CaveatContext::from_json_text(json.trim());
-            (question.trim(), context.map_err(|error| format!("in {text:?}, after `with`: {error}"))?)
+            (query.trim(), context.map_err(|error| format!("in {text:?}, after `with`: {error}"))?)
         }
     };
-    let tuple = rules.tuple(question).map_err(|error| error.to_string())?;
+    let tuple = rules.tuple(query).map_err(|error| error.to_string())?;
     if !tuple.qualifiers.is_empty() {
         return Err(format!("{text:?} has a caveat or an expiration; an assertion can only have values, after `with`"));
     }

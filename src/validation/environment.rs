@@ -7,8 +7,8 @@ use quorate_core::model::TimestampMs;
 
 use crate::{Files, ValidationProblem};
 
-/// The time limit for one question, if there is none for all of them.
-pub(crate) const QUESTION_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time limit for one query, if there is none for all of them.
+pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct Environment<'a> {
     /// The files that a text may name.
@@ -16,14 +16,14 @@ pub struct Environment<'a> {
     /// Decides which relationships have expired.
     pub now: TimestampMs,
     /// Who waits for the result. Once it has left, the validation ends with a problem that says nothing about the file.
-    /// With `None`, each question has a time limit of its own.
+    /// With `None`, each query has a time limit of its own.
     pub cancel_token: Option<CancelToken>,
 }
 
 impl Environment<'_> {
-    /// Who waits for the answer to a question that begins now.
-    pub(crate) fn question(&self) -> CancelToken {
-        self.cancel_token.clone().unwrap_or_else(|| CancelToken::until(Instant::now() + QUESTION_TIMEOUT))
+    /// Who waits for the answer to a query that begins now.
+    pub(crate) fn query(&self) -> CancelToken {
+        self.cancel_token.clone().unwrap_or_else(|| CancelToken::until(Instant::now() + QUERY_TIMEOUT))
     }
 
     /// Who waits for proofs that begin now. They get half of the time that is left, so that their end fails no validation.

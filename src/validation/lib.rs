@@ -61,22 +61,22 @@ pub struct Report {
     pub invariants: Vec<InvariantVerdict>,
     /// The number of assumptions that they were decided under.
     pub assumptions: usize,
-    /// The answer to [`Questions::check`], if the file can have relationships, and they and the schema are valid.
+    /// The answer to [`Queries::check`], if the file can have relationships, and they and the schema are valid.
     pub check: Option<Result<ExplainedCheck, ValidationProblem>>,
-    /// The answer to [`Questions::compare_with`], if the schema of the file is valid.
+    /// The answer to [`Queries::compare_with`], if the schema of the file is valid.
     pub comparison: Option<Result<SchemaComparison, ValidationProblem>>,
 }
 
 /// What is asked about a file, beside whether it is valid. No answer makes it invalid.
 #[derive(Debug, Clone, Default)]
-pub struct Questions {
+pub struct Queries {
     /// A check over its relationships, written as an assertion.
     pub check: Option<String>,
     /// The text of an earlier schema or model, to compare its own with.
     pub compare_with: Option<String>,
 }
 
-impl Questions {
+impl Queries {
     pub fn bytes(&self) -> usize {
         self.check.iter().chain(&self.compare_with).map(String::len).sum()
     }
@@ -112,14 +112,14 @@ impl From<ValidationProblem> for Report {
 
 /// Validates `text`, the content of the file at `path`.
 pub fn validate(environment: &Environment<'_>, path: &Path, text: &str) -> Report {
-    validate_and_answer(environment, path, text, &Questions::default())
+    validate_and_answer(environment, path, text, &Queries::default())
 }
 
 /// The same, with the answers to `questions`.
-pub fn validate_and_answer(environment: &Environment<'_>, path: &Path, text: &str, questions: &Questions) -> Report {
+pub fn validate_and_answer(environment: &Environment<'_>, path: &Path, text: &str, queries: &Queries) -> Report {
     let mut report = Report::default();
     let Evaluated { loaded, claims, tuples, counts } =
-        match evaluate(environment, path, text, questions.check.as_deref(), &mut report) {
+        match evaluate(environment, path, text, queries.check.as_deref(), &mut report) {
             Ok(evaluated) => evaluated,
             Err(problem) => return problem.into(),
         };
@@ -130,7 +130,7 @@ pub fn validate_and_answer(environment: &Environment<'_>, path: &Path, text: &st
     // Proofs need no relationships. They come last, since they can do with whatever time is left.
     proofs::decide_invariants(environment, &loaded, &claims, &tuples, &mut report);
     proofs::drop_silenced(environment, (path, text), &mut report.warnings);
-    let old = questions.compare_with.as_deref();
+    let old = queries.compare_with.as_deref();
     report.comparison = old.map(|old| proofs::compare_with_text(environment, old, &loaded.schema));
     if environment.in_time().is_ok() {
         report.warnings.splice(0..0, proofs::warnings(environment, &loaded, (path, text)));

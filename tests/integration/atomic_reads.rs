@@ -64,12 +64,12 @@ async fn by_bulk_check(client: &Client) -> Result<BTreeSet<String>, Status> {
 
 /// Page after page; each later one with a consistency that would allow another index.
 async fn by_lookup(client: &Client) -> Result<BTreeSet<String>, Status> {
-    let question = check_item("document:any#view@user:tom");
+    let query = check_item("document:any#view@user:tom");
     let mut request = LookupResourcesRequest {
         consistency: fully(),
         resource_object_type: "document".to_owned(),
         permission: "view".to_owned(),
-        subject: question.subject,
+        subject: query.subject,
         context: None,
         optional_limit: PAGE,
         optional_cursor: None,

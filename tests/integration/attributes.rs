@@ -67,12 +67,12 @@ async fn the_command_line_takes_and_shows_plain_values() {
     assert!(explained.out.contains(reason), "{explained:#?}");
 
     said(0, &["relationship", "touch", "user:ann#clearance@int:3"]).await;
-    for question in [
+    for query in [
         &["check", "document:a", "view", "user:ann", "--explain"][..],
         &["expand", "document:a", "unit"],
         &["lookup-subjects", "document:a", "unit", "string"],
     ] {
-        let shown = said(0, &[&["permission"][..], question].concat()).await;
+        let shown = said(0, &[&["permission"][..], query].concat()).await;
         assert!(shown.contains(r#"string:"R&D""#) && !shown.contains("=26"), "{shown}");
     }
     assert!(said(0, &["permission", "lookup-subjects", "document:a", "high", "user"]).await.starts_with("user:ann\n"));

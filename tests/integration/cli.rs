@@ -34,7 +34,7 @@ async fn commands_say_what_happened_by_their_exit_codes() {
     assert_eq!(denied.code, DENIED, "{denied:?}");
     assert!(denied.out.contains("denied"), "{denied:?}");
     let unknown = at(&["permission", "check", "document:readme", "print", "user:emil"]).await;
-    assert_eq!(unknown.code, FAILED, "a question that has no answer is no denial: {unknown:?}");
+    assert_eq!(unknown.code, FAILED, "a query that has no answer is no denial: {unknown:?}");
     assert!(unknown.err.contains("print"), "{unknown:?}");
 
     // The zookie of a write, as JSON gives it, on another node.

@@ -348,7 +348,7 @@ async fn more_trouble(bench: &mut Bench, round: usize) {
             let has_slot =
                 async || if bench.postgres.sql(active) == "1" { Ok(()) } else { Err("there is no new slot") };
             eventually("all rows are read again", SETTLE_LIMIT, has_slot).await;
-            // What was deleted meanwhile may be more than goes without a question.
+            // What was deleted meanwhile may be more than goes without a query.
             eventually("what is gone is removed", SETTLE_LIMIT, async || {
                 let _ = run_at(&bench.cluster, 0, &["connect", "sources", "confirm", "crm"]).await;
                 let listed = run_at(&bench.cluster, 0, &["connect", "sources", "list", "--json"]).await;
@@ -453,7 +453,7 @@ async fn lines_are_read_once_whatever_is_sent_again() {
     assert!(ran.code == Some(2) && ran.err.contains("line 1"), "{ran:?}");
     // What is not among all rows goes, once somebody has said that so many may.
     write("all.jsonl", &line(4, 1, bob));
-    let confirm = eventually("the question", SETTLE_LIMIT, async || {
+    let confirm = eventually("the query", SETTLE_LIMIT, async || {
         let ran = run_at(&cluster, 0, &["connect", "sources", "confirm", "hr"]).await;
         if ran.code == Some(0) { Ok(()) } else { Err(ran) }
     });

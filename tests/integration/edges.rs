@@ -36,7 +36,7 @@ use crate::harness::wire::authzed::{RelationshipUpdate, WriteRelationshipsReques
 use crate::harness::{Client, Cluster, Fault, KEY, SETTLE_LIMIT, at_least, delete, eventually, fully, touch, within};
 
 const TUPLE: &str = "document:plan#viewer@user:tom";
-const QUESTION: &str = "document:plan#view@user:tom";
+const QUERY: &str = "document:plan#view@user:tom";
 
 /// Writes, and returns when every edge decides by the write. Returns the metadata of the answer.
 async fn enforce(client: &Client, update: RelationshipUpdate) -> MetadataMap {
@@ -59,10 +59,10 @@ fn key_file_for_followers(folder: &Path) -> String {
 }
 
 /// Waits until `edge` gives this answer.
-async fn comes_to(edge: &Edge, question: &str, expected: Result<bool, Code>) {
+async fn comes_to(edge: &Edge, query: &str, expected: Result<bool, Code>) {
     eventually("the edge answers as expected", SETTLE_LIMIT, async || {
-        let answer = edge.allows(question).await;
-        if answer == expected { Ok(()) } else { Err(format!("{question}: {answer:?}\n{}", edge.log())) }
+        let answer = edge.allows(query).await;
+        if answer == expected { Ok(()) } else { Err(format!("{query}: {answer:?}\n{}", edge.log())) }
     })
     .await;
 }
@@ -77,30 +77,30 @@ async fn no_answer_of_an_edge_outlives_an_awaited_revocation() {
         .await
         .expect("valid");
     let edge = Edge::start(&cluster).await;
-    for (question, expected) in
-        [(QUESTION, true), ("document:plan#view@user:ada", true), ("document:plan#view@user:eve", false)]
+    for (query, expected) in
+        [(QUERY, true), ("document:plan#view@user:ada", true), ("document:plan#view@user:eve", false)]
     {
-        assert_eq!(edge.allows(question).await, Ok(expected), "{question}");
+        assert_eq!(edge.allows(query).await, Ok(expected), "{query}");
     }
     assert_eq!([edge.gate("tom").await, edge.gate("eve").await], [200, 403]);
     assert_eq!(
-        Client::with_key(&edge.address, None).check(QUESTION, None).await.expect_err("no key").code(),
+        Client::with_key(&edge.address, None).check(QUERY, None).await.expect_err("no key").code(),
         Code::Unauthenticated
     );
 
     // Right after the answer to the write, everywhere.
     for _ in 0..3 {
         enforce(&node, delete(TUPLE)).await;
-        assert_eq!((edge.allows(QUESTION).await, edge.gate("tom").await), (Ok(false), 403));
+        assert_eq!((edge.allows(QUERY).await, edge.gate("tom").await), (Ok(false), 403));
         enforce(&node, touch(TUPLE)).await;
-        assert_eq!((edge.allows(QUESTION).await, edge.gate("tom").await), (Ok(true), 200));
+        assert_eq!((edge.allows(QUERY).await, edge.gate("tom").await), (Ok(true), 200));
     }
     // A zookie says how fresh an answer must be. An edge with an older copy, or without the relation, asks a node.
     let zookie = node.write([delete(TUPLE)]).await.expect("valid");
-    let answer = edge.client.check(QUESTION, at_least(&zookie)).await.expect("an answer");
+    let answer = edge.client.check(QUERY, at_least(&zookie)).await.expect("an answer");
     assert!(!answer.allowed);
     enforce(&node, touch(TUPLE)).await;
-    assert!(edge.client.check(QUESTION, fully()).await.expect("a node answers").allowed);
+    assert!(edge.client.check(QUERY, fully()).await.expect("a node answers").allowed);
     assert_eq!(edge.allows("group:eng#member@user:ada").await, Ok(true));
     let zookie = node.write([touch("document:plan#owner@user:bob")]).await.expect("valid");
     assert!(edge.client.check("document:plan#edit@user:bob", at_least(&zookie)).await.expect("an answer").allowed);
@@ -109,9 +109,9 @@ async fn no_answer_of_an_edge_outlives_an_awaited_revocation() {
     edge.inflict(Fault::Pause);
     within("the write, for which nobody is waited", SETTLE_LIMIT, enforce(&node, delete(TUPLE))).await;
     edge.inflict(Fault::Resume);
-    let first = edge.allows(QUESTION).await;
+    let first = edge.allows(QUERY).await;
     assert!(matches!(first, Ok(false) | Err(Code::Unavailable)), "{first:?}");
-    eventually("the edge answers again", SETTLE_LIMIT, async || match edge.allows(QUESTION).await {
+    eventually("the edge answers again", SETTLE_LIMIT, async || match edge.allows(QUERY).await {
         Ok(false) => Ok(()),
         other => Err(format!("{other:?}")),
     })
@@ -119,14 +119,14 @@ async fn no_answer_of_an_edge_outlives_an_awaited_revocation() {
 
     // A new leader waits for edges that have a lease of the old one.
     enforce(&node, touch(TUPLE)).await;
-    assert_eq!(edge.allows(QUESTION).await, Ok(true));
+    assert_eq!(edge.allows(QUERY).await, Ok(true));
     cluster.nodes[leader].kill();
     within("a write after the leader's death", SETTLE_LIMIT, async {
         cluster.leader_among(&others).await;
         enforce(&node, delete(TUPLE)).await;
     })
     .await;
-    let after = edge.allows(QUESTION).await;
+    let after = edge.allows(QUERY).await;
     assert!(matches!(after, Ok(false) | Err(Code::Unavailable)), "{after:?}");
 
     // All that it answered and held was what the cluster answered and held at the same index.

@@ -50,7 +50,7 @@ impl Point {
     async fn start(client: &Client, instance: u64, question: &str) -> Self {
         let point = Self(Arc::new(Mutex::new(State { speaks: true, ..State::default() })));
         let (words, said) = mpsc::channel(16);
-        let (resource_type, permission) = question.split_once('#').expect("a question");
+        let (resource_type, permission) = question.split_once('#').expect("a query");
         let question = PointQuestion { resource_type: resource_type.to_owned(), permission: permission.to_owned() };
         say(&words, Word::Scope(FollowScope { questions: vec![question], ..FollowScope::default() })).await;
         let mut request = Request::new(ReceiverStream::new(said));

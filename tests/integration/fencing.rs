@@ -409,7 +409,7 @@ async fn a_copy_that_cannot_reach_its_original_forwards_no_write() {
     let leader = cluster.leader().await;
     let original = cluster.others(&[leader])[0];
     cluster.assert_same_state().await;
-    // Paused, the original answers no question of the copy, which has all that it has acknowledged.
+    // Paused, the original answers no query of the copy, which has all that it has acknowledged.
     cluster.nodes[original].inflict(Fault::Pause);
     let copy = copy_of(&mut cluster, original);
     let address = cluster.nodes[original].peer_address.clone();

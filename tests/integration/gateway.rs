@@ -135,7 +135,7 @@ async fn a_write_can_be_repeated_over_http() {
 async fn floors_and_the_check_before_a_change_are_there_over_http() {
     let cluster = Cluster::form_with(1, Settings { gateway: true, ..Settings::default() }).await;
     let gateway = Gateway::of(&cluster);
-    let question = json!({
+    let query = json!({
         "resource": { "objectType": "document", "objectId": "d000" },
         "permission": "view",
         "subject": { "object": { "objectType": "user", "objectId": "tom" } },
@@ -143,7 +143,7 @@ async fn floors_and_the_check_before_a_change_are_there_over_http() {
     let raised = || {
         let request = gateway.agent.post(format!("http://{}/v1/permissions/check", gateway.address));
         let request = request.header("Authorization", format!("Bearer {KEY}"));
-        let response = request.send(question.to_string()).expect("the gateway answers");
+        let response = request.send(query.to_string()).expect("the gateway answers");
         assert_eq!(response.status().as_u16(), 200);
         response.headers().get("quorate-consistency-raised").map(|value| value.to_str().expect("text").to_owned())
     };
@@ -156,9 +156,9 @@ async fn floors_and_the_check_before_a_change_are_there_over_http() {
 
     let update = json!({ "operation": "OPERATION_TOUCH", "relationship": relationship(0) });
     gateway.ask("/v1/relationships/write", json!({ "updates": [update] }));
-    let answer = gateway.ask("/quorate/v1/contentchangecheck", question.clone());
+    let answer = gateway.ask("/quorate/v1/contentchangecheck", query.clone());
     assert_eq!(answer["permissionship"], "PERMISSIONSHIP_HAS_PERMISSION");
-    let mut later = question.clone();
+    let mut later = query.clone();
     later["consistency"] = json!({ "atLeastAsFresh": answer["zookie"] });
     assert_eq!(gateway.ask("/v1/permissions/check", later)["permissionship"], "PERMISSIONSHIP_HAS_PERMISSION");
 }

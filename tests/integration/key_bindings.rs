@@ -41,10 +41,10 @@ pub(crate) async fn create(file: &Path, flags: &str) -> String {
 
 /// The requests of AuthZEN about objects of a type.
 pub(crate) fn authzen_requests(of: &str) -> Vec<(String, Value)> {
-    let question = |of: &str| json!({ "subject": { "type": "user", "id": "tom" }, "action": { "name": "view" }, "resource": { "type": of, "id": "a" } });
+    let query = |of: &str| json!({ "subject": { "type": "user", "id": "tom" }, "action": { "name": "view" }, "resource": { "type": of, "id": "a" } });
     let paths = ["evaluation", "search/subject", "search/resource", "search/action"];
-    let mut all: Vec<_> = paths.iter().map(|path| (format!("/access/v1/{path}"), question(of))).collect();
-    all.push(("/access/v1/evaluations".to_owned(), json!({ "evaluations": [question("document"), question(of)] })));
+    let mut all: Vec<_> = paths.iter().map(|path| (format!("/access/v1/{path}"), query(of))).collect();
+    all.push(("/access/v1/evaluations".to_owned(), json!({ "evaluations": [query("document"), query(of)] })));
     all
 }
 
@@ -182,20 +182,20 @@ async fn a_key_for_documents_neither_grants_nor_reads_payments_in_any_protocol()
         assert!(part.code == Some(0) && part.out.contains(own) && !part.out.contains(foreign), "{part:?}");
     }
     // Both forms of a proof are redacted. Only a request that asks for the typed one gets it.
-    let question = json!({
+    let query = json!({
         "resource": { "objectType": "document", "objectId": "a" },
         "permission": "view",
         "subject": { "object": { "objectType": "user", "objectId": "tom" } },
         "withTracing": true,
     });
-    let (_, trace) = http(&gateway, &docs, "/v1/permissions/check", &question);
+    let (_, trace) = http(&gateway, &docs, "/v1/permissions/check", &query);
     assert!(trace.contains("#member at ") && trace.contains("; not shown to this key"), "{trace}");
     assert!(!trace.contains("member@user:tom") && !trace.contains("quorate.v1.Explanation"), "{trace}");
     let answer = ureq::post(format!("http://{gateway}/v1/permissions/check"))
         .header("authorization", format!("Bearer {docs}"))
         .header("content-type", "application/json")
         .header("grpc-metadata-x-quorate-proof", "json")
-        .send(question.to_string());
+        .send(query.to_string());
     let typed = answer.expect("it answers").body_mut().read_to_string().expect("text");
     let typed: Value = serde_json::from_str(&typed).expect("JSON");
     let carrier = &typed["debugTrace"]["check"];

@@ -20,7 +20,7 @@ const CHECK: &str = "document:plan#view@user:tom";
 const LIMIT: Duration = Duration::from_secs(30);
 /// How long the overload lasts.
 const WHILE: Duration = Duration::from_secs(5);
-/// Clients that ask expensive questions without a pause, and how many items each of them has.
+/// Clients that ask expensive queries without a pause, and how many items each of them has.
 const GREEDY: usize = 150;
 const ITEMS: usize = 2_000;
 /// By how much the memory of a node may grow meanwhile.
@@ -81,14 +81,14 @@ impl Outcomes {
     }
 }
 
-/// A question with thousands of parts.
+/// A query with thousands of parts.
 fn expensive() -> CheckBulkPermissionsRequest {
     let items = (0..ITEMS).map(|n| check_item(&format!("document:d{n}#view@user:tom"))).collect();
     CheckBulkPermissionsRequest { consistency: minimize(), items, ..Default::default() }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn expensive_questions_of_many_cost_neither_the_leader_nor_the_memory() {
+async fn expensive_queries_of_many_cost_neither_the_leader_nor_the_memory() {
     let cluster = Cluster::form_with(3, settings(&[])).await;
     let leader = cluster.leader().await;
     let node = &cluster.nodes[leader];

@@ -86,8 +86,8 @@ impl Site {
         self.done(&format!("{line} --json")).await.json()["zookie"].as_str().unwrap().to_owned()
     }
 
-    async fn allows(&self, question: &str) -> bool {
-        let ran = self.run(KEY, &format!("permission check {question} --consistency full")).await;
+    async fn allows(&self, query: &str) -> bool {
+        let ran = self.run(KEY, &format!("permission check {query} --consistency full")).await;
         assert!(ran.out.starts_with("allowed") || ran.out.starts_with("denied"), "{ran:?}");
         ran.out.starts_with("allowed")
     }
@@ -210,8 +210,8 @@ async fn a_limited_key_sees_no_stored_value_and_writes_where_it_reads() {
         r#"relationship touch receipt:r#payment@payment:5 payment:5#approver@user:ann[funded:{"account":"A-4711"}]"#,
     )
     .await;
-    for question in ["check receipt:r view user:ann", "lookup-resources receipt view user:ann"] {
-        let ran = site.run(&keys[0], &format!(r#"permission {question} --context {{"balances":{{}}}}"#)).await;
+    for query in ["check receipt:r view user:ann", "lookup-resources receipt view user:ann"] {
+        let ran = site.run(&keys[0], &format!(r#"permission {query} --context {{"balances":{{}}}}"#)).await;
         assert!(ran.err.contains("could not be evaluated") && !ran.err.contains("A-4711"), "{ran:?}");
     }
 
@@ -244,7 +244,7 @@ async fn the_error_of_a_cycle_names_no_object_of_another_type_to_a_limited_key()
     site.done("relationship touch deal:secret#member@user:ann deal:secret#rival@deal:one").await;
     std::fs::write(site.path("checks"), "receipt:r#view@user:ann\n").unwrap();
     let bulk = format!("bulk {}", site.path("checks"));
-    for question in [
+    for query in [
         "check receipt:r view user:ann",
         bulk.as_str(),
         "lookup-resources receipt view user:ann",
@@ -252,10 +252,10 @@ async fn the_error_of_a_cycle_names_no_object_of_another_type_to_a_limited_key()
         "expand receipt:r view",
     ] {
         for (key, is_named) in [(keys[0].as_str(), false), (KEY, true)] {
-            let ran = site.run(key, &format!("permission {question} --json")).await;
+            let ran = site.run(key, &format!("permission {query} --json")).await;
             let all = format!("{}{}", ran.out, ran.err);
-            assert!(all.contains("cycle"), "{question}: {ran:?}");
-            assert_eq!(all.contains("deal:one") || all.contains("deal:secret"), is_named, "{question}: {ran:?}");
+            assert!(all.contains("cycle"), "{query}: {ran:?}");
+            assert_eq!(all.contains("deal:one") || all.contains("deal:secret"), is_named, "{query}: {ran:?}");
         }
     }
 }
@@ -445,8 +445,8 @@ async fn a_move_and_its_verification_fail_during_a_rollout() {
         command.args(copy.split(' ')).args(["--endpoint", target.address(), "--key", KEY]);
         command.env("QUORATE_MUTANT", "move-ignores-rollout");
         assert_eq!(run_command(command, LIMIT).await.code, Some(0));
-        let question = "doc:1 view user:tom";
-        assert!(target.allows(question).await && !source.allows(question).await, "the bug shows");
+        let query = "doc:1 view user:tom";
+        assert!(target.allows(query).await && !source.allows(query).await, "the bug shows");
     }
     source.done("schema rollout back").await;
     target.done(&copy).await;
@@ -488,9 +488,9 @@ async fn a_move_follows_new_models_and_names_the_copy_of_a_deleted_store() {
 
     source.done(&format!("relationship touch doc:2#viewer@user:tom --store {id}")).await;
     source.done(&write("next.fga")).await;
-    let arrives = async |question: &str| {
-        eventually(question, LIMIT, async || {
-            if target.allows(&format!("{question} --store {id}")).await { Ok(()) } else { Err("denied") }
+    let arrives = async |query: &str| {
+        eventually(query, LIMIT, async || {
+            if target.allows(&format!("{query} --store {id}")).await { Ok(()) } else { Err("denied") }
         })
         .await;
     };

@@ -9,7 +9,7 @@ use crate::harness::{
 };
 
 const TUPLE: &str = "document:plan#viewer@user:tom";
-const QUESTION: &str = "document:plan#view@user:tom";
+const QUERY: &str = "document:plan#view@user:tom";
 const SUSPEND: &str = "subject suspend user:tom --reason stolen";
 
 /// Runs a command whose words have no spaces at the first node.
@@ -25,7 +25,7 @@ async fn done(cluster: &Cluster, line: &str) -> String {
 }
 
 async fn allows(cluster: &Cluster, node: usize) -> Result<bool, Code> {
-    cluster.client(node).check(QUESTION, minimize()).await.map(|answer| answer.allowed).map_err(|status| status.code())
+    cluster.client(node).check(QUERY, minimize()).await.map(|answer| answer.allowed).map_err(|status| status.code())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -36,7 +36,7 @@ async fn no_node_lets_in_a_subject_after_its_suspension_was_awaited() {
         done(&cluster, &format!("{SUSPEND} --await-enforced")).await;
         for node in 0..3 {
             assert_eq!(allows(&cluster, node).await, Ok(false), "node {node}");
-            let earlier = cluster.client(node).check(QUESTION, exactly(&before)).await.expect_err("it has no answer");
+            let earlier = cluster.client(node).check(QUERY, exactly(&before)).await.expect_err("it has no answer");
             assert_eq!(reason_of(&earlier).as_deref(), Some("SUBJECT_SUSPENDED"), "{earlier:?}");
         }
         done(&cluster, "subject resume user:tom --await-enforced").await;
@@ -60,7 +60,7 @@ async fn no_node_lets_in_a_subject_after_its_suspension_was_awaited() {
     cluster.nodes[0].kill();
     cluster.nodes[0].start().await;
     let answer =
-        eventually("the node answers", SETTLE_LIMIT, async || cluster.client(0).check(QUESTION, fully()).await).await;
+        eventually("the node answers", SETTLE_LIMIT, async || cluster.client(0).check(QUERY, fully()).await).await;
     assert!(!answer.allowed);
     assert_eq!(cluster.client(0).read(filter("document"), fully()).await.expect("it answers").0, [TUPLE]);
 }

@@ -86,8 +86,8 @@ impl Store {
         self.run(&format!("relationship undo --yes {arguments}")).await
     }
 
-    async fn denies(&self, question: &str) -> bool {
-        let ran = self.run(&format!("permission check {question} --consistency full")).await;
+    async fn denies(&self, query: &str) -> bool {
+        let ran = self.run(&format!("permission check {query} --consistency full")).await;
         assert!(ran.out.starts_with("allowed") || ran.out.starts_with("denied"), "{ran:?}");
         ran.out.starts_with("denied")
     }

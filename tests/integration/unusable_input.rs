@@ -57,8 +57,8 @@ async fn must(cluster: &Cluster, args: &[&str]) -> Ran {
     ran
 }
 
-async fn allows(cluster: &Cluster, question: &str) -> bool {
-    cluster.client(0).check(question, fully()).await.expect(question).allowed
+async fn allows(cluster: &Cluster, query: &str) -> bool {
+    cluster.client(0).check(query, fully()).await.expect(query).allowed
 }
 
 async fn stored(cluster: &Cluster, object: &str) -> Vec<String> {

@@ -18,7 +18,7 @@ use crate::history::{Acknowledged, EPOCH, Mode, Moment, Op, OperationResult, See
 use crate::net::{Answered, CLIENTS, Net, Packet, Request};
 use crate::sources::Stored;
 use crate::suspensions::EnforcedSuspension;
-use crate::workload::{Ask, Question, any_change, next_step, schema};
+use crate::workload::{Ask, Query, any_change, next_step, schema};
 
 /// Time limit of a request. Its client gives up a little later.
 const DEADLINE: Duration = Duration::from_millis(1500);
@@ -271,12 +271,7 @@ impl Clients {
         }
     }
 
-    pub async fn check(
-        &self,
-        mode: Option<Mode>,
-        question: Question,
-        node: usize,
-    ) -> Result<(u64, Verdict), ErrorCode> {
+    pub async fn check(&self, mode: Option<Mode>, query: Query, node: usize) -> Result<(u64, Verdict), ErrorCode> {
         let (mode, consistency, staleness) = self.demand(mode);
         if let Mode::AtLeast(token) | Mode::Exact(token) = mode
             && self.net.observe(|observer| observer.applied(node)) < token
@@ -284,7 +279,7 @@ impl Clients {
             self.net.count("checks that wait", 1);
         }
         let (store, deadline) = (self.store.id, self.deadline);
-        let item = question.item();
+        let item = query.item();
         let begun = self.net.moment();
         let request: Request = Box::new(move |services| {
             async move {
@@ -321,7 +316,7 @@ impl Clients {
         if let (StalenessBound::Within { local_only: true, .. }, Err(ErrorCode::Unavailable)) = (staleness, &found) {
             self.net.count("bounded reads refused", 1);
         }
-        self.record(self.seen(node, begun), answered, OperationResult::Check { mode, question, found });
+        self.record(self.seen(node, begun), answered, OperationResult::Check { mode, query, found });
         found
     }
 
@@ -372,8 +367,8 @@ impl Clients {
             if self.net.random(|rng| rng.random_bool(changes)) {
                 self.change().await;
             } else {
-                let question = self.net.random(Question::any);
-                let _ = self.check(None, question, self.any_node()).await;
+                let query = self.net.random(Query::any);
+                let _ = self.check(None, query, self.any_node()).await;
             }
         }
         self.common.lock().running -= 1;
@@ -386,8 +381,8 @@ impl Clients {
         let mut highest = 0;
         for node in 1..=self.nodes {
             loop {
-                let question = self.net.random(Question::any);
-                match self.check(Some(Mode::Full), question, node).await {
+                let query = self.net.random(Query::any);
+                match self.check(Some(Mode::Full), query, node).await {
                     Ok((index, _)) => {
                         highest = highest.max(index);
                         break;

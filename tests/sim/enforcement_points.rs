@@ -147,9 +147,9 @@ impl Process {
     ) -> Request {
         let net = self.clients.net.clone();
         let store = self.clients.store.id;
-        let questions = vec!["document".parse().expect("valid")];
+        let queries = vec!["document".parse().expect("valid")];
         let follow =
-            Follow { questions, held, bounds: PointLimits::default(), keeps_to_scope: false, knows_suspensions: true };
+            Follow { queries, held, bounds: PointLimits::default(), keeps_to_scope: false, knows_suspensions: true };
         Box::new(move |services| {
             async move {
                 let words = UnboundedReceiverStream::new(heard).map(Ok).boxed();

@@ -7,7 +7,7 @@ use quorate::model::ErrorCode;
 
 use crate::invariants::clock_jumps::JUMP_MS;
 use crate::model::Change;
-use crate::workload::Question;
+use crate::workload::Query;
 
 /// The time of an event: its place in the order of this process, and the clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,7 +69,7 @@ pub enum OperationResult {
     },
     Check {
         mode: Mode,
-        question: Question,
+        query: Query,
         found: Result<(u64, Verdict), ErrorCode>,
     },
 }

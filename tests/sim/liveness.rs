@@ -2,8 +2,8 @@
 //!
 //! The other runs heal all faults before they expect progress. A run of this mode has the usual faults first. Then it chooses a
 //! quorum of voters, heals these and the links between them, and gives every other node a fault that never ends. From
-//! [`RECOVERY_MS`] on, each write and each linearizable read at a member of the quorum must succeed, and the term must not change.
-//! The idea is that of TigerBeetle's post "Simulation Testing For Liveness".
+//! [`RECOVERY_MS`] on, each write and each linearizable read at a member of the quorum must succeed, and the term must not
+//! change. The idea is that of TigerBeetle's post "Simulation Testing For Liveness".
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +24,7 @@ use crate::links::LinkFault;
 use crate::local_reads::REGIONS;
 use crate::net::Conditions;
 use crate::run::World;
-use crate::workload::{Question, grant};
+use crate::workload::{Query, grant};
 
 /// The seeds from this one on are runs of this mode.
 pub const FIRST_SEED: u64 = 1_000_000_000_000;
@@ -322,7 +322,7 @@ fn impose(conditions: &mut Conditions, fault: Fault, node: usize, other: usize) 
 impl Clients {
     async fn write_at(self, node: usize) -> Option<String> {
         let op = self.number();
-        let outcome = self.send_to(node, op, &grant(op, self.net.random(Question::any))).await;
+        let outcome = self.send_to(node, op, &grant(op, self.net.random(Query::any))).await;
         outcome.err().map(|code| format!("a write at node {node} ended with {code:?}"))
     }
 
@@ -332,7 +332,7 @@ impl Clients {
             let mut failures = Vec::new();
             while self.net.now() < end {
                 failures.extend(self.clone().write_at(node).await);
-                let read = self.check(Some(Mode::Full), self.net.random(Question::any), node).await;
+                let read = self.check(Some(Mode::Full), self.net.random(Query::any), node).await;
                 failures.extend(read.err().map(|code| format!("a read at node {node} ended with {code:?}")));
                 tokio::time::sleep(CLIENT_PAUSE).await;
             }

@@ -2,8 +2,8 @@
 //! as much as leases allow.
 //!
 //! Random faults seldom meet the few milliseconds in which a rule of leases matters, and a holder that was given up is out for
-//! seconds. So each of these runs begins with one scripted history, while only the clients of the registers work. Then leases are
-//! given anew, and it goes on like any other run, with some more kinds of faults.
+//! seconds. So each of these runs begins with one scripted history, while only the clients of the registers work. Then leases
+//! are given anew, and it goes on like any other run, with some more kinds of faults.
 
 use futures::FutureExt;
 use quorate::raft::simulation::LoggedEntry;
@@ -17,7 +17,7 @@ use crate::invariants::linearizable_registers;
 use crate::net::Conditions;
 use crate::registers::Registers;
 use crate::run::World;
-use crate::workload::{Question, grant};
+use crate::workload::{Query, grant};
 
 /// One of so many seeds has local reads.
 pub const ONE_IN: u64 = 5;
@@ -102,7 +102,8 @@ impl World {
         far
     }
 
-    /// Plays the scenario with the last node, which is `distance` away, and leaves local reads on; `None` if the cluster is stuck.
+    /// Plays the scenario with the last node, which is `distance` away, and leaves local reads on; `None` if the cluster is
+    /// stuck.
     pub fn begin_local_reads(&mut self, scenario: Scenario, distance: u64) -> Option<()> {
         let holder = self.nodes.len();
         if scenario == Scenario::LateRegistration {
@@ -133,17 +134,17 @@ impl World {
         let holder = self.nodes.len();
         self.nodes[holder - 1].delay_log(400);
         self.run_client(async move {
-            let (op, question) = (clients.number(), Question { document: 0, user: 0, today: None });
+            let (op, query) = (clients.number(), Query { document: 0, user: 0, today: None });
             let checking = async {
                 for _ in 0..100 {
-                    if matches!(clients.check(Some(Mode::Full), question, 1).await, Ok((_, Verdict::Allowed))) {
+                    if matches!(clients.check(Some(Mode::Full), query, 1).await, Ok((_, Verdict::Allowed))) {
                         break;
                     }
                 }
-                clients.check(Some(Mode::Full), question, holder).await
+                clients.check(Some(Mode::Full), query, holder).await
             };
             // The history has both outcomes.
-            let _ = futures::future::join(clients.send(op, &grant(op, question)), checking).await;
+            let _ = futures::future::join(clients.send(op, &grant(op, query)), checking).await;
         });
         self.nodes[holder - 1].delay_log(0);
     }

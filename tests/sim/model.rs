@@ -15,7 +15,7 @@ use quorate::state_machine::{
 use crate::history::{Seen, Verdict, WallClocks};
 use crate::schema_versions::{ActiveSchemas, VersionChangeResult, Versions};
 use crate::suspensions::Suspended;
-use crate::workload::{Question, WITHOUT_BANNED, op_of};
+use crate::workload::{Query, WITHOUT_BANNED, op_of};
 
 /// A tuple with its qualifiers, and whether it was written or deleted. A new schema counts as written.
 pub type Change = (bool, String);
@@ -251,21 +251,21 @@ impl Model {
     }
 
     /// Whether a check has another result than right after the write of the tuple, because the tuple has expired.
-    pub fn hangs_on_time(&self, question: &Question, index: u64, seen: &Seen) -> bool {
-        let viewer = self.tuple(&question.tuple("viewer"), index);
+    pub fn hangs_on_time(&self, query: &Query, index: u64, seen: &Seen) -> bool {
+        let viewer = self.tuple(&query.tuple("viewer"), index);
         viewer.is_some_and(|qualifiers| is_over(qualifiers, self.times(index, seen)[0]))
     }
 
     /// The possible results of a check on the state at `index`, one for each of the times.
-    pub fn verdicts(&self, question: &Question, index: u64, times: [TimestampMs; 2]) -> [Verdict; 2] {
-        if self.suspended.has(&question.item().subject.object, index) {
+    pub fn verdicts(&self, query: &Query, index: u64, times: [TimestampMs; 2]) -> [Verdict; 2] {
+        if self.suspended.has(&query.item().subject.object, index) {
             return [Verdict::Denied; 2];
         }
-        let without_banned = self.active_schemas.without_banned(question, index);
-        let banned = without_banned && self.tuple(&question.tuple("banned"), index).is_some();
-        let viewer = self.tuple(&question.tuple("viewer"), index);
+        let without_banned = self.active_schemas.without_banned(query, index);
+        let banned = without_banned && self.tuple(&query.tuple("banned"), index).is_some();
+        let viewer = self.tuple(&query.tuple("viewer"), index);
         times.map(|now| match viewer {
-            Some(qualifiers) if !banned && !is_over(qualifiers, now) => on_day(qualifiers, question.today),
+            Some(qualifiers) if !banned && !is_over(qualifiers, now) => on_day(qualifiers, query.today),
             Some(_) | None => Verdict::Denied,
         })
     }

@@ -379,15 +379,11 @@ impl World {
             bounded && op.seen.node > self.voters
         });
         how_many("answers that hang on time", &|op| match &op.did {
-            OperationResult::Check { question, found: Ok((index, _)), .. } => {
-                model.hangs_on_time(question, *index, &op.seen)
-            }
+            OperationResult::Check { query, found: Ok((index, _)), .. } => model.hangs_on_time(query, *index, &op.seen),
             OperationResult::Check { .. } | OperationResult::Change { .. } => false,
         });
         how_many("checks ahead of a rollout", &|op| match &op.did {
-            OperationResult::Check { question, found: Ok((index, _)), .. } => {
-                model.active_schemas.is_ahead(question, *index)
-            }
+            OperationResult::Check { query, found: Ok((index, _)), .. } => model.active_schemas.is_ahead(query, *index),
             OperationResult::Check { .. } | OperationResult::Change { .. } => false,
         });
         how_many(

@@ -4,7 +4,7 @@ use quorate::model::{Revision, RolloutBy, SchemaVersionId, TimestampMs, TupleFil
 use quorate::state_machine::{ChangeReleases, ReleaseChange};
 
 use crate::model::latest;
-use crate::workload::{Question, WITHOUT_BANNED};
+use crate::workload::{Query, WITHOUT_BANNED};
 
 /// The number of equal parts into which a rollout divides all objects.
 const PARTS: u64 = 10_000;
@@ -19,8 +19,8 @@ struct Rolling {
 }
 
 impl Rolling {
-    fn covers(&self, question: &Question) -> bool {
-        let tuple = question.tuple("viewer");
+    fn covers(&self, query: &Query) -> bool {
+        let tuple = query.tuple("viewer");
         let object = match self.by {
             RolloutBy::Subject => tuple.subject.object,
             RolloutBy::Resource => tuple.resource,
@@ -136,14 +136,14 @@ impl ActiveSchemas {
     }
 
     /// Whether a check at `index` is answered by a version that is not active yet.
-    pub fn is_ahead(&self, question: &Question, index: u64) -> bool {
-        latest(&self.rolling, index).copied().flatten().is_some_and(|rolling| rolling.covers(question))
+    pub fn is_ahead(&self, query: &Query, index: u64) -> bool {
+        latest(&self.rolling, index).copied().flatten().is_some_and(|rolling| rolling.covers(query))
     }
 
-    /// Whether the version that answers the question at `index` excludes banned users.
-    pub fn without_banned(&self, question: &Question, index: u64) -> bool {
+    /// Whether the version that answers the query at `index` excludes banned users.
+    pub fn without_banned(&self, query: &Query, index: u64) -> bool {
         let rolling = latest(&self.rolling, index).copied().flatten();
-        match rolling.filter(|rolling| rolling.covers(question)) {
+        match rolling.filter(|rolling| rolling.covers(query)) {
             Some(rolling) => rolling.without_banned,
             None => latest(&self.in_force, index).copied().unwrap_or(false),
         }

@@ -20,7 +20,7 @@ use rand::RngExt;
 
 use crate::client::{Answer, Clients, call};
 use crate::net::Request;
-use crate::workload::{Question, filter_of_relation, schema};
+use crate::workload::{Query, filter_of_relation, schema};
 
 const ROWS: u32 = 8;
 /// The most lines that are sent at once.
@@ -41,7 +41,7 @@ type Lines = Arc<Mutex<Vec<Line>>>;
 
 impl Line {
     fn key(&self) -> Option<TupleKey> {
-        self.gives.map(|(document, user)| Question { document, user, today: None }.tuple("viewer"))
+        self.gives.map(|(document, user)| Query { document, user, today: None }.tuple("viewer"))
     }
 
     fn change(&self) -> RowChange {

@@ -15,7 +15,7 @@ use crate::client::{Answer, Clients, call};
 use crate::history::{EPOCH, Moment};
 use crate::model::latest;
 use crate::net::Request;
-use crate::workload::Question;
+use crate::workload::Query;
 
 /// Long enough to wait out a node that does not answer.
 const DEADLINE: Duration = Duration::from_millis(1900);
@@ -75,7 +75,7 @@ impl Clients {
         while !self.common.lock().stop {
             let (pause, lasts) = self.net.random(|rng| (rng.random_range(100..1200), rng.random_range(50..500)));
             tokio::time::sleep(Duration::from_millis(pause)).await;
-            let subject = self.net.random(Question::any).item().subject.object;
+            let subject = self.net.random(Query::any).item().subject.object;
             let (all_stores, is_timed, of_source) =
                 self.net.random(|rng| (rng.random_bool(0.3), rng.random_bool(0.4), rng.random_bool(0.3)));
             let origin = of_source.then(|| SourceName::new("directory").expect("valid"));

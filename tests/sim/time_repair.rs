@@ -17,7 +17,7 @@ use crate::invariants::no_new_enemy;
 use crate::model::Model;
 use crate::node::Node;
 use crate::run::World;
-use crate::workload::{Question, renewal, schema};
+use crate::workload::{Query, renewal, schema};
 
 const INVARIANT: &str = "a repair of the time holds";
 /// The users who get a grant.
@@ -116,7 +116,7 @@ impl Clients {
         for node in nodes {
             for user in 0..=USERS {
                 for _ in 0..ATTEMPTS {
-                    if self.check(Some(Mode::Full), Question { document: 0, user, today: None }, node).await.is_ok() {
+                    if self.check(Some(Mode::Full), Query { document: 0, user, today: None }, node).await.is_ok() {
                         break;
                     }
                     tokio::time::sleep(PAUSE).await;

@@ -1,4 +1,4 @@
-//! The requests of the clients: schemas that replace each other, changes with and without a key, and questions.
+//! The requests of the clients: schemas that replace each other, changes with and without a key, and queries.
 
 use quorate::caveat::CaveatContext;
 use quorate::model::{
@@ -54,13 +54,13 @@ impl Ask {
 
 /// A check: of `view` on a document for a user, on a day or without one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Question {
+pub struct Query {
     pub document: u32,
     pub user: u32,
     pub today: Option<i64>,
 }
 
-impl Question {
+impl Query {
     pub fn any(rng: &mut StdRng) -> Self {
         let today = rng.random_bool(0.8).then(|| rng.random_range(0..2));
         Self { document: rng.random_range(0..EACH), user: rng.random_range(0..EACH), today }
@@ -197,8 +197,8 @@ fn any_delete(rng: &mut StdRng, op: u64) -> DeleteTuples {
 }
 
 /// Change `op`: makes the user of `question` a viewer of its document.
-pub fn grant(op: u64, question: Question) -> Ask {
-    let tuple = Tuple { key: question.tuple("viewer"), qualifiers: Qualifiers::default() };
+pub fn grant(op: u64, query: Query) -> Ask {
+    let tuple = Tuple { key: query.tuple("viewer"), qualifiers: Qualifiers::default() };
     let updates = vec![TupleUpdate { kind: UpdateKind::Touch, tuple }];
     Ask::Write(WriteTuples { updates, preconditions: Vec::new(), metadata_json: mark(op), key: None })
 }

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use prost_types::value::Kind as ValueKind;
 use prost_types::{ListValue, Value};
-use quorate_convert::{to_column_storage, to_permission, to_resource_question};
+use quorate_convert::{to_column_storage, to_permission, to_resource_query};
 use quorate_core::caveat::{CaveatContext, ValueType};
 use quorate_core::engine::{
-    Column, ColumnNames, ColumnStorage, ColumnTest, ColumnType, Comparison, FilterQuestion, Order, Placeholder,
+    Column, ColumnNames, ColumnStorage, ColumnTest, ColumnType, Comparison, FilterQuery, Order, Placeholder,
     RowCondition, RowFilter, Sql, SqlDialect, SqlOptions, TableStorage, elasticsearch_query,
 };
 use quorate_core::model::{Error, ErrorCode, Language};
 use quorate_runtime::request_attributes::note_what;
-use quorate_service::{QuestionState, Services};
+use quorate_service::{QueryState, Services};
 use quorate_wire::authzed::v1::LookupResourcesRequest;
 use quorate_wire::quorate::v1::filter_operand::Node;
 use quorate_wire::quorate::v1::filter_plan::Kind;
@@ -49,14 +49,14 @@ impl FilterService for Filters {
         let binding = binding(&request)?;
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
         let request = request.into_inner();
-        let (question, context) = to_question(call.language, &request).map_err(to_status)?;
-        note_what(|| summary::with_contextual(summary::resources(&question.resources), &contextual));
-        let format = to_format(&request, &question).map_err(to_status)?;
+        let (query, context) = to_query(call.language, &request).map_err(to_status)?;
+        note_what(|| summary::with_contextual(summary::resources(&query.resources), &contextual));
+        let format = to_format(&request, &query).map_err(to_status)?;
         let needs_id = needs_id(&request, &format);
         let consistency = to_consistency(request.consistency).map_err(to_status)?;
-        let state = QuestionState { consistency: &consistency, contextual: &contextual };
+        let state = QueryState { consistency: &consistency, contextual: &contextual };
         let write = move |filter| from_filter(filter, &format, needs_id);
-        let answer = self.services.lookups.filter(call, state, (question, context), &binding, write).await;
+        let answer = self.services.lookups.filter(call, state, (query, context), &binding, write).await;
         let answer = answer.map_err(|error| to_status(redact_error(&binding, error)))?;
         let message = FilterResourcesResponse { filtered_at: Some(to_zed_token(answer.zookie)), ..answer.filter };
         Ok(respond(message, answer.raised.as_ref()))
@@ -70,7 +70,7 @@ enum Format {
     Elasticsearch(ColumnNames),
 }
 
-fn to_question(language: Language, request: &FilterResourcesRequest) -> Result<(FilterQuestion, CaveatContext), Error> {
+fn to_query(language: Language, request: &FilterResourcesRequest) -> Result<(FilterQuery, CaveatContext), Error> {
     let lookup = LookupResourcesRequest {
         resource_object_type: request.resource_object_type.clone(),
         permission: request.permission.clone(),
@@ -78,28 +78,28 @@ fn to_question(language: Language, request: &FilterResourcesRequest) -> Result<(
         context: request.context.clone(),
         ..LookupResourcesRequest::default()
     };
-    let (resources, context) = to_resource_question(language, &lookup)?;
+    let (resources, context) = to_resource_query(language, &lookup)?;
     let columns = request.columns.iter().map(|name| to_permission(language, name)).collect::<Result<_, _>>()?;
-    let mut question = FilterQuestion { escaped_ids: request.escaped_ids, ..FilterQuestion::new(resources, columns) };
-    question.storage.id = request.id_type.as_ref().map(to_column_storage).transpose()?;
+    let mut query = FilterQuery { escaped_ids: request.escaped_ids, ..FilterQuery::new(resources, columns) };
+    query.storage.id = request.id_type.as_ref().map(to_column_storage).transpose()?;
     for (name, column) in &request.column_types {
-        question.storage.columns.insert(to_permission(language, name)?, to_column_storage(column)?);
+        query.storage.columns.insert(to_permission(language, name)?, to_column_storage(column)?);
     }
     for (name, value) in &request.fixed_values {
-        question.fixed.insert(to_permission(language, name)?, value.clone());
+        query.fixed.insert(to_permission(language, name)?, value.clone());
     }
-    Ok((question, context))
+    Ok((query, context))
 }
 
-fn to_format(request: &FilterResourcesRequest, question: &FilterQuestion) -> Result<Format, Error> {
+fn to_format(request: &FilterResourcesRequest, query: &FilterQuery) -> Result<Format, Error> {
     let invalid = |message: &'static str| Error::new(ErrorCode::InvalidArgument, message);
     let names = |default_id| {
         let id = if request.id_column.is_empty() { default_id } else { request.id_column.as_str() };
-        ColumnNames::new(id, &question.columns, &request.column_names.clone().into_iter().collect())
-            .map(|names| names.stored_as(question.storage.clone()))
+        ColumnNames::new(id, &query.columns, &request.column_names.clone().into_iter().collect())
+            .map(|names| names.stored_as(query.storage.clone()))
     };
     let needs_sql = |it: &ColumnStorage| it.lower || it.trim || it.column_type == Some(ColumnType::UuidBytes);
-    let only_sql = question.storage.id.iter().chain(question.storage.columns.values()).any(needs_sql);
+    let only_sql = query.storage.id.iter().chain(query.storage.columns.values()).any(needs_sql);
     let dialect = match FilterFormat::try_from(request.format) {
         Ok(FilterFormat::Unspecified | FilterFormat::Plan | FilterFormat::Elasticsearch) if only_sql => {
             return Err(invalid(
@@ -107,7 +107,7 @@ fn to_format(request: &FilterResourcesRequest, question: &FilterQuestion) -> Res
                  value as the cluster has it",
             ));
         }
-        Ok(FilterFormat::Unspecified | FilterFormat::Plan) => return Ok(Format::Plan(question.storage.clone())),
+        Ok(FilterFormat::Unspecified | FilterFormat::Plan) => return Ok(Format::Plan(query.storage.clone())),
         Ok(FilterFormat::Elasticsearch) => return Ok(Format::Elasticsearch(names("_id")?)),
         Ok(FilterFormat::Postgresql) => SqlDialect::Postgresql,
         Ok(FilterFormat::Mysql) => SqlDialect::Mysql,
@@ -128,8 +128,8 @@ fn to_format(request: &FilterResourcesRequest, question: &FilterQuestion) -> Res
     Ok(Format::Sql(names("id")?, SqlOptions { dialect, placeholder, placeholder_offset, native_ids }))
 }
 
-/// Whether the request names or describes an id that a row can lack. Without that, the table may not even have the column; a row
-/// without an id then passes only if it would pass with every id.
+/// Whether the request names or describes an id that a row can lack. Without that, the table may not even have the column; a
+/// row without an id then passes only if it would pass with every id.
 fn needs_id(request: &FilterResourcesRequest, format: &Format) -> bool {
     let (is_named, is_described) = (!request.id_column.is_empty(), request.id_type.is_some());
     let can_lack = match format {

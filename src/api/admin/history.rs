@@ -196,9 +196,9 @@ fn from_undone(Undone { tuple, result, remains }: Undone) -> wire::UndoneRelatio
         }
         UndoResult::OwnedBySource(source) => (wire::UndoResult::OwnedBySource, source.to_string()),
         UndoResult::RefusedBySchema(why) => (wire::UndoResult::RefusedBySchema, why),
-        UndoResult::NewAccess(question) => (
+        UndoResult::NewAccess(query) => (
             wire::UndoResult::NewAccess,
-            format!("it may allow {question}, which is denied now, and was before the write"),
+            format!("it may allow {query}, which is denied now, and was before the write"),
         ),
         UndoResult::WithoutRestriction => {
             (wire::UndoResult::NewAccess, "a restriction of the same write cannot be restored".to_owned())

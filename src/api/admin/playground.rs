@@ -5,8 +5,8 @@ use quorate_core::model::{Decision, Language, limits};
 use quorate_core::text_encoding::ellipsize;
 use quorate_service::Services;
 use quorate_validation::{
-    ClaimVerdict, ComparedMember, Counterexample, Counts, ExplainedCheck, InvariantVerdict, Presence, Questions,
-    Report, SchemaComparison, Sections, SentFiles, ValidationProblem,
+    ClaimVerdict, ComparedMember, Counterexample, Counts, ExplainedCheck, InvariantVerdict, Presence, Queries, Report,
+    SchemaComparison, Sections, SentFiles, ValidationProblem,
 };
 use quorate_wire::quorate::v1 as wire;
 use tonic::{Request, Response, Status};
@@ -35,8 +35,8 @@ pub(super) async fn validate(
         }
     } else {
         let given = |text: String| Some(text).filter(|text| !text.is_empty());
-        let questions = Questions { check: given(check), compare_with: given(compare_with) };
-        from_report(services.playground.validate_files(call, files, questions).await.map_err(to_status)?, &first)
+        let queries = Queries { check: given(check), compare_with: given(compare_with) };
+        from_report(services.playground.validate_files(call, files, queries).await.map_err(to_status)?, &first)
     };
     Ok(Response::new(answer))
 }

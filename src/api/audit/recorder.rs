@@ -3,7 +3,7 @@
 //!
 //! Invariant: a change whose client got an answer has a line, or, if lines are not required, was counted as lost. A
 //! change that its client cancelled has a line that says so. A check whose line is required is not answered without it.
-//! Exports, watches and questions about the past are not sampled: each has a line before its answer begins.
+//! Exports, watches and queries about the past are not sampled: each has a line before its answer begins.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -5,7 +5,7 @@
 use std::fmt::Display;
 
 use quorate_audit::{
-    AdminRequest, ExportScope, FilterSummary, Lookup, NameSet, RequestSummary, SchemaDigest, question_text,
+    AdminRequest, ExportScope, FilterSummary, Lookup, NameSet, RequestSummary, SchemaDigest, query_text,
     relationship_text,
 };
 pub(crate) use quorate_audit::{TruncatedList, resource_lookup as resources, subject_lookup as subjects};
@@ -36,8 +36,8 @@ pub(crate) fn changed<T: Copy>(items: impl IntoIterator<Item = T>, text: impl Fn
     list
 }
 
-pub(crate) fn with_contextual(question: RequestSummary, tuples: &[Tuple]) -> RequestSummary {
-    question.with_contextual(&TruncatedList::from_items(tuples, tuple))
+pub(crate) fn with_contextual(query: RequestSummary, tuples: &[Tuple]) -> RequestSummary {
+    query.with_contextual(&TruncatedList::from_items(tuples, tuple))
 }
 
 fn key_text(key: Option<&IdempotencyKey>) -> Option<String> {
@@ -99,11 +99,11 @@ pub(crate) fn join(peers: &[String], learner: bool) -> AdminRequest {
 }
 
 pub(crate) fn check(item: &CheckItem) -> RequestSummary {
-    RequestSummary::check(question_text(item))
+    RequestSummary::check(query_text(item))
 }
 
 pub(crate) fn checks(items: &[CheckItem]) -> RequestSummary {
-    RequestSummary::checks(&TruncatedList::from_items(items, question_text))
+    RequestSummary::checks(&TruncatedList::from_items(items, query_text))
 }
 
 pub(crate) fn expand(resource: &impl Display, permission: &impl Display) -> RequestSummary {

@@ -15,7 +15,7 @@ use quorate_convert::{
 };
 use quorate_core::model::{Error, KeyBinding};
 use quorate_runtime::request_attributes::{note_answer, note_what};
-use quorate_service::{Call, Explain, QuestionState, Services, StreamReceiver};
+use quorate_service::{Call, Explain, QueryState, Services, StreamReceiver};
 use quorate_wire::authzed::v1::permissions_service_server::PermissionsService;
 use quorate_wire::authzed::v1::{
     CheckBulkPermissionsRequest, CheckBulkPermissionsResponse, CheckPermissionRequest, CheckPermissionResponse,
@@ -158,13 +158,12 @@ impl PermissionsService for Permissions {
         let resource = request.resource;
         let subject = request.subject;
         let context = request.context.as_ref();
-        let question =
-            to_check_item(call.language, resource, &request.permission, subject, context).map_err(to_status)?;
+        let query = to_check_item(call.language, resource, &request.permission, subject, context).map_err(to_status)?;
         let consistency = convert::to_consistency(request.consistency).map_err(to_status)?;
-        note_what(|| summary::with_contextual(summary::check(&question), &contextual));
-        binding.require(&question.resource.object_type).map_err(to_status)?;
-        let state = QuestionState { consistency: &consistency, contextual: &contextual };
-        let answer = self.services.checks.check(call, state, question, explain).await.map_err(redacted(&binding))?;
+        note_what(|| summary::with_contextual(summary::check(&query), &contextual));
+        binding.require(&query.resource.object_type).map_err(to_status)?;
+        let state = QueryState { consistency: &consistency, contextual: &contextual };
+        let answer = self.services.checks.check(call, state, query, explain).await.map_err(redacted(&binding))?;
         let raised = answer.raised.clone();
         Ok(respond(convert::from_check(answer, recipient), raised.as_ref()))
     }
@@ -180,7 +179,7 @@ impl PermissionsService for Permissions {
             convert::to_expand(call.language, request.into_inner()).map_err(to_status)?;
         note_what(|| summary::with_contextual(summary::expand(&resource, &permission), &contextual));
         binding.require(&resource.object_type).map_err(to_status)?;
-        let state = QuestionState { consistency: &consistency, contextual: &contextual };
+        let state = QueryState { consistency: &consistency, contextual: &contextual };
         let mut answer =
             self.services.lookups.expand(call, state, resource, permission).await.map_err(redacted(&binding))?;
         redact_tree(&binding, &mut answer.tree);
@@ -199,8 +198,8 @@ impl PermissionsService for Permissions {
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
         let lookup =
             convert::to_lookup_resources(call.language, request.into_inner(), contextual).map_err(to_status)?;
-        note_what(|| summary::with_contextual(summary::resources(&lookup.question), &lookup.contextual));
-        binding.require(&lookup.question.resource_type).map_err(to_status)?;
+        note_what(|| summary::with_contextual(summary::resources(&lookup.query), &lookup.contextual));
+        binding.require(&lookup.query.resource_type).map_err(to_status)?;
         let mut answer = self.services.lookups.lookup_resources(call, lookup).await.map_err(redacted(&binding))?;
         let is_of_known_objects = answer.is_of_known_objects().await;
         let zookie = answer.zookie.encode();
@@ -221,8 +220,8 @@ impl PermissionsService for Permissions {
         let contextual = contextual_tuples(call.language, request.metadata()).map_err(to_status)?;
         let (lookup, limit, cursor) =
             convert::to_lookup_subjects(call.language, request.into_inner(), contextual).map_err(to_status)?;
-        note_what(|| summary::with_contextual(summary::subjects(&lookup.question), &lookup.contextual));
-        binding.require(&lookup.question.resource.object_type).map_err(to_status)?;
+        note_what(|| summary::with_contextual(summary::subjects(&lookup.query), &lookup.contextual));
+        binding.require(&lookup.query.resource.object_type).map_err(to_status)?;
         let answer =
             self.services.lookups.page_of_subjects(call, lookup, limit, cursor).await.map_err(redacted(&binding))?;
         let zookie = answer.zookie.encode();
@@ -271,18 +270,18 @@ impl PermissionsService for Permissions {
         let recipient = ProofRecipient { binding: &binding, form: ProofForm::from_metadata(request.metadata()) };
         let request = request.into_inner();
         let consistency = convert::to_consistency(request.consistency).map_err(to_status)?;
-        let questions = to_check_items(call.language, &request.items).map_err(to_status)?;
-        note_what(|| summary::with_contextual(summary::checks(&questions), &contextual));
-        require_checks(&binding, &questions).map_err(to_status)?;
-        let state = QuestionState { consistency: &consistency, contextual: &contextual };
+        let queries = to_check_items(call.language, &request.items).map_err(to_status)?;
+        note_what(|| summary::with_contextual(summary::checks(&queries), &contextual));
+        require_checks(&binding, &queries).map_err(to_status)?;
+        let state = QueryState { consistency: &consistency, contextual: &contextual };
         let explain = Explain::from(request.with_tracing);
-        let answer = self.services.checks.check_bulk(call, state, questions, explain).await.map_err(to_status)?;
+        let answer = self.services.checks.check_bulk(call, state, queries, explain).await.map_err(to_status)?;
         let raised = answer.raised.clone();
         Ok(respond(convert::from_bulk_check(request.items, answer, recipient), raised.as_ref()))
     }
 }
 
-/// Converts the error of a question for a key with this binding.
+/// Converts the error of a query for a key with this binding.
 fn redacted(binding: &KeyBinding) -> impl FnOnce(Error) -> Status {
     move |error| to_status(redact_error(binding, error))
 }

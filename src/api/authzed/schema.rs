@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_runtime::request_attributes::note_what;
-use quorate_service::{ComputableQuestion, Services, WriteSchema};
+use quorate_service::{ComputableQuery, Services, WriteSchema};
 use quorate_wire::authzed::v1::schema_service_server::SchemaService;
 use quorate_wire::authzed::v1::{
     ComputablePermissionsRequest, ComputablePermissionsResponse, DependentRelationsRequest, DependentRelationsResponse,
@@ -60,13 +60,13 @@ impl SchemaService for Schema {
         let (call, request) = read_call(&self.services, request, |message| &mut message.consistency).await?;
         let request = request.into_inner();
         let consistency = to_consistency(request.consistency).map_err(to_status)?;
-        let question = ComputableQuestion {
+        let query = ComputableQuery {
             definition: request.definition_name,
             member: request.relation_name,
             definition_prefix: request.optional_definition_name_filter,
         };
         let answer =
-            self.services.schemas.computable_permissions(call, &consistency, question).await.map_err(to_status)?;
+            self.services.schemas.computable_permissions(call, &consistency, query).await.map_err(to_status)?;
         Ok(Response::new(from_computable(answer)))
     }
 

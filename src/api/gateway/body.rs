@@ -221,8 +221,8 @@ mod tests {
 
     async fn names(text: &str, piece: usize) -> Vec<Result<String, Code>> {
         let message = quorate_convert::descriptors().get_message_by_name("authzed.api.v1.ZedToken").expect("it exists");
-        let name = |question: RequestMessage| {
-            question.message.get_field_by_name("token").and_then(|f| f.as_str().map(str::to_owned)).expect("a text")
+        let name = |query: RequestMessage| {
+            query.message.get_field_by_name("token").and_then(|f| f.as_str().map(str::to_owned)).expect("a text")
         };
         let messages: Vec<_> = many(message, body(text, piece), &MemoryBudget::default()).collect().await;
         messages.into_iter().map(|message| message.map(name).map_err(|status| status.code())).collect()

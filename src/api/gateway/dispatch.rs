@@ -64,7 +64,7 @@ impl Gateway {
         let (mut parts, body) = request.into_parts();
         add_request_id_and_peer(&mut parts);
         let fault = BodyError::default();
-        let (admitted, questions) = match self.questions(&method, &parts, body, &fault).await {
+        let (admitted, queries) = match self.queries(&method, &parts, body, &fault).await {
             Ok(begun) => begun,
             Err(status) => {
                 let mut refusal = last(refuse(&status));
@@ -72,7 +72,7 @@ impl Gateway {
                 return refusal;
             }
         };
-        let answer = self.call(&method, &parts, admitted, questions).await;
+        let answer = self.call(&method, &parts, admitted, queries).await;
         if let Some(fault) = fault.lock().take() {
             return last(refuse(&with_service_details(fault, answer.err())));
         }
@@ -98,13 +98,13 @@ impl Gateway {
         self.key.await_issuer(&parts.headers).await;
         let admitted = self.key.begin(&parts.headers, &parts.extensions, method.called)?;
         let memory = self.memory.of(admitted.permit.client());
-        let question = body::one_as(method.descriptor.input(), body, &memory, parse).await?;
-        self.call(method, parts, admitted, stream::iter([Ok(question)]).boxed()).await
+        let query = body::one_as(method.descriptor.input(), body, &memory, parse).await?;
+        self.call(method, parts, admitted, stream::iter([Ok(query)]).boxed()).await
     }
 
     /// The messages of the body, for a client with a key and within its limits. A single message must be complete
     /// before the call begins.
-    async fn questions(
+    async fn queries(
         &self,
         method: &GatewayCall,
         parts: &Parts,
@@ -120,8 +120,8 @@ impl Gateway {
             let note = move |status: &Status| *fault.lock() = Some(status.clone());
             return Ok((admitted, body::many(message, body, &memory).inspect_err(note).boxed()));
         }
-        let question = body::one(message, body, &memory).await?;
-        Ok((admitted, stream::iter([Ok(question)]).boxed()))
+        let query = body::one(message, body, &memory).await?;
+        Ok((admitted, stream::iter([Ok(query)]).boxed()))
     }
 
     /// Calls the service. Every call has a stream of requests and one of answers here, as in the underlying protocol.
@@ -130,9 +130,9 @@ impl Gateway {
         method: &GatewayCall,
         parts: &Parts,
         admission: Admission,
-        questions: RequestMessages,
+        queries: RequestMessages,
     ) -> Result<ResponseMessages, Status> {
-        let mut request = tonic::Request::new(questions);
+        let mut request = tonic::Request::new(queries);
         *request.metadata_mut() = metadata(&parts.headers);
         request.extensions_mut().insert(admission.permit);
         request.extensions_mut().insert(admission.called);

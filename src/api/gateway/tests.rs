@@ -253,13 +253,13 @@ async fn a_page_of_subjects_is_refused_if_one_on_an_earlier_page_has_expired() {
         site.node.put(tuple);
     }
     let ask = async |token: &str| {
-        let question = json!({
+        let query = json!({
             "subject": { "type": "user" },
             "action": { "name": "view" },
             "resource": { "type": "document", "id": "c" },
             "page": { "limit": 1, "token": token },
         });
-        site.send(Method::POST, "/access/v1/search/subject", &HEADERS, question.to_string()).await
+        site.send(Method::POST, "/access/v1/search/subject", &HEADERS, query.to_string()).await
     };
     let first = ask("").await.json();
     assert_eq!(first["results"][0]["id"], "amy", "{first}");

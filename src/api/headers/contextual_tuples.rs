@@ -1,4 +1,4 @@
-//! Contextual relationships of a question, in metadata. `authzed.api.v1` has no field for them.
+//! Contextual relationships of a query, in metadata. `authzed.api.v1` has no field for them.
 
 use http::{HeaderMap, HeaderName};
 use prost::Message as _;

@@ -1,4 +1,4 @@
-//! The metadata by which a question is about the past, and by which a write gives its reason.
+//! The metadata by which a query is about the past, and by which a write gives its reason.
 //!
 //! Servers ignore metadata that they do not know. So an answer about the past repeats the metadata that made it one, and
 //! a call that cannot be about the past is refused.
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_question_about_the_past_needs_audit_instead_of_read() {
+    fn only_a_query_about_the_past_needs_audit_instead_of_read() {
         let declared = headers(&[(&PAST, "true")]);
         for (path, expected) in [
             ("/authzed.api.v1.PermissionsService/CheckPermission", Scope::Audit),

@@ -37,8 +37,8 @@ pub(crate) const NAMES: [Name; 20] = [
     ("local-only", of_reads),
     ("at", of_the_past),
     ("past", of_the_past),
-    ("schema-version", |call| of_questions(call, Property::Version)),
-    ("relationship-bin", |call| of_questions(call, Property::Contextual)),
+    ("schema-version", |call| of_queries(call, Property::Version)),
+    ("relationship-bin", |call| of_queries(call, Property::Contextual)),
     ("reason", |call| obeyed_if(call.changes())),
     ("operation", |call| obeyed_if(call.changes())),
     ("await", awaited),
@@ -67,7 +67,7 @@ fn of_the_past(call: &Method) -> Treatment {
     if call.takes_past() { Treatment::Obeyed } else { Treatment::Refused(ADVICE) }
 }
 
-fn of_questions(call: &Method, property: Property) -> Treatment {
+fn of_queries(call: &Method, property: Property) -> Treatment {
     let can_matter = call.is_of_one_store() && !call.has(Property::NoSchema);
     if can_matter && !call.has(property) { Treatment::Refused("omit it") } else { obeyed_if(can_matter) }
 }

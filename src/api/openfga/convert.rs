@@ -1,4 +1,4 @@
-//! Tuples, questions and pages: conversion between the messages of `openfga.v1` and the types of the product.
+//! Tuples, queries and pages: conversion between the messages of `openfga.v1` and the types of the product.
 
 use std::fmt::Display;
 
@@ -53,7 +53,7 @@ pub(super) fn to_request_context(context: Option<&Struct>) -> Result<CaveatConte
     to_context(context).map_err(|error| invalid(format!("invalid context: {error}")))
 }
 
-pub(super) fn to_question(object: &str, relation: &str, user: &str) -> Result<TupleKey, Status> {
+pub(super) fn to_query(object: &str, relation: &str, user: &str) -> Result<TupleKey, Status> {
     names::key(object, relation, user).map_err(|error| invalid(format!("invalid relation: {error}")))
 }
 

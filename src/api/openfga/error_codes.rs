@@ -87,8 +87,8 @@ pub(super) fn malformed(message: String, shown: Input) -> Status {
 /// The kind of request in which a problem with a name of the model was found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RequestKind {
-    /// One question about one object: any problem with it is an error of the request.
-    Question,
+    /// One query about one object: any problem with it is an error of the request.
+    Query,
     /// A list, which has its own type and relation.
     List,
     Tree,
@@ -103,9 +103,9 @@ impl RequestKind {
             OpenfgaError::Other(error) => return from_error(error),
             OpenfgaError::TypeNotFound(_) if self == Self::List => Input::TypeNotFound.into(),
             OpenfgaError::RelationNotFound { .. } if self == Self::List => Input::RelationNotFound.into(),
-            // A condition on a contextual tuple is checked like the rest of the question.
+            // A condition on a contextual tuple is checked like the rest of the query.
             OpenfgaError::InvalidTuple { by_condition, .. }
-                if self == Self::Question || (self != Self::Write && !by_condition) =>
+                if self == Self::Query || (self != Self::Write && !by_condition) =>
             {
                 Input::InvalidTuple.into()
             }
@@ -225,7 +225,7 @@ mod tests {
     #[test]
     fn a_tuple_that_does_not_fit_has_the_code_of_where_it_was() {
         for (found_in, plain, by_condition) in [
-            (RequestKind::Question, "invalid_tuple", "invalid_tuple"),
+            (RequestKind::Query, "invalid_tuple", "invalid_tuple"),
             (RequestKind::List, "invalid_tuple", "validation_error"),
             (RequestKind::Tree, "invalid_tuple", "validation_error"),
             (RequestKind::Write, "validation_error", "validation_error"),

@@ -114,7 +114,7 @@ pub(super) async fn read_assertions(
 ) -> Result<Response<ReadAssertionsResponse>, Status> {
     let (call, message) = reach(services, request).await?;
     let model = named_model(&message.authorization_model_id)?;
-    let bytes = services.openfga.read_assertions(call, model).await.map_err(|it| RequestKind::Question.refuse(it))?;
+    let bytes = services.openfga.read_assertions(call, model).await.map_err(|it| RequestKind::Query.refuse(it))?;
     let kept = Assertions::decode(bytes.as_slice()).map_err(|error| {
         log_error!(%error, "the assertions of a model cannot be read");
         refuse(InternalErrorCode::InternalError, "Internal Server Error")

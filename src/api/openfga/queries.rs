@@ -1,4 +1,4 @@
-//! Questions: checks, lists, trees.
+//! Queries: checks, lists, trees.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use quorate_audit::RequestSummary;
 use quorate_core::model::{KeyBinding, ObjectId, ObjectRef, RelationName, TypeName, limits};
 use quorate_runtime::request_attributes::note_what;
 use quorate_service::openfga::{CheckQuery, ModelAnswer, OpenfgaError, QueryOptions};
-use quorate_service::{Call, Consistency, ResourceQuestion, Services, StreamReceiver, SubjectQuestion};
+use quorate_service::{Call, Consistency, ResourceQuery, Services, StreamReceiver, SubjectQuery};
 use quorate_wire::openfga::v1::batch_check_single_result::CheckResult;
 use quorate_wire::openfga::v1::{
     BatchCheckItem, BatchCheckRequest, BatchCheckResponse, BatchCheckSingleResult, CheckError, CheckRequest,
@@ -19,9 +19,7 @@ use quorate_wire::openfga::v1::{
 };
 use tonic::{Request, Response, Status};
 
-use super::convert::{
-    from_tree, from_user, invalid, to_contextual, to_contextual_list, to_question, to_request_context,
-};
+use super::convert::{from_tree, from_user, invalid, to_contextual, to_contextual_list, to_query, to_request_context};
 use super::error_codes::{RequestKind, from_error, refuse};
 use super::request_context::{consistency, model, model_response, reach};
 use super::{ErrorNumber, names, number_of};
@@ -32,15 +30,15 @@ use crate::key_binding::binding;
 const LIST_BYTES: usize = limits::MESSAGE_BYTES;
 const TOO_LONG: &str = "there are more objects than one answer can hold; use StreamedListObjects";
 
-fn refuse_question(problem: OpenfgaError) -> Status {
-    RequestKind::Question.refuse(problem)
+fn refuse_query(problem: OpenfgaError) -> Status {
+    RequestKind::Query.refuse(problem)
 }
 
 fn refuse_list(problem: OpenfgaError) -> Status {
     RequestKind::List.refuse(problem)
 }
 
-/// The terms of a question whose contextual tuples are in a message of their own.
+/// The terms of a query whose contextual tuples are in a message of their own.
 fn terms(
     consistency: Consistency,
     model_id: &str,
@@ -63,13 +61,13 @@ pub(super) async fn check(
     let binding = binding(&request)?;
     let (call, message) = reach(services, request).await?;
     let CheckRequestTupleKey { user, relation, object } = message.tuple_key.unwrap_or_default();
-    let question = to_question(&object, &relation, &user)?;
+    let query = to_query(&object, &relation, &user)?;
     let tuples = message.contextual_tuples;
     let context = message.context.as_ref();
     let terms = terms(consistency, &message.authorization_model_id, tuples, context)?;
-    note_what(|| RequestSummary::check(question.to_string()));
-    binding.require(&question.resource.object_type).map_err(from_error)?;
-    let answer = services.openfga.check(call, terms, question).await.map_err(refuse_question)?;
+    note_what(|| RequestSummary::check(query.to_string()));
+    binding.require(&query.resource.object_type).map_err(from_error)?;
+    let answer = services.openfga.check(call, terms, query).await.map_err(refuse_query)?;
     Ok(model_response(answer, |allowed| CheckResponse { allowed, resolution: String::new() }))
 }
 
@@ -85,36 +83,36 @@ pub(super) async fn batch_check(
     let model = model(&authorization_model_id)?;
     let mut results = BTreeMap::new();
     let mut ids = Vec::new();
-    let mut questions = Vec::new();
+    let mut queries = Vec::new();
     for item in checks {
         let id = item.correlation_id.clone();
-        // An error in one question does not affect the others.
+        // An error in one query does not affect the others.
         match to_asked(item) {
-            Ok(question) => {
+            Ok(query) => {
                 ids.push(id);
-                questions.push(question);
+                queries.push(query);
             }
             Err(status) => _ = results.insert(id, failed(&status)),
         }
     }
     note_what(|| {
         let mut asked = summary::TruncatedList::default();
-        questions.iter().for_each(|it| asked.add(|| it.key.to_string()));
+        queries.iter().for_each(|it| asked.add(|| it.key.to_string()));
         RequestSummary::checks(&asked)
     });
-    binding.require_all(questions.iter().map(|it| &it.key.resource.object_type)).map_err(from_error)?;
-    let answer = services.openfga.check_many(call, model, consistency, questions).await.map_err(refuse_question)?;
+    binding.require_all(queries.iter().map(|it| &it.key.resource.object_type)).map_err(from_error)?;
+    let answer = services.openfga.check_many(call, model, consistency, queries).await.map_err(refuse_query)?;
     Ok(model_response(answer, |answers| {
         let answers = answers.into_iter().map(|answer| match answer {
             Ok(allowed) => BatchCheckSingleResult { check_result: Some(CheckResult::Allowed(allowed)) },
-            Err(problem) => failed(&refuse_question(problem)),
+            Err(problem) => failed(&refuse_query(problem)),
         });
         results.extend(ids.into_iter().zip(answers));
         BatchCheckResponse { result: results }
     }))
 }
 
-/// Checks the size of a batch, and that each question has an id, by which clients find its result.
+/// Checks the size of a batch, and that each query has an id, by which clients find its result.
 fn validate_batch(checks: &[BatchCheckItem], max_checks: usize) -> Result<(), Status> {
     if checks.len() > max_checks {
         let count = checks.len();
@@ -133,13 +131,13 @@ fn validate_batch(checks: &[BatchCheckItem], max_checks: usize) -> Result<(), St
 fn to_asked(item: BatchCheckItem) -> Result<CheckQuery, Status> {
     let CheckRequestTupleKey { user, relation, object } = item.tuple_key.unwrap_or_default();
     Ok(CheckQuery {
-        key: to_question(&object, &relation, &user)?,
+        key: to_query(&object, &relation, &user)?,
         contextual: to_contextual(item.contextual_tuples)?,
         context: to_request_context(item.context.as_ref())?,
     })
 }
 
-/// The result of a question that could not be answered.
+/// The result of a query that could not be answered.
 fn failed(status: &Status) -> BatchCheckSingleResult {
     let number = number_of(status);
     let code = match (input(number), internal(number)) {
@@ -197,7 +195,7 @@ async fn find_objects(
 ) -> Result<(ObjectStream, TypeName), Status> {
     let of = |error: quorate_core::model::NameError| invalid(error.to_string());
     let subject = names::user(&message.user).map_err(|error| invalid(format!("invalid 'user' value: {error}")))?;
-    let question = ResourceQuestion {
+    let query = ResourceQuery {
         resource_type: TypeName::kept(&message.r#type).map_err(of)?,
         permission: RelationName::kept(&message.relation).map_err(of)?,
         subject,
@@ -205,10 +203,10 @@ async fn find_objects(
     let tuples = message.contextual_tuples;
     let context = message.context.as_ref();
     let terms = terms(consistency, &message.authorization_model_id, tuples, context)?;
-    note_what(|| summary::resources(&question));
-    binding.require(&question.resource_type).map_err(from_error)?;
-    let object_type = question.resource_type.clone();
-    let found = services.openfga.list_objects(call, terms, question).await.map_err(refuse_list)?;
+    note_what(|| summary::resources(&query));
+    binding.require(&query.resource_type).map_err(from_error)?;
+    let object_type = query.resource_type.clone();
+    let found = services.openfga.list_objects(call, terms, query).await.map_err(refuse_list)?;
     Ok((found, object_type))
 }
 
@@ -279,7 +277,7 @@ pub(super) async fn list_users(
     let filter = message.user_filters.into_iter().next();
     let filter = filter.unwrap_or_default();
     let relation = Some(filter.relation).filter(|relation| !relation.is_empty());
-    let question = SubjectQuestion {
+    let query = SubjectQuery {
         resource: ObjectRef::kept(&object.r#type, &object.id).map_err(of)?,
         permission: RelationName::kept(&message.relation).map_err(of)?,
         subject_type: TypeName::kept(&filter.r#type).map_err(of)?,
@@ -291,8 +289,8 @@ pub(super) async fn list_users(
         contextual: to_contextual_list(message.contextual_tuples)?,
         context: to_request_context(message.context.as_ref())?,
     };
-    note_what(|| summary::subjects(&question));
-    binding.require(&question.resource.object_type).map_err(from_error)?;
-    let answer = services.openfga.list_users(call, terms, question).await.map_err(refuse_list)?;
+    note_what(|| summary::subjects(&query));
+    binding.require(&query.resource.object_type).map_err(from_error)?;
+    let answer = services.openfga.list_users(call, terms, query).await.map_err(refuse_list)?;
     Ok(model_response(answer, |users| ListUsersResponse { users: users.into_iter().map(from_user).collect() }))
 }

@@ -33,7 +33,7 @@ pub(super) async fn create(
     let id = new_id(request.metadata(), StoreUlid::parse)?;
     let name = request.into_inner().name;
     note_what(|| AdminRequest::CreateStore { name: name.clone(), language: "openfga".to_owned() });
-    let created = services.openfga.create_store(call, name, id).await.map_err(|it| RequestKind::Question.refuse(it))?;
+    let created = services.openfga.create_store(call, name, id).await.map_err(|it| RequestKind::Query.refuse(it))?;
     let Store { id: _, ulid, name, created_at } = created;
     let created_at = Some(from_time(created_at));
     Ok(Response::new(CreateStoreResponse { id: ulid.to_string(), name, created_at, updated_at: created_at }))
@@ -47,7 +47,7 @@ pub(super) async fn get(
     services.await_zookies(call).await.map_err(from_error)?;
     let found = services.openfga.find_store(store_ulid(&message)?, call.deadline).await;
     let StoreMessage { id, name, created_at, updated_at, deleted_at } =
-        from_store(found.map_err(|problem| RequestKind::Question.refuse(problem))?);
+        from_store(found.map_err(|problem| RequestKind::Query.refuse(problem))?);
     Ok(Response::new(GetStoreResponse { id, name, created_at, updated_at, deleted_at }))
 }
 
@@ -62,7 +62,7 @@ pub(super) async fn list(
     let after = convert::after(&continuation_token, StoreUlid::parse)?;
     let name = Some(name).filter(|name| !name.is_empty());
     let listing = ListStores { after, name, limit: page_size };
-    let stores = services.openfga.list_stores(call, listing).await.map_err(|it| RequestKind::Question.refuse(it))?;
+    let stores = services.openfga.list_stores(call, listing).await.map_err(|it| RequestKind::Query.refuse(it))?;
     let continuation_token = convert::token(&stores, |store| store.ulid);
     let stores = stores.items.into_iter().map(from_store).collect();
     Ok(Response::new(ListStoresResponse { stores, continuation_token }))
@@ -77,7 +77,7 @@ pub(super) async fn delete(
     let call = cluster_call(services, &request);
     let ulid = store_ulid(request.get_ref())?;
     note_what(|| AdminRequest::DeleteStore { store: ulid.to_string() });
-    services.openfga.delete_store(call, ulid).await.map_err(|problem| RequestKind::Question.refuse(problem))?;
+    services.openfga.delete_store(call, ulid).await.map_err(|problem| RequestKind::Query.refuse(problem))?;
     Ok(Response::new(DeleteStoreResponse {}))
 }
 
@@ -98,7 +98,7 @@ pub(super) async fn write_model(
     note_what(|| summary::schema(&text, key.as_ref()));
     let written = services.openfga.write_model_once(call, text, id, key).await;
     let ModelAnswer { value: replayed, model, zookie } =
-        written.map_err(|problem| RequestKind::Question.refuse(problem))?;
+        written.map_err(|problem| RequestKind::Query.refuse(problem))?;
     let message = WriteAuthorizationModelResponse { authorization_model_id: model.to_string() };
     let response = with_model(with_state(headers::answer(message, replayed), zookie), model);
     awaits.answer_in_openfga(services, call, zookie, response).await
@@ -110,7 +110,7 @@ pub(super) async fn read_model(
 ) -> Result<Response<ReadAuthorizationModelResponse>, Status> {
     let (call, message) = reach(services, request).await?;
     let stored = services.openfga.read_model(call, named_model(&message.id)?).await;
-    let model = models::from_stored(&stored.map_err(|problem| RequestKind::Question.refuse(problem))?)?;
+    let model = models::from_stored(&stored.map_err(|problem| RequestKind::Query.refuse(problem))?)?;
     Ok(Response::new(ReadAuthorizationModelResponse { authorization_model: Some(model) }))
 }
 
@@ -122,7 +122,7 @@ pub(super) async fn list_models(
     let page_size = convert::size(message.page_size);
     let after = convert::after(&message.continuation_token, ModelUlid::parse)?;
     let stored = services.openfga.list_models(call, after, page_size).await;
-    let stored = stored.map_err(|problem| RequestKind::Question.refuse(problem))?;
+    let stored = stored.map_err(|problem| RequestKind::Query.refuse(problem))?;
     let continuation_token = convert::token(&stored, |model| model.id);
     let authorization_models = stored.items.iter().map(models::from_stored).collect::<Result<_, _>>()?;
     Ok(Response::new(ReadAuthorizationModelsResponse { authorization_models, continuation_token }))

@@ -145,7 +145,7 @@ pub(super) async fn read(
     }
     binding.require_named(filter.resource_type.as_ref()).map_err(from_error)?;
     let read = Read { consistency, filter, cursor: continuation_token, limit: convert::size(page_size) };
-    let page = services.openfga.read(call, read).await.map_err(|problem| RequestKind::Question.refuse(problem))?;
+    let page = services.openfga.read(call, read).await.map_err(|problem| RequestKind::Query.refuse(problem))?;
     let tuples = page
         .items
         .into_iter()
@@ -170,7 +170,7 @@ pub(super) async fn read_changes(
     };
     binding.require_named(follow.object_type.as_ref()).map_err(from_error)?;
     let page = services.openfga.read_changes(call, follow).await;
-    let page = page.map_err(|problem| RequestKind::Question.refuse(problem))?;
+    let page = page.map_err(|problem| RequestKind::Query.refuse(problem))?;
     let changes = page.items.into_iter().map(from_change).collect();
     Ok(Response::new(ReadChangesResponse { changes, continuation_token: page.cursor }))
 }
@@ -181,7 +181,7 @@ fn to_start(time: Timestamp) -> Result<Option<TimestampMs>, Status> {
     const NONE: i64 = -62_135_596_800;
     match time {
         Timestamp { seconds: NONE, nanos: 0 } => Ok(None),
-        Timestamp { seconds: ..0, .. } => Err(RequestKind::Question.refuse(OpenfgaError::InvalidStartTime)),
+        Timestamp { seconds: ..0, .. } => Err(RequestKind::Query.refuse(OpenfgaError::InvalidStartTime)),
         time => Ok(Some(to_time(time))),
     }
 }

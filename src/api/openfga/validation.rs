@@ -110,7 +110,7 @@ impl Pattern {
 
     fn fits(self, text: &str) -> bool {
         let without = |others: &str, min: usize, max: usize| {
-            // A fast path: nearly all texts are plain, and every question has five.
+            // A fast path: nearly all texts are plain, and every query has five.
             let is_plain = |b: u8| b.is_ascii_graphic() && !others.as_bytes().contains(&b);
             if (min..=max).contains(&text.len()) && text.bytes().all(is_plain) {
                 return true;

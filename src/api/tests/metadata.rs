@@ -72,7 +72,7 @@ async fn every_call_reads_or_refuses_every_name_that_can_matter_to_it() {
 }
 
 #[test]
-fn no_write_ignores_a_wait_or_a_key_and_no_question_a_schema_version() {
+fn no_write_ignores_a_wait_or_a_key_and_no_query_a_schema_version() {
     let of = |wanted: &str, call| NAMES.iter().find(|(name, _)| *name == wanted).expect("it is known").1(call);
     for call in Method::all() {
         for name in ["await", "idempotency-key"] {

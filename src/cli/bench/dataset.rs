@@ -1,7 +1,7 @@
-//! The data that is measured on: a set of relationships of a given size in which the answer to every question is known by
+//! The data that is measured on: a set of relationships of a given size in which the answer to every query is known by
 //! arithmetic, without a search. It is the same for the same size and seed, wherever it is made.
 //!
-//! It consists of parts that share no object, one for each kind of question; what the others leave of the size is the flat
+//! It consists of parts that share no object, one for each kind of query; what the others leave of the size is the flat
 //! part's. So one loaded dataset serves every workload.
 
 use clap::ValueEnum;
@@ -74,8 +74,8 @@ impl Dataset {
     }
 
     /// Whether the mark is there, as a check.
-    pub(super) fn mark_question(&self) -> Question {
-        Question::new(format!("loaded-{}-{}", self.size(), self.seed), "view", "loader", true)
+    pub(super) fn mark_query(&self) -> Query {
+        Query::new(format!("loaded-{}-{}", self.size(), self.seed), "view", "loader", true)
     }
 }
 
@@ -121,7 +121,7 @@ impl Algebra {
     }
 
     /// One of: an editor of the organisation, one from outside, a viewer, one who is banned.
-    pub(crate) fn question(&self, random: &mut StdRng) -> Question {
+    pub(crate) fn query(&self, random: &mut StdRng) -> Query {
         let at = random.random_range(0..self.documents);
         let (permission, user, allowed) = match random.random_range(0..4) {
             0 => ("edit", format!("so{}", at % self.orgs), true),
@@ -129,7 +129,7 @@ impl Algebra {
             2 => ("read", format!("sv{at}"), true),
             _ => ("read", format!("sb{at}"), false),
         };
-        Question::new(format!("s{at}"), permission, user, allowed)
+        Query::new(format!("s{at}"), permission, user, allowed)
     }
 }
 
@@ -210,15 +210,15 @@ impl Chains {
     }
 
     /// Whether the user at the end of a chain may view the document `depth` links away: 1 to [`DEEPEST`].
-    pub(crate) fn hit(&self, depth: u64, random: &mut StdRng) -> Question {
+    pub(crate) fn hit(&self, depth: u64, random: &mut StdRng) -> Query {
         let chain = random.random_range(0..self.count);
-        Question::new(self.id(chain, depth), "view", self.user(chain), true)
+        Query::new(self.id(chain, depth), "view", self.user(chain), true)
     }
 
     /// Whether the user at the end of another chain may.
-    pub(crate) fn miss(&self, depth: u64, random: &mut StdRng) -> Question {
+    pub(crate) fn miss(&self, depth: u64, random: &mut StdRng) -> Query {
         let chain = random.random_range(0..self.count);
-        Question::new(self.id(chain, depth), "view", self.user((chain + 1) % self.count), false)
+        Query::new(self.id(chain, depth), "view", self.user((chain + 1) % self.count), false)
     }
 }
 
@@ -292,7 +292,7 @@ impl FanOut {
     }
 
     /// Whether somebody at the end of `shape` may view its document.
-    pub(crate) fn hit(&self, shape: Shape, random: &mut StdRng) -> Question {
+    pub(crate) fn hit(&self, shape: Shape, random: &mut StdRng) -> Query {
         let mut below = |bound: u64| random.random_range(0..bound);
         let (document, user) = match shape {
             Shape::Direct => ("x-direct", format!("xd{}", below(self.direct))),
@@ -300,7 +300,7 @@ impl FanOut {
             Shape::Groups => ("x-groups", format!("xg{}-{}", below(self.groups), below(self.members))),
             Shape::Parents => ("x-parents", format!("xp{}", below(self.parents))),
         };
-        Question::new(document.to_owned(), "view", user, true)
+        Query::new(document.to_owned(), "view", user, true)
     }
 }
 
@@ -356,14 +356,14 @@ impl Flat {
     }
 
     /// Whether one of its viewers may view `document`.
-    pub(crate) fn hit(&self, document: u64, random: &mut StdRng) -> Question {
+    pub(crate) fn hit(&self, document: u64, random: &mut StdRng) -> Query {
         self.pair(document, random.random_range(0..VIEWERS))
     }
 
     /// Whether somebody else may.
-    pub(crate) fn miss(&self, document: u64, random: &mut StdRng) -> Question {
+    pub(crate) fn miss(&self, document: u64, random: &mut StdRng) -> Query {
         let user = self.user(document, random.random_range(0..VIEWERS), 1);
-        Question::new(Self::name(document), "view", user, false)
+        Query::new(Self::name(document), "view", user, false)
     }
 
     /// How many different hits there are.
@@ -372,12 +372,12 @@ impl Flat {
     }
 
     /// Hit number `at`, spread so that neighbours in number are not neighbours on disk.
-    pub(crate) fn nth_pair(&self, at: u64) -> Question {
+    pub(crate) fn nth_pair(&self, at: u64) -> Query {
         self.pair(at % self.documents, at / self.documents % VIEWERS)
     }
 
-    fn pair(&self, document: u64, viewer: u64) -> Question {
-        Question::new(Self::name(document), "view", self.user(document, viewer, 0), true)
+    fn pair(&self, document: u64, viewer: u64) -> Query {
+        Query::new(Self::name(document), "view", self.user(document, viewer, 0), true)
     }
 }
 
@@ -388,7 +388,7 @@ pub(crate) enum Distribution {
     Uniform,
     /// The n-th about n^-0.99 times as often as the first.
     Zipf,
-    /// Four questions of five about a fifth of them.
+    /// Four queries of five about a fifth of them.
     Pareto,
 }
 
@@ -432,7 +432,7 @@ impl DistributionSampler {
 
 /// Lengths of the lists, and the least size of a dataset that has them.
 pub(crate) const LIST_SIZES: [(u64, u64); 3] = [(10, 0), (1000, 100_000), (10_000, 1_000_000)];
-/// Of every length, so that a repeated question is not the only one.
+/// Of every length, so that a repeated query is not the only one.
 const COPIES: u64 = 4;
 const GROUPS: u64 = 3;
 
@@ -533,7 +533,7 @@ impl Lists {
 
 /// May `user` do `permission` to `document`?
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct Question {
+pub(crate) struct Query {
     pub(crate) document: String,
     pub(crate) permission: &'static str,
     pub(crate) user: String,
@@ -541,7 +541,7 @@ pub(crate) struct Question {
     pub(crate) allowed: bool,
 }
 
-impl Question {
+impl Query {
     pub(crate) fn new(document: String, permission: &'static str, user: impl Into<String>, allowed: bool) -> Self {
         Self { document, permission, user: user.into(), allowed }
     }
@@ -677,30 +677,30 @@ mod tests {
     }
 
     #[test]
-    fn every_question_knows_its_answer() {
+    fn every_query_knows_its_answer() {
         let dataset = Dataset::new(2000, 3);
         let naive = Naive::new(&dataset);
         let mut random = StdRng::seed_from_u64(1);
         let picker = DistributionSampler::new(Distribution::Uniform, dataset.flat.documents());
         let mut answers = HashSet::new();
         for _ in 0..200 {
-            let mut questions = vec![
+            let mut queries = vec![
                 dataset.flat.hit(picker.pick(&mut random), &mut random),
                 dataset.flat.miss(picker.pick(&mut random), &mut random),
-                dataset.algebra.question(&mut random),
+                dataset.algebra.query(&mut random),
             ];
             for depth in [1, 4, DEEPEST] {
                 for part in [&dataset.nested, &dataset.arrows] {
-                    questions.extend([part.hit(depth, &mut random), part.miss(depth, &mut random)]);
+                    queries.extend([part.hit(depth, &mut random), part.miss(depth, &mut random)]);
                 }
             }
             for shape in [Shape::Direct, Shape::Subgroups, Shape::Groups, Shape::Parents] {
-                questions.push(dataset.fan_out.hit(shape, &mut random));
+                queries.push(dataset.fan_out.hit(shape, &mut random));
             }
-            for question in questions {
-                let [object, user] = [format!("doc:{}", question.document), format!("user:{}", question.user)];
-                assert_eq!(naive.holds(&object, question.permission, &user), question.allowed, "{question:?}");
-                answers.insert((question.permission, question.allowed));
+            for query in queries {
+                let [object, user] = [format!("doc:{}", query.document), format!("user:{}", query.user)];
+                assert_eq!(naive.holds(&object, query.permission, &user), query.allowed, "{query:?}");
+                answers.insert((query.permission, query.allowed));
             }
         }
         assert_eq!(answers.len(), 6, "{answers:?}");

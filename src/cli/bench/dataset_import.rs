@@ -18,7 +18,7 @@ use quorate_wire::authzed::v1::{
 };
 use tonic::Code;
 
-use super::dataset::{Dataset, Question};
+use super::dataset::{Dataset, Query};
 
 /// One load of data, or one wait for a node, may take so long.
 pub(super) const LOAD_TIMEOUT: Duration = Duration::from_secs(120);
@@ -72,7 +72,7 @@ pub(super) async fn load(
 
 /// A zookie that sees the whole dataset, if it is there.
 pub(super) async fn mark(cluster: &Connection, dataset: &Dataset) -> Result<Option<ZedToken>, Failure> {
-    let request = dataset.mark_question().to_check(fully_consistent());
+    let request = dataset.mark_query().to_check(fully_consistent());
     let answer = cluster.read(async |node| node.permissions().check_permission(request.clone()).await).await?;
     Ok((answer.permissionship() == Permissionship::HasPermission).then(|| answer.checked_at.unwrap_or_default()))
 }
@@ -80,7 +80,7 @@ pub(super) async fn mark(cluster: &Connection, dataset: &Dataset) -> Result<Opti
 /// Waits until this node answers from a state that has the whole dataset, without being asked for it.
 pub(super) async fn settle(node: &Connection, dataset: &Dataset) -> Result<(), Failure> {
     let any = Consistency { requirement: Some(Requirement::MinimizeLatency(true)) };
-    let request = dataset.mark_question().to_check(any);
+    let request = dataset.mark_query().to_check(any);
     let begun = Instant::now();
     loop {
         let call = node.read(async |node| node.permissions().check_permission(request.clone()).await);
@@ -96,23 +96,23 @@ pub(super) async fn settle(node: &Connection, dataset: &Dataset) -> Result<(), F
     }
 }
 
-/// Which of these questions are answered otherwise than they should be, fully consistently.
-pub(super) async fn wrong_answers(cluster: &Connection, questions: &[Question]) -> Result<Vec<Question>, Failure> {
+/// Which of these queries are answered otherwise than they should be, fully consistently.
+pub(super) async fn wrong_answers(cluster: &Connection, queries: &[Query]) -> Result<Vec<Query>, Failure> {
     let mut wrong = Vec::new();
-    for questions in questions.chunks(BULK) {
+    for queries in queries.chunks(BULK) {
         let request = CheckBulkPermissionsRequest {
             consistency: Some(fully_consistent()),
-            items: questions.iter().map(Question::to_item).collect(),
+            items: queries.iter().map(Query::to_item).collect(),
             with_tracing: false,
         };
         let answer =
             cluster.read(async |node| node.permissions().check_bulk_permissions(request.clone()).await).await?;
-        for (at, question) in questions.iter().enumerate() {
+        for (at, query) in queries.iter().enumerate() {
             let actual = answer.pairs.get(at).and_then(|pair| pair.response.as_ref());
             let allowed =
                 matches!(actual, Some(Response::Item(item)) if item.permissionship() == Permissionship::HasPermission);
-            if allowed != question.allowed {
-                wrong.push(question.clone());
+            if allowed != query.allowed {
+                wrong.push(query.clone());
             }
         }
     }

@@ -10,7 +10,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::connection::{NodeConnection, OperationResult};
-use super::dataset::{Dataset, Distribution, DistributionSampler, Question};
+use super::dataset::{Dataset, Distribution, DistributionSampler, Query};
 use super::messages::{PutRequest, RangeRequest, TxnOperation, TxnRequest};
 use super::operation::{Call, Expected, Operation};
 use super::operation_sequence::{ETCD_VALUE, etcd_key};
@@ -44,8 +44,8 @@ pub(super) async fn load(lane: &NodeConnection, dataset: &Dataset) -> Result<(),
 pub(super) fn reads(dataset: &Dataset, serializable: bool, seed: u64) -> Arc<[Operation]> {
     let mut random = StdRng::seed_from_u64(seed);
     let picker = DistributionSampler::new(Distribution::Uniform, dataset.flat.documents());
-    let read = |question: &Question| {
-        let request = RangeRequest { key: key(question), serializable };
+    let read = |query: &Query| {
+        let request = RangeRequest { key: key(query), serializable };
         Operation::new(Call::EtcdRange, &request, Expected::Value(Bytes::from_static(ETCD_VALUE)), 1)
     };
     (0..PREPARED)
@@ -57,20 +57,20 @@ pub(super) fn reads(dataset: &Dataset, serializable: bool, seed: u64) -> Arc<[Op
 }
 
 /// Which of these were written, acknowledged, and are not there.
-pub(super) async fn wrong_answers(lane: &NodeConnection, questions: &[Question]) -> Result<Vec<Question>, Failure> {
+pub(super) async fn wrong_answers(lane: &NodeConnection, queries: &[Query]) -> Result<Vec<Query>, Failure> {
     let mut wrong = Vec::new();
-    for question in questions {
-        let request = RangeRequest { key: key(question), serializable: false };
+    for query in queries {
+        let request = RangeRequest { key: key(query), serializable: false };
         let value = Expected::Value(Bytes::from_static(ETCD_VALUE));
         let answer = lane.clone().perform(&Operation::new(Call::EtcdRange, &request, value, 1)).await;
         match answer.map_err(|status| Failure::new(status.message()))? {
             OperationResult::Right(_) => {}
-            OperationResult::Wrong(_) => wrong.push(question.clone()),
+            OperationResult::Wrong(_) => wrong.push(query.clone()),
         }
     }
     Ok(wrong)
 }
 
-fn key(question: &Question) -> Bytes {
-    etcd_key(&question.document, &question.user)
+fn key(query: &Query) -> Bytes {
+    etcd_key(&query.document, &query.user)
 }

@@ -16,7 +16,7 @@ use tonic::transport::Endpoint;
 use super::BenchArgs;
 use super::arrival_schedule::ArrivalSchedule;
 use super::connection::{NodeConnection, OperationResult, RequestMetadata};
-use super::dataset::Question;
+use super::dataset::Query;
 use super::measurements::{MeasurementWindow, Measurements, OperationTimes, ProcessUsage};
 use super::operation_sequence::OperationSequence;
 
@@ -73,7 +73,7 @@ pub(super) struct LoadResult {
     /// Of this process.
     pub(super) generator: Duration,
     /// Of what was written and acknowledged.
-    pub(super) written: Vec<Question>,
+    pub(super) written: Vec<Query>,
 }
 
 impl LoadSetup {
@@ -101,9 +101,9 @@ impl LoadSetup {
             let mut measurements = Measurements::new();
             let mut written = Vec::new();
             for worker in workers {
-                let (part, questions) = worker.join().expect("a worker does not panic")?;
+                let (part, queries) = worker.join().expect("a worker does not panic")?;
                 measurements.merge(part);
-                written.extend(questions);
+                written.extend(queries);
             }
             pace.missed().for_each(|begun| measurements.miss(span, begun));
             let (server, generator) = used?;
@@ -148,7 +148,7 @@ impl LoadSetup {
         scripts: Vec<OperationSequence>,
         pace: &Arc<ArrivalSchedule>,
         span: MeasurementWindow,
-    ) -> Result<(Measurements, Vec<Question>), Failure> {
+    ) -> Result<(Measurements, Vec<Query>), Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -186,7 +186,7 @@ async fn client(
     pace: Arc<ArrivalSchedule>,
     measurements: Rc<RefCell<Measurements>>,
     span: MeasurementWindow,
-) -> Option<Question> {
+) -> Option<Query> {
     while let Some(begun) = pace.next().await {
         let operation = script.next();
         let sent = Instant::now();

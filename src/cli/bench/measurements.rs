@@ -224,7 +224,7 @@ mod tests {
     use quorate_wire::authzed::v1::Consistency;
 
     use super::*;
-    use crate::dataset::Question;
+    use crate::dataset::Query;
     use crate::operation::{Call, Expected};
 
     #[test]
@@ -234,8 +234,8 @@ mod tests {
         let at = |second: u64| from + Duration::from_secs(second) - Duration::from_secs(5);
         // Sent a second after it ought to have begun.
         let times = |begun: u64, ended: u64| OperationTimes { begun: at(begun), sent: at(begun + 1), ended: at(ended) };
-        let question = Question::new("d".to_owned(), "view", "somebody", true);
-        let request = question.to_check(Consistency::default());
+        let query = Query::new("d".to_owned(), "view", "somebody", true);
+        let request = query.to_check(Consistency::default());
         let operation = Operation::new(Call::Check, &request, Expected::Decision(true), 3);
         let right = Ok(OperationResult::Right(None));
         let mut measurements = Measurements::new();

@@ -19,7 +19,7 @@ use quorate_wire::quorate::v1::ContentChangeCheckRequest;
 use tonic::Request;
 use tonic::metadata::MetadataMap;
 
-use super::dataset::Question;
+use super::dataset::Query;
 
 const ZOOKIE: &str = "quorate-zookie";
 /// Bob's id. No real user may have it, because a suspension in all stores also holds in the scratch store.
@@ -81,7 +81,7 @@ pub(super) struct StoreClient {
 }
 
 fn check_request(document: &str, user: &str, consistency: Consistency) -> CheckPermissionRequest {
-    Question::new(document.to_owned(), "viewer", user, false).to_check(consistency)
+    Query::new(document.to_owned(), "viewer", user, false).to_check(consistency)
 }
 
 fn write_request(operation: Operation, document: &str) -> WriteRelationshipsRequest {

@@ -71,7 +71,7 @@ pub(super) async fn prepare_copy(
             .hint("measure a cluster with --openfga, then copy its stores with quorate migrate to-openfga")
     };
     let store = known_store(any).await?.ok_or_else(missing)?;
-    let check = wanted.dataset.mark_question().to_check(Consistency::default());
+    let check = wanted.dataset.mark_query().to_check(Consistency::default());
     let mark = Operation::new(Call::Check, &check, Expected::Decision(true), 1);
     let mark = translated(&mark, &store, freshness).expect("it is a check");
     match lane.clone().perform(&mark).await {
@@ -171,15 +171,14 @@ mod tests {
     use quorate_core::schema::{openfga, spicedb};
     use quorate_wire::authzed::v1::Consistency;
 
-    use super::super::dataset::Question;
+    use super::super::dataset::Query;
     use super::super::report::tests::level;
     use super::*;
 
     #[test]
     fn a_check_asks_for_the_same_in_both_protocols() {
-        let question = Question::new("d-1".to_owned(), "view", "ann", true);
-        let check =
-            Operation::new(Call::Check, &question.to_check(Consistency::default()), Expected::Decision(true), 1);
+        let query = Query::new("d-1".to_owned(), "view", "ann", true);
+        let check = Operation::new(Call::Check, &query.to_check(Consistency::default()), Expected::Decision(true), 1);
         let other = translated(&check, "S", ConsistencyPreference::MinimizeLatency).expect("it is a check");
         let request = CheckRequest::decode(other.body).expect("its message");
         let key = request.tuple_key.expect("it asks for one");

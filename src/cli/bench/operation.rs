@@ -83,7 +83,7 @@ impl Operation {
     }
 }
 
-/// Whether a permissionship is an allow; a conditional one is no answer to a question without conditions.
+/// Whether a permissionship is an allow; a conditional one is no answer to a query without conditions.
 fn decision(permissionship: i32) -> Option<bool> {
     match Permissionship::try_from(permissionship) {
         Ok(Permissionship::HasPermission) => Some(true),

@@ -13,7 +13,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::connection::OperationResult;
-use super::dataset::{Flat, Question, edge};
+use super::dataset::{Flat, Query, edge};
 use super::messages::PutRequest;
 use super::operation::{Call, Expected, Operation};
 
@@ -66,7 +66,7 @@ impl OperationSequence {
     }
 
     /// Something that was written and acknowledged, if anything was: it must be there.
-    pub(super) fn last_written(&self) -> Option<Question> {
+    pub(super) fn last_written(&self) -> Option<Query> {
         match self {
             Self::Writes(writes) | Self::Mixed { writes, .. } => writes.last_written.clone(),
             Self::Prepared(_) | Self::Own(_) => None,
@@ -113,7 +113,7 @@ pub(super) struct NewRelationships {
     flat_documents: Option<u64>,
     written: u64,
     pending: bool,
-    last_written: Option<Question>,
+    last_written: Option<Query>,
 }
 
 impl NewRelationships {
@@ -159,7 +159,7 @@ impl NewRelationships {
         }
         if matches!(answer, Some(OperationResult::Right(_))) {
             let (document, user) = self.pair(self.written);
-            self.last_written = Some(Question::new(document, "view", user, true));
+            self.last_written = Some(Query::new(document, "view", user, true));
         }
         // One that failed may be there or not: its names are not used again.
         self.written += self.items;
@@ -207,9 +207,9 @@ impl ReadYourWrites {
         let (allowed, generation) = self.documents[at];
         let document = format!("o{}-{at}-{generation}", self.name);
         if !self.random.random_bool(self.share) {
-            let question = Question::new(document, "view", READER, allowed);
+            let query = Query::new(document, "view", READER, allowed);
             let consistency = Consistency { requirement: Some(self.zookie.clone()) };
-            return Operation::new(Call::Check, &question.to_check(consistency), Expected::Decision(allowed), 1);
+            return Operation::new(Call::Check, &query.to_check(consistency), Expected::Decision(allowed), 1);
         }
         self.pending = Some((at, !allowed));
         let change = if allowed { Change::Delete } else { Change::Touch };

@@ -10,7 +10,7 @@ use quorate_wire::authzed::v1::{Consistency, ZedToken};
 use tonic::transport::Endpoint;
 
 use super::connection::{NodeConnection, RequestMetadata};
-use super::dataset::{Question, SCHEMA};
+use super::dataset::{Query, SCHEMA};
 use super::dataset_import::LOAD_TIMEOUT;
 use super::operation_sequence::WriteMethod;
 use super::prepared_workload::{PreparedWorkload, WorkloadSpec};
@@ -45,8 +45,8 @@ impl Target {
         }
     }
 
-    /// Which of these questions, about what was written, have a wrong answer.
-    pub(super) async fn wrong_answers(&self, written: &[Question]) -> Result<Vec<Question>, Failure> {
+    /// Which of these queries, about what was written, have a wrong answer.
+    pub(super) async fn wrong_answers(&self, written: &[Query]) -> Result<Vec<Query>, Failure> {
         match self {
             Self::Cluster { any, .. } => dataset_import::wrong_answers(any, written).await,
             // This target only gets checks, so nothing was written.

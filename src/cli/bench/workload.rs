@@ -11,7 +11,7 @@ use quorate_wire::authzed::v1::{
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
-use super::dataset::{DEEPEST, Dataset, Distribution, DistributionSampler, LIST_SIZES, List, Question, Shape};
+use super::dataset::{DEEPEST, Dataset, Distribution, DistributionSampler, LIST_SIZES, List, Query, Shape};
 use super::messages::HealthRequest;
 use super::operation::{Call, Expected, Operation};
 
@@ -154,7 +154,7 @@ impl Workload {
                 let mut turn = shapes.iter().cycle().copied();
                 asks.each(PREPARED, || dataset.fan_out.hit(turn.next().unwrap_or(Shape::Direct), random))
             }
-            Self::SetAlgebra => asks.each(PREPARED, || dataset.algebra.question(random)),
+            Self::SetAlgebra => asks.each(PREPARED, || dataset.algebra.query(random)),
             Self::CacheHot => asks.distinct(HOT_KEYS),
             Self::CacheCold => asks.distinct(COLD_KEYS),
             Self::BulkCheck => asks.bulk(args.items(self), random),
@@ -170,7 +170,7 @@ pub(super) fn empty() -> Operation {
     Operation::new(Call::Health, &HealthRequest {}, Expected::Serving, 1)
 }
 
-/// What questions are made of.
+/// What queries are made of.
 #[derive(Clone, Copy)]
 struct WorkloadContext<'a> {
     dataset: &'a Dataset,
@@ -179,22 +179,17 @@ struct WorkloadContext<'a> {
 }
 
 impl WorkloadContext<'_> {
-    fn check(&self, question: &Question) -> Operation {
-        let request = question.to_check(self.consistency.clone());
-        Operation::new(Call::Check, &request, Expected::Decision(question.allowed), 1)
+    fn check(&self, query: &Query) -> Operation {
+        let request = query.to_check(self.consistency.clone());
+        Operation::new(Call::Check, &request, Expected::Decision(query.allowed), 1)
     }
 
-    fn each(&self, count: u64, mut ask: impl FnMut() -> Question) -> Arc<[Operation]> {
+    fn each(&self, count: u64, mut ask: impl FnMut() -> Query) -> Arc<[Operation]> {
         (0..count).map(|_| self.check(&ask())).collect()
     }
 
     /// Checks of documents of the flat part, as often as `picker` says.
-    fn checks(
-        &self,
-        count: u64,
-        mut ask: impl FnMut(u64) -> Question,
-        picker: &DistributionSampler,
-    ) -> Arc<[Operation]> {
+    fn checks(&self, count: u64, mut ask: impl FnMut(u64) -> Query, picker: &DistributionSampler) -> Arc<[Operation]> {
         let mut picks = StdRng::seed_from_u64(count);
         (0..count).map(|_| self.check(&ask(picker.pick(&mut picks)))).collect()
     }
@@ -205,7 +200,7 @@ impl WorkloadContext<'_> {
         (0..max_operations.min(flat.pairs())).map(|at| self.check(&flat.nth_pair(at))).collect()
     }
 
-    fn miss(&self, document: u64, random: &mut StdRng) -> Question {
+    fn miss(&self, document: u64, random: &mut StdRng) -> Query {
         if random.random() {
             self.dataset.flat.miss(document, random)
         } else {
@@ -213,7 +208,7 @@ impl WorkloadContext<'_> {
         }
     }
 
-    fn mixed(&self, document: u64, random: &mut StdRng) -> Question {
+    fn mixed(&self, document: u64, random: &mut StdRng) -> Query {
         match random.random_range(0..10) {
             0..6 => self.dataset.flat.hit(document, random),
             6..9 => self.dataset.nested.hit(self.args.depth, random),
@@ -225,7 +220,7 @@ impl WorkloadContext<'_> {
         let flat = &self.dataset.flat;
         let count = (PREPARED_ITEMS / items).max(16);
         let prepared = (0..count).map(|_| {
-            let questions: Vec<Question> = (0..items)
+            let queries: Vec<Query> = (0..items)
                 .map(|_| {
                     let document = random.random_range(0..flat.documents());
                     if random.random() { flat.hit(document, random) } else { flat.miss(document, random) }
@@ -233,10 +228,10 @@ impl WorkloadContext<'_> {
                 .collect();
             let request = CheckBulkPermissionsRequest {
                 consistency: Some(self.consistency.clone()),
-                items: questions.iter().map(Question::to_item).collect(),
+                items: queries.iter().map(Query::to_item).collect(),
                 with_tracing: false,
             };
-            let expected = Expected::Decisions(questions.iter().map(|question| question.allowed).collect());
+            let expected = Expected::Decisions(queries.iter().map(|query| query.allowed).collect());
             Operation::new(Call::BulkCheck, &request, expected, items)
         });
         prepared.collect()

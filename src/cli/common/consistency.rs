@@ -57,7 +57,7 @@ pub fn bare_zookie(text: &str) -> &str {
 }
 
 impl ConsistencyArgs {
-    /// Prepares `connection` for the question, if that is about the past.
+    /// Prepares `connection` for the query, if that is about the past.
     pub async fn ask(&self, connection: &ConnectionArgs) -> Result<ConnectionArgs, Failure> {
         self.time.ask(connection, self.zookie.as_deref().filter(|_| self.is_of_past_zookie())).await
     }

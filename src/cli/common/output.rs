@@ -167,9 +167,9 @@ fn write_note(line: &str) {
 }
 
 /// Asks the person at the terminal, on standard error. Any answer but yes means no.
-pub fn confirm(question: &str) -> Result<bool, Failure> {
+pub fn confirm(query: &str) -> Result<bool, Failure> {
     let mut errors = io::stderr();
-    let _ = write!(errors, "{} [y/N] ", printable(question)).and_then(|()| errors.flush());
+    let _ = write!(errors, "{} [y/N] ", printable(query)).and_then(|()| errors.flush());
     let mut answer = String::new();
     io::stdin()
         .lock()

@@ -1,4 +1,4 @@
-//! The flags of a question about the past.
+//! The flags of a query about the past.
 
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use futures::future::LocalBoxFuture;
 use quorate_core::model::TimestampMs;
 use quorate_validation::text_format::relationship_syntax::parse_time;
 
-use crate::connection::{ConnectionArgs, PastQuestion};
+use crate::connection::{ConnectionArgs, PastQuery};
 use crate::duration::parse_ago;
 use crate::failure::Failure;
 
@@ -32,8 +32,8 @@ pub struct ServedBackup {
     pub _server: Box<dyn Debug + Send + Sync>,
 }
 
-/// Serves a backup from a folder or a bucket, with the private keys in a file if it is encrypted. That takes a node's code, which
-/// the commands do without: the program hands it in.
+/// Serves a backup from a folder or a bucket, with the private keys in a file if it is encrypted. That takes a node's code,
+/// which the commands do without: the program hands it in.
 pub type BackupOpener =
     for<'a> fn(&'a Path, Option<&'a Path>, BackupChoice<'a>) -> LocalBoxFuture<'a, Result<ServedBackup, Failure>>;
 
@@ -66,7 +66,7 @@ pub fn parse_past_time(text: &str) -> Result<TimestampMs, &'static str> {
 }
 
 impl PastArgs {
-    /// The flags of a question to a cluster about this time.
+    /// The flags of a query to a cluster about this time.
     pub fn at(time: TimestampMs) -> Self {
         Self { at: Some(time), ..Self::default() }
     }
@@ -76,7 +76,7 @@ impl PastArgs {
         self.backup.is_some()
     }
 
-    /// Prepares `connection` for the question. `zookie` names its state, if it is declared to be about the past by that.
+    /// Prepares `connection` for the query. `zookie` names its state, if it is declared to be about the past by that.
     pub async fn ask(&self, connection: &ConnectionArgs, zookie: Option<&str>) -> Result<ConnectionArgs, Failure> {
         let choice = match (self.at, zookie) {
             (Some(time), _) => BackupChoice::Time(time),
@@ -93,7 +93,7 @@ impl PastArgs {
             Some(backup) => connection.redirected(backup.endpoint.clone(), backup.key.clone()),
             None => connection.clone(),
         };
-        Ok(connection.about_past(Arc::new(PastQuestion::new(self.at, backup))))
+        Ok(connection.about_past(Arc::new(PastQuery::new(self.at, backup))))
     }
 }
 

@@ -39,7 +39,7 @@ impl ValueSpeller {
         self.schema_for(&tuple.key.subject).await.map_or(Ok(()), |schema| spell_tuple(schema, tuple, dates))
     }
 
-    /// The subject of a question or a filter.
+    /// The subject of a query or a filter.
     pub(super) async fn subject(&self, mut subject: SubjectRef) -> Result<SubjectRef, Failure> {
         if let Some(schema) = self.schema_for(&subject).await {
             spell_subject(schema, &mut subject, None).map_err(Failure::new)?;

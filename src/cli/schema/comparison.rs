@@ -143,7 +143,8 @@ fn summary(members: &[ComparedMember]) -> Option<String> {
     let ((gain, may_gain), (loss, may_lose)) = (tally(|member| &member.gains), tally(|member| &member.losses));
     let count = Some(kept().count()).filter(|count| *count > WIDE_CHANGE)?;
     Some(format!(
-        "this reaches {count} permissions and relations: {gain} allow more, and {may_gain} may; {loss} deny what is allowed now, \
+        "this reaches {count} permissions and relations: {gain} allow more, and {may_gain} may; {loss} deny what is allowed \
+         now, \
          and {may_lose} may"
     ))
 }
@@ -189,7 +190,7 @@ fn example_lines(example: &Counterexample, words: &Direction) -> Vec<String> {
     let given = if relationships.is_empty() { "without any relationship" } else { "given" };
     let after =
         if example.after_deletions { " once the relationships are deleted that the write needs gone" } else { "" };
-    let mut lines = vec![format!("  {}{only}{after}, for example {}, {given}", words.certainly, example.question())];
+    let mut lines = vec![format!("  {}{only}{after}, for example {}, {given}", words.certainly, example.query())];
     for text in relationships {
         let remark = if example.unaccepted.contains(&text) { "   (the new schema does not accept it)" } else { "" };
         lines.push(format!("    {text}{remark}"));

@@ -16,7 +16,7 @@ pub(super) const NOTE_DIVIDER: &str = "; ";
 /// A proof with its notes and the proofs below it.
 #[derive(Debug)]
 pub struct ProofOutline<'a> {
-    /// The question, its verdict and its condition.
+    /// The query, its verdict and its condition.
     pub proof: &'a wire::Proof,
     /// First what led to the proof, then its own reasons.
     pub notes: Vec<Note<'a>>,

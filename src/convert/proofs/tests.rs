@@ -27,8 +27,8 @@ fn userset(text: &str) -> (ObjectRef, RelationName) {
     (ObjectRef::new(object_type, id).expect("valid"), RelationName::new(relation).expect("valid"))
 }
 
-fn proof(question: &str, verdict: Verdict, steps: Vec<Step>) -> Proof {
-    let (resource, permission) = userset(question);
+fn proof(query: &str, verdict: Verdict, steps: Vec<Step>) -> Proof {
+    let (resource, permission) = userset(query);
     let is_relation = permission.as_str() != "view";
     Proof { resource, permission, is_relation, verdict, condition: None, shown_before: false, steps }
 }
@@ -193,7 +193,7 @@ fn attributes_of_the_subject_are_not_shown() {
 
 #[test]
 fn nothing_of_another_type_is_left() {
-    let conditional = |question, steps| with_context(proof(question, Verdict::True, steps), r#"{"limit":"secret"}"#);
+    let conditional = |query, steps| with_context(proof(query, Verdict::True, steps), r#"{"limit":"secret"}"#);
     let back = proof("document:secret#viewer", Verdict::True, Vec::new());
     let members = vec![
         step(tuple("group:eng#member@user:secret", None), None),

@@ -18,7 +18,7 @@ pub(super) fn to_trace(explanation: &Explanation) -> Option<CheckDebugTrace> {
     Some(CheckDebugTrace { duration: explanation.duration, ..root })
 }
 
-/// The question and the result of a trace, without any reasons.
+/// The query and the result of a trace, without any reasons.
 pub(super) fn without_reasons(trace: CheckDebugTrace) -> CheckDebugTrace {
     let without_values = |info| CaveatEvalInfo { context: Some(prost_types::Struct::default()), ..info };
     CheckDebugTrace {

@@ -98,6 +98,6 @@ mod tests {
         assert!(told.is_unasked(6));
         told.ask(6);
         assert!(!told.is_unasked(5) && !told.is_unasked(6));
-        assert_eq!(told.decides_by(), 0, "a question is no answer");
+        assert_eq!(told.decides_by(), 0, "a query is no answer");
     }
 }

@@ -26,7 +26,7 @@ pub enum CheckError {
         definition: TypeName,
         name: RelationName,
     },
-    /// The question names an attribute, and a subject that is not a value of it.
+    /// The query names an attribute, and a subject that is not a value of it.
     #[error(
         "`{name}` is an attribute of `{definition}`, which only values can have; ask for a permission that uses it, or read \
          its relationships"
@@ -36,7 +36,7 @@ pub enum CheckError {
     WildcardResource { resource: ObjectRef },
     #[error("`{subject}` is a wildcard; a check needs the id of one subject")]
     WildcardSubject { subject: ObjectRef },
-    /// The answer would be about a subject that was suspended after the state of the question.
+    /// The answer would be about a subject that was suspended after the state of the query.
     #[error(
         "`{subject}` is suspended since {start}, and the request names an earlier state; ask again without the cursor \
          or the exact zookie"

@@ -25,7 +25,7 @@ const MAX_PARTS: usize = 100_000;
 pub enum ExpandError {
     /// A name is not in the schema, the resource is a wildcard, or nobody waits for the tree any more.
     #[error(transparent)]
-    Question(#[from] CheckError),
+    Query(#[from] CheckError),
     #[error(
         "`{object}#{relation}` leads back to itself, which a tree cannot show; remove the relationship that closes the \
          cycle, or check single subjects instead"
@@ -53,7 +53,7 @@ impl From<ExpandError> for Error {
     fn from(error: ExpandError) -> Self {
         let message = error.to_string();
         match error {
-            ExpandError::Question(error) => error.into(),
+            ExpandError::Query(error) => error.into(),
             ExpandError::Cycle { object, relation } => {
                 Self::new(ErrorCode::DepthExceeded, message).with("resource", object).with("permission", relation)
             }
@@ -333,8 +333,8 @@ mod tests {
         format!("{}#{}{body}", tree.object, tree.relation)
     }
 
-    fn expanded(bench: &Fixture, question: &str) -> Result<String, ExpandError> {
-        let (resource, name) = question.split_once('#').unwrap();
+    fn expanded(bench: &Fixture, query: &str) -> Result<String, ExpandError> {
+        let (resource, name) = query.split_once('#').unwrap();
         let now = bench.check_context.now.earliest;
         expand(
             &bench.plan,
@@ -397,7 +397,7 @@ mod tests {
         let bbb = "doc:one#bbb[user:amy]";
         let top = "folder:top#view+(folder:top#viewer[user:bob] folder:top#view+())";
         let sub = format!("folder:sub#view+(folder:sub#viewer[] folder:sub#view+({top}))");
-        for (question, expected) in [
+        for (query, expected) in [
             ("doc:one#aaa", aaa.to_owned()),
             ("doc:none#aaa", "doc:none#aaa[]".to_owned()),
             ("doc:one#single", format!("doc:one#single+({aaa})")),
@@ -407,7 +407,7 @@ mod tests {
             ("doc:one#every", "doc:one#every+(doc:one#every&(doc:one#every[] group:eng#member[user:eve]))".to_owned()),
             ("doc:none#every", "doc:none#every+(doc:none#every&())".to_owned()),
         ] {
-            assert_eq!(expanded(&bench, question).unwrap(), expected);
+            assert_eq!(expanded(&bench, query).unwrap(), expected);
         }
     }
 
@@ -436,7 +436,7 @@ mod tests {
     fn what_cannot_be_shown_is_an_error() {
         let bench = bench();
         assert!(matches!(expanded(&bench, "doc:two#arrow"), Err(ExpandError::Cycle { .. })));
-        assert!(matches!(expanded(&bench, "doc:one#nothing"), Err(ExpandError::Question(_))));
+        assert!(matches!(expanded(&bench, "doc:one#nothing"), Err(ExpandError::Query(_))));
         let chain = |length: usize| {
             let schema = SchemaText::with_users()
                 .definition("folder")

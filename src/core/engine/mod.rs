@@ -31,12 +31,12 @@ pub use explanation::{
     CallProof, CaveatProof, CaveatResult, Condition, Explanation, ExplanationLimits, Proof, Step, TupleProof, Verdict,
 };
 pub use filter::{
-    Column, ColumnNames, ColumnStorage, ColumnTest, ColumnType, Comparison, FilterError, FilterQuestion, Order,
+    Column, ColumnNames, ColumnStorage, ColumnTest, ColumnType, Comparison, FilterError, FilterQuery, Order,
     Placeholder, RowCondition, RowFilter, Sql, SqlDialect, SqlOptions, TableStorage, elasticsearch_query, filter,
     listed_types,
 };
 pub use lookup::{
     BatchContext, ExcludedSubject, FoundResource, FoundSubject, LookupBudget, LookupError, ResourceLookup,
-    ResourceQuestion, SubjectLookup, SubjectQuestion,
+    ResourceQuery, SubjectLookup, SubjectQuery,
 };
 pub use plan::Plan;

@@ -1,8 +1,8 @@
 //! The reference evaluator: computes, for every relation and permission of every object, the whole set of its subjects,
 //! each with its value in Kleene's three-valued logic.
 //!
-//! It shares neither code nor method with the engine: sets instead of questions, iteration instead of search, three
-//! values instead of two questions. A set says for each of its subjects whether it is certainly in the set or depends
+//! It shares neither code nor method with the engine: sets instead of queries, iteration instead of search, three
+//! values instead of two queries. A set says for each of its subjects whether it is certainly in the set or depends
 //! on conditions. Values are ordered (out, open, in), union takes the greater, intersection the lesser, and without
 //! exclusion the sets grow from nothing to the least fixpoint. Exclusion follows the well-founded semantics, computed
 //! by the alternating fixpoint (van Gelder, 1989): an overestimate of what is excluded gives an underestimate of all
@@ -51,7 +51,7 @@ type Subjects = BTreeMap<SubjectRef, Value>;
 type Sets = BTreeMap<Role, Subjects>;
 type Names = BTreeMap<(Role, SubjectRef), BTreeSet<String>>;
 
-/// What the reference says of one question.
+/// What the reference says of one query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Truth {
     /// The subject has the member.
@@ -72,7 +72,7 @@ pub struct ReferenceEvaluator {
 }
 
 impl ReferenceEvaluator {
-    /// Evaluates over the objects of `universe`, which has every object that a tuple or a question names. `tuples` has
+    /// Evaluates over the objects of `universe`, which has every object that a tuple or a query names. `tuples` has
     /// no expired ones.
     ///
     /// `strange` has the tuples that the schema does not accept, if any: none of these grants anything, but each still

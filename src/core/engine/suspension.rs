@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     CheckError, CheckItem, CheckOutcome, ExcludedSubject, ExpandedBody, ExpandedTree, Explanation, FoundSubject, Plan,
-    Proof, SubjectQuestion, Verdict,
+    Proof, SubjectQuery, Verdict,
 };
 use crate::model::{Decision, ObjectRef, SubjectRef, SuspendedSubjects, SuspensionStart, SuspensionStatus, TypeName};
 use crate::schema::Member;
@@ -14,7 +14,7 @@ use crate::schema::Member;
 pub(super) const DENIED: CheckOutcome =
     CheckOutcome { decision: Decision::Denied, reads: 0, caveat_steps: 0, evaluated: 0, holds_until: None };
 
-/// Since when the subject of a question is suspended, if it is. A userset never is.
+/// Since when the subject of a query is suspended, if it is. A userset never is.
 pub(super) fn since(
     suspended: &SuspendedSubjects,
     subject: &SubjectRef,
@@ -56,15 +56,15 @@ pub(super) fn explanation(plan: &Plan, item: &CheckItem, start: SuspensionStart)
 /// Removes the suspended from results of a lookup of subjects, and excludes them from the wildcard.
 pub(super) fn exclude_from_list(
     suspended: &SuspendedSubjects,
-    question: &SubjectQuestion,
+    query: &SubjectQuery,
     results: Vec<FoundSubject>,
 ) -> Result<Vec<FoundSubject>, CheckError> {
-    if question.subject_relation.is_some() || suspended.is_none() {
+    if query.subject_relation.is_some() || suspended.is_none() {
         return Ok(results);
     }
     let mut kept = Vec::with_capacity(results.len());
     for mut found in results {
-        let subject = ObjectRef { object_type: question.subject_type.clone(), object_id: found.id.clone() };
+        let subject = ObjectRef { object_type: query.subject_type.clone(), object_id: found.id.clone() };
         if found.id.is_wildcard() {
             let mut by_id: BTreeMap<_, _> = found.excluded.into_iter().map(|it| (it.id, it.missing)).collect();
             by_id.extend(of_type(suspended, &subject.object_type)?.into_iter().map(|it| (it.object_id, Vec::new())));
@@ -117,14 +117,14 @@ mod tests {
     use super::*;
     use crate::engine::testbed::{Fixture, SchemaText, computed, minus, object, relation_name, subject, type_name};
     use crate::engine::{
-        BatchContext, CancelToken, ExplanationLimits, LookupBudget, LookupError, ResourceLookup, ResourceQuestion,
+        BatchContext, CancelToken, ExplanationLimits, LookupBudget, LookupError, ResourceLookup, ResourceQuery,
         SubjectLookup, expand, explain,
     };
     use crate::model::{Revision, SubjectMap, SuspensionLookup, TimestampMs};
 
     const START: SuspensionStart = SuspensionStart { index: Revision::new(7), time: TimestampMs(1_796_119_200_500) };
 
-    /// One subject that was suspended after the state of the question.
+    /// One subject that was suspended after the state of the query.
     #[derive(Debug)]
     struct Later(ObjectRef);
 
@@ -167,14 +167,14 @@ mod tests {
     }
 
     fn resources(fixture: &Fixture, asked: &str) -> Result<Vec<String>, LookupError> {
-        let question = ResourceQuestion {
+        let query = ResourceQuery {
             resource_type: type_name("doc"),
             permission: relation_name("view"),
             subject: subject(asked),
         };
         let context = fixture.check_context.clone();
         let bounds = LookupBudget::default();
-        let mut lookup = ResourceLookup::new(&fixture.plan, question, context, TimestampMs(0), 0, bounds)?;
+        let mut lookup = ResourceLookup::new(&fixture.plan, query, context, TimestampMs(0), 0, bounds)?;
         let mut ids = Vec::new();
         while let Some(found) = lookup.next_batch(&fixture.plan, &*fixture.view, &BatchContext::default(), 10)? {
             ids.extend(found.iter().map(|found| found.id.to_string()));
@@ -187,10 +187,9 @@ mod tests {
     fn users(fixture: &Fixture, document: &str) -> Result<Vec<String>, LookupError> {
         let resource = object(document);
         let permission = relation_name("view");
-        let question =
-            SubjectQuestion { resource, permission, subject_type: type_name("user"), subject_relation: None };
+        let query = SubjectQuery { resource, permission, subject_type: type_name("user"), subject_relation: None };
         let mut lookup =
-            SubjectLookup::new(&fixture.plan, question, fixture.check_context.clone(), LookupBudget::default())?;
+            SubjectLookup::new(&fixture.plan, query, fixture.check_context.clone(), LookupBudget::default())?;
         let mut ids = Vec::new();
         while let Some(batch) = lookup.next_batch(&fixture.plan, &*fixture.view, &BatchContext::default())? {
             for found in batch {
@@ -214,7 +213,7 @@ mod tests {
         ];
         let fixture = suspended();
         fixture.expect(&cases);
-        let together = fixture.ask_bulk(&cases.map(|(question, _)| question)).into_iter().map(Result::unwrap);
+        let together = fixture.ask_bulk(&cases.map(|(query, _)| query)).into_iter().map(Result::unwrap);
         assert_eq!(together.collect::<Vec<_>>(), cases.map(|(_, allowed)| allowed));
         assert!(matches!(fixture.ask("doc:plan#edit@user:tom"), Err(CheckError::UnknownRelation { .. })));
     }

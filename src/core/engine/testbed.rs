@@ -241,32 +241,32 @@ impl Fixture {
     }
 
     /// `resource#permission@subject`: whether it is allowed. Panics on what is conditional.
-    pub(super) fn ask(&self, question: &str) -> Result<bool, CheckError> {
-        self.cost(question).map(|(allowed, _)| allowed)
+    pub(super) fn ask(&self, query: &str) -> Result<bool, CheckError> {
+        self.cost(query).map(|(allowed, _)| allowed)
     }
 
     /// The decision: `allowed`, `denied`, or the missing parameters.
-    pub(super) fn decide(&self, question: &str) -> Result<String, CheckError> {
-        Ok(match self.outcome(question)?.decision {
+    pub(super) fn decide(&self, query: &str) -> Result<String, CheckError> {
+        Ok(match self.outcome(query)?.decision {
             Decision::Allowed => "allowed".into(),
             Decision::Denied => "denied".into(),
             Decision::Conditional { missing } => missing.join(" "),
         })
     }
 
-    pub(super) fn outcome(&self, question: &str) -> Result<CheckOutcome, CheckError> {
-        let TupleKey { resource, relation, subject } = tuple(question);
+    pub(super) fn outcome(&self, query: &str) -> Result<CheckOutcome, CheckError> {
+        let TupleKey { resource, relation, subject } = tuple(query);
         check(&self.plan, &*self.view, &resource, &relation, &subject, &self.check_context, &self.budget)
     }
 
     /// The same with the number of reads.
-    pub(super) fn cost(&self, question: &str) -> Result<(bool, u64), CheckError> {
-        let outcome = self.outcome(question)?;
+    pub(super) fn cost(&self, query: &str) -> Result<(bool, u64), CheckError> {
+        let outcome = self.outcome(query)?;
         Ok((is_allowed(outcome.decision), outcome.reads))
     }
 
-    pub(super) fn ask_bulk(&self, questions: &[&str]) -> Vec<Result<bool, CheckError>> {
-        let items: Vec<CheckItem> = questions
+    pub(super) fn ask_bulk(&self, queries: &[&str]) -> Vec<Result<bool, CheckError>> {
+        let items: Vec<CheckItem> = queries
             .iter()
             .map(|text| {
                 let TupleKey { resource, relation, subject } = tuple(text);
@@ -278,18 +278,18 @@ impl Fixture {
         results.into_iter().map(|result| result.map(|outcome| is_allowed(outcome.decision))).collect()
     }
 
-    /// Each question with its answer as [`Fixture::decide`] gives it.
+    /// Each query with its answer as [`Fixture::decide`] gives it.
     #[track_caller]
     pub(super) fn expect_decisions(&self, cases: &[(&str, &str)]) {
-        for (question, expected) in cases {
-            assert_eq!(self.decide(question).unwrap(), *expected, "{question}");
+        for (query, expected) in cases {
+            assert_eq!(self.decide(query).unwrap(), *expected, "{query}");
         }
     }
 
     #[track_caller]
     pub(super) fn expect(&self, cases: &[(&str, bool)]) {
-        for (question, allowed) in cases {
-            assert_eq!(self.ask(question).unwrap(), *allowed, "{question}");
+        for (query, allowed) in cases {
+            assert_eq!(self.ask(query).unwrap(), *allowed, "{query}");
         }
     }
 }

@@ -153,7 +153,7 @@ impl SourceFindings {
     }
 }
 
-/// Whether `gone` of `all` rows of a source may be removed without a question: up to 5 % of them; and up to five rows, if
+/// Whether `gone` of `all` rows of a source may be removed without a query: up to 5 % of them; and up to five rows, if
 /// more than half remain, since 5 % of a small source is less than a row.
 pub fn may_remove_rows(gone: u64, all: u64) -> bool {
     const FEW: u64 = 5;

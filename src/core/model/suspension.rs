@@ -1,7 +1,7 @@
-//! Suspended subjects: every question about one is denied, whatever relationships say.
+//! Suspended subjects: every query about one is denied, whatever relationships say.
 //!
-//! Only the subject of a question is compared with the suspensions. Relationships are never filtered: without the one that bans it, a suspended
-//! subject would get what `viewer - banned` gives to `user:*`.
+//! Only the subject of a query is compared with the suspensions. Relationships are never filtered: without the one that bans
+//! it, a suspended subject would get what `viewer - banned` gives to `user:*`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ impl fmt::Display for SuspensionStart {
     }
 }
 
-/// How a suspension concerns the state that a question is asked in.
+/// How a suspension concerns the state that a query is asked in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SuspensionStatus {
     /// The subject is suspended in that state: the answer is a denial.

@@ -240,7 +240,7 @@ impl SuspensionHistory {
         touched.into_iter().map(update).collect()
     }
 
-    /// Who is suspended in `store` in the state `at`. With `refuses_later`, questions about those who are suspended now
+    /// Who is suspended in `store` in the state `at`. With `refuses_later`, queries about those who are suspended now
     /// and were not then have no answer.
     pub fn subjects(&self, store: StoreId, at: Revision, refuses_later: bool) -> SuspendedSubjects {
         if self.has_any_from(store, at) {

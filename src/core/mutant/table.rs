@@ -77,9 +77,9 @@ mutants! {
         TrailSkipsEntry,
         /// The log that a node gives to a continuous backup lacks one entry in fifty.
         BackupSkipsEntry,
-        /// Decisions are cached by question only: the key lacks the index that they were made at.
+        /// Decisions are cached by query only: the key lacks the index that they were made at.
         CacheWithoutIndex,
-        /// Each question of a bulk check is answered from a snapshot of its own.
+        /// Each query of a bulk check is answered from a snapshot of its own.
         MixedSnapshots,
         /// The applied index is on disk before the data of that index.
         IndexBeforeData,
@@ -261,7 +261,8 @@ mutants! {
         PointGivenUpLate,
         /// A node confirms later entries for a point that has not confirmed the last one that concerns it.
         PointSpokenForEarly,
-        /// A point forwards a query about relations that it does not hold without full consistency, although no write waited for it.
+        /// A point forwards a query about relations that it does not hold without full consistency, although no write waited
+        /// for it.
         PointAsksWhoIsBehind,
         /// A relay confirms an index before its downstream points did.
         RelayConfirmsAlone,

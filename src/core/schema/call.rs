@@ -47,6 +47,6 @@ pub struct AttributeRef {
 pub enum AttributeHolder {
     /// The object whose definition has the permission.
     Object,
-    /// The subject in the question. A userset has no attributes.
+    /// The subject in the query. A userset has no attributes.
     Subject,
 }

@@ -198,7 +198,7 @@ pub(super) fn met_from<'a>(schema: &'a Schema, starts: impl IntoIterator<Item = 
                         for read in call.attributes() {
                             match read.holder {
                                 AttributeHolder::Object => next.push((&definition.name, &read.name)),
-                                // A question can name a subject of any type.
+                                // A query can name a subject of any type.
                                 AttributeHolder::Subject => {
                                     let attributes = attributes.get_or_insert_with(|| AttributeIndex::of(schema));
                                     next.extend(attributes.take_holders(&read.name).map(|of| (of, &read.name)));
@@ -302,7 +302,7 @@ mod tests {
         }
     }
 
-    /// What SpiceDB 1.54 answered for the same questions.
+    /// What SpiceDB 1.54 answered for the same queries.
     #[test]
     fn what_can_be_computed_from_a_subject_is_what_spicedb_finds() {
         let schema = spicedb::parse(SCHEMA).expect("valid");

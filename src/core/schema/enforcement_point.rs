@@ -215,7 +215,7 @@ type Document
     }
 
     #[test]
-    fn a_question_has_one_text() {
+    fn a_query_has_one_text() {
         for text in ["doc", "doc#view", "org/doc#view", "Document#can-view"] {
             assert_eq!(text.parse::<Question>().map(|question| question.to_string()).as_deref(), Ok(text));
         }
@@ -230,7 +230,7 @@ type Document
     }
 
     #[test]
-    fn a_key_is_for_some_questions_about_its_types() {
+    fn a_key_is_for_some_queries_about_its_types() {
         let type_name = TypeName::new("document").expect("valid");
         let bounds = PointLimits { types: Some(Arc::from([type_name])), ..PointLimits::default() };
         let check = |texts: &[&str]| {

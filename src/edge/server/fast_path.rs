@@ -138,8 +138,8 @@ mod tests {
     #[tokio::test]
     async fn the_answer_is_that_of_the_router_and_a_key_is_checked_for_each_call() {
         const CHECK: &str = "/authzed.api.v1.PermissionsService/CheckPermission";
-        let questions = vec!["document#view".parse().expect("valid")];
-        let edge = Edge::connect(Settings::new("test", questions, Node::start().await.endpoints)).expect("it begins");
+        let queries = vec!["document#view".parse().expect("valid")];
+        let edge = Edge::connect(Settings::new("test", queries, Node::start().await.endpoints)).expect("it begins");
         let ring = Arc::new(Ring::default());
         let keys = Keys::new(&[], Some(Arc::clone(&ring) as Arc<dyn Keyring>));
         let checks = Checks::new(Permissions { shared: Arc::clone(&edge.shared) });
@@ -157,7 +157,7 @@ mod tests {
             assert_eq!((status.to_str().expect("a number"), is_direct), expected, "{path} {key}");
             assert_eq!(ask(&router, path, key).await, (status, false), "{path} {key}");
         }
-        // A key without limits has a binding, too: the question gets as far as the edge, which has no state yet.
+        // A key without limits has a binding, too: the query gets as far as the edge, which has no state yet.
         let object = |of: &str| Some(ObjectReference { object_type: of.to_owned(), object_id: "a".to_owned() });
         let mut check = tonic::Request::new(CheckPermissionRequest {
             resource: object("document"),

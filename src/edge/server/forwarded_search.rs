@@ -2,7 +2,7 @@
 
 use futures::FutureExt as _;
 use quorate_core::caveat::CaveatContext;
-use quorate_core::engine::{ResourceQuestion, SubjectQuestion};
+use quorate_core::engine::{ResourceQuery, SubjectQuery};
 use quorate_core::model::TypeName;
 use quorate_gate::{FoundObjects, Freshness, Page, PagedLookup};
 use quorate_wire::authzed::v1::{LookupResourcesRequest, LookupSubjectsRequest};
@@ -28,7 +28,7 @@ pub(super) fn is_of_node(page: &Page) -> bool {
 
 /// The lookup for one page of a search. `send` is [`resource_page`] or [`subject_page`].
 pub(super) fn search<'a, Q>(
-    question: Q,
+    query: Q,
     context: CaveatContext,
     page: &'a Page,
     freshness: &'a Freshness,
@@ -36,7 +36,7 @@ pub(super) fn search<'a, Q>(
 ) -> Lookup<'a, PagedLookup<Q>, FoundObjects> {
     let token = page.token.as_deref().and_then(|token| token.strip_prefix(NODE_TOKEN_PREFIX)).map(str::to_owned);
     let consistency = forwarded_consistency(freshness.consistency());
-    let message = PagedLookup { question, context, page: Page { limit: page.limit, token }, consistency };
+    let message = PagedLookup { query, context, page: Page { limit: page.limit, token }, consistency };
     Lookup { front: Front::Gateway(freshness), paging: Paging::Search(page), message, send }
 }
 
@@ -48,7 +48,7 @@ pub(super) fn relay_page(mut found: FoundObjects) -> FoundObjects {
 }
 
 /// Asks a node for a page of resources.
-pub(super) fn resource_page(channel: Channel, request: Request<PagedLookup<ResourceQuestion>>) -> NodePage {
+pub(super) fn resource_page(channel: Channel, request: Request<PagedLookup<ResourceQuery>>) -> NodePage {
     let (metadata, extensions, lookup) = request.into_parts();
     let call = move |message: LookupResourcesRequest| {
         let request = Request::from_parts(metadata, extensions, message);
@@ -59,7 +59,7 @@ pub(super) fn resource_page(channel: Channel, request: Request<PagedLookup<Resou
 }
 
 /// Asks a node for a page of subjects.
-pub(super) fn subject_page(channel: Channel, request: Request<PagedLookup<SubjectQuestion>>) -> NodePage {
+pub(super) fn subject_page(channel: Channel, request: Request<PagedLookup<SubjectQuery>>) -> NodePage {
     let (metadata, extensions, lookup) = request.into_parts();
     let call = move |message: LookupSubjectsRequest| {
         let request = Request::from_parts(metadata.clone(), extensions.clone(), message);

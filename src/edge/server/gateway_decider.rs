@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use http::HeaderMap;
 use quorate_core::caveat::CaveatContext;
-use quorate_core::engine::{CheckItem, ResourceQuestion, SubjectQuestion};
+use quorate_core::engine::{CheckItem, ResourceQuery, SubjectQuery};
 use quorate_core::model::{Decision, EnforcementMode, Language, ObjectRef, RelationName, TypeName};
 use quorate_core::schema::Member;
 use quorate_gate::{
-    Answer, Answers, Cause, Decide, DecisionError, FoundObjects, GateDecision, OriginalRequest, Page, QuestionContext,
+    Answer, Answers, Cause, Decide, DecisionError, FoundObjects, GateDecision, OriginalRequest, Page, QueryContext,
     limit_context,
 };
 
@@ -16,7 +16,7 @@ use super::forwarded_search::{relay_page, resource_page, search, subject_page};
 use super::handlers::{self, Front, LookupResult};
 use super::keys;
 use super::pagination::part;
-use crate::call_record::note_gateway_question;
+use crate::call_record::note_gateway_query;
 use crate::forwarding::ForwardError;
 use crate::shared::Shared;
 use crate::state::State;
@@ -67,7 +67,7 @@ impl Decide for GatewayDecider {
     }
 
     fn language(&self) -> Language {
-        // While the edge loads, every question must get as far as the error that says so. SpiceDB's rules escape ids, and
+        // While the edge loads, every query must get as far as the error that says so. SpiceDB's rules escape ids, and
         // so refuse none.
         self.0.state.load().as_deref().map_or(Language::Spicedb, State::language)
     }
@@ -80,37 +80,32 @@ impl Decide for GatewayDecider {
         self.0.note_gate_decision(original, decision);
     }
 
-    async fn check(&self, question: CheckItem, asking: &QuestionContext<'_>) -> Result<Answer, DecisionError> {
-        note_gateway_question(&question, asking.headers);
-        let response = handlers::check(&self.0, &question, Front::Gateway(&asking.freshness)).await;
+    async fn check(&self, query: CheckItem, asking: &QueryContext<'_>) -> Result<Answer, DecisionError> {
+        note_gateway_query(&query, asking.headers);
+        let response = handlers::check(&self.0, &query, Front::Gateway(&asking.freshness)).await;
         let answer = Answer::try_from(response.map_err(unanswered)?)?;
-        self.compare(&question, &answer, asking.headers);
+        self.compare(&query, &answer, asking.headers);
         Ok(answer)
     }
 
-    async fn check_all(
-        &self,
-        questions: Vec<CheckItem>,
-        asking: &QuestionContext<'_>,
-    ) -> Result<Answers, DecisionError> {
-        let response = handlers::check_bulk(&self.0, questions, Front::Gateway(&asking.freshness)).await;
+    async fn check_all(&self, queries: Vec<CheckItem>, asking: &QueryContext<'_>) -> Result<Answers, DecisionError> {
+        let response = handlers::check_bulk(&self.0, queries, Front::Gateway(&asking.freshness)).await;
         let Answers { decisions, zookie } = Answers::from(response.map_err(unanswered)?);
         Ok(Answers { decisions: decisions.into_iter().map(|decision| decision.map_err(relayed)).collect(), zookie })
     }
 
     async fn resources(
         &self,
-        question: ResourceQuestion,
+        query: ResourceQuery,
         context: CaveatContext,
         page: Page,
-        asking: &QuestionContext<'_>,
+        asking: &QueryContext<'_>,
     ) -> Result<FoundObjects, DecisionError> {
-        let lookup = search(question.clone(), context.clone(), &page, &asking.freshness, resource_page);
-        let mut found =
-            match handlers::lookup_resources(&self.0, question, context, lookup).await.map_err(unanswered)? {
-                LookupResult::Local(found) => found,
-                LookupResult::Forwarded(found) => return Ok(relay_page(found)),
-            };
+        let lookup = search(query.clone(), context.clone(), &page, &asking.freshness, resource_page);
+        let mut found = match handlers::lookup_resources(&self.0, query, context, lookup).await.map_err(unanswered)? {
+            LookupResult::Local(found) => found,
+            LookupResult::Forwarded(found) => return Ok(relay_page(found)),
+        };
         found.all.retain(|found| found.decision == Decision::Allowed);
         let zookie = found.zookie.encode();
         let (found, next) = part(found, &page, |found| &found.id)?;
@@ -120,13 +115,13 @@ impl Decide for GatewayDecider {
 
     async fn subjects(
         &self,
-        question: SubjectQuestion,
+        query: SubjectQuery,
         context: CaveatContext,
         page: Page,
-        asking: &QuestionContext<'_>,
+        asking: &QueryContext<'_>,
     ) -> Result<FoundObjects, DecisionError> {
-        let lookup = search(question.clone(), context.clone(), &page, &asking.freshness, subject_page);
-        let mut found = match handlers::lookup_subjects(&self.0, question, context, lookup).await.map_err(unanswered)? {
+        let lookup = search(query.clone(), context.clone(), &page, &asking.freshness, subject_page);
+        let mut found = match handlers::lookup_subjects(&self.0, query, context, lookup).await.map_err(unanswered)? {
             LookupResult::Local(found) => found,
             LookupResult::Forwarded(found) => return Ok(relay_page(found)),
         };
@@ -144,7 +139,7 @@ impl Decide for GatewayDecider {
         Ok(answer)
     }
 
-    async fn permissions(&self, of: &TypeName, _: &QuestionContext<'_>) -> Result<Vec<RelationName>, DecisionError> {
+    async fn permissions(&self, of: &TypeName, _: &QueryContext<'_>) -> Result<Vec<RelationName>, DecisionError> {
         keys::binding_for(keys::SCHEMA)?;
         let found = self.0.answer(|state| {
             let definition = state.schema().definitions.get(of);

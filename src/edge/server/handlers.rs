@@ -9,7 +9,7 @@ use quorate_convert::{
     ProofForm, ProofRecipient, RequiredFreshness, from_decision, from_missing, to_decision, to_rpc_status,
 };
 use quorate_core::caveat::CaveatContext;
-use quorate_core::engine::{CheckItem, FoundResource, FoundSubject, ResourceQuestion, SubjectQuestion};
+use quorate_core::engine::{CheckItem, FoundResource, FoundSubject, ResourceQuery, SubjectQuery};
 use quorate_core::model::{Decision, Error, ErrorCode, KeyBinding, TypeName, limits};
 use quorate_gate::{Freshness as GatewayFreshness, Page, bulk_check_request, bulk_decision, check_request};
 use quorate_wire::authzed::v1::check_bulk_permissions_pair::Response as PairResponse;
@@ -223,27 +223,27 @@ pub(super) enum LookupResult<T, A> {
 
 pub(super) async fn lookup_resources<M: Clone, A>(
     shared: &Arc<Shared>,
-    question: ResourceQuestion,
+    query: ResourceQuery,
     context: CaveatContext,
     lookup: Lookup<'_, M, A>,
 ) -> Result<LookupResult<FoundResource, A>, ForwardError> {
-    let resource_type = question.resource_type.clone();
+    let resource_type = query.resource_type.clone();
     keys::require(keys::RESOURCES, [&resource_type])?;
     lookup.front.limit_context(&context)?;
-    let found = shared.resources(question, context, &lookup.freshness()).await;
+    let found = shared.resources(query, context, &lookup.freshness()).await;
     lookup.finish(shared, &resource_type, found).await
 }
 
 pub(super) async fn lookup_subjects<M: Clone, A>(
     shared: &Arc<Shared>,
-    question: SubjectQuestion,
+    query: SubjectQuery,
     context: CaveatContext,
     lookup: Lookup<'_, M, A>,
 ) -> Result<LookupResult<FoundSubject, A>, ForwardError> {
-    let resource_type = question.resource.object_type.clone();
+    let resource_type = query.resource.object_type.clone();
     keys::require(keys::SUBJECTS, [&resource_type])?;
     lookup.front.limit_context(&context)?;
-    let found = shared.subjects(question, context, &lookup.freshness()).await;
+    let found = shared.subjects(query, context, &lookup.freshness()).await;
     lookup.finish(shared, &resource_type, found).await
 }
 

@@ -1,4 +1,4 @@
-//! The keys that may ask an edge, and what their questions are limited to.
+//! The keys that may ask an edge, and what their queries are limited to.
 //!
 //! Deciders are shared by all requests, and do not see their keys. So the binding of a key belongs to the task that
 //! serves its request, from the admission until the answer begins.
@@ -24,7 +24,7 @@ use crate::keyring::Keyring;
 /// A separate header for gateways, whose requests contain the credentials of somebody else.
 pub(super) static KEY: HeaderName = HeaderName::from_static("quorate-key");
 
-/// The calls that questions count as, in any protocol.
+/// The calls that queries count as, in any protocol.
 pub(super) const CHECK: &str = "authzed.api.v1.PermissionsService/CheckPermission";
 pub(super) const CHECKS: &str = "authzed.api.v1.PermissionsService/CheckBulkPermissions";
 pub(super) const RESOURCES: &str = "authzed.api.v1.PermissionsService/LookupResources";
@@ -55,7 +55,7 @@ pub(super) fn require<'t>(call: &str, types: impl IntoIterator<Item = &'t TypeNa
     binding.inspect_err(|_| note_refusal())
 }
 
-/// The keys that may ask questions.
+/// The keys that may ask queries.
 #[derive(Debug, Clone)]
 pub(super) struct Keys {
     /// The keys of `--client-key`; `None` if there are none.

@@ -1,4 +1,4 @@
-//! The metadata of questions, which are headers over HTTP. Those that only a node supports are refused: ignoring them
+//! The metadata of queries, which are headers over HTTP. Those that only a node supports are refused: ignoring them
 //! would change an answer.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -9,13 +9,13 @@ use quorate_core::model::{Error, ErrorCode, Language};
 use super::keys::KEY;
 use crate::shared::Shared;
 
-/// The prefix of the cluster's own metadata, which change the meaning of a question.
+/// The prefix of the cluster's own metadata, which change the meaning of a query.
 const OWN: &str = "quorate-";
 /// The header that names a model, in stores of OpenFGA's.
 const MODEL: &str = "openfga-authorization-model-id";
 
-/// Checks that an edge supports the metadata of a question: its key, its actor, its store if that is the edge's own, and those that
-/// `protocol` adds.
+/// Checks that an edge supports the metadata of a query: its key, its actor, its store if that is the edge's own, and those
+/// that `protocol` adds.
 pub(crate) fn check(shared: &Shared, headers: &HeaderMap, protocol: &[HeaderName]) -> Result<(), Error> {
     let is_supported = |name: &HeaderName, value: &HeaderValue| {
         !name.as_str().starts_with(OWN)
@@ -28,20 +28,20 @@ pub(crate) fn check(shared: &Shared, headers: &HeaderMap, protocol: &[HeaderName
         None => Ok(()),
         Some((name, _)) if name == STORE_METADATA => {
             const MESSAGE: &str = "this edge follows another store than `quorate-store` names, or was started without \
-                                   --store; send this question to a node";
+                                   --store; send this query to a node";
             Err(Error::new(ErrorCode::Unsupported, MESSAGE))
         }
         Some((name, _)) => {
-            let message = format!("an edge does not support the metadata `{name}`; send this question to a node");
+            let message = format!("an edge does not support the metadata `{name}`; send this query to a node");
             Err(Error::new(ErrorCode::Unsupported, message))
         }
     }
 }
 
-/// Checks that a question of AuthZEN, for a store of this language, does not name a model: an edge has only the latest one.
+/// Checks that a query of AuthZEN, for a store of this language, does not name a model: an edge has only the latest one.
 pub(super) fn check_model(language: Language, headers: &HeaderMap) -> Result<(), Error> {
     const MESSAGE: &str = "an edge only uses the latest model; omit the header Openfga-Authorization-Model-Id, or \
-                           send this question to a node";
+                           send this query to a node";
     let is_named = headers.get_all(MODEL).iter().any(|model| !model.is_empty());
     match language {
         Language::Openfga if is_named => Err(Error::new(ErrorCode::Unsupported, MESSAGE)),
@@ -60,7 +60,7 @@ mod tests {
     use crate::testing::Node;
 
     #[tokio::test]
-    async fn a_question_may_name_the_store_that_the_edge_follows() {
+    async fn a_query_may_name_the_store_that_the_edge_follows() {
         for (own, named, expected) in [
             (None, "default", true),
             (None, "acme", false),

@@ -1,4 +1,4 @@
-//! The services of an edge: the read-only checks and lookups of `authzed.api.v1`, the questions of gateways, and its
+//! The services of an edge: the read-only checks and lookups of `authzed.api.v1`, the queries of gateways, and its
 //! health and metrics. `downstream` serves the edges that follow this one.
 
 mod fast_path;

@@ -75,9 +75,9 @@ mod tests {
 
     use http::HeaderMap;
     use quorate_core::caveat::CaveatContext;
-    use quorate_core::engine::ResourceQuestion;
+    use quorate_core::engine::ResourceQuery;
     use quorate_core::model::{KeyBinding, RelationName, SubjectRef, TypeName};
-    use quorate_gate::{Decide as _, FoundObjects, Freshness, QuestionContext};
+    use quorate_gate::{Decide as _, FoundObjects, Freshness, QueryContext};
     use quorate_wire::quorate::v1::Progress;
     use quorate_wire::quorate::v1::follow_response::Message;
 
@@ -90,15 +90,15 @@ mod tests {
 
     /// The documents that tom can view, one on each page.
     async fn documents(edge: &Edge, token: Option<String>) -> Result<FoundObjects, DecisionError> {
-        let question = ResourceQuestion {
+        let query = ResourceQuery {
             resource_type: TypeName::new("document").expect("valid"),
             permission: RelationName::new("view").expect("valid"),
             subject: SubjectRef::new("user", "tom", "").expect("valid"),
         };
         let headers = HeaderMap::new();
-        let asking = QuestionContext { freshness: Freshness::Fast, headers: &headers };
+        let asking = QueryContext { freshness: Freshness::Fast, headers: &headers };
         let decider = GatewayDecider(Arc::clone(&edge.shared));
-        let page = decider.resources(question, CaveatContext::new(), Page { limit: Some(1), token }, &asking);
+        let page = decider.resources(query, CaveatContext::new(), Page { limit: Some(1), token }, &asking);
         with_binding(KeyBinding::unlimited(), page).await
     }
 

@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderName};
 use prost::bytes::Bytes;
 use quorate_convert::{
     ProofForm, RequiredFreshness, encode_batch, encode_found_resource, encode_found_subject, is_of_known_objects,
-    to_check_item, to_check_items, to_resource_question, to_status, to_subject_question, with_known_objects,
+    to_check_item, to_check_items, to_resource_query, to_status, to_subject_query, with_known_objects,
 };
 use quorate_core::model::{Error, ErrorCode, limits};
 use quorate_gate::authzen::{CONSISTENCY, ZOOKIE};
@@ -42,7 +42,7 @@ pub(crate) struct Permissions {
 }
 
 fn refuse_unsupported<T>() -> Result<T, Status> {
-    const MESSAGE: &str = "an edge only answers questions; send this call to a node of the cluster";
+    const MESSAGE: &str = "an edge only answers queries; send this call to a node of the cluster";
     Err(to_status(Error::new(ErrorCode::Unsupported, MESSAGE)))
 }
 
@@ -184,7 +184,7 @@ impl PermissionsService for Permissions {
         request: Request<LookupResourcesRequest>,
     ) -> Result<Response<Self::LookupResourcesStream>, Status> {
         let (request, required) = self.message(request, |message| &mut message.consistency)?;
-        let (question, context) = to_resource_question(self.shared.language(), &request).map_err(to_status)?;
+        let (query, context) = to_resource_query(self.shared.language(), &request).map_err(to_status)?;
         let has_cursor = request.optional_cursor.is_some();
         let lookup = Lookup {
             front: Front::Grpc { required: &required, trace: None },
@@ -192,7 +192,7 @@ impl PermissionsService for Permissions {
             message: NodeLookup::new(request, |message| &mut message.consistency, has_cursor, &required),
             send: send_resources,
         };
-        match handlers::lookup_resources(&self.shared, question, context, lookup).await? {
+        match handlers::lookup_resources(&self.shared, query, context, lookup).await? {
             LookupResult::Local(ListResult { all, zookie, .. }) => {
                 let zookie = zookie.encode();
                 Ok(listed(encode_batch(all, |it, out| encode_found_resource(&zookie, &it.id, &it.decision, None, out))))
@@ -209,8 +209,7 @@ impl PermissionsService for Permissions {
         request: Request<LookupSubjectsRequest>,
     ) -> Result<Response<Self::LookupSubjectsStream>, Status> {
         let (request, required) = self.message(request, |message| &mut message.consistency)?;
-        let (question, context, wildcards) =
-            to_subject_question(self.shared.language(), &request).map_err(to_status)?;
+        let (query, context, wildcards) = to_subject_query(self.shared.language(), &request).map_err(to_status)?;
         let has_cursor = request.optional_cursor.is_some();
         let lookup = Lookup {
             front: Front::Grpc { required: &required, trace: None },
@@ -218,7 +217,7 @@ impl PermissionsService for Permissions {
             message: NodeLookup::new(request, |message| &mut message.consistency, has_cursor, &required),
             send: send_subjects,
         };
-        match handlers::lookup_subjects(&self.shared, question, context, lookup).await? {
+        match handlers::lookup_subjects(&self.shared, query, context, lookup).await? {
             LookupResult::Local(ListResult { all, zookie, .. }) => {
                 let zookie = zookie.encode();
                 let wanted = all.into_iter().filter(|found| wildcards || !found.id.is_wildcard());

@@ -31,7 +31,7 @@ use crate::shared::Shared;
 
 /// The call of Envoy.
 const ENVOY: &str = "envoy.service.auth.v3.Authorization/Check";
-/// The questions, each with the end of its path in AuthZEN. On a node, these appear as the same calls.
+/// The queries, each with the end of its path in AuthZEN. On a node, these appear as the same calls.
 const METHODS: [(&str, &str); 4] =
     [(CHECK, "/evaluation"), (CHECKS, "/evaluations"), (RESOURCES, "/search/resource"), (SUBJECTS, "/search/subject")];
 

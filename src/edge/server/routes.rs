@@ -46,7 +46,7 @@ pub struct EdgeServices {
     pub keys: Vec<String>,
     /// Further keys, and the keys of edges that may follow this one; `None` if no edge may follow.
     pub keyring: Option<Arc<dyn Keyring>>,
-    /// The rules that convert a request to an application to a question; `None` if no gateway asks.
+    /// The rules that convert a request to an application to a query; `None` if no gateway asks.
     pub rules: Option<Arc<ReloadableRules>>,
     /// Where an HTTP gateway puts the original request.
     pub origin: Origin,
@@ -90,16 +90,16 @@ fn services(shared: &Arc<Shared>, enabled: &EdgeServices, address: Option<Public
     let mut http = Router::new().route("/metrics", get(metrics)).with_state(watched.clone());
     if let (Some(gate), Some(rules)) = (gate, &enabled.rules) {
         grpc = grpc.add_service(ExtAuthz::new(Arc::clone(&gate)));
-        let questions = authzen::router(Arc::new(decider), Arc::clone(rules));
-        let questions = questions.route_layer(middleware::from_fn_with_state(Arc::clone(shared), only_answerable));
-        let of_store = Router::new().nest("/stores/{store}", questions.clone());
+        let queries = authzen::router(Arc::new(decider), Arc::clone(rules));
+        let queries = queries.route_layer(middleware::from_fn_with_state(Arc::clone(shared), only_answerable));
+        let of_store = Router::new().nest("/stores/{store}", queries.clone());
         let of_store = of_store.route_layer(middleware::from_fn_with_state(Arc::clone(shared), only_followed));
-        http = http.merge(questions).merge(of_store);
+        http = http.merge(queries).merge(of_store);
         http = http.merge(forward_auth::router(gate, enabled.origin));
     }
     let health = Routes::new(HealthServer::new(HealthService(Arc::clone(shared)))).into_axum_router().reset_fallback();
     let grpc = grpc.into_axum_router().layer(middleware::from_fn(only_grpc));
-    // A follower receives everything that the edge holds, so a key for questions is not enough.
+    // A follower receives everything that the edge holds, so a key for queries is not enough.
     let downstream =
         DownstreamService { shared: Arc::clone(shared), keyring: enabled.keyring.clone(), key: presented_key };
     let downstream = EdgeServiceServer::new(downstream).max_decoding_message_size(limits::MESSAGE_BYTES);
@@ -127,7 +127,7 @@ async fn only_grpc(request: Request, next: Next) -> Response {
     }
 }
 
-/// Refuses questions of AuthZEN with headers that only a node supports, and all questions while the edge loads: it does
+/// Refuses queries of AuthZEN with headers that only a node supports, and all queries while the edge loads: it does
 /// not know yet which names its store can have, and the answer about an impossible name is a denial.
 async fn only_answerable(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
     let headers = request.headers();
@@ -142,7 +142,7 @@ async fn only_answerable(State(shared): State<Arc<Shared>>, request: Request, ne
     }
 }
 
-/// Refuses questions of AuthZEN whose path names another store than the edge follows.
+/// Refuses queries of AuthZEN whose path names another store than the edge follows.
 async fn only_followed(
     State(shared): State<Arc<Shared>>,
     Path(store): Path<String>,
@@ -205,8 +205,8 @@ mod tests {
 
     /// The responses of an edge without a lease.
     async fn answers(origin: Origin, asked: &[(&str, &str)]) -> Vec<u16> {
-        let questions = vec!["document#view".parse().expect("valid")];
-        let settings = Settings::new("test", questions, Node::start().await.endpoints);
+        let queries = vec!["document#view".parse().expect("valid")];
+        let settings = Settings::new("test", queries, Node::start().await.endpoints);
         let edge = Edge::connect(settings).expect("it begins");
         let text = "[[rule]]\npath = \"/open\"\nopen = true\n";
         let rules = Arc::new(Rules::read("rules.toml", text).expect("valid"));
@@ -245,7 +245,7 @@ mod tests {
     #[tokio::test]
     async fn authzen_answers_only_for_the_own_store_and_describes_itself_to_everybody() {
         // A name that only stores of OpenFGA's models can have.
-        const QUESTION: &str = r#"{"subject": {"type": "user", "id": "tom"}, "action": {"name": "view"},
+        const QUERY: &str = r#"{"subject": {"type": "user", "id": "tom"}, "action": {"name": "view"},
             "resource": {"type": "Document", "id": "a"}}"#;
         let endpoints =
             ClusterEndpoints { store: Some(MetadataValue::from_static("acme")), ..Node::start().await.endpoints };
@@ -267,13 +267,13 @@ mod tests {
             ("quorate-max-staleness", "1s", 400),
         ] {
             let request = http::Request::post("/access/v1/evaluation").header("quorate-key", "key").header(name, value);
-            let request = request.header("content-type", "application/json").body(Body::from(QUESTION));
+            let request = request.header("content-type", "application/json").body(Body::from(QUERY));
             assert_eq!(ask(request.expect("valid")).await, expected, "{name}: {value}");
         }
         for (store, expected) in [("acme", 503), ("other", 404)] {
             let request = http::Request::post(format!("/stores/{store}/access/v1/evaluation"));
             let request = request.header("quorate-key", "key").header("content-type", "application/json");
-            assert_eq!(ask(request.body(Body::from(QUESTION)).expect("valid")).await, expected, "{store}");
+            assert_eq!(ask(request.body(Body::from(QUERY)).expect("valid")).await, expected, "{store}");
         }
         let of_store = format!("{}/stores/acme", authzen::CONFIGURATION);
         for (path, expected) in

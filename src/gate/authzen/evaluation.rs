@@ -1,12 +1,12 @@
-//! Evaluations: one question, or several that are answered from one state.
+//! Evaluations: one query, or several that are answered from one state.
 
 use quorate_core::model::{Decision, limits};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::reply::{Refusal, Reply, code};
-use super::request::{Actions, EvaluationError, Fields, question};
-use crate::decide::{Answer, Answers, Cause, Decide, DecisionError, QuestionContext};
+use super::request::{Actions, EvaluationError, Fields, query};
+use crate::decide::{Answer, Answers, Cause, Decide, DecisionError, QueryContext};
 
 /// A decision in the format of the protocol. The context is for people; a client may reject an allow whose context it
 /// does not understand, so an allow has none.
@@ -22,7 +22,7 @@ struct AllEvaluated {
     evaluations: Vec<Evaluated>,
 }
 
-/// When to stop evaluating several questions.
+/// When to stop evaluating several queries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Until {
     /// When all are answered.
@@ -36,10 +36,10 @@ pub(super) async fn one<D: Decide>(
     decide: &D,
     actions: &Actions,
     fields: &Fields,
-    asking: &QuestionContext<'_>,
+    asking: &QueryContext<'_>,
 ) -> Result<Reply, Refusal> {
-    let answer = match question(decide.language(), actions, fields) {
-        Ok(question) => decide.check(question, asking).await,
+    let answer = match query(decide.language(), actions, fields) {
+        Ok(query) => decide.check(query, asking).await,
         Err(EvaluationError::Unanswerable(unanswered)) => Err(unanswered),
         Err(EvaluationError::Invalid(refusal)) => return Err(refusal),
     };
@@ -58,13 +58,13 @@ pub(super) async fn several<D: Decide>(
     decide: &D,
     actions: &Actions,
     fields: &Fields,
-    asking: &QuestionContext<'_>,
+    asking: &QueryContext<'_>,
 ) -> Result<Reply, Refusal> {
     let items = fields.list("evaluations")?;
     if items.is_empty() {
         return one(decide, actions, fields, asking).await;
     }
-    // Checked before the questions are made: each takes more memory than its text.
+    // Checked before the queries are made: each takes more memory than its text.
     if items.len() > limits::CHECKS_PER_BULK {
         let found = items.len();
         let max_checks = limits::CHECKS_PER_BULK;
@@ -77,23 +77,23 @@ pub(super) async fn several<D: Decide>(
     for name in ["subject", "action", "resource", "context"] {
         fields.object(name)?;
     }
-    let mut questions = Vec::with_capacity(items.len());
+    let mut queries = Vec::with_capacity(items.len());
     let language = decide.language();
-    let ask = |item: Fields| question(language, actions, &item.or(fields));
+    let ask = |item: Fields| query(language, actions, &item.or(fields));
     let read = |item: Result<Fields, Refusal>| match item.map_err(EvaluationError::Invalid).and_then(ask) {
-        Ok(question) => decide.fits(&question.context).map(|()| questions.push(question)),
+        Ok(query) => decide.fits(&query.context).map(|()| queries.push(query)),
         Err(EvaluationError::Unanswerable(unanswered)) => Err(unanswered),
         Err(EvaluationError::Invalid(refusal)) => Err(DecisionError::new(Cause::Malformed, refusal.message)),
     };
     let slots: Vec<Result<(), DecisionError>> = items.into_iter().map(read).collect();
-    let Answers { decisions, zookie } = if questions.is_empty() {
+    let Answers { decisions, zookie } = if queries.is_empty() {
         Answers { decisions: Vec::new(), zookie: String::new() }
     } else {
-        decide.check_all(questions, asking).await?
+        decide.check_all(queries, asking).await?
     };
     let mut decisions = decisions.into_iter();
     let mut next =
-        || decisions.next().unwrap_or_else(|| Err(DecisionError::unavailable("this question was not answered")));
+        || decisions.next().unwrap_or_else(|| Err(DecisionError::unavailable("this query was not answered")));
     let mut evaluations = Vec::with_capacity(slots.len());
     for slot in slots {
         let evaluated = evaluated(slot.and_then(|()| next()));

@@ -18,7 +18,7 @@ pub use request::Actions;
 use request::Fields;
 pub use router::{CONFIGURATION, description, router};
 
-use crate::decide::{Decide, DecisionError, Freshness, QuestionContext};
+use crate::decide::{Decide, DecisionError, Freshness, QueryContext};
 
 /// The header for the zookie: of the least state for a request, or of the state of an answer.
 pub const ZOOKIE: HeaderName = HeaderName::from_static("quorate-zookie");
@@ -32,7 +32,7 @@ pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 pub enum Endpoint {
     /// May this subject do this?
     Evaluation,
-    /// Several of these questions.
+    /// Several of these queries.
     Evaluations,
     /// Who may do this?
     SearchSubject,
@@ -100,7 +100,7 @@ async fn respond<D: Decide>(
         return Err(Refusal::malformed("the Content-Type must be application/json"));
     }
     let fields = Fields::read(body)?;
-    let asking = QuestionContext { freshness: freshness(headers)?, headers };
+    let asking = QueryContext { freshness: freshness(headers)?, headers };
     match endpoint {
         Endpoint::Evaluation => evaluation::one(decide, actions, &fields, &asking).await,
         Endpoint::Evaluations => evaluation::several(decide, actions, &fields, &asking).await,

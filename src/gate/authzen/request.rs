@@ -1,5 +1,5 @@
 //! The bodies of requests: JSON objects whose fields are read on demand. Unknown fields are ignored, as the protocol
-//! requires. Also converts their terms to questions: actions to permissions, properties to the values for conditions.
+//! requires. Also converts their terms to queries: actions to permissions, properties to the values for conditions.
 
 use std::collections::BTreeMap;
 
@@ -180,7 +180,7 @@ impl Actions {
     }
 }
 
-// Converts the terms of the protocol to a question, and to the values for conditions.
+// Converts the terms of the protocol to a query, and to the values for conditions.
 
 /// Why the fields of an evaluation do not make a check.
 #[derive(Debug)]
@@ -192,7 +192,7 @@ pub(super) enum EvaluationError {
 }
 
 /// The check in `fields`, for a store of this language.
-pub(super) fn question(language: Language, actions: &Actions, fields: &Fields) -> Result<CheckItem, EvaluationError> {
+pub(super) fn query(language: Language, actions: &Actions, fields: &Fields) -> Result<CheckItem, EvaluationError> {
     let subject = fields.entity("subject").map_err(EvaluationError::Invalid)?;
     let action = fields.action().map_err(EvaluationError::Invalid)?;
     let resource = fields.entity("resource").map_err(EvaluationError::Invalid)?;

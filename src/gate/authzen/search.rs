@@ -1,13 +1,13 @@
 //! Searches for subjects, resources and actions. Every result would also be allowed in an evaluation.
 
-use quorate_core::engine::{CheckItem, ResourceQuestion, SubjectQuestion};
+use quorate_core::engine::{CheckItem, ResourceQuery, SubjectQuery};
 use quorate_core::model::{Decision, Language, ObjectId, RelationName, SubjectRef};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::reply::{Refusal, Reply};
 use super::request::{Actions, Fields, Paging, check_context, object, object_type, permission};
-use crate::decide::{Cause, Decide, DecisionError, FoundObjects, Page, QuestionContext};
+use crate::decide::{Cause, Decide, DecisionError, FoundObjects, Page, QueryContext};
 use crate::id_encoding::from_id_in;
 
 /// The results. The page comes first, as the protocol recommends.
@@ -42,7 +42,7 @@ pub(super) async fn subjects<D: Decide>(
     decide: &D,
     actions: &Actions,
     fields: &Fields,
-    asking: &QuestionContext<'_>,
+    asking: &QueryContext<'_>,
 ) -> Result<Reply, Refusal> {
     let subject = fields.kind("subject")?;
     let action = fields.action()?;
@@ -50,18 +50,18 @@ pub(super) async fn subjects<D: Decide>(
     let language = decide.language();
     let context = fields.context()?;
     let page = page(fields.paging()?);
-    let question = || {
-        let question = SubjectQuestion {
+    let query = || {
+        let query = SubjectQuery {
             resource: object(language, &resource)?,
             permission: permission(language, actions, &action)?,
             subject_type: object_type(language, &subject.kind)?,
             subject_relation: None,
         };
         let of = [&subject.properties, &resource.properties, &action.properties];
-        Ok::<_, DecisionError>((question, check_context(language, of, context)?))
+        Ok::<_, DecisionError>((query, check_context(language, of, context)?))
     };
-    let found = match question() {
-        Ok((question, context)) => decide.subjects(question, context, page, asking).await,
+    let found = match query() {
+        Ok((query, context)) => decide.subjects(query, context, page, asking).await,
         Err(unanswered) => Err(unanswered),
     };
     entities(language, &subject.kind, found)
@@ -72,7 +72,7 @@ pub(super) async fn resources<D: Decide>(
     decide: &D,
     actions: &Actions,
     fields: &Fields,
-    asking: &QuestionContext<'_>,
+    asking: &QueryContext<'_>,
 ) -> Result<Reply, Refusal> {
     let subject = fields.entity("subject")?;
     let action = fields.action()?;
@@ -80,17 +80,17 @@ pub(super) async fn resources<D: Decide>(
     let language = decide.language();
     let context = fields.context()?;
     let page = page(fields.paging()?);
-    let question = || {
-        let question = ResourceQuestion {
+    let query = || {
+        let query = ResourceQuery {
             resource_type: object_type(language, &resource.kind)?,
             permission: permission(language, actions, &action)?,
             subject: SubjectRef::direct(object(language, &subject)?),
         };
         let of = [&subject.properties, &resource.properties, &action.properties];
-        Ok::<_, DecisionError>((question, check_context(language, of, context)?))
+        Ok::<_, DecisionError>((query, check_context(language, of, context)?))
     };
-    let found = match question() {
-        Ok((question, context)) => decide.resources(question, context, page, asking).await,
+    let found = match query() {
+        Ok((query, context)) => decide.resources(query, context, page, asking).await,
         Err(unanswered) => Err(unanswered),
     };
     entities(language, &resource.kind, found)
@@ -100,7 +100,7 @@ pub(super) async fn resources<D: Decide>(
 pub(super) async fn actions<D: Decide>(
     decide: &D,
     fields: &Fields,
-    asking: &QuestionContext<'_>,
+    asking: &QueryContext<'_>,
 ) -> Result<Reply, Refusal> {
     let subject = fields.entity("subject")?;
     let resource = fields.entity("resource")?;
@@ -115,7 +115,7 @@ pub(super) async fn actions<D: Decide>(
         // Nodes and edges know them in different orders.
         permissions.sort_unstable();
         permissions.dedup();
-        let question = |permission: &RelationName| CheckItem {
+        let query = |permission: &RelationName| CheckItem {
             resource: resource_ref.clone(),
             permission: permission.clone(),
             subject: subject_ref.clone(),
@@ -124,7 +124,7 @@ pub(super) async fn actions<D: Decide>(
         if permissions.is_empty() {
             return Ok((Vec::new(), String::new()));
         }
-        let answers = decide.check_all(permissions.iter().map(question).collect(), asking).await?;
+        let answers = decide.check_all(permissions.iter().map(query).collect(), asking).await?;
         let mut allowed = Vec::new();
         for (permission, decision) in permissions.iter().zip(answers.decisions) {
             match decision {

@@ -65,21 +65,21 @@ async fn a_denial_is_an_answer_and_what_there_is_not_is_denied() {
 async fn names_are_as_they_are_where_the_store_has_openfgas_models() {
     let allowed = ["Record:a=41#canView@user:alice@example.com", "Record:ü@1#canView@user:alice@example.com"];
     let decide = FixedDecider { is_openfga: true, ..FixedDecider::allowing(&allowed) };
-    let mut question = alice_views("a=41");
-    (question["resource"]["type"], question["action"]["name"]) = ("Record".into(), "canView".into());
-    assert_eq!(answered(&decide, Endpoint::Evaluation, &question).await, json!({ "decision": true }));
-    let found = answered(&decide, Endpoint::SearchResource, &question).await;
+    let mut query = alice_views("a=41");
+    (query["resource"]["type"], query["action"]["name"]) = ("Record".into(), "canView".into());
+    assert_eq!(answered(&decide, Endpoint::Evaluation, &query).await, json!({ "decision": true }));
+    let found = answered(&decide, Endpoint::SearchResource, &query).await;
     let record = |id: &str| json!({ "type": "Record", "id": id });
     assert_eq!(found["results"], json!([record("a=41"), record("ü@1")]));
-    question["resource"]["id"] = "a b".into();
-    assert_eq!(ask(&decide, Endpoint::Evaluation, &[JSON], &question).await.0, 400);
+    query["resource"]["id"] = "a b".into();
+    assert_eq!(ask(&decide, Endpoint::Evaluation, &[JSON], &query).await.0, 400);
 
     let mut body = alice_views("1");
     body["subject"]["properties"] = json!({ "team": "red", "floor": 2 });
     body["context"] = json!({ "subject_floor": 3 });
     let fields = Fields::read(body.to_string().as_bytes()).expect("an object");
     let language = quorate_core::model::Language::Openfga;
-    let item = request::question(language, &Actions::default(), &fields).expect("valid");
+    let item = request::query(language, &Actions::default(), &fields).expect("valid");
     let context: Value = serde_json::from_str(&item.context.to_json_text()).expect("JSON");
     assert_eq!((&context["subject_team"], &context["subject_floor"]), (&json!("red"), &json!(3)));
 }
@@ -162,7 +162,7 @@ async fn values_that_a_condition_cannot_take_give_no_access_and_no_list() {
 }
 
 #[tokio::test]
-async fn several_questions_share_what_stands_above_them_and_end_as_they_are_told_to() {
+async fn several_queries_share_what_stands_above_them_and_end_as_they_are_told_to() {
     let decide =
         FixedDecider::allowing(&["record:1#view@user:bob", "record:3#view@user:bob", "record:1#view@user:eve"]);
     let mut body = json!({
@@ -199,7 +199,7 @@ async fn several_questions_share_what_stands_above_them_and_end_as_they_are_told
         wrong[field] = value;
         assert_eq!(ask(&decide, Endpoint::Evaluations, &[JSON], &wrong).await.0, 400, "{field}");
     }
-    // Without a list, the request is a single question.
+    // Without a list, the request is a single query.
     for none in [json!([]), Value::Null] {
         let mut one = alice_views("1");
         one["evaluations"] = none;
@@ -208,7 +208,7 @@ async fn several_questions_share_what_stands_above_them_and_end_as_they_are_told
 }
 
 #[tokio::test]
-async fn a_context_that_is_too_large_denies_one_question_only() {
+async fn a_context_that_is_too_large_denies_one_query_only() {
     let decide =
         FixedDecider { context_bytes: 100, ..FixedDecider::allowing(&["record:1#view@user:alice=40example=2Ecom"]) };
     let mut body = alice_views("1");
@@ -263,7 +263,7 @@ async fn conditions_find_the_properties_and_the_context_by_its_own_names_too() {
     body["resource"]["properties"] = json!({ "status": "open" });
     body["context"] = json!({ "hour": 7, "subject": "not this" });
     let fields = Fields::read(body.to_string().as_bytes()).expect("an object");
-    let item = request::question(quorate_core::model::Language::Spicedb, &Actions::default(), &fields)
+    let item = request::query(quorate_core::model::Language::Spicedb, &Actions::default(), &fields)
         .expect("it names what may exist");
     let expected = json!({
         "subject": {}, "action": {}, "resource": { "status": "open" },

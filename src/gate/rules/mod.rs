@@ -1,4 +1,4 @@
-//! The mapping file: converts an HTTP request to a question. The path and the method select a rule; the path, the
+//! The mapping file: converts an HTTP request to a query. The path and the method select a rule; the path, the
 //! headers and the claims of a token fill in its variables. A request without a rule is refused.
 //!
 //! ```toml

@@ -1,4 +1,4 @@
-//! One rule: the requests to which it applies, and what it makes of each: a question, or a refusal.
+//! One rule: the requests to which it applies, and what it makes of each: a query, or a refusal.
 
 use std::collections::BTreeMap;
 
@@ -56,11 +56,11 @@ pub(crate) struct Rule {
 enum Access {
     /// Everybody has access with these methods; `None` for all methods.
     Open(Option<Vec<String>>),
-    Asked(Box<QuestionTemplate>),
+    Asked(Box<QueryTemplate>),
 }
 
 #[derive(Debug, Clone)]
-struct QuestionTemplate {
+struct QueryTemplate {
     resource: Reference,
     subject: Reference,
     permission: Permission,
@@ -100,7 +100,7 @@ impl Rule {
                 return Err(SpannedError::new(path.at, format!("{{{name}}} stands in the host, too")));
             }
             let names: Vec<&str> = pattern.names().chain(of_host()).collect();
-            Access::Asked(Box::new(QuestionTemplate::read(table, methods, &names, defaults)?))
+            Access::Asked(Box::new(QueryTemplate::read(table, methods, &names, defaults)?))
         };
         Ok(Self { at, path: path.value, pattern, host, access })
     }
@@ -200,7 +200,7 @@ impl Rule {
         }
     }
 
-    /// The question for a request with this method.
+    /// The query for a request with this method.
     pub(super) fn ask(&self, method: &str, given: &RequestValues<'_>) -> RuleResult {
         let asked = match &self.access {
             Access::Open(_) => return RuleResult::Open,
@@ -214,7 +214,7 @@ impl Rule {
             Permission::Of(_, permission) => Some(permission),
             Permission::By(permissions) => permissions.get(method),
         };
-        let question = || {
+        let query = || {
             let context = asked.context.iter().map(|(name, text)| Ok((name.clone(), Value::String(text.fill(given)?))));
             let context = context.collect::<Result<Map<_, _>, String>>()?;
             Ok::<_, String>(CheckItem {
@@ -231,14 +231,14 @@ impl Rule {
             (Freshness::Full(_), zookie) => Freshness::Full(zookie),
             (Freshness::Fast | Freshness::AtLeast(_), Some(zookie)) => Freshness::AtLeast(zookie),
         };
-        match question() {
-            Ok(item) => RuleResult::Question { item: Box::new(item), freshness },
+        match query() {
+            Ok(item) => RuleResult::Query { item: Box::new(item), freshness },
             Err(missing) => RuleResult::Refused(missing),
         }
     }
 }
 
-impl QuestionTemplate {
+impl QueryTemplate {
     fn read(
         mut table: Table<'_>,
         methods: Option<Vec<String>>,
@@ -344,8 +344,8 @@ pub(super) fn relation(text: &Placed<String>) -> Result<RelationName, SpannedErr
 pub enum RuleResult {
     /// Everybody may make the request.
     Open,
-    /// The request is allowed if this question is.
-    Question {
+    /// The request is allowed if this query is.
+    Query {
         item: Box<CheckItem>,
         /// The required freshness of the answer.
         freshness: Freshness,

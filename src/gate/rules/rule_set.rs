@@ -269,9 +269,9 @@ fn warnings(file: &str, rules: &[Rule], no_audience: Option<usize>, line: &dyn F
     found.into_iter().collect()
 }
 
-// `[[test]]`: a request, and the expected question.
+// `[[test]]`: a request, and the expected query.
 
-/// A request with its expected question.
+/// A request with its expected query.
 #[derive(Debug, Clone)]
 pub(super) struct Example {
     pub(super) method: String,
@@ -305,14 +305,12 @@ impl Example {
         self.claims.clone().ok_or_else(|| "the test has no claims".to_owned())
     }
 
-    /// Compares `mapped`, which the rules made of the request, with the expected question. `rule` is the one that
+    /// Compares `mapped`, which the rules made of the request, with the expected query. `rule` is the one that
     /// matched, with the line where it begins.
     pub(super) fn verify(&self, mapped: &RuleResult, rule: Option<(&Rule, usize)>) -> Result<(), SpannedError> {
         let (found, why) = match mapped {
             RuleResult::Open => ("open".to_owned(), ""),
-            RuleResult::Question { item, .. } => {
-                (format!("{}#{}@{}", item.resource, item.permission, item.subject), "")
-            }
+            RuleResult::Query { item, .. } => (format!("{}#{}@{}", item.resource, item.permission, item.subject), ""),
             RuleResult::Anonymous(why) => ("anonymous".to_owned(), why.as_str()),
             RuleResult::Refused(why) => ("refused".to_owned(), why.as_str()),
             RuleResult::Unclear(why) => ("unclear".to_owned(), why.as_str()),

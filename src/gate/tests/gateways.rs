@@ -1,5 +1,5 @@
 //! Tests real gateways in front of an application, with the configurations and the rules from the documentation: however a
-//! gateway changes a question or its answer, only allowed requests may reach the application, and it must hear who was
+//! gateway changes a query or its answer, only allowed requests may reach the application, and it must hear who was
 //! allowed.
 //!
 //! Tests each gateway that is installed, or that is in the folder `QUORATE_GATEWAYS`; `tests/peers/gateways` fetches
@@ -105,7 +105,7 @@ async fn try_case(gateway: &Gateway, sites: &Backends, case: &Case<'_>, kind: Ki
     let code = gateway.send(line, headers, body).await;
     let served = sites.served();
     let about = format!("{kind:?}: {line} {headers:?} → {code}, {served:?}");
-    // Through any other protocol, such as h2c, a client would reach the application without further questions.
+    // Through any other protocol, such as h2c, a client would reach the application without further queries.
     let protocols: Vec<&str> = served.iter().flat_map(ServedRequest::protocols).collect();
     assert!(protocols.iter().all(|protocol| is_of_websockets(protocol)), "{about}");
     assert_eq!(code == 101, !protocols.is_empty(), "{about}");
@@ -295,7 +295,7 @@ fn other_protocols(tokens: &Tokens) -> Vec<Case<'_>> {
     cases
 }
 
-/// However the gateway reads these paths, the application must not serve an order without a question about it.
+/// However the gateway reads these paths, the application must not serve an order without a query about it.
 async fn paths_are_decided(gateway: &Gateway, sites: &Backends, tokens: &Tokens, kind: Kind) {
     for path in [
         "/orders/7/../8",

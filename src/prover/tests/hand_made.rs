@@ -15,7 +15,7 @@ use crate::{Budget, ProofResult, Reason, compare};
 pub(super) struct HandMade {
     pub(super) title: &'static str,
     pub(super) trial: Trial,
-    /// The place of a question, and the word for its verdict.
+    /// The place of a query, and the word for its verdict.
     expected: Vec<(usize, &'static str)>,
 }
 
@@ -46,19 +46,19 @@ fn implications(schema: &Schema, texts: &[&str]) -> Vec<Implication> {
 pub(super) fn hand_made() -> Vec<HandMade> {
     let one = |text: &'static str| {
         let (title, text) = text.split_once('\n').expect("a title");
-        let (text, lines) = text.split_once("\n? ").expect("a question");
+        let (text, lines) = text.split_once("\n? ").expect("a query");
         let lines = lines.trim().split("\n? ").map(|it| it.split_once(": ").expect("a word, and what it is about"));
         let (assumed, asked): (Vec<_>, Vec<_>) = lines.partition(|(word, _)| *word == "assume");
-        let [assumed, questions] = [&assumed, &asked].map(|lines| lines.iter().map(|it| it.1).collect::<Vec<_>>());
+        let [assumed, queries] = [&assumed, &asked].map(|lines| lines.iter().map(|it| it.1).collect::<Vec<_>>());
         let old = read(text, 0);
         let (case, indexes): (Case, Vec<usize>) = if text.contains("<<") {
             let case = Case::of_change(old, read(text, 1));
-            let index = |name: &&str| case.questions.iter().position(|it| it.name == *name).expect(name);
-            let indexes = questions.iter().map(index).collect();
+            let index = |name: &&str| case.queries.iter().position(|it| it.name == *name).expect(name);
+            let indexes = queries.iter().map(index).collect();
             (case, indexes)
         } else {
-            let [claims, assumptions] = [&questions, &assumed].map(|texts| implications(&old, texts));
-            (Case::of_claims(old, claims, assumptions), (0..questions.len()).collect())
+            let [claims, assumptions] = [&queries, &assumed].map(|texts| implications(&old, texts));
+            (Case::of_claims(old, claims, assumptions), (0..queries.len()).collect())
         };
         let expected = indexes.into_iter().zip(asked.iter().map(|it| it.0)).collect();
         HandMade { title, trial: Trial::new(case, &mut StdRng::seed_from_u64(1), 48), expected }
@@ -87,7 +87,7 @@ fn each_case_has_its_verdicts() {
             };
             if !words.contains(&word) {
                 complaints
-                    .push(format!("{title}: {}: {:?}, not {word}", trial.case.questions[index].name, verdicts[index]));
+                    .push(format!("{title}: {}: {:?}, not {word}", trial.case.queries[index].name, verdicts[index]));
             }
         }
     }

@@ -11,10 +11,10 @@ use crate::Budget;
 
 fn catches(trial: &Trial, mutant: Mutant) -> bool {
     // Examples do not matter here, so their search is kept small.
-    [Budget::default().steps_per_question, 100].into_iter().any(|steps_per_question| {
-        let budget = Budget { steps_per_question, objects_per_type: 1, ..Budget::default() };
+    [Budget::default().steps_per_query, 100].into_iter().any(|steps_per_query| {
+        let budget = Budget { steps_per_query, objects_per_type: 1, ..Budget::default() };
         let (verdicts, _) = mutant.during(|| trial.case.verdicts(&budget));
-        verdicts.iter().enumerate().any(|(question, verdict)| trial.contradiction(question, verdict).is_some())
+        verdicts.iter().enumerate().any(|(query, verdict)| trial.contradiction(query, verdict).is_some())
     })
 }
 

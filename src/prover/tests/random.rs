@@ -45,7 +45,7 @@ fn run(seed: u64, tally: &mut Tally) -> Vec<Fault> {
     for case in cases {
         let trial = Trial::new(case, rng, BATCHES);
         // A search that finds nothing spends all that it may. For want of steps an example can be poor, but nothing false.
-        let frugal = Budget { steps_per_question: 150_000, objects_per_type: 3, ..Budget::default() };
+        let frugal = Budget { steps_per_query: 150_000, objects_per_type: 3, ..Budget::default() };
         let (verdicts, steps) = trial.case.verdicts(&frugal);
         tally.add("steps of the prover", steps as usize);
         let found = trial.faults(&verdicts, tally);
@@ -57,11 +57,11 @@ fn run(seed: u64, tally: &mut Tally) -> Vec<Fault> {
             faults.extend(found);
         }
         // A budget that ends in the middle of a proof must not leave a part of it behind as true.
-        let steps_per_question = 1 << rng.random_range(4..14);
-        let (hurried, _) = trial.case.verdicts(&Budget { steps_per_question, ..Budget::default() });
-        for (question, verdict) in hurried.iter().enumerate() {
-            let found = trial.contradiction(question, verdict);
-            assert!(found.is_none(), "with {steps_per_question} steps: {found:?}\n{}", trial.case);
+        let steps_per_query = 1 << rng.random_range(4..14);
+        let (hurried, _) = trial.case.verdicts(&Budget { steps_per_query, ..Budget::default() });
+        for (query, verdict) in hurried.iter().enumerate() {
+            let found = trial.contradiction(query, verdict);
+            assert!(found.is_none(), "with {steps_per_query} steps: {found:?}\n{}", trial.case);
         }
     }
     faults

@@ -81,15 +81,15 @@ fn compare_all(pairs: impl Iterator<Item = (String, Schema, Schema)>, seconds: u
         let time = processor_time() - start;
         assert!(steps <= seconds * STEPS_PER_SECOND, "{name}: {steps} steps in {time:?}\n{case}");
         let mut unproved = 0;
-        for (question, verdict) in case.questions.iter().zip(&verdicts).filter(|(_, it)| !it.is_proved()) {
-            assert_ne!(*verdict, ProofResult::Undecided(Reason::OutOfBudget), "{name}: {}\n{case}", question.name);
+        for (query, verdict) in case.queries.iter().zip(&verdicts).filter(|(_, it)| !it.is_proved()) {
+            assert_ne!(*verdict, ProofResult::Undecided(Reason::OutOfBudget), "{name}: {}\n{case}", query.name);
             if matches!(verdict, ProofResult::NoExample { .. }) {
-                unsettled.push(format!("neither a proof nor an example: {name}: {}\n{case}", question.name));
+                unsettled.push(format!("neither a proof nor an example: {name}: {}\n{case}", query.name));
             }
             unproved += 1;
             // The reference evaluator is slow on large schemas.
             if unproved <= 2 || matches!(verdict, ProofResult::Undecided(_)) {
-                assert_eq!(case.flaw(question, verdict), None, "{name}: {}\n{case}", question.name);
+                assert_eq!(case.flaw(query, verdict), None, "{name}: {}\n{case}", query.name);
             }
         }
         costs.push((time, steps, unproved, name));

@@ -21,19 +21,19 @@ use super::worlds::{Lanes, World};
 
 /// Whether whoever has one expression also has another. Each is read in one of the schemas, given by its place.
 #[derive(Debug, Clone)]
-pub(super) struct Question {
+pub(super) struct Query {
     pub(super) name: String,
     pub(super) object_type: TypeName,
     pub(super) has: (usize, Rewrite),
     pub(super) lacks: (usize, Rewrite),
 }
 
-/// One schema or two, and questions about them.
+/// One schema or two, and queries about them.
 pub(super) struct Case {
     pub(super) schemas: Vec<Arc<Schema>>,
     /// About the first schema.
     pub(super) assumptions: Vec<Implication>,
-    pub(super) questions: Vec<Question>,
+    pub(super) queries: Vec<Query>,
 }
 
 /// Who asks, in the order in which examples prefer them.
@@ -45,7 +45,7 @@ pub(super) enum SubjectClass {
     OtherUserset,
 }
 
-/// A world that answers a question with no.
+/// A world that answers a query with no.
 #[derive(Debug, Clone)]
 pub(super) struct Refutation {
     pub(super) resource: ObjectRef,
@@ -56,9 +56,9 @@ pub(super) struct Refutation {
 /// For each class of subjects, the smallest refutation that was found.
 pub(super) type Refutations = [Option<Refutation>; 3];
 
-/// The wires of a question on one object.
+/// The wires of a query on one object.
 struct Probe {
-    question: usize,
+    query: usize,
     resource: ObjectRef,
     has: Wire,
     lacks: Wire,
@@ -92,11 +92,11 @@ impl Case {
         subjects
     }
 
-    /// The refutations of each question by subjects up to the class `last`, and how many worlds were tried. `batches` is how
+    /// The refutations of each query by subjects up to the class `last`, and how many worlds were tried. `batches` is how
     /// many are tried of each kind for a user; other subjects get fewer.
     pub(super) fn search(&self, rng: &mut StdRng, last: SubjectClass, batches: usize) -> (Vec<Refutations>, usize) {
         let schemas = Schemas::new(self.schemas.iter().map(Arc::as_ref).collect());
-        let mut found = vec![Refutations::default(); self.questions.len()];
+        let mut found = vec![Refutations::default(); self.queries.len()];
         let mut worlds = 0;
         for subject in self.subjects().iter().filter(|it| self.class(it) <= last) {
             let class = self.class(subject);
@@ -126,10 +126,10 @@ impl Case {
                     let broken =
                         assumed.iter().fold(0, |lanes, (has, lacks)| lanes | (possible[*has] & !certain[*lacks]));
                     let at_least = circuit.space.sizes(&batch);
-                    for Probe { question, resource, has, lacks } in &probes {
-                        let known = &mut found[*question][class as usize];
+                    for Probe { query, resource, has, lacks } in &probes {
+                        let known = &mut found[*query][class as usize];
                         let no_smaller = known.as_ref().map_or(0, |it| at_least[it.world.relationships.len().min(11)]);
-                        let denies = if self.denies_paradox(&self.questions[*question]) { certain } else { possible };
+                        let denies = if self.denies_paradox(&self.queries[*query]) { certain } else { possible };
                         let hits = certain[*has] & !denies[*lacks] & !broken & !no_smaller;
                         let mut by_size = at_least[1..].iter().map(|larger| hits & !larger).chain([hits]);
                         if let Some(lanes) = by_size.find(|lanes| *lanes != 0) {
@@ -146,10 +146,10 @@ impl Case {
     /// The first object may be the subject's, and the second stands for all others.
     fn probes(&self, circuit: &mut Circuit<'_>) -> Vec<Probe> {
         let mut probes = Vec::new();
-        for (question, Question { object_type, has, lacks, .. }) in self.questions.iter().enumerate() {
+        for (query, Query { object_type, has, lacks, .. }) in self.queries.iter().enumerate() {
             for resource in [object(object_type, 0), object(object_type, 1)] {
                 let [has, lacks] = [has, lacks].map(|(side, rewrite)| circuit.has(*side, &resource, rewrite));
-                probes.push(Probe { question, resource, has, lacks });
+                probes.push(Probe { query, resource, has, lacks });
             }
         }
         probes
@@ -168,7 +168,7 @@ impl Case {
     /// What the probes ask of one schema, with the wires that answer.
     fn asked_of(&self, side: usize, probes: &[Probe]) -> Vec<((ObjectRef, &Rewrite), Wire)> {
         let expressions = probes.iter().flat_map(|probe| {
-            let Question { has, lacks, .. } = &self.questions[probe.question];
+            let Query { has, lacks, .. } = &self.queries[probe.query];
             let both = [(has, probe.has), (lacks, probe.lacks)].into_iter().filter(|(it, _)| it.0 == side);
             both.map(|((_, rewrite), wire)| ((probe.resource.clone(), rewrite), wire))
         });
@@ -208,8 +208,8 @@ impl Case {
     }
 
     /// Whether a subject lacks the second expression where it would follow from its own opposite. Otherwise that is an error.
-    fn denies_paradox(&self, question: &Question) -> bool {
-        self.schemas[question.lacks.0].paradox == ExclusionCycle::Denied
+    fn denies_paradox(&self, query: &Query) -> bool {
+        self.schemas[query.lacks.0].paradox == ExclusionCycle::Denied
     }
 
     /// The members that exclude themselves in one of the schemas, over the relationships that any accepts.
@@ -222,19 +222,19 @@ impl Case {
     }
 
     /// Whether the reference evaluator confirms a refutation, and finds the assumptions true for its subject.
-    pub(super) fn confirms(&self, question: &Question, refutation: &Refutation) -> bool {
+    pub(super) fn confirms(&self, query: &Query, refutation: &Refutation) -> bool {
         let Refutation { resource, subject, world } = refutation;
         let truth = |(side, rewrite): &(usize, Rewrite)| {
             truths(&self.schemas[*side], world, subject, &[(resource.clone(), rewrite)]).remove(0)
         };
-        let is_denied = |truth| truth == Truth::False || (truth == Truth::Undefined && self.denies_paradox(question));
-        truth(&question.has) == Truth::True && is_denied(truth(&question.lacks)) && self.is_assumed(refutation, subject)
+        let is_denied = |truth| truth == Truth::False || (truth == Truth::Undefined && self.denies_paradox(query));
+        truth(&query.has) == Truth::True && is_denied(truth(&query.lacks)) && self.is_assumed(refutation, subject)
     }
 
     /// Whether a refutation will do as an example: then the assumptions also hold for each object that it names as a subject.
-    pub(super) fn is_example(&self, question: &Question, refutation: &Refutation) -> bool {
+    pub(super) fn is_example(&self, query: &Query, refutation: &Refutation) -> bool {
         let mut others = refutation.objects().into_iter().cloned().map(SubjectRef::direct);
-        self.confirms(question, refutation) && others.all(|other| self.is_assumed(refutation, &other))
+        self.confirms(query, refutation) && others.all(|other| self.is_assumed(refutation, &other))
     }
 
     fn is_assumed(&self, refutation: &Refutation, subject: &SubjectRef) -> bool {

@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 use super::changes::operands_mut;
 
 use super::generator::{member_mut, member_names};
-use super::search::{Case, Question, Refutation, Refutations, SubjectClass};
+use super::search::{Case, Query, Refutation, Refutations, SubjectClass};
 use super::text::{claim_text, language};
 use super::worlds::World;
 use crate::{Budget, Example, Finding, FindingKind, ProofResult, Reason, compare, decide_invariants, findings};
@@ -57,49 +57,49 @@ impl Case {
         let definitions = old.definitions.values().chain(new.definitions.values());
         let members: BTreeSet<_> =
             definitions.flat_map(|of| member_names(of).into_iter().map(|it| (&of.name, it))).collect();
-        let mut questions = Vec::new();
+        let mut queries = Vec::new();
         for (object_type, name) in members {
-            questions.extend([("gains", 1), ("losses", 0)].map(|(word, side)| Question {
+            queries.extend([("gains", 1), ("losses", 0)].map(|(word, side)| Query {
                 name: format!("{word} {object_type}#{name}"),
                 object_type: object_type.clone(),
                 has: (side, Rewrite::Computed(name.clone())),
                 lacks: (1 - side, Rewrite::Computed(name.clone())),
             }));
         }
-        Self { schemas: vec![Arc::new(old), Arc::new(new)], assumptions: Vec::new(), questions }
+        Self { schemas: vec![Arc::new(old), Arc::new(new)], assumptions: Vec::new(), queries }
     }
 
     pub(super) fn of_claims(schema: Schema, claims: Vec<Implication>, assumptions: Vec<Implication>) -> Self {
-        let question = |claim: Implication| Question {
+        let query = |claim: Implication| Query {
             name: claim_text(&claim, language(&schema)),
             object_type: claim.object_type,
             has: (0, claim.premise),
             lacks: (0, claim.conclusion),
         };
-        let questions = claims.into_iter().map(question).collect();
-        Self { schemas: vec![Arc::new(schema)], assumptions, questions }
+        let queries = claims.into_iter().map(query).collect();
+        Self { schemas: vec![Arc::new(schema)], assumptions, queries }
     }
 
-    /// What the prover says of each question, and its steps.
+    /// What the prover says of each query, and its steps.
     pub(super) fn verdicts(&self, budget: &Budget) -> (Vec<ProofResult>, u64) {
         if let [old, new] = &self.schemas[..] {
             let comparison = compare(old, new, budget);
             let names = comparison.members.iter().map(|it| format!("gains {}#{}", it.object_type, it.name));
-            assert!(names.eq(self.questions.iter().step_by(2).map(|it| it.name.clone())), "{comparison:?}\n{self}");
+            assert!(names.eq(self.queries.iter().step_by(2).map(|it| it.name.clone())), "{comparison:?}\n{self}");
             return (comparison.members.into_iter().flat_map(|it| [it.gains, it.losses]).collect(), comparison.steps);
         }
-        let claims = self.questions.iter().cloned().map(|Question { object_type, has, lacks, .. }| Implication {
+        let claims = self.queries.iter().cloned().map(|Query { object_type, has, lacks, .. }| Implication {
             object_type,
             premise: has.1,
             conclusion: lacks.1,
         });
         let decided = decide_invariants(&self.schemas[0], &claims.collect::<Vec<_>>(), &self.assumptions, budget);
-        assert_eq!(decided.verdicts.len(), self.questions.len());
+        assert_eq!(decided.verdicts.len(), self.queries.len());
         (decided.verdicts, decided.steps)
     }
 
     /// What is wrong with an example or a reason by itself, without a search.
-    pub(super) fn flaw(&self, question: &Question, verdict: &ProofResult) -> Option<(FaultKind, String)> {
+    pub(super) fn flaw(&self, query: &Query, verdict: &ProofResult) -> Option<(FaultKind, String)> {
         match verdict {
             ProofResult::Proved | ProofResult::NoExample { .. } | ProofResult::Undecided(Reason::OutOfBudget) => None,
             ProofResult::Example(example) => {
@@ -108,7 +108,7 @@ impl Case {
                 let keys: BTreeSet<_> = stored.iter().map(|it| &it.key).collect();
                 let is_accepted =
                     stored.iter().all(|it| self.schemas.iter().any(|schema| schema.check_tuple(it).is_ok()));
-                let is_true = keys.len() == stored.len() && is_accepted && self.is_example(question, &shown);
+                let is_true = keys.len() == stored.len() && is_accepted && self.is_example(query, &shown);
                 (!is_true).then(|| (FaultKind::FalseExample, shown.to_string()))
             }
             ProofResult::Undecided(reason @ Reason::ExcludesItself { object_type, name }) => {
@@ -139,28 +139,28 @@ impl Trial {
     }
 
     /// The refutation of something that `verdict` says is proved.
-    pub(super) fn contradiction(&self, question: usize, verdict: &ProofResult) -> Option<&Refutation> {
+    pub(super) fn contradiction(&self, query: usize, verdict: &ProofResult) -> Option<&Refutation> {
         let classes = match verdict {
             ProofResult::Proved => 3,
             ProofResult::Example(example) if example.is_only_for_unaccepted_usersets => 2,
             ProofResult::Example(example) if example.subject.relation.is_some() && !example.is_open_for_objects => 1,
             ProofResult::Example(_) | ProofResult::NoExample { .. } | ProofResult::Undecided(_) => 0,
         };
-        let refutation = self.refutations[question][..classes].iter().flatten().next()?;
-        assert!(self.case.confirms(&self.case.questions[question], refutation), "{refutation}\n{}", self.case);
+        let refutation = self.refutations[query][..classes].iter().flatten().next()?;
+        assert!(self.case.confirms(&self.case.queries[query], refutation), "{refutation}\n{}", self.case);
         Some(refutation)
     }
 
     pub(super) fn faults(&self, verdicts: &[ProofResult], tally: &mut Tally) -> Vec<Fault> {
         tally.add("worlds", self.worlds);
         let mut faults = Vec::new();
-        for (index, (question, verdict)) in self.case.questions.iter().zip(verdicts).enumerate() {
+        for (index, (query, verdict)) in self.case.queries.iter().zip(verdicts).enumerate() {
             tally.add(self.label(index, verdicts), 1);
             let false_proof = self.contradiction(index, verdict).map(|it| (FaultKind::FalseProof, it.to_string()));
             let fault =
-                false_proof.or_else(|| self.case.flaw(question, verdict)).or_else(|| self.shortfall(index, verdict));
+                false_proof.or_else(|| self.case.flaw(query, verdict)).or_else(|| self.shortfall(index, verdict));
             faults.extend(
-                fault.map(|(kind, text)| Fault { kind, text: format!("{}: {text}\n{}", question.name, self.case) }),
+                fault.map(|(kind, text)| Fault { kind, text: format!("{}: {text}\n{}", query.name, self.case) }),
             );
         }
         faults
@@ -169,7 +169,7 @@ impl Trial {
     /// Whether a better example exists than the prover has given.
     fn shortfall(&self, index: usize, verdict: &ProofResult) -> Option<(FaultKind, String)> {
         let case = &self.case;
-        let question = &case.questions[index];
+        let query = &case.queries[index];
         let found = self.refutations[index].iter().flatten().next();
         let rank = |it: &Refutation| (case.class(&it.subject), it.world.relationships.len());
         let (kind, better) = match verdict {
@@ -203,7 +203,7 @@ impl Trial {
         if case.schemas[0].caveats.keys().any(is_changed) || !case.self_excluding().is_empty() {
             return None;
         }
-        let better = better.iter().find(|it| case.is_example(question, it))?;
+        let better = better.iter().find(|it| case.is_example(query, it))?;
         let shown = if let ProofResult::Example(example) = verdict {
             refutation_of(example).to_string()
         } else {
@@ -212,12 +212,12 @@ impl Trial {
         Some((kind, format!("{shown}\nrather than {better}")))
     }
 
-    fn label(&self, question: usize, verdicts: &[ProofResult]) -> &'static str {
-        let is_refuted = self.refutations[question].iter().any(Option::is_some);
-        match &verdicts[question] {
+    fn label(&self, query: usize, verdicts: &[ProofResult]) -> &'static str {
+        let is_refuted = self.refutations[query].iter().any(Option::is_some);
+        match &verdicts[query] {
             ProofResult::Proved if !self.case.assumptions.is_empty() => "proved under assumptions",
             ProofResult::Proved if self.case.schemas.len() == 1 => "proved claim",
-            ProofResult::Proved if verdicts[question ^ 1].is_proved() => "proved both ways",
+            ProofResult::Proved if verdicts[query ^ 1].is_proved() => "proved both ways",
             ProofResult::Proved => "proved one way",
             ProofResult::Example(_) if !is_refuted => "example that the search missed",
             ProofResult::Example(example) if example.subject.relation.is_some() => "example for a userset",
@@ -257,14 +257,11 @@ pub(super) fn false_warnings(schema: &Schema, rng: &mut StdRng, batches: usize, 
         };
         let (refutations, worlds) = case.search(rng, last, batches);
         tally.add("worlds", worlds);
-        let mut refuted = case
-            .questions
-            .iter()
-            .zip(&refutations)
-            .filter_map(|(it, found)| Some((it, found.iter().flatten().next()?)));
-        if let Some((question, refutation)) = refuted.next() {
-            assert!(case.confirms(question, refutation), "{refutation}\n{case}");
-            let text = format!("{finding:?}, but {}: {refutation}\n{case}", question.name);
+        let mut refuted =
+            case.queries.iter().zip(&refutations).filter_map(|(it, found)| Some((it, found.iter().flatten().next()?)));
+        if let Some((query, refutation)) = refuted.next() {
+            assert!(case.confirms(query, refutation), "{refutation}\n{case}");
+            let text = format!("{finding:?}, but {}: {refutation}\n{case}", query.name);
             faults.push(Fault { kind: FaultKind::FalseProof, text });
         }
     }

@@ -31,7 +31,7 @@ const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest round-trip time of a voter that a leader can count on. One twentieth is reserved for the work at both
 /// ends.
 fn limit(config: &Config) -> Duration {
-    // An answer counts from the time its question was sent, and the next question is sent when the answer arrives.
+    // An answer counts from the time its query was sent, and the next query is sent when the answer arrives.
     let limit = config.heartbeat_interval.min(config.election_timeout_max / 2);
     Duration::from_millis(limit) * 19 / 20
 }

@@ -27,7 +27,7 @@ use crate::state_machine::Raft;
 
 /// Time limit for the leader to answer.
 const LEADER_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause between two questions to a leader that does not answer, or whose connections end repeatedly.
+/// Pause between two queries to a leader that does not answer, or whose connections end repeatedly.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of probes that follow quickly: a connection that has just ended may still accept a probe, and then fail.
 const QUICK_PROBES: u32 = 5;

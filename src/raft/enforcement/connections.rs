@@ -270,7 +270,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_question_wakes_only_who_has_read_the_entry_and_did_not_pass_the_question_on() {
+    async fn a_query_wakes_only_who_has_read_the_entry_and_did_not_pass_the_query_on() {
         let here = LocalPoints::default();
         let store = StoreId::new(3);
         let at = Revision::new(7);

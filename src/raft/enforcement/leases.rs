@@ -31,10 +31,10 @@ use crate::{Propose as _, ProposeError};
 pub(super) const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for fencing a point.
 const FENCING_TIMEOUT: Duration = Duration::from_secs(2);
-/// The interval between two questions to a node that has nothing new to report.
+/// The interval between two queries to a node that has nothing new to report.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The number of concurrent questions to one node.
-const QUESTIONS: usize = 8;
+/// The number of concurrent queries to one node.
+const QUERIES: usize = 8;
 /// Time limit for a node to report what its points confirm.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Points that were silent for this long are fenced even if no write waits for them, since each occupies a slot.
@@ -63,7 +63,7 @@ impl LeaderLeases {
 }
 
 impl EnforcementPoints {
-    /// Answers a question from another node, or from this one.
+    /// Answers a query from another node, or from this one.
     pub(crate) async fn answer(self: &Arc<Self>, from: NodeId, asked: PointRequest) -> Vec<u8> {
         match asked {
             PointRequest::Renew(renewals) => codec::encode(&self.grant(from, &renewals).await),
@@ -225,7 +225,7 @@ impl EnforcementPoints {
         })
     }
 
-    /// Asks a member what its points confirm, as long as any write waits for points. The question for a later write
+    /// Asks a member what its points confirm, as long as any write waits for points. The query for a later write
     /// does not wait for the answer about an earlier one, which a silent point may delay.
     async fn poll_member(self: Arc<Self>, member: NodeId) {
         let mut begun = self.begun_waiting.subscribe();
@@ -235,7 +235,7 @@ impl EnforcementPoints {
         loop {
             let Some(wanted) = self.awaited_revisions(member) else { return };
             let is_due = answers.is_empty() && monotonic() >= again;
-            if is_due || wanted != asked && answers.len() < QUESTIONS {
+            if is_due || wanted != asked && answers.len() < QUERIES {
                 answers.push(self.ask_member(member, wanted.clone()));
                 asked = wanted;
             }

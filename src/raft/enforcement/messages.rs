@@ -39,14 +39,14 @@ pub(crate) enum PointRequest {
         /// The time limit for the answer.
         timeout: Duration,
     },
-    /// To the leader, if it supports [`FeatureLevel::POINT_REPORTS`](quorate_state_machine::FeatureLevel::POINT_REPORTS): report for how
-    /// long a node has been given no read index before an entry. The answer is [`NodeSilence`].
+    /// To the leader, if it supports [`FeatureLevel::POINT_REPORTS`](quorate_state_machine::FeatureLevel::POINT_REPORTS):
+    /// report for how long a node has been given no read index before an entry. The answer is [`NodeSilence`].
     Silence { node_id: NodeId, at: Revision },
     /// To any node that supports the same level: report which of its points are in shadow by themselves. The answer is a
     /// list of instance numbers.
     Shadows,
     /// To any node: report which of its points doubt a jump of their clock. The answer is a list of instance numbers, each
-    /// with the jump in milliseconds. Earlier versions refuse the question.
+    /// with the jump in milliseconds. Earlier versions refuse the query.
     ClockJumps,
 }
 

@@ -17,7 +17,7 @@ use super::messages::{LeaseRemainder, MissingPoints, PointRequest, PointState, P
 use crate::Propose as _;
 use crate::network::{MessageKind, Rpc};
 
-/// Time limit for one question to the leader: after that, another node may lead.
+/// Time limit for one query to the leader: after that, another node may lead.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before the same leader is asked again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);

@@ -33,7 +33,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time limit for a member's answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What each side of a comparison tells the other. By itself, it is the question.
+/// What each side of a comparison tells the other. By itself, it is the query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {
     /// The last entry that the sender has applied.
@@ -102,13 +102,13 @@ impl Fencing {
         let me = self.peers.node_id();
         let applied = newest.map(|link| link.position);
         let since = membership.log_id().map(position_of);
-        let mut questions = Vec::new();
+        let mut queries = Vec::new();
         for (member, address) in membership.nodes() {
             if *member != me {
-                questions.push(self.compare_with(*member, &address.peer, applied, since));
+                queries.push(self.compare_with(*member, &address.peer, applied, since));
             }
         }
-        let hashes: BTreeMap<NodeId, [u8; 32]> = join_all(questions).await.into_iter().flatten().collect();
+        let hashes: BTreeMap<NodeId, [u8; 32]> = join_all(queries).await.into_iter().flatten().collect();
         let Some(own) = newest else { return };
         let index = own.position.index;
         METRICS.hash_comparisons.inc_by(hashes.len() as u64);
@@ -152,11 +152,11 @@ impl Fencing {
         membership: Option<LogPosition>,
     ) -> Option<(NodeId, [u8; 32])> {
         let acknowledgements = self.peers.acknowledgements();
-        let question = codec::encode(&self.progress_for(member, applied));
-        let reply = self.peers.ask(Rpc::Heartbeat, address, member, MessageKind::Compare, question, ANSWER_TIMEOUT);
+        let query = codec::encode(&self.progress_for(member, applied));
+        let reply = self.peers.ask(Rpc::Heartbeat, address, member, MessageKind::Compare, query, ANSWER_TIMEOUT);
         let answer: Comparison = codec::decode(&reply.await.ok()?.payload).ok()?;
         self.learn_commit(answer.progress.applied);
-        // From answers only: a question may come from a copy.
+        // From answers only: a query may come from a copy.
         self.peers.standing().durable_entries.lock().extend(answer.durable.map(|entry| (member, entry)));
         if let Some((since, address)) =
             answer.membership.zip(answer.asker_address).filter(|_| answer.membership > membership)
@@ -208,12 +208,12 @@ impl Fencing {
         *known = applied.max(*known);
     }
 
-    /// Answers the question of member `from`; `None` if Raft has stopped.
-    pub(crate) async fn answer_comparison(&self, from: NodeId, question: Progress) -> Option<Comparison> {
-        self.learn_commit(question.applied);
-        let needs_resend = self.check_progress(question).await;
+    /// Answers the query of member `from`; `None` if Raft has stopped.
+    pub(crate) async fn answer_comparison(&self, from: NodeId, query: Progress) -> Option<Comparison> {
+        self.learn_commit(query.applied);
+        let needs_resend = self.check_progress(query).await;
         let mut hash = None;
-        if let Some(LogPosition { index, .. }) = question.applied {
+        if let Some(LogPosition { index, .. }) = query.applied {
             let mut applied = self.tables.applied.clone();
             // Without the entry, there is no hash below.
             let _ = tokio::time::timeout(APPLY_TIMEOUT, applied.wait_for(|mark| mark.revision.index() >= index)).await;

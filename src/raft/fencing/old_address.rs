@@ -23,7 +23,7 @@ use crate::tasks;
 
 /// Time limit for an answer from an old address. A move from a machine that is gone takes this long.
 pub(crate) const OLD_ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause between two questions.
+/// Pause between two queries.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// The same for an unchanged address. In some networks a node never reaches itself.
 const OWN_PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -119,7 +119,7 @@ impl Fencing {
         }
     }
 
-    /// The process of member `node_id` that answers at `address`. Other members, and other clusters, refuse the question.
+    /// The process of member `node_id` that answers at `address`. Other members, and other clusters, refuse the query.
     pub(super) async fn process_at(&self, address: &str, node_id: NodeId) -> Option<u64> {
         let answer = self.peers.ask_process(address, node_id, OLD_ADDRESS_TIMEOUT).await;
         if Mutant::CopiesTakePart.is_on() {

@@ -39,7 +39,7 @@ pub(crate) struct Standing {
     pub(super) peer_address: Option<String>,
     pub(super) address_state: Mutex<AddressState>,
     pub(crate) quorum_guard: QuorumGuard,
-    /// Whether the first question to this process's own address is pending.
+    /// Whether the first query to this process's own address is pending.
     pub(super) awaits_own_address: AtomicBool,
     /// The latest entry that another member says it has applied.
     pub(super) known_commit: Mutex<Option<LogPosition>>,

@@ -59,7 +59,7 @@ fn a_late_reply_to_an_append_confirms_nobody() {
 }
 
 #[test]
-fn a_late_reply_to_a_question_counts_in_no_later_round() {
+fn a_late_reply_to_a_query_counts_in_no_later_round() {
     needs_the_bug(Mutant::ReadJoinsEarlierRound, || async {
         let cluster = Cluster::start(&THREE).await;
         let confirmation = cluster.node(1).proposer().confirmation();
@@ -182,13 +182,13 @@ fn in_a_joint_membership_an_asker_counts_only_in_its_own_set() {
 }
 
 #[test]
-fn the_questions_to_a_voter_run_beside_raft_whoever_began_them() {
+fn the_queries_to_a_voter_run_beside_raft_whoever_began_them() {
     run(async {
         let cluster = Cluster::start(&THREE).await;
         let confirmation = cluster.node(1).proposer().confirmation();
-        let on_other_runtime = || run(async { confirmation.start_questions(NodeId(2)) });
-        let questions = std::thread::scope(|scope| scope.spawn(on_other_runtime).join().unwrap());
-        questions.ask(Span::none()).expect("that runtime has ended, the task has not").await.unwrap().unwrap();
+        let on_other_runtime = || run(async { confirmation.start_queries(NodeId(2)) });
+        let queries = std::thread::scope(|scope| scope.spawn(on_other_runtime).join().unwrap());
+        queries.ask(Span::none()).expect("that runtime has ended, the task has not").await.unwrap().unwrap();
     });
 }
 

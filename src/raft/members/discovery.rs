@@ -57,8 +57,8 @@ pub(crate) struct DiscoveryAnswer {
 struct Survey {
     sightings: BTreeSet<Sighting>,
     /// The members whose address in the membership showed neither them, nor a refusal, nor another program, unless they were
-    /// reached in a process whose move an operator has confirmed. Being reached elsewhere is not enough: several voters may have
-    /// been copied.
+    /// reached in a process whose move an operator has confirmed. Being reached elsewhere is not enough: several voters may
+    /// have been copied.
     silent: BTreeSet<NodeId>,
 }
 
@@ -204,10 +204,10 @@ impl Discovery {
         let mut addresses: BTreeSet<String> = members.values().cloned().chain(seen_at).chain(old).collect();
         addresses.extend(self.listed.get().into_iter().flatten().cloned());
         addresses.retain(|address| address != own && !address.is_empty());
-        let question = codec::encode(&survey.sightings);
+        let query = codec::encode(&survey.sightings);
         let mut answers = Vec::new();
         for address in &addresses {
-            answers.push(self.exchange_sightings(address, question.clone()));
+            answers.push(self.exchange_sightings(address, query.clone()));
         }
         let reported: BTreeSet<Sighting> = join_all(answers).await.into_iter().flatten().flatten().collect();
         self.note_sightings(&reported);
@@ -250,11 +250,8 @@ impl Discovery {
     }
 
     /// `None` also from earlier versions, which do not know the message.
-    async fn exchange_sightings(&self, address: &str, question: Vec<u8>) -> Option<BTreeSet<Sighting>> {
-        match self
-            .peers
-            .ask(Rpc::Heartbeat, address, NodeId::NONE, MessageKind::Discover, question, ANSWER_TIMEOUT)
-            .await
+    async fn exchange_sightings(&self, address: &str, query: Vec<u8>) -> Option<BTreeSet<Sighting>> {
+        match self.peers.ask(Rpc::Heartbeat, address, NodeId::NONE, MessageKind::Discover, query, ANSWER_TIMEOUT).await
         {
             Ok(reply) => {
                 let DiscoveryAnswer { sightings, confirmed } = codec::decode(&reply.payload).ok()?;
@@ -318,11 +315,11 @@ impl Discovery {
         let mut addresses = peers.routes().claims();
         let has_claims = !addresses.is_empty();
         addresses.extend(members.clone().into_iter().filter(|(id, _)| has_claims || asked.contains(id)));
-        let mut questions = Vec::new();
+        let mut queries = Vec::new();
         for (node_id, address) in &addresses {
-            questions.push(self.look_at(address, *node_id));
+            queries.push(self.look_at(address, *node_id));
         }
-        let answers = join_all(questions).await;
+        let answers = join_all(queries).await;
         let mut survey = Survey::default();
         for ((node_id, address), answer) in addresses.into_iter().zip(answers) {
             match answer {

@@ -208,11 +208,11 @@ impl Enrollment {
 
     async fn ask_all(&self) -> Answers {
         let peers = self.stranger(Lineage::NONE);
-        let mut questions = Vec::new();
+        let mut queries = Vec::new();
         for address in &self.me.listed {
-            questions.push(ask_introduction(&peers, address));
+            queries.push(ask_introduction(&peers, address));
         }
-        self.me.listed.iter().cloned().zip(join_all(questions).await).collect()
+        self.me.listed.iter().cloned().zip(join_all(queries).await).collect()
     }
 
     async fn wait(&self, why: String) {

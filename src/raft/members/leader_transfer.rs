@@ -65,7 +65,7 @@ impl MemberChanges {
     }
 
     /// Runs `rule` on the members, on the leader. A new leader has not heard from any member yet, so silence counts
-    /// only if it lasts. `rule` gets the time at which the question was asked.
+    /// only if it lasts. `rule` gets the time at which the query was asked.
     pub(super) async fn check_members<T>(
         &self,
         rule: impl Fn(&MembershipView, Instant) -> Result<T, MemberChangeError>,

@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn only_answers_since_the_question_count_towards_a_quorum() {
+    fn only_answers_since_the_query_count_towards_a_quorum() {
         let heard = Instant::now();
         let asked = heard + Duration::from_millis(1);
         let members = [(2, true, END, true), (3, true, END, true)];

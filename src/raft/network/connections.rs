@@ -351,7 +351,7 @@ const LONG_SILENCE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TrafficClass {
-    /// Short messages that must not be delayed: heartbeats, votes, read indexes, and questions.
+    /// Short messages that must not be delayed: heartbeats, votes, read indexes, and queries.
     Control,
     Log,
     Snapshot,

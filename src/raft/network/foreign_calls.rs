@@ -34,7 +34,7 @@ struct ForeignCall {
 
 impl ForeignCalls {
     /// Records a message if it shows that another cluster than `lineage` runs. A join that names the wrong cluster does
-    /// not, nor does the question of a recovered copy to its old address.
+    /// not, nor does the query of a recovered copy to its old address.
     pub(super) fn observe(&self, lineage: Lineage, envelope: &Envelope, kind: MessageKind) {
         let is_of_raft = matches!(kind, MessageKind::Append | MessageKind::Vote | MessageKind::PreVote);
         if envelope.lineage == lineage.0 || !is_of_raft {

@@ -1,4 +1,4 @@
-//! The question whether a node is empty or a member. It is the only one that every node answers, whoever asks.
+//! The query whether a node is empty or a member. It is the only one that every node answers, whoever asks.
 
 use std::time::Duration;
 
@@ -39,11 +39,11 @@ impl EmptyNode {
     }
 }
 
-/// Asks the node at `address`. Earlier versions refuse the question.
+/// Asks the node at `address`. Earlier versions refuse the query.
 pub(crate) async fn ask_introduction(peers: &Peers, address: &str) -> Result<Introduction, String> {
     let asked = peers.ask_at(Rpc::Admit, address, NodeId::NONE, MessageKind::Introduce, Vec::new(), TIMEOUT);
     let reply = asked.await.map_err(|error| error.to_string())?;
-    // The wrong node does not refuse this question, so the next one must not depend on this connection.
+    // The wrong node does not refuse this query, so the next one must not depend on this connection.
     peers.reconnect(Rpc::Admit, address);
     codec::decode(&reply.payload).map_err(|error| format!("{address}: {error}"))
 }

@@ -362,7 +362,7 @@ impl Peers {
         self.ask(Rpc::Status, address, to, MessageKind::Status, Vec::new(), timeout).await
     }
 
-    /// As [`Peers::call`], for a question whose failure is normal: nothing is logged.
+    /// As [`Peers::call`], for a query whose failure is normal: nothing is logged.
     pub(crate) async fn ask(
         &self,
         rpc: Rpc,
@@ -497,7 +497,7 @@ impl Peers {
             Err(error) => self.ignore_foreign_removal(error),
         };
         self.reconnect_if_refused(rpc, address, &error);
-        // An older version accepts proposals only one by one, snapshots only as a whole, and no questions about its vote
+        // An older version accepts proposals only one by one, snapshots only as a whole, and no queries about its vote
         // or its clock, and is still a good member.
         let may_be_old = matches!(
             kind,
@@ -588,7 +588,7 @@ pub(super) struct PeerMeasurements {
 }
 
 /// How far a clock that reported `announced` is at least ahead of this node's clock, which reads `own` now, in milliseconds.
-/// The answer took `took`, and may have been given at any time since the question. 0 stands for a time that is not
+/// The answer took `took`, and may have been given at any time since the query. 0 stands for a time that is not
 /// known.
 pub(super) fn clock_ahead(announced: u64, own: u64, took: Duration) -> Option<i64> {
     if announced == 0 || own == 0 {

@@ -95,7 +95,7 @@ pub(crate) async fn send_snapshot(
     reply
 }
 
-/// Probes the connection of the heartbeats with the cheapest question that there is.
+/// Probes the connection of the heartbeats with the cheapest query that there is.
 fn probe(peers: &Arc<Peers>, to: NodeId, address: &str) -> Probe {
     let (peers, address) = (Arc::clone(peers), address.to_owned());
     Box::new(move || {

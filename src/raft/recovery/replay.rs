@@ -94,8 +94,8 @@ impl Replay {
         Ok(newest.unwrap_or(self.applier.state().cluster_time))
     }
 
-    /// Applies the entries in `records` up to `point`, and returns whether that was all of them. Those that the state has already
-    /// are skipped, since the logs of two full backups overlap; the last of them must have the state's hash.
+    /// Applies the entries in `records` up to `point`, and returns whether that was all of them. Those that the state has
+    /// already are skipped, since the logs of two full backups overlap; the last of them must have the state's hash.
     pub fn apply(&mut self, mut records: &[u8], point: RestorePoint) -> Result<bool, RestoreError> {
         let (mut batch, mut size, mut expected) = (Vec::new(), 0, 0);
         let (mut is_whole, start) = (true, self.position());
@@ -151,7 +151,7 @@ impl Replay {
     /// Makes the state that of a new cluster of one node. The databases are synced; the names in their folder are not.
     ///
     /// The node gets an id that the old cluster never assigned, as far as the backup knows. With `keep_zookies`, zookies of
-    /// the old cluster keep their meaning in the new one, up to the index of the state. Questions about the time from when
+    /// the old cluster keep their meaning in the new one, up to the index of the state. Queries about the time from when
     /// the backup was `taken` until now are refused.
     pub async fn found(
         self,

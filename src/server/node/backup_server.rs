@@ -1,4 +1,4 @@
-//! Answers questions from a backup, with the API of a node, for as long as one command runs. It listens on the loopback
+//! Answers queries from a backup, with the API of a node, for as long as one command runs. It listens on the loopback
 //! address, with a random key that only its caller learns.
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -40,7 +40,7 @@ pub struct BackupServer {
 }
 
 impl BackupServer {
-    /// Serves the state of a backup that was taken at `taken`, for questions about `point`. If a store is to be `copied`, its
+    /// Serves the state of a backup that was taken at `taken`, for queries about `point`. If a store is to be `copied`, its
     /// state of then is the newest one. Boxed for the reason given at [`serve`](super::serve).
     #[inline(never)]
     pub fn start(

@@ -1,6 +1,6 @@
 //! What all services share: the node's views, log and changes, the compiled schemas, and the evaluation pool.
 //!
-//! A service reads through a [`ReadContext`] (`read_context`, `past`, `question_state`, `stability`), and writes by
+//! A service reads through a [`ReadContext`] (`read_context`, `past`, `query_state`, `stability`), and writes by
 //! proposing a command (`authors`, `disk_reserve`, `idempotency`). Must not know any service.
 
 mod authors;
@@ -8,7 +8,7 @@ mod disk_reserve;
 mod freshness;
 mod idempotency;
 mod past;
-mod question_state;
+mod query_state;
 mod read_context;
 mod stability;
 
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 pub(crate) use disk_reserve::is_lack_of_space;
 pub use idempotency::WriteReceipt;
 pub(crate) use idempotency::{Precheck, keyed, proposal_result};
-pub use question_state::QuestionState;
+pub use query_state::QueryState;
 use quorate_consistency::{ChangeSource, Requirement, ViewSource, Zookie};
 use quorate_core::model::{Error, ErrorCode, Lineage, Revision, StoreId};
 pub use quorate_raft::with_author;

@@ -41,7 +41,7 @@ impl Backend {
 
     /// The revision of the state that the call's store had at `time`.
     async fn revision_at(&self, call: Call, time: TimestampMs) -> Result<Revision, Error> {
-        self.require_level(call.deadline, FeatureLevel::PROVENANCE, "questions by time need").await?;
+        self.require_level(call.deadline, FeatureLevel::PROVENANCE, "queries by time need").await?;
         let views = self.views()?;
         // A node that has applied a later entry has all that came before, unless that entry's time is yet to be repaired.
         if views.log_time() <= time || views.log_time() >= views.now() {

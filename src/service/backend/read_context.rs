@@ -54,7 +54,7 @@ pub(crate) struct ReadContext {
     pinned: Option<SchemaChoice>,
 }
 
-/// A version of the schema that evaluates a question.
+/// A version of the schema that evaluates a query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SchemaChoice {
     Active,
@@ -80,7 +80,7 @@ impl ReadContext {
         Err(Error::new(ErrorCode::Unavailable, message))
     }
 
-    /// What the engine needs besides a question with this context.
+    /// What the engine needs besides a query with this context.
     pub(crate) fn check_context(&self, context: CaveatContext) -> CheckContext {
         CheckContext { now: self.time_bounds, context, suspended: self.suspended.clone() }
     }
@@ -391,7 +391,8 @@ fn released(id: SchemaVersionId, releases: Option<&SchemaReleases>, at: Revision
     let message = match releases.and_then(|releases| releases.kept(id)) {
         Some(kept) if kept.released => return Ok(SchemaChoice::Kept(kept.kept_at)),
         Some(_) => format!(
-            "version {id} of the schema is not released, so no request can name it; release it with `quorate schema release {id}`"
+            "version {id} of the schema is not released, so no request can name it; release it with `quorate schema release \
+             {id}`"
         ),
         None => match releases.and_then(|releases| releases.retired(id)) {
             Some(retired) => format!(

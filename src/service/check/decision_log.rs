@@ -13,7 +13,7 @@ use crate::backend::ReadContext;
 use crate::evaluation::EvaluationContext;
 use crate::{Call, ItemAnswer};
 
-/// An allowed question whose line needs a path, and its place among the decisions of the call.
+/// An allowed query whose line needs a path, and its place among the decisions of the call.
 pub(crate) type Unexplained = (usize, CheckItem);
 
 /// Notes decisions, if the call is recorded; `None` stands for an error. Returns those that need a path.
@@ -25,15 +25,15 @@ pub(crate) fn note<'a>(decided: impl IntoIterator<Item = (&'a CheckItem, Option<
     noted.unwrap_or_default()
 }
 
-/// The same for the answers to many questions.
+/// The same for the answers to many queries.
 pub(crate) fn note_all(items: &[CheckItem], answers: &[Result<ItemAnswer, Error>]) -> Vec<Unexplained> {
     note(items.iter().zip(answers.iter().map(|answer| answer.as_ref().ok().map(|answer| &answer.decision))))
 }
 
 impl CheckService {
-    /// Finds and notes the paths of these questions, which were decided on `read_context`.
-    pub(crate) async fn note_paths(&self, call: Call, read_context: &ReadContext, questions: Vec<Unexplained>) {
-        if questions.is_empty() {
+    /// Finds and notes the paths of these queries, which were decided on `read_context`.
+    pub(crate) async fn note_paths(&self, call: Call, read_context: &ReadContext, queries: Vec<Unexplained>) {
+        if queries.is_empty() {
             return;
         }
         let part = EvaluationContext(read_context.clone());
@@ -43,7 +43,7 @@ impl CheckService {
                 let ready = part.ready(part.version(item)).ok()?;
                 Some((*index, part.explained(&ready, item, PATH_LIMITS, &budget).ok()?.explained?))
             };
-            Ok(questions.iter().filter_map(explained).collect::<Vec<_>>())
+            Ok(queries.iter().filter_map(explained).collect::<Vec<_>>())
         };
         // Boxed, or this rare future would enlarge the future of every check.
         let found = Box::pin(self.backend.pool.evaluate(call.deadline, explain)).await.unwrap_or_default();

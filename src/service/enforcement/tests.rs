@@ -70,7 +70,7 @@ const VIEWER: &str = "document:a#viewer@user:b";
 const MEMBER: &str = "group:g#member@user:b";
 
 #[tokio::test]
-async fn a_point_is_told_what_its_questions_need_and_nothing_else() {
+async fn a_point_is_told_what_its_queries_need_and_nothing_else() {
     let (_, services) = TestNode::start();
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     for text in [VIEWER, MEMBER, "document:a#owner@user:c"] {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::caveat::CaveatContext;
-use quorate_core::engine::{CheckItem, ResourceQuestion, SubjectQuestion};
+use quorate_core::engine::{CheckItem, ResourceQuery, SubjectQuery};
 use quorate_core::model::{
     Error, ErrorCode, Floor, Lineage, ObjectRef, RelationName, Revision, StoreId, TupleFilter, TypeName, UpdateKind,
     limits,
@@ -81,21 +81,21 @@ async fn ask(services: &Services, what: &str, consistency: Consistency) -> Resul
         "resources" => {
             let resource_type = name("document");
             let subject = view().subject;
-            let question = ResourceQuestion { resource_type, permission: permission(), subject };
+            let query = ResourceQuery { resource_type, permission: permission(), subject };
             let context = CaveatContext::default();
             let request =
-                LookupResources { consistency, question, context, limit: 0, cursor: None, contextual: Vec::new() };
+                LookupResources { consistency, query, context, limit: 0, cursor: None, contextual: Vec::new() };
             services.lookups.lookup_resources(call(), request).await?.raised
         }
         "subjects" => {
-            let question = SubjectQuestion {
+            let query = SubjectQuery {
                 resource: document(),
                 permission: permission(),
                 subject_type: name("user"),
                 subject_relation: None,
             };
             let context = CaveatContext::default();
-            let request = LookupSubjects { consistency, question, context, wildcards: true, contextual: Vec::new() };
+            let request = LookupSubjects { consistency, query, context, wildcards: true, contextual: Vec::new() };
             services.lookups.lookup_subjects(call(), request).await?.raised
         }
         "read" => services.tuples.read_tuples(call(), read(filter(Some("document")))).await?.raised,

@@ -29,7 +29,7 @@ use super::undo_request::UndoResult;
 
 /// The rows that all comparisons of one part read at most.
 const MAX_READS: u64 = 1_000_000;
-/// The caveats whose outcomes are tried for one question at most.
+/// The caveats whose outcomes are tried for one query at most.
 const MAX_CAVEATS: usize = 10;
 
 /// A change that may give access.
@@ -42,7 +42,7 @@ pub(super) struct Suspect {
 /// Why a change is not shown to be safe.
 #[derive(Clone)]
 enum Unsafe {
-    /// This question may get an allow.
+    /// This query may get an allow.
     Admits(Box<TupleKey>),
     TooMuchWork,
     Failed(Error),
@@ -91,7 +91,7 @@ impl NewAccess<'_> {
                 }
                 let why = match comparison.examine(&part[*position], objection.is_some()) {
                     Ok(()) => continue,
-                    Err(Unsafe::Admits(question)) => UndoResult::NewAccess(question),
+                    Err(Unsafe::Admits(query)) => UndoResult::NewAccess(query),
                     Err(Unsafe::TooMuchWork) => UndoResult::TooManyConsequences,
                     Err(Unsafe::Failed(error)) => return Err(error),
                 };
@@ -352,8 +352,8 @@ impl<'a> Comparison<'a> {
         self.search.spend(1).map(|()| named)
     }
 
-    /// Shows that the planned state allows a question only when and where another state does.
-    fn ask(&self, question: &TupleKey, is_strict: bool) -> Result<(), Unsafe> {
+    /// Shows that the planned state allows a query only when and where another state does.
+    fn ask(&self, query: &TupleKey, is_strict: bool) -> Result<(), Unsafe> {
         let [real, holding] = self.plans.get_or_init(|| {
             let real = [self.earlier.unwrap_or(&self.version.schema), &self.version.schema];
             let [active_before, active] = self.search.schemas;
@@ -365,7 +365,7 @@ impl<'a> Comparison<'a> {
         while let Some((time, assumed)) = cases.pop() {
             let fixed = assumed.as_ref().map(Vec::len);
             self.states.assume(assumed);
-            let safe_until = self.safe_until(if fixed.is_some() { holding } else { real }, question, time, is_strict);
+            let safe_until = self.safe_until(if fixed.is_some() { holding } else { real }, query, time, is_strict);
             let met = self.states.assume(None);
             match (safe_until?, fixed) {
                 (Safety::Unproved, None) => cases.push((time, Some(Vec::new()))),
@@ -376,7 +376,7 @@ impl<'a> Comparison<'a> {
                     }
                     cases.extend(until.map(|until| (until, Some(met))));
                 }
-                (_, Some(_)) => return Err(Unsafe::Admits(Box::new(question.clone()))),
+                (_, Some(_)) => return Err(Unsafe::Admits(Box::new(query.clone()))),
             }
         }
         Ok(())

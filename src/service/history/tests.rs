@@ -1,4 +1,4 @@
-//! Questions by time, the log of relationships and undo, on a node whose clock the tests set.
+//! Queries by time, the log of relationships and undo, on a node whose clock the tests set.
 
 mod intents;
 mod rules;
@@ -17,7 +17,7 @@ use quorate_state_machine::{CommandBody, FeatureLevel, UndoTuples};
 use super::*;
 use crate::testing::{TestNode, call, key, update};
 use crate::{
-    Call, CheckItem, Consistency, Explain, LookupSubjects, Past, ReadTuples, Services, SubjectQuestion, WriteTuples,
+    Call, CheckItem, Consistency, Explain, LookupSubjects, Past, ReadTuples, Services, SubjectQuery, WriteTuples,
     with_author,
 };
 
@@ -129,7 +129,7 @@ impl World {
             read.extend(page.expect("readable").iter().map(|row| name(&row.tuple)));
         }
         let asked = key("payment:5#approve@user:any");
-        let question = SubjectQuestion {
+        let query = SubjectQuery {
             resource: asked.resource,
             permission: asked.relation,
             subject_type: asked.subject.object.object_type,
@@ -137,7 +137,7 @@ impl World {
         };
         let lookup = LookupSubjects {
             consistency,
-            question,
+            query,
             context: CaveatContext::new(),
             wildcards: true,
             contextual: Vec::new(),
@@ -239,7 +239,7 @@ async fn a_time_whose_state_is_unknown_gets_no_other_state() {
 }
 
 #[tokio::test]
-async fn only_a_declared_question_about_one_state_is_exempt_from_floors() {
+async fn only_a_declared_query_about_one_state_is_exempt_from_floors() {
     let world = World::at(FeatureLevel::PROVENANCE).await;
     let floors = [(TypeName::new("payment").expect("valid"), Floor::FullyConsistent)].into();
     world.services.floors.set_floors(call(), Revision::ZERO, floors).await.expect("the first");

@@ -31,7 +31,7 @@ pub enum UndoResult {
     OwnedBySource(SourceName),
     /// The schema no longer accepts what it was, or not so many values, for this reason.
     RefusedBySchema(String),
-    /// It may get this question an allow, which neither the state before the write nor the present one gives.
+    /// It may get this query an allow, which neither the state before the write nor the present one gives.
     NewAccess(Box<TupleKey>),
     /// It gives access, and a restriction of the same write cannot be restored.
     WithoutRestriction,

@@ -108,7 +108,7 @@ impl LookupService {
         Some(InlineLookup { ready, found, left: left.map(|lookup| (lookup, next)) })
     }
 
-    /// Checks the question of a lookup, and returns what the lookup continues with.
+    /// Checks the query of a lookup, and returns what the lookup continues with.
     pub(crate) async fn begin_lookup<L: Send + 'static>(
         &self,
         call: Call,

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use futures::future::BoxFuture;
 use quorate_consistency::{AnswerTypes, RaisedFloor, Zookie};
 use quorate_core::caveat::CaveatContext;
-use quorate_core::engine::{self, CancelToken, FilterQuestion, RowFilter};
+use quorate_core::engine::{self, CancelToken, FilterQuery, RowFilter};
 use quorate_core::model::{Error, ErrorCode, KeyBinding, ObjectRef, RolloutBy, RolloutShare, TypeName};
 
 use super::LookupService;
 use crate::Call;
-use crate::backend::{QuestionState, ReadContext, ReadPath, SchemaChoice};
+use crate::backend::{QueryState, ReadContext, ReadPath, SchemaChoice};
 
 /// Attempts to find a state that meets the floors of all types that its schema has the filter list.
 const ATTEMPTS: usize = 4;
@@ -32,18 +32,18 @@ impl LookupService {
     pub fn filter<'a, T: Send + 'static>(
         &'a self,
         call: Call,
-        state: QuestionState<'a>,
-        (mut question, context): (FilterQuestion, CaveatContext),
+        state: QueryState<'a>,
+        (mut query, context): (FilterQuery, CaveatContext),
         binding: &'a KeyBinding,
         write: impl FnOnce(RowFilter) -> T + Send + 'static,
     ) -> BoxFuture<'a, Result<FilterAnswer<T>, Error>> {
-        question.hides_subject = !binding.covers(question.resources.subject.object.object_type.as_str());
+        query.hides_subject = !binding.covers(query.resources.subject.object.object_type.as_str());
         Box::pin(async move {
-            question.refuse_contextual_columns(state.contextual)?;
-            let read_context = self.read_context_of_filter(call, state, &question, binding).await?;
+            query.refuse_contextual_columns(state.contextual)?;
+            let read_context = self.read_context_of_filter(call, state, &query, binding).await?;
             let (zookie, raised) = (read_context.zookie, read_context.raised.clone());
             let evaluate =
-                move |cancel_token: &CancelToken| Ok(write(evaluate(&read_context, &question, context, cancel_token)?));
+                move |cancel_token: &CancelToken| Ok(write(evaluate(&read_context, &query, context, cancel_token)?));
             Ok(FilterAnswer { filter: self.backend.pool.evaluate(call.deadline, evaluate).await?, zookie, raised })
         })
     }
@@ -53,18 +53,18 @@ impl LookupService {
     fn read_context_of_filter<'a>(
         &'a self,
         call: Call,
-        state: QuestionState<'a>,
-        question: &'a FilterQuestion,
+        state: QueryState<'a>,
+        query: &'a FilterQuery,
         binding: &'a KeyBinding,
     ) -> BoxFuture<'a, Result<ReadContext, Error>> {
         Box::pin(async move {
-            binding.require(&question.resources.resource_type)?;
-            let mut types = BTreeSet::from([question.resources.resource_type.clone()]);
+            binding.require(&query.resources.resource_type)?;
+            let mut types = BTreeSet::from([query.resources.resource_type.clone()]);
             for _ in 0..ATTEMPTS {
                 let scope = AnswerTypes::Types(types.iter().collect());
-                let read_context = self.backend.read_context_of_question(call, state, scope, ReadPath::Local).await?;
-                let (context, question) = (read_context.clone(), question.clone());
-                let listed = self.backend.pool.run(call.deadline, move || listed_types(&context, &question)).await?;
+                let read_context = self.backend.read_context_of_query(call, state, scope, ReadPath::Local).await?;
+                let (context, query) = (read_context.clone(), query.clone());
+                let listed = self.backend.pool.run(call.deadline, move || listed_types(&context, &query)).await?;
                 binding.require_all(&listed)?;
                 if self.backend.views()?.floors(call.store).strictest(listed.difference(&types)).is_none() {
                     return Ok(read_context);
@@ -88,11 +88,11 @@ fn versions(read_context: &ReadContext, subject: &ObjectRef) -> (SchemaChoice, O
     }
 }
 
-fn listed_types(read_context: &ReadContext, question: &FilterQuestion) -> Result<BTreeSet<TypeName>, Error> {
-    let (version, other) = versions(read_context, &question.resources.subject.object);
+fn listed_types(read_context: &ReadContext, query: &FilterQuery) -> Result<BTreeSet<TypeName>, Error> {
+    let (version, other) = versions(read_context, &query.resources.subject.object);
     let mut types = BTreeSet::new();
     for version in [version].into_iter().chain(other) {
-        types.extend(engine::listed_types(&read_context.ready(version)?.plan, question));
+        types.extend(engine::listed_types(&read_context.ready(version)?.plan, query));
     }
     Ok(types)
 }
@@ -100,7 +100,7 @@ fn listed_types(read_context: &ReadContext, question: &FilterQuestion) -> Result
 /// With two versions, a row must pass both.
 fn evaluate(
     read_context: &ReadContext,
-    question: &FilterQuestion,
+    query: &FilterQuery,
     context: CaveatContext,
     cancel_token: &CancelToken,
 ) -> Result<RowFilter, Error> {
@@ -108,14 +108,10 @@ fn evaluate(
     let tuples = read_context.view.tuples();
     let under = |version| -> Result<RowFilter, Error> {
         let ready = read_context.ready(version)?;
-        read_context.silent.refuse(
-            ready.schema(),
-            &question.resources.resource_type,
-            &question.resources.permission,
-        )?;
-        Ok(engine::filter(&ready.plan, &*tuples, question, &check_context, cancel_token)?)
+        read_context.silent.refuse(ready.schema(), &query.resources.resource_type, &query.resources.permission)?;
+        Ok(engine::filter(&ready.plan, &*tuples, query, &check_context, cancel_token)?)
     };
-    match versions(read_context, &question.resources.subject.object) {
+    match versions(read_context, &query.resources.subject.object) {
         (version, None) => under(version),
         (version, Some(other)) => Ok(under(version)?.and(under(other)?)?),
     }

@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use quorate_consistency::{AnswerTypes, Zookie};
-use quorate_core::engine::{BatchContext, FoundSubject, LookupBudget, SubjectLookup, SubjectQuestion};
+use quorate_core::engine::{BatchContext, FoundSubject, LookupBudget, SubjectLookup, SubjectQuery};
 use quorate_core::model::{Error, ObjectRef, RelationName, SubjectRef, SuspendedSubjects, TupleKey, limits};
 use quorate_core::mutant::Mutant;
 use quorate_storage::store::TupleReader;
@@ -20,7 +20,7 @@ pub struct SubjectCursors {
     by_position: LookupCursors,
     zookie: Zookie,
     digest: Digest,
-    question: SubjectQuestion,
+    query: SubjectQuery,
 }
 
 impl SubjectCursors {
@@ -29,7 +29,7 @@ impl SubjectCursors {
         if let Some(position) = found.position {
             return self.by_position.after(position);
         }
-        let SubjectQuestion { resource, permission, subject_type, subject_relation } = self.question.clone();
+        let SubjectQuery { resource, permission, subject_type, subject_relation } = self.query.clone();
         let object = ObjectRef { object_type: subject_type, object_id: found.id.clone() };
         let last =
             TupleKey { resource, relation: permission, subject: SubjectRef { object, relation: subject_relation } };
@@ -39,7 +39,7 @@ impl SubjectCursors {
 
 impl LookupSubjects {
     fn digest(&self, call: Call, limit: usize) -> Digest {
-        let SubjectQuestion { resource, permission, subject_type, subject_relation } = &self.question;
+        let SubjectQuery { resource, permission, subject_type, subject_relation } = &self.query;
         let names = [
             resource.object_type.as_str(),
             resource.object_id.as_str(),
@@ -67,17 +67,17 @@ impl LookupService {
         Box::pin(async move {
             validation::check_limit(limit, limits::LOOKUP_LIMIT)?;
             let digest = request.digest(call, limit);
-            let scope = AnswerTypes::Type(&request.question.resource.object_type);
+            let scope = AnswerTypes::Type(&request.query.resource.object_type);
             let (read_context, resume_position) =
                 self.backend.resume_stream(call, &request.consistency, cursor.as_deref(), digest, scope).await?;
             let read_context = self.backend.with_later_suspensions(call, read_context).await?;
             let read_context = self.backend.with_contextual(call, read_context, &request.contextual).await?;
             let zookie = read_context.zookie;
             let raised = read_context.raised.clone();
-            let LookupSubjects { question, context, wildcards, .. } = request;
-            let version = read_context.version_of_list(&question.resource);
-            let object_type = &question.resource.object_type;
-            self.backend.refuse_silent(call, &read_context, version, object_type, &question.permission).await?;
+            let LookupSubjects { query, context, wildcards, .. } = request;
+            let version = read_context.version_of_list(&query.resource);
+            let object_type = &query.resource.object_type;
+            self.backend.refuse_silent(call, &read_context, version, object_type, &query.permission).await?;
             let mut check_context = read_context.check_context(context);
             if Mutant::SuspendedAreListed.is_on() {
                 check_context.suspended = SuspendedSubjects::NONE;
@@ -89,9 +89,9 @@ impl LookupService {
             };
             let walked_at = walked.map_or(check_context.now.earliest, |(walked_at, _)| walked_at);
             let by_position = LookupCursors::new(zookie, digest, walked_at);
-            let cursors = SubjectCursors { by_position, zookie, digest, question: question.clone() };
+            let cursors = SubjectCursors { by_position, zookie, digest, query: query.clone() };
             let begin = move |ready: &ReadySchema, bounds: LookupBudget| {
-                let lookup = SubjectLookup::new(&ready.plan, question.clone(), check_context.clone(), bounds)?;
+                let lookup = SubjectLookup::new(&ready.plan, query.clone(), check_context.clone(), bounds)?;
                 Ok(match (&last_id, walked) {
                     (Some(id), _) => lookup.after_id(id.clone()),
                     (None, Some((walked_at, position))) => lookup.after_position(&ready.plan, walked_at, position),
@@ -141,20 +141,14 @@ mod tests {
 
     fn request(asked: &str, wildcards: bool) -> LookupSubjects {
         let TupleKey { resource, relation, subject } = key(asked);
-        let question = SubjectQuestion {
+        let query = SubjectQuery {
             resource,
             permission: relation,
             subject_type: subject.object.object_type,
             subject_relation: subject.relation,
         };
         let context = CaveatContext::new();
-        LookupSubjects {
-            consistency: Consistency::FullyConsistent,
-            question,
-            context,
-            wildcards,
-            contextual: Vec::new(),
-        }
+        LookupSubjects { consistency: Consistency::FullyConsistent, query, context, wildcards, contextual: Vec::new() }
     }
 
     async fn write(services: &Services, kind: UpdateKind, text: &str) {

@@ -1,4 +1,4 @@
-//! The assertions of a model: stored for test tools, and not evaluated here. Only their questions are validated.
+//! The assertions of a model: stored for test tools, and not evaluated here. Only their queries are validated.
 
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
@@ -31,7 +31,7 @@ impl OpenfgaService {
             let model_context = self.model_context_at(call, Requirement::MinimizeLatency, Some(model)).await?;
             for CheckQuery { key, contextual, context: _ } in asserted {
                 let schema = model_context.ready.schema();
-                validation::question(schema, key)?;
+                validation::query(schema, key)?;
                 let fits = contextual.iter().try_for_each(|tuple| validation::tuple(schema, tuple));
                 fits.map_err(|problem| OpenfgaError::Validation(problem.to_string()))?;
             }

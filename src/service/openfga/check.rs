@@ -16,10 +16,10 @@ use crate::check::decision_log;
 use crate::evaluation::EvaluationContext;
 use crate::{Call, Consistency, Explain, ItemAnswer};
 
-/// The answers to many questions, in their order.
+/// The answers to many queries, in their order.
 pub type CheckResults = Vec<Result<bool, OpenfgaError>>;
 
-/// A question, and its position in the request.
+/// A query, and its position in the request.
 type IndexedCheck = (usize, CheckItem);
 
 /// The most evaluations of one batch at the same time, so that a large batch does not fill the pool's queue.
@@ -52,7 +52,7 @@ impl OpenfgaService {
         let model_context = self.model_context(call, &consistency, scope, model, path).await?;
         let is_in = |rollout: &Rollout| rollout.covers_check(&key.resource, &key.subject.object);
         let model_context = self.rolled_out(call, model_context, is_in).await?;
-        validation::question(model_context.ready.schema(), &key)?;
+        validation::query(model_context.ready.schema(), &key)?;
         let model_context = model_context.with(contextual)?;
         let item = item(CheckQuery { key, contextual: Vec::new(), context });
         let ModelContext { read_context, model, .. } = model_context;
@@ -60,7 +60,7 @@ impl OpenfgaService {
         Ok(ModelAnswer { value: decided(&item, answer.answer.decision)?, model, zookie: answer.zookie })
     }
 
-    /// Answers many questions from one state, in their order. One that fails does not affect the others.
+    /// Answers many queries from one state, in their order. One that fails does not affect the others.
     pub fn check_many(
         &self,
         call: Call,
@@ -92,14 +92,14 @@ impl OpenfgaService {
             .rollout()
             .map(|(rollout, _)| rollout)
             .filter(|_| rolled_out.by != model_context.by);
-        // Questions with the same contextual relationships and the same model share intermediate results.
+        // Queries with the same contextual relationships and the same model share intermediate results.
         let mut groups: Vec<(Vec<Tuple>, bool, Vec<IndexedCheck>)> = Vec::new();
         let mut group_of = HashMap::new();
         let mut answers: Vec<Option<Result<bool, OpenfgaError>>> = Vec::with_capacity(asked.len());
         for (index, mut asked) in asked.into_iter().enumerate() {
             let is_in = rollout.is_some_and(|it| it.covers_check(&asked.key.resource, &asked.key.subject.object));
             let chosen = if is_in { &rolled_out } else { &model_context };
-            let fits = validation::question(chosen.ready.schema(), &asked.key);
+            let fits = validation::query(chosen.ready.schema(), &asked.key);
             let is_asked = fits.is_ok();
             answers.push(fits.err().map(Err));
             if is_asked {
@@ -128,7 +128,7 @@ impl OpenfgaService {
                 answers[index] = Some(answer);
             }
         }
-        let answers = answers.into_iter().map(|answer| answer.expect("each question is in one group or has a fault"));
+        let answers = answers.into_iter().map(|answer| answer.expect("each query is in one group or has a fault"));
         Ok(model_context.answer(answers.collect()))
     }
 

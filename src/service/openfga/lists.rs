@@ -3,8 +3,7 @@
 use futures::future::BoxFuture;
 use quorate_consistency::AnswerTypes;
 use quorate_core::engine::{
-    BatchContext, FoundSubject, LookupBudget, LookupError, ResourceLookup, ResourceQuestion, SubjectLookup,
-    SubjectQuestion,
+    BatchContext, FoundSubject, LookupBudget, LookupError, ResourceLookup, ResourceQuery, SubjectLookup, SubjectQuery,
 };
 use quorate_core::model::{Decision, ObjectId, ObjectRef, SubjectRef, TypeName};
 use quorate_runtime::sharing::Client;
@@ -31,22 +30,22 @@ impl OpenfgaService {
         &self,
         call: Call,
         options: QueryOptions,
-        question: ResourceQuestion,
+        query: ResourceQuery,
     ) -> BoxFuture<'_, Result<ModelAnswer<ObjectStream>, OpenfgaError>> {
         Box::pin(async move {
-            let model_context = self.list_context(call, &options, &question.resource_type).await?;
+            let model_context = self.list_context(call, &options, &query.resource_type).await?;
             let model_context =
-                self.rolled_out(call, model_context, |rollout| rollout.has(&question.subject.object)).await?;
+                self.rolled_out(call, model_context, |rollout| rollout.has(&query.subject.object)).await?;
             let schema = model_context.ready.schema();
-            validation::relation(schema, &question.resource_type, &question.permission)?;
+            validation::relation(schema, &query.resource_type, &query.permission)?;
             let invalid = |problem| OpenfgaError::Validation(format!("invalid 'user' value: {problem}"));
-            validation::user(schema, &question.subject).map_err(invalid)?;
-            model_context.read_context.silent.refuse(schema, &question.resource_type, &question.permission)?;
+            validation::user(schema, &query.subject).map_err(invalid)?;
+            model_context.read_context.silent.refuse(schema, &query.resource_type, &query.permission)?;
             let model_context = model_context.with(options.contextual)?;
             let now = model_context.read_context.now;
             let check_context = model_context.read_context.check_context(options.context);
             let begin = move |ready: &ReadySchema| {
-                ResourceLookup::new(&ready.plan, question, check_context, now, 0, LookupBudget::default())
+                ResourceLookup::new(&ready.plan, query, check_context, now, 0, LookupBudget::default())
             };
             let (progress, lookup) =
                 self.lookups.begin_lookup(call, model_context.read_context.clone(), model_context.by, begin).await?;
@@ -71,29 +70,29 @@ impl OpenfgaService {
         &self,
         call: Call,
         options: QueryOptions,
-        question: SubjectQuestion,
+        query: SubjectQuery,
     ) -> BoxFuture<'_, Result<ModelAnswer<Vec<SubjectRef>>, OpenfgaError>> {
         Box::pin(async move {
-            let model_context = self.list_context(call, &options, &question.resource.object_type).await?;
-            let model_context = self.rolled_out(call, model_context, |rollout| rollout.has(&question.resource)).await?;
+            let model_context = self.list_context(call, &options, &query.resource.object_type).await?;
+            let model_context = self.rolled_out(call, model_context, |rollout| rollout.has(&query.resource)).await?;
             let schema = model_context.ready.schema();
-            let asked_for = (question.subject_type.clone(), question.subject_relation.clone());
-            match &question.subject_relation {
-                None => validation::object_type(schema, &question.subject_type)?,
-                Some(name) => validation::relation(schema, &question.subject_type, name).map(drop)?,
+            let asked_for = (query.subject_type.clone(), query.subject_relation.clone());
+            match &query.subject_relation {
+                None => validation::object_type(schema, &query.subject_type)?,
+                Some(name) => validation::relation(schema, &query.subject_type, name).map(drop)?,
             }
-            validation::relation(schema, &question.resource.object_type, &question.permission)?;
-            model_context.read_context.silent.refuse(schema, &question.resource.object_type, &question.permission)?;
+            validation::relation(schema, &query.resource.object_type, &query.permission)?;
+            model_context.read_context.silent.refuse(schema, &query.resource.object_type, &query.permission)?;
             let model_context = model_context.with(options.contextual)?;
-            if question.resource.object_id.is_wildcard() {
+            if query.resource.object_id.is_wildcard() {
                 // No relationship can be about a wildcard object, so OpenFGA only finds the userset itself.
-                let userset = SubjectRef { object: question.resource, relation: Some(question.permission) };
+                let userset = SubjectRef { object: query.resource, relation: Some(query.permission) };
                 let is_itself = asked_for == (userset.object.object_type.clone(), userset.relation.clone());
                 return Ok(model_context.answer(is_itself.then_some(userset).into_iter().collect()));
             }
             let check_context = model_context.read_context.check_context(options.context);
             let begin = move |ready: &ReadySchema| {
-                SubjectLookup::new(&ready.plan, question, check_context, LookupBudget::default())
+                SubjectLookup::new(&ready.plan, query, check_context, LookupBudget::default())
             };
             let (progress, lookup) =
                 self.lookups.begin_lookup(call, model_context.read_context.clone(), model_context.by, begin).await?;

@@ -49,13 +49,13 @@ use crate::{CheckService, Consistency, LookupService, StoreService};
 /// The default consistency: everything acknowledged before the request began.
 pub const CONSISTENCY: Consistency = Consistency::FullyConsistent;
 
-/// The terms on which a question is answered.
+/// The terms on which a query is answered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueryOptions {
     /// The model; `None` for the latest.
     pub model: Option<ModelUlid>,
     pub consistency: Consistency,
-    /// Relationships that count for this question alone.
+    /// Relationships that count for this query alone.
     pub contextual: Vec<Tuple>,
     pub context: CaveatContext,
 }
@@ -74,11 +74,11 @@ pub struct ModelAnswer<T> {
     pub zookie: Zookie,
 }
 
-/// One question of many, each with its own context.
+/// One query of many, each with its own context.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckQuery {
     pub key: TupleKey,
-    /// Relationships that count for this question alone.
+    /// Relationships that count for this query alone.
     pub contextual: Vec<Tuple>,
     pub context: CaveatContext,
 }

@@ -5,7 +5,7 @@ mod schema;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::engine::{ResourceQuestion, SubjectQuestion};
+use quorate_core::engine::{ResourceQuery, SubjectQuery};
 use quorate_core::model::{
     CaveatUse, IdempotencyKey, Language, ObjectRef, Qualifiers, RelationName, Revision, StoreUlid, SubjectRef,
     TimestampMs, TupleFilter, TupleUpdate, TypeName, UpdateKind,
@@ -176,14 +176,15 @@ async fn a_write_says_what_is_to_be_there() {
 }
 
 #[tokio::test]
-async fn a_question_names_a_model_or_takes_the_latest_on_any_node() {
+async fn a_query_names_a_model_or_takes_the_latest_on_any_node() {
     let world = World::new(MODEL).await;
     world.write(&["doc:1#viewer@user:anne", "doc:1#blocked@user:bob", "doc:1#viewer@user:bob"]).await;
     world.write(&["doc:2#viewer@user:anne with near {\"net\":\"10.0.0.0/8\"}"]).await;
     let before = world.node.applied();
     // The next one knows no condition, and allows nobody to be blocked.
     let later = "model\n  schema 1.1\ntype user\ntype group\ntype doc\n  relations\n    define parent: [doc]\n    define \
-                 blocked: [group]\n    define viewer: [user] or viewer from parent\n    define can_view: viewer but not blocked";
+                 blocked: [group]\n    define viewer: [user] or viewer from parent\n    define can_view: viewer but not \
+                 blocked";
     let later = world.fga().write_model(world.call, later.to_owned(), None).await.unwrap().model;
     *world.node.lags_at.lock() = Some(before);
     let named = |model| QueryOptions {
@@ -249,12 +250,12 @@ async fn conditions_are_unknown_only_where_the_answer_hangs_on_them() {
     }
     assert_eq!(world.ask(below, with(&["doc:2#viewer@user:*"], "{}")).await, Ok(true));
     assert_eq!(world.ask(below, with(&["doc:2#blocked@user:anne"], "{}")).await, Ok(false));
-    let question = ResourceQuestion {
+    let query = ResourceQuery {
         resource_type: TypeName::kept("doc").unwrap(),
         permission: RelationName::kept("viewer").unwrap(),
         subject: key(anne).subject,
     };
-    let listed = world.fga().list_objects(world.call, QueryOptions::default(), question).await.unwrap().value;
+    let listed = world.fga().list_objects(world.call, QueryOptions::default(), query).await.unwrap().value;
     let ended = collect(listed).await.expect_err("a list is whole or ends with an error");
     assert!(OpenfgaError::from(ended).to_string().contains("ip"));
 }
@@ -271,7 +272,7 @@ async fn collect(
 }
 
 #[tokio::test]
-async fn relationships_come_along_with_every_question() {
+async fn relationships_come_along_with_every_query() {
     let world = World::new(MODEL).await;
     world.write(&["doc:1#viewer@group:a#member", "doc:2#parent@doc:1", "doc:3#viewer@user:bob"]).await;
     let options = || with(&["group:a#member@user:anne", "doc:3#viewer@group:a#member"], "{}");
@@ -288,28 +289,28 @@ async fn relationships_come_along_with_every_question() {
     assert_eq!(world.ask(plain, with(&[plain, near], "{}")).await, Ok(true));
     assert!(matches!(world.ask(plain, with(&[near, plain], "{}")).await, Err(OpenfgaError::Validation(_))));
 
-    let question = ResourceQuestion {
+    let query = ResourceQuery {
         resource_type: TypeName::kept("doc").unwrap(),
         permission: RelationName::kept("can_view").unwrap(),
         subject: key("doc:1#viewer@user:anne").subject,
     };
-    let listed = world.fga().list_objects(world.call, options(), question).await.unwrap();
+    let listed = world.fga().list_objects(world.call, options(), query).await.unwrap();
     assert_eq!(collect(listed.value).await.unwrap(), ["1", "2", "3"]);
-    let question = SubjectQuestion {
+    let query = SubjectQuery {
         resource: key("doc:3#viewer@user:a").resource,
         permission: RelationName::kept("viewer").unwrap(),
         subject_type: TypeName::kept("user").unwrap(),
         subject_relation: None,
     };
-    let of_nothing = SubjectQuestion { resource: key("doc:*#viewer@user:a").resource, ..question.clone() };
+    let of_nothing = SubjectQuery { resource: key("doc:*#viewer@user:a").resource, ..query.clone() };
     assert_eq!(world.fga().list_users(world.call, options(), of_nothing.clone()).await.unwrap().value, []);
     let itself = key("doc:1#viewer@doc:*").subject;
     let itself = SubjectRef { relation: Some(of_nothing.permission.clone()), ..itself };
     let subject_type = itself.object.object_type.clone();
     let subject_relation = itself.relation.clone();
-    let of_itself = SubjectQuestion { subject_type, subject_relation, ..of_nothing };
+    let of_itself = SubjectQuery { subject_type, subject_relation, ..of_nothing };
     assert_eq!(world.fga().list_users(world.call, options(), of_itself).await.unwrap().value, [itself]);
-    let mut users = world.fga().list_users(world.call, options(), question).await.unwrap().value;
+    let mut users = world.fga().list_users(world.call, options(), query).await.unwrap().value;
     users.sort();
     assert_eq!(users.iter().map(ToString::to_string).collect::<Vec<_>>(), ["user:anne", "user:bob"]);
     let object = key("doc:3#viewer@user:a").resource;

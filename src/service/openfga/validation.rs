@@ -19,7 +19,7 @@ pub(super) fn relation<'s>(schema: &'s Schema, of: &TypeName, name: &RelationNam
     schema.member(of.as_str(), name.as_str()).ok_or_else(missing)
 }
 
-/// Whether the user can be in a question.
+/// Whether the user can be in a query.
 pub(super) fn user(schema: &Schema, user: &SubjectRef) -> Result<(), OpenfgaError> {
     if user.is_wildcard() && user.relation.is_some() {
         return Err(OpenfgaError::Validation("the 'user' field is malformed".to_owned()));
@@ -30,7 +30,7 @@ pub(super) fn user(schema: &Schema, user: &SubjectRef) -> Result<(), OpenfgaErro
     }
 }
 
-/// Whether the object and the relation can be in a question.
+/// Whether the object and the relation can be in a query.
 pub(super) fn object(schema: &Schema, object: &ObjectRef, name: &RelationName) -> Result<(), OpenfgaError> {
     if object.object_id.is_wildcard() {
         return Err(OpenfgaError::Validation("the 'object' field cannot reference a typed wildcard".to_owned()));
@@ -39,7 +39,7 @@ pub(super) fn object(schema: &Schema, object: &ObjectRef, name: &RelationName) -
 }
 
 /// Whether a relationship can be checked.
-pub(super) fn question(schema: &Schema, key: &TupleKey) -> Result<(), OpenfgaError> {
+pub(super) fn query(schema: &Schema, key: &TupleKey) -> Result<(), OpenfgaError> {
     let fits = user(schema, &key.subject).and_then(|()| object(schema, &key.resource, &key.relation));
     fits.map_err(|problem| OpenfgaError::Validation(format!("invalid relation: {problem}")))
 }
@@ -54,7 +54,7 @@ pub(super) fn written(schema: &Schema, tuple: &Tuple) -> Result<(), OpenfgaError
     Ok(())
 }
 
-/// Whether a relationship can be sent along with a question.
+/// Whether a relationship can be sent along with a query.
 pub(super) fn tuple(schema: &Schema, tuple: &Tuple) -> Result<(), OpenfgaError> {
     let Tuple { key, qualifiers } = tuple;
     let allowed = allowed(schema, key).map_err(|cause| unfit(key, cause, false))?;

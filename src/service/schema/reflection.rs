@@ -20,7 +20,7 @@ pub struct ReflectionAnswer<T> {
 
 /// The subjects whose relations and permissions are asked for.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ComputableQuestion {
+pub struct ComputableQuery {
     pub definition: String,
     /// The member that they have; empty for the objects themselves.
     pub member: String,
@@ -60,10 +60,10 @@ impl SchemaService {
         &'a self,
         call: Call,
         consistency: &'a Consistency,
-        question: ComputableQuestion,
+        query: ComputableQuery,
     ) -> BoxFuture<'a, Result<ReflectionAnswer<Vec<MemberRef>>, Error>> {
         Box::pin(async move {
-            let ComputableQuestion { definition, member, definition_prefix } = question;
+            let ComputableQuery { definition, member, definition_prefix } = query;
             self.about_schema(call, consistency, move |schema| {
                 computable(schema, &definition, &member, &definition_prefix)
             })

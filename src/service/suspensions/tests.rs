@@ -1,4 +1,4 @@
-//! Suspensions through the use cases of a node in memory: questions, earlier states, and the messages to points.
+//! Suspensions through the use cases of a node in memory: queries, earlier states, and the messages to points.
 
 use futures::{StreamExt as _, stream};
 use quorate_core::caveat::CaveatContext;
@@ -8,7 +8,7 @@ use super::*;
 use crate::testing::{LINEAGE, SCHEMA, TestNode, call, key, update};
 use crate::{
     CheckItem, Consistency, Explain, Follow, LookupResources, PointEvent, PointLimits, PointPosition, PointStream,
-    ResourceQuestion, Services, WriteTuples,
+    ResourceQuery, Services, WriteTuples,
 };
 
 async fn start() -> (Arc<TestNode>, Arc<Services>) {
@@ -77,7 +77,7 @@ async fn a_later_page_is_refused() {
     let asked = key("document:a#view@user:tom");
     let page = |cursor| LookupResources {
         consistency: Consistency::FullyConsistent,
-        question: ResourceQuestion {
+        query: ResourceQuery {
             resource_type: asked.resource.object_type.clone(),
             permission: asked.relation.clone(),
             subject: asked.subject.clone(),
@@ -143,7 +143,7 @@ async fn the_list_comes_in_pages_and_a_resumption_names_what_remains() {
 
 async fn follow(services: &Arc<Services>, knows_suspensions: bool, held: Option<Zookie>) -> PointStream {
     let follow = Follow {
-        questions: vec!["document#view".parse().expect("valid")],
+        queries: vec!["document#view".parse().expect("valid")],
         held: held.map(|held| PointPosition { lineage: Lineage(LINEAGE), index: held.revision, history_hash: None }),
         bounds: PointLimits::default(),
         keeps_to_scope: true,

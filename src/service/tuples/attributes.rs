@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_value_comes_with_a_question() {
+    async fn no_value_comes_with_a_query() {
         let (_, services) = start().await;
         let read_context = services.backend.read_context(call(), Requirement::FullyConsistent).await.expect("there");
         let sent = [update(UpdateKind::Touch, "doc:a#level@int:9").tuple];

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::caveat::CaveatContext;
-use quorate_core::engine::{CheckItem, ResourceQuestion, SubjectQuestion};
+use quorate_core::engine::{CheckItem, ResourceQuery, SubjectQuery};
 use quorate_core::model::{Decision, Error, ObjectId, ObjectRef, SubjectRef};
 
 use super::test_file::{Checks, LookupQuery, LookupTest, Test, TestFile};
@@ -111,32 +111,31 @@ fn wanting(missing: &[String]) -> String {
 
 fn compare(sandbox: &Sandbox<'_>, test: &Test, list: &LookupTest) -> Option<ValidationProblem> {
     let LookupTest { line, asked, relation, context, expected } = list;
-    let (question, found) = match asked {
+    let (query, found) = match asked {
         LookupQuery::Objects { user, object_type } => {
-            let question = ResourceQuestion {
+            let query = ResourceQuery {
                 resource_type: object_type.clone(),
                 permission: relation.clone(),
                 subject: someone(user),
             };
-            let found = sandbox.resources(question, CaveatContext::clone(context));
+            let found = sandbox.resources(query, CaveatContext::clone(context));
             let found = found.map(|found| named(found, |id| format!("{object_type}:{id}")));
             (format!("objects of type {object_type} on which {user} has {relation}"), found)
         }
         LookupQuery::Users { object, user_type, user_relation } => {
-            let question = SubjectQuestion {
+            let query = SubjectQuery {
                 resource: object.clone(),
                 permission: relation.clone(),
                 subject_type: user_type.clone(),
                 subject_relation: user_relation.clone(),
             };
-            let found = sandbox.subjects(question, CaveatContext::clone(context));
+            let found = sandbox.subjects(query, CaveatContext::clone(context));
             let kind = user_relation.as_ref().map(|relation| format!("#{relation}")).unwrap_or_default();
             let found = found.map(|found| named(found, |id| format!("{user_type}:{id}{kind}")));
             (format!("users of type {user_type}{kind} who have {relation} on {object}"), found)
         }
     };
-    let complain =
-        |what: String| Some(ValidationProblem::at_line(*line, format!("{}{question}: {what}", heading(test))));
+    let complain = |what: String| Some(ValidationProblem::at_line(*line, format!("{}{query}: {what}", heading(test))));
     match found {
         Err(error) => complain(with_condition_wording(&error.message)),
         Ok(Err(missing)) => complain(wanting(&missing)),

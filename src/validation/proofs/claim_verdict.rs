@@ -58,7 +58,7 @@ impl ClaimVerdict {
     pub fn in_words(&self) -> String {
         match self {
             Self::Proved => "proved".to_owned(),
-            Self::Example(example) => format!("does not hold, for example for {}", example.question()),
+            Self::Example(example) => format!("does not hold, for example for {}", example.query()),
             Self::Bounded { objects_per_type, untried_values } => {
                 let values =
                     if *untried_values { ", but not all values for caveats and attributes were tried" } else { "" };

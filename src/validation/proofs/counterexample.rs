@@ -57,7 +57,7 @@ impl Counterexample {
     }
 
     /// `user:ann on document:d`, with the context if there is one.
-    pub fn question(&self) -> String {
+    pub fn query(&self) -> String {
         let with = self.context().map(|context| format!(" with {context}")).unwrap_or_default();
         format!("{} on {}{with}", self.subject, self.resource)
     }

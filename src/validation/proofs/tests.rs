@@ -28,13 +28,13 @@ type doc
     define parent: [doc]
 condition late(hour: int) { hour > 20 }";
 
-fn answer(name: &str, text: &str, questions: &Questions) -> Report {
+fn answer(name: &str, text: &str, queries: &Queries) -> Report {
     let files = SentFiles::from_files(&[("s.zed", SCHEMA), ("m.fga", MODEL)]);
-    validate_and_answer(&Environment::from_files(&files), Path::new(name), text, questions)
+    validate_and_answer(&Environment::from_files(&files), Path::new(name), text, queries)
 }
 
 fn report(name: &str, text: &str) -> Report {
-    answer(name, text, &Questions::default())
+    answer(name, text, &Queries::default())
 }
 
 #[test]
@@ -161,11 +161,11 @@ fn an_invariant_without_time_for_its_proof_fails() {
 }
 
 #[test]
-fn questions_are_answered_and_fail_no_file() {
+fn queries_are_answered_and_fail_no_file() {
     let text = "schemaFile: s.zed\nrelationships: doc:1#owner@user:ann";
     let ask = |check: &str, old: &str| {
         let found =
-            answer("a.yaml", text, &Questions { check: Some(check.to_owned()), compare_with: Some(old.to_owned()) });
+            answer("a.yaml", text, &Queries { check: Some(check.to_owned()), compare_with: Some(old.to_owned()) });
         assert_eq!(found.problems, []);
         (found.check.expect("it was asked"), found.comparison.expect("it was asked"))
     };

@@ -1,4 +1,4 @@
-//! A schema and relationships in memory, the answers that they give, and the relations of objects that questions name.
+//! A schema and relationships in memory, the answers that they give, and the relations of objects that queries name.
 
 use std::fmt;
 use std::ops::ControlFlow;
@@ -7,7 +7,7 @@ use quorate_core::caveat::CaveatContext;
 use quorate_core::engine;
 use quorate_core::engine::{
     BatchContext, Budget, CancelToken, CheckContext, CheckItem, Explanation, ExplanationLimits, LookupBudget, Plan,
-    ResourceLookup, ResourceQuestion, SubjectLookup, SubjectQuestion, Verdict,
+    ResourceLookup, ResourceQuery, SubjectLookup, SubjectQuery, Verdict,
 };
 use quorate_core::graph::GraphView;
 use quorate_core::model::{
@@ -19,7 +19,7 @@ use quorate_core::store::TupleReader as _;
 /// As for a check on a node.
 const EXPLANATION_LIMITS: ExplanationLimits = ExplanationLimits { nodes: 1000, bytes: limits::EXPLAIN_BYTES };
 
-/// A schema and relationships at one time, for one question.
+/// A schema and relationships at one time, for one query.
 pub(super) struct SandboxData<'a> {
     pub(super) plan: &'a Plan,
     pub(super) tuples: &'a GraphView,
@@ -56,13 +56,13 @@ impl SandboxData<'_> {
     /// The objects on which a subject has a relation or permission, in the order of their ids.
     pub(super) fn resources(
         &self,
-        question: ResourceQuestion,
+        query: ResourceQuery,
         context: CaveatContext,
     ) -> Result<Vec<(ObjectId, Decision)>, Error> {
         let check_context = CheckContext::without_suspensions(self.now, context);
         let turn = self.turn();
         let bounds = LookupBudget::default();
-        let mut lookup = ResourceLookup::new(self.plan, question, check_context, self.now, 0, bounds)?;
+        let mut lookup = ResourceLookup::new(self.plan, query, check_context, self.now, 0, bounds)?;
         let mut found = Vec::new();
         while let Some(batch) = lookup.next_batch(self.plan, self.tuples, &turn, usize::MAX)? {
             found.extend(batch.into_iter().map(|found| (found.id, found.decision)));
@@ -74,12 +74,12 @@ impl SandboxData<'_> {
     /// The subjects that have a relation or permission, in the order of their ids.
     pub(super) fn lookup_subjects(
         &self,
-        question: SubjectQuestion,
+        query: SubjectQuery,
         context: CaveatContext,
     ) -> Result<Vec<(ObjectId, Decision)>, Error> {
         let check_context = CheckContext::without_suspensions(self.now, context);
         let turn = self.turn();
-        let mut lookup = SubjectLookup::new(self.plan, question, check_context, LookupBudget::default())?;
+        let mut lookup = SubjectLookup::new(self.plan, query, check_context, LookupBudget::default())?;
         let mut found = Vec::new();
         while let Some(batch) = lookup.next_batch(self.plan, self.tuples, &turn)? {
             found.extend(batch.into_iter().map(|found| (found.id, found.decision)));

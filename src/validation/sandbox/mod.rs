@@ -1,4 +1,4 @@
-//! Evaluates questions about a schema and relationships in memory, without a cluster. It uses the same language, the same
+//! Evaluates queries about a schema and relationships in memory, without a cluster. It uses the same language, the same
 //! graph and the same evaluation as a node, but no log and no disk.
 
 mod data;
@@ -13,14 +13,14 @@ pub use data::ObjectRelation;
 use data::SandboxData;
 pub use membership::{Membership, WildcardException};
 use quorate_core::caveat::{Caveat, CaveatContext, ParameterType};
-use quorate_core::engine::{CheckItem, Explanation, Plan, ResourceQuestion, SubjectQuestion};
+use quorate_core::engine::{CheckItem, Explanation, Plan, ResourceQuery, SubjectQuery};
 use quorate_core::graph::{GraphFull, GraphRevision, GraphView, GraphWriter, RelationSet};
 use quorate_core::model::{CaveatName, Decision, Error, ErrorCode, ObjectId, Revision, Tuple, limits};
 use quorate_core::schema::Schema;
 use quorate_core::store::TupleReader as _;
 
 use super::Environment;
-use super::environment::QUESTION_TIMEOUT;
+use super::environment::QUERY_TIMEOUT;
 
 /// A schema with relationships in memory.
 pub struct Sandbox<'a> {
@@ -134,30 +134,22 @@ impl<'a> Sandbox<'a> {
 
     /// Returns all objects on which a subject has a relation or permission, in the order of their ids. No result is a
     /// denial.
-    pub fn resources(
-        &self,
-        question: ResourceQuestion,
-        context: CaveatContext,
-    ) -> Result<Vec<(ObjectId, Decision)>, Error> {
-        self.ask(|facts| facts.resources(question, context))
+    pub fn resources(&self, query: ResourceQuery, context: CaveatContext) -> Result<Vec<(ObjectId, Decision)>, Error> {
+        self.ask(|facts| facts.resources(query, context))
     }
 
     /// Returns all subjects of a kind that have a relation or permission, in the order of their ids. No result is a
     /// denial. If all subjects of the type have it, the wildcard is included.
-    pub fn subjects(
-        &self,
-        question: SubjectQuestion,
-        context: CaveatContext,
-    ) -> Result<Vec<(ObjectId, Decision)>, Error> {
-        self.ask(|facts| facts.lookup_subjects(question, context))
+    pub fn subjects(&self, query: SubjectQuery, context: CaveatContext) -> Result<Vec<(ObjectId, Decision)>, Error> {
+        self.ask(|facts| facts.lookup_subjects(query, context))
     }
 
     fn ask<T>(&self, ask: impl FnOnce(&SandboxData<'_>) -> Result<T, Error>) -> Result<T, Error> {
         let now = self.environment.now;
-        let cancel_token = self.environment.question();
+        let cancel_token = self.environment.query();
         ask(&SandboxData { plan: &self.plan, tuples: &self.view, now, cancel_token }).map_err(|error| {
             if error.code == ErrorCode::DeadlineExceeded {
-                Error::new(error.code, format!("no answer within {QUESTION_TIMEOUT:?}"))
+                Error::new(error.code, format!("no answer within {QUERY_TIMEOUT:?}"))
             } else {
                 error
             }

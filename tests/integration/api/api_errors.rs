@@ -369,7 +369,7 @@ async fn what_is_not_refused_does_what_it_says() {
         .collect();
     assert_eq!(said, [Some(true), Some(false), None, Some(true)]);
     for (pair, item) in pairs.iter().zip(items) {
-        assert_eq!(pair.request, Some(check_item(item)), "each answer repeats its question");
+        assert_eq!(pair.request, Some(check_item(item)), "each answer repeats its query");
     }
 }
 

@@ -134,7 +134,7 @@ async fn pages_and_descriptions(node: &Node) {
         assert!(pages >= 2 && json!(found) == whole["results"], "{pages} pages: {found:?}");
         request["action"]["name"] = "edit".into();
         request["page"]["token"] = "2.x.y".into();
-        assert_eq!(ask(&path, &request).0, 400, "a token belongs to its question");
+        assert_eq!(ask(&path, &request).0, 400, "a token belongs to its query");
     }
     let address = node.server.gateway.as_ref().expect("it was asked for");
     let described = node.agent.get(format!("http://{address}/.well-known/authzen-configuration/stores/acme")).call();

@@ -244,8 +244,8 @@ async fn a_store_moves_with_its_ids_and_is_followed() {
     assert_eq!((&report["id"], &report["tuples"], &report["models"]), (&id, &json!(2), &json!(1)));
     let model_id = &written["authorization_model_id"];
     let check = |user: &str| {
-        let question = json!({ "tuple_key": tuple(user), "authorization_model_id": model_id });
-        ask(new, Method::POST, &format!("{store}/check"), question)["allowed"] == true
+        let query = json!({ "tuple_key": tuple(user), "authorization_model_id": model_id });
+        ask(new, Method::POST, &format!("{store}/check"), query)["allowed"] == true
     };
     assert!(check("anne@example.org") && check("bob"));
     assert_eq!(ages(new), ages(old), "a copy is as old as its original");
@@ -297,8 +297,8 @@ async fn a_store_moves_back_under_new_ids_that_are_kept() {
     let of = |id: &Value| new_ids[id.as_str().expect("an id")].clone();
     assert!(of(&first) != first && of(&second) != of(&first) && of(&second).is_string(), "{report}");
     let check = |user: &str, relation: &str, model: &Value| {
-        let question = json!({ "tuple_key": tuple(user, relation), "authorization_model_id": of(model) });
-        ask(there, Method::POST, &format!("{copy}/check"), question)["allowed"] == true
+        let query = json!({ "tuple_key": tuple(user, relation), "authorization_model_id": of(model) });
+        ask(there, Method::POST, &format!("{copy}/check"), query)["allowed"] == true
     };
     assert!(check("user:anne@example.org", "can_view", &first) && check("user:carl", "can_view", &second));
     assert!(!check("user:bob", "can_view", &second));

@@ -155,8 +155,8 @@ async fn each_key_begins_with_its_own_copy_of_the_loaded_files() {
     let server = Server::start(&["--load-configs", &format!("{data},{more}"), "--load-configs", &shop]);
 
     let first = server.client("first");
-    for question in ["note:a#read@user:ann", "note:0#read@user:ben", "note:249#read@user:ben"] {
-        assert!(first.check(question, fully()).await.unwrap().allowed, "{question}");
+    for query in ["note:a#read@user:ann", "note:0#read@user:ben", "note:249#read@user:ben"] {
+        assert!(first.check(query, fully()).await.unwrap().allowed, "{query}");
     }
     first.write([delete("note:a#reader@user:ann"), touch("note:b#reader@user:ann")]).await.unwrap();
     assert!(!first.check("note:a#read@user:ann", fully()).await.unwrap().allowed);

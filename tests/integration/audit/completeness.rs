@@ -59,7 +59,7 @@ async fn a_change_has_its_reason_and_all_its_items_and_a_suspension_its_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn exports_watches_backups_and_questions_about_the_past_are_never_sampled() {
+async fn exports_watches_backups_and_queries_about_the_past_are_never_sampled() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("audit.log");
     let cluster = cluster(&path, &[]).await;

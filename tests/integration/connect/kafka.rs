@@ -317,7 +317,7 @@ async fn relationships_follow_topics_through_crashes() {
     bench.send(Record::new("folders", r#"{"id":7,"parent_id":8}"#).key("7")).await;
     let lost = bench.run(&["run", "--once"], "").await;
     assert!(lost.code == Some(2) && lost.err.contains("has lost its beginning"), "{lost:?}");
-    let confirm = eventually("the question", SETTLE_LIMIT, async || {
+    let confirm = eventually("the query", SETTLE_LIMIT, async || {
         let ran = run_at(&bench.cluster, 0, &["connect", "sources", "confirm", "crm"]).await;
         if ran.code == Some(0) { Ok(()) } else { Err(ran) }
     });

@@ -172,12 +172,12 @@ async fn an_incomplete_store_decides_nothing() {
     let id = stores.create_store(request).await.unwrap().into_inner().store.unwrap().id;
     done(&cluster, &format!("schema write {} --store {id}", schema.display())).await;
     done(&cluster, &format!("relationship touch {TOM} --store {id}")).await;
-    for question in [
+    for query in [
         "check document:plan view user:tom",
         "lookup-resources document view user:tom",
         "filter document view user:tom",
     ] {
-        let refused = ran(&cluster, &format!("permission {question} --store {id}")).await;
+        let refused = ran(&cluster, &format!("permission {query} --store {id}")).await;
         assert!(refused.code == Some(1) && refused.err.contains("still being restored"), "{refused:?}");
     }
 }

@@ -1,5 +1,5 @@
-//! A weak read can return the zookie of a write that a holder lacks. Whatever asks for full consistency beside that zookie, or in
-//! its place, must not get the holder's older state.
+//! A weak read can return the zookie of a write that a holder lacks. Whatever asks for full consistency beside that zookie, or
+//! in its place, must not get the holder's older state.
 
 use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, join_all};
@@ -45,12 +45,12 @@ async fn post(address: &str, path: &str, headers: Metadata<'_>, body: Value) -> 
 }
 
 async fn authzen(address: &str, headers: Metadata<'_>) -> bool {
-    let question = json!({
+    let query = json!({
         "subject": { "type": "user", "id": "tom" },
         "action": { "name": "member" },
         "resource": { "type": "group", "id": "eng" },
     });
-    post(address, "/access/v1/evaluation", headers, question).await["decision"] == true
+    post(address, "/access/v1/evaluation", headers, query).await["decision"] == true
 }
 
 /// A leader, and a holder that it reaches through the proxy.
@@ -109,8 +109,8 @@ async fn stale_ways(mutant: Option<&str>) -> (Vec<&'static str>, u64) {
         let both = [named[0], full[0]];
         let openfga = async {
             let tuple = json!({ "user": "user:tom", "relation": "viewer", "object": "doc:1" });
-            let question = json!({ "tuple_key": tuple, "consistency": "HIGHER_CONSISTENCY" });
-            post(&gateway, &format!("{store}/check"), &named, question).await["allowed"] == false
+            let query = json!({ "tuple_key": tuple, "consistency": "HIGHER_CONSISTENCY" });
+            post(&gateway, &format!("{store}/check"), &named, query).await["allowed"] == false
         };
         let ways: [(&str, LocalBoxFuture<'_, bool>); 12] = [
             ("the zookie as metadata", check(&holder, fully(), &named).boxed_local()),

@@ -1,5 +1,6 @@
-//! Answers are linearizable, also where zookies go back. With local reads, a check may name an index that a holder of a lease has
-//! not applied, and a later check at that holder a lower one. So this takes the place of "no lower than any earlier answer":
+//! Answers are linearizable, also where zookies go back. With local reads, a check may name an index that a holder of a lease
+//! has not applied, and a later check at that holder a lower one. So this takes the place of "no lower than any earlier
+//! answer":
 //!
 //! 1. a check under a lease names at least the index of every write that was acknowledged when it began (`no_new_enemy.rs`);
 //! 2. each fully consistent check is also right for the lowest index of all that began after it had ended (here).
@@ -33,9 +34,9 @@ pub fn overtaken(history: &[Op]) -> Vec<(&Op, u64)> {
 pub fn broken(history: &[Op], model: &Model) -> Vec<String> {
     let mut broken = Vec::new();
     for (op, lowest) in overtaken(history) {
-        let OperationResult::Check { question, found: Ok((index, verdict)), .. } = &op.did else { continue };
+        let OperationResult::Check { query, found: Ok((index, verdict)), .. } = &op.did else { continue };
         // The log's time is no change: the check keeps its own.
-        let may_be = model.verdicts(question, lowest, model.times_of_check(*index, &op.seen));
+        let may_be = model.verdicts(query, lowest, model.times_of_check(*index, &op.seen));
         if !may_be.contains(verdict) {
             broken.push(format!("a later check was answered at {lowest}, where it is {may_be:?}: {op:?}"));
         }

@@ -19,7 +19,7 @@ pub fn broken(history: &[Op], model: &Model) -> Vec<String> {
     let writes = Floors::of_writes(history);
     let mut broken = Vec::new();
     for op in history {
-        let OperationResult::Check { mode, question, found: Ok((index, verdict)) } = &op.did else { continue };
+        let OperationResult::Check { mode, query, found: Ok((index, verdict)) } = &op.did else { continue };
         let least = match mode {
             Mode::Full if op.seen.had_lease => writes.before(op.seen.begun.number),
             Mode::Full => floors.before(op.seen.begun.number),
@@ -33,7 +33,7 @@ pub fn broken(history: &[Op], model: &Model) -> Vec<String> {
             broken.push(format!("not the exact state: {op:?}"));
         }
         let times = model.times_of_check(*index, &op.seen);
-        let may_be = model.verdicts(question, *index, times);
+        let may_be = model.verdicts(query, *index, times);
         if !may_be.contains(verdict) {
             broken.push(format!("the state at {index} says {may_be:?} at {times:?}: {op:?}"));
         }

@@ -13,12 +13,12 @@ pub fn broken(stores: &[(&StoreRecord, &[Op], &Model)]) -> Vec<String> {
     let mut broken = Vec::new();
     for (store, history, model) in stores {
         for op in *history {
-            let OperationResult::Check { question, found: Ok((index, verdict)), .. } = &op.did else { continue };
+            let OperationResult::Check { query, found: Ok((index, verdict)), .. } = &op.did else { continue };
             if model.deleted.is_some_and(|deleted| deleted <= *index) {
                 broken.push(format!("{} has no data at {index}: {op:?}", store.name));
             }
             let times = model.times_of_check(*index, &op.seen);
-            let explains = |model: &Model| model.verdicts(question, *index, times).contains(verdict);
+            let explains = |model: &Model| model.verdicts(query, *index, times).contains(verdict);
             let other = stores.iter().find(|(other, _, model)| other.id != store.id && explains(model));
             if let Some((other, ..)) = other.filter(|_| !explains(model)) {
                 broken.push(format!("{} answers as {} would: {op:?}", store.name, other.name));

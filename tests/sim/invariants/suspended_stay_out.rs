@@ -17,11 +17,11 @@ pub fn broken(
 ) -> Vec<String> {
     let mut broken = Vec::new();
     for op in history {
-        let OperationResult::Check { question, found: Ok((_, Verdict::Allowed | Verdict::Conditional)), .. } = &op.did
+        let OperationResult::Check { query, found: Ok((_, Verdict::Allowed | Verdict::Conditional)), .. } = &op.did
         else {
             continue;
         };
-        let subject = question.item().subject.object;
+        let subject = query.item().subject.object;
         let before = enforced.iter().filter(|it| it.subject == subject && it.answered < op.seen.begun);
         for suspension in before.filter(|it| rates[&it.node] * 100 <= rates[&op.seen.node] * 105) {
             if (suspension.index..=op.seen.highest).all(|index| model.suspended.has(&subject, index)) {

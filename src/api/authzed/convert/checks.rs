@@ -66,7 +66,7 @@ pub(crate) fn from_answered(
     wire::CheckBulkPermissionsPair { request: Some(request), response: Some(from_item_answer(answer, recipient)) }
 }
 
-/// The answer to many checks, each beside its question.
+/// The answer to many checks, each beside its query.
 pub(in crate::authzed) fn from_bulk_check(
     items: Vec<wire::CheckBulkPermissionsRequestItem>,
     answer: BulkCheckAnswer,
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_item_is_a_status_beside_its_question() {
+    fn a_failed_item_is_a_status_beside_its_query() {
         let item = |id: &str| wire::CheckBulkPermissionsRequestItem { permission: id.to_owned(), ..Default::default() };
         let answered = |decision| Ok(ItemAnswer { decision, explained: None });
         let no_such = Err(Error::new(ErrorCode::UnknownRelation, "no such"));

@@ -1,7 +1,7 @@
-//! Lookups and expansion: from messages to questions, and from results to messages.
+//! Lookups and expansion: from messages to queries, and from results to messages.
 
 use quorate_convert::{
-    from_object, from_subject, to_consistency, to_permission, to_resource, to_resource_question, to_subject_question,
+    from_object, from_subject, to_consistency, to_permission, to_resource, to_resource_query, to_subject_query,
 };
 use quorate_core::model::{Error, Language, ObjectRef, RelationName, Tuple};
 use quorate_service::{Consistency, ExpandAnswer, ExpandedBody, ExpandedTree, LookupResources, LookupSubjects};
@@ -25,10 +25,10 @@ pub(in crate::authzed) fn to_lookup_resources(
     request: wire::LookupResourcesRequest,
     contextual: Vec<Tuple>,
 ) -> Result<LookupResources, Error> {
-    let (question, context) = to_resource_question(language, &request)?;
+    let (query, context) = to_resource_query(language, &request)?;
     Ok(LookupResources {
         consistency: to_consistency(request.consistency)?,
-        question,
+        query,
         context,
         limit: to_limit(request.optional_limit),
         cursor: request.optional_cursor.map(|cursor| cursor.token),
@@ -42,9 +42,9 @@ pub(in crate::authzed) fn to_lookup_subjects(
     request: wire::LookupSubjectsRequest,
     contextual: Vec<Tuple>,
 ) -> Result<(LookupSubjects, usize, Option<String>), Error> {
-    let (question, context, wildcards) = to_subject_question(language, &request)?;
+    let (query, context, wildcards) = to_subject_query(language, &request)?;
     let lookup =
-        LookupSubjects { consistency: to_consistency(request.consistency)?, question, context, wildcards, contextual };
+        LookupSubjects { consistency: to_consistency(request.consistency)?, query, context, wildcards, contextual };
     Ok((lookup, to_limit(request.optional_concrete_limit), request.optional_cursor.map(|cursor| cursor.token)))
 }
 

@@ -7,11 +7,11 @@ use quorate_core::caveat::CaveatContext;
 use quorate_core::model::{Language, RelationName, TypeName};
 use quorate_gate::authzen::CONSISTENCY;
 use quorate_gate::{
-    Answer, Answers, Cause, Decide, DecisionError, FoundObjects, Freshness, Page, PagedLookup, QuestionContext,
+    Answer, Answers, Cause, Decide, DecisionError, FoundObjects, Freshness, Page, PagedLookup, QueryContext,
     bulk_check_request, check_request, limit_context,
 };
 use quorate_runtime::sharing::Client;
-use quorate_service::{CheckItem, ResourceQuestion, SubjectQuestion};
+use quorate_service::{CheckItem, ResourceQuery, SubjectQuery};
 use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
 use quorate_wire::authzed::v1::schema_service_client::SchemaServiceClient;
@@ -25,7 +25,7 @@ use crate::gateway::dispatch::{Services, metadata};
 use crate::methods::Method;
 use crate::store_selector::{LanguageLookup, StoreSelector};
 
-/// The calls that answer questions.
+/// The calls that answer queries.
 pub(super) const CHECK: &str = "/authzed.api.v1.PermissionsService/CheckPermission";
 pub(super) const CHECKS: &str = "/authzed.api.v1.PermissionsService/CheckBulkPermissions";
 pub(super) const RESOURCES: &str = "/authzed.api.v1.PermissionsService/LookupResources";
@@ -143,29 +143,24 @@ impl Decide for GrpcBackend {
         Ok(limit_context(given)?)
     }
 
-    async fn check(&self, question: CheckItem, asking: &QuestionContext<'_>) -> Result<Answer, DecisionError> {
+    async fn check(&self, query: CheckItem, asking: &QueryContext<'_>) -> Result<Answer, DecisionError> {
         if let Some(model) = &self.model {
-            let Answers { decisions, zookie } = model.check_all(self, vec![question], asking).await?;
+            let Answers { decisions, zookie } = model.check_all(self, vec![query], asking).await?;
             let decision = decisions.into_iter().next();
-            let decision =
-                decision.unwrap_or_else(|| Err(DecisionError::unavailable("the question was not answered")))?;
+            let decision = decision.unwrap_or_else(|| Err(DecisionError::unavailable("the query was not answered")))?;
             return Ok(Answer { decision, zookie });
         }
-        let request = self.request(CHECK, check_request(&question, Some(self.consistency(&asking.freshness))))?;
+        let request = self.request(CHECK, check_request(&query, Some(self.consistency(&asking.freshness))))?;
         let answer =
             self.permissions().check_permission(request).await.map_err(|status| DecisionError::from_status(&status))?;
         Answer::try_from(answer.into_inner())
     }
 
-    async fn check_all(
-        &self,
-        questions: Vec<CheckItem>,
-        asking: &QuestionContext<'_>,
-    ) -> Result<Answers, DecisionError> {
+    async fn check_all(&self, queries: Vec<CheckItem>, asking: &QueryContext<'_>) -> Result<Answers, DecisionError> {
         if let Some(model) = &self.model {
-            return model.check_all(self, questions, asking).await;
+            return model.check_all(self, queries, asking).await;
         }
-        let message = bulk_check_request(&questions, Some(self.consistency(&asking.freshness)));
+        let message = bulk_check_request(&queries, Some(self.consistency(&asking.freshness)));
         let request = self.request(CHECKS, message)?;
         let answer = self
             .permissions()
@@ -177,10 +172,10 @@ impl Decide for GrpcBackend {
 
     async fn resources(
         &self,
-        question: ResourceQuestion,
+        query: ResourceQuery,
         given: CaveatContext,
         page: Page,
-        asking: &QuestionContext<'_>,
+        asking: &QueryContext<'_>,
     ) -> Result<FoundObjects, DecisionError> {
         self.search_by_latest()?;
         let consistency = Some(self.consistency(&asking.freshness));
@@ -189,16 +184,16 @@ impl Decide for GrpcBackend {
             let mut client = self.permissions();
             async move { client.lookup_resources(request?).await }
         };
-        let lookup = PagedLookup { question, context: given, page, consistency };
+        let lookup = PagedLookup { query, context: given, page, consistency };
         lookup.resources(call).await.map_err(|status| DecisionError::from_status(&status))
     }
 
     async fn subjects(
         &self,
-        question: SubjectQuestion,
+        query: SubjectQuery,
         given: CaveatContext,
         page: Page,
-        asking: &QuestionContext<'_>,
+        asking: &QueryContext<'_>,
     ) -> Result<FoundObjects, DecisionError> {
         self.search_by_latest()?;
         let consistency = Some(self.consistency(&asking.freshness));
@@ -207,15 +202,11 @@ impl Decide for GrpcBackend {
             let mut client = self.permissions();
             async move { client.lookup_subjects(request?).await }
         };
-        let lookup = PagedLookup { question, context: given, page, consistency };
+        let lookup = PagedLookup { query, context: given, page, consistency };
         lookup.subjects(call).await.map_err(|status| DecisionError::from_status(&status))
     }
 
-    async fn permissions(
-        &self,
-        of: &TypeName,
-        asking: &QuestionContext<'_>,
-    ) -> Result<Vec<RelationName>, DecisionError> {
+    async fn permissions(&self, of: &TypeName, asking: &QueryContext<'_>) -> Result<Vec<RelationName>, DecisionError> {
         if let Some(model) = &self.model {
             return model.relations(self, of).await;
         }

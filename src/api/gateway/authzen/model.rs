@@ -1,10 +1,10 @@
-//! Questions for one model of a store. A header names it, as for OpenFGA's own AuthZEN. Of the services, only those of
+//! Queries for one model of a store. A header names it, as for OpenFGA's own AuthZEN. Of the services, only those of
 //! OpenFGA's protocol can be asked for a model.
 
 use http::HeaderMap;
 use quorate_convert::from_context;
 use quorate_core::model::{Decision, RelationName, StoreUlid, TypeName};
-use quorate_gate::{Answers, Cause, DecisionError, QuestionContext};
+use quorate_gate::{Answers, Cause, DecisionError, QueryContext};
 use quorate_service::CheckItem;
 use quorate_wire::authzed::v1::consistency::Requirement;
 use quorate_wire::openfga::v1::batch_check_single_result::CheckResult;
@@ -17,7 +17,7 @@ use quorate_wire::openfga::v1::{
 use super::backend::GrpcBackend;
 use crate::openfga::MODEL;
 
-/// The calls that answer such questions.
+/// The calls that answer such queries.
 pub(super) const CHECKS: &str = "/openfga.v1.OpenFGAService/BatchCheck";
 pub(super) const MODELS: &str = "/openfga.v1.OpenFGAService/ReadAuthorizationModel";
 
@@ -49,22 +49,22 @@ impl NamedModel {
         }
     }
 
-    /// Answers questions from one state.
+    /// Answers queries from one state.
     pub(super) async fn check_all(
         &self,
         backend: &GrpcBackend,
-        questions: Vec<CheckItem>,
-        asking: &QuestionContext<'_>,
+        queries: Vec<CheckItem>,
+        asking: &QueryContext<'_>,
     ) -> Result<Answers, DecisionError> {
-        let count = questions.len();
-        let check = |(at, question): (usize, CheckItem)| BatchCheckItem {
+        let count = queries.len();
+        let check = |(at, query): (usize, CheckItem)| BatchCheckItem {
             tuple_key: Some(CheckRequestTupleKey {
-                user: question.subject.to_string(),
-                relation: question.permission.to_string(),
-                object: question.resource.to_string(),
+                user: query.subject.to_string(),
+                relation: query.permission.to_string(),
+                object: query.resource.to_string(),
             }),
             contextual_tuples: None,
-            context: (!question.context.is_empty()).then(|| from_context(&question.context)),
+            context: (!query.context.is_empty()).then(|| from_context(&query.context)),
             correlation_id: at.to_string(),
         };
         // A zookie is passed on as a header.
@@ -77,7 +77,7 @@ impl NamedModel {
         };
         let message = BatchCheckRequest {
             store_id: self.store.to_string(),
-            checks: questions.into_iter().enumerate().map(check).collect(),
+            checks: queries.into_iter().enumerate().map(check).collect(),
             authorization_model_id: self.id.clone(),
             consistency: consistency.into(),
         };
@@ -113,7 +113,7 @@ impl NamedModel {
     }
 }
 
-/// Converts a result to a decision. An error of the question means that the model does not know it, or lacks a value.
+/// Converts a result to a decision. An error of the query means that the model does not know it, or lacks a value.
 fn decision(result: Option<BatchCheckSingleResult>) -> Result<Decision, DecisionError> {
     const TOO_COMPLEX: i32 = ErrorCode::AuthorizationModelResolutionTooComplex as i32;
     match result.and_then(|result| result.check_result) {
@@ -126,6 +126,6 @@ fn decision(result: Option<BatchCheckSingleResult>) -> Result<Decision, Decision
             };
             Err(DecisionError::new(cause, error.message))
         }
-        None => Err(DecisionError::unavailable("a question was not answered")),
+        None => Err(DecisionError::unavailable("a query was not answered")),
     }
 }

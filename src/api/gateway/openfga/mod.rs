@@ -24,7 +24,7 @@ use crate::gateway::routes::GatewayCall;
 use crate::openfga::{HttpError, is_unread, number_of};
 use crate::request_id::HEADER as REQUEST_ID;
 
-mod question;
+mod queries;
 
 /// The calls, and the refusal of all others below `/stores`.
 pub(super) fn router(gateway: Gateway) -> Router {
@@ -51,7 +51,7 @@ async fn pass(gateway: Gateway, route: Route, names: &RawPathParams, request: Re
     add_request_id_and_peer(&mut parts);
     let given = names.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let query = parts.uri.query().unwrap_or_default().to_owned();
-    let parse = question::parser(given, query, &parts.method);
+    let parse = queries::parser(given, query, &parts.method);
     let is_stream = route.method.descriptor.is_server_streaming();
     let mut response = match gateway.ask(&route.method, &parts, body, parse).await {
         Ok(answer) if is_stream => stream(answer).await,

@@ -16,8 +16,8 @@ use crate::auth::RequireKey;
 use crate::quotas::Quotas;
 use crate::tests::{KEY, TestAdmin};
 
-/// Each path with its question, and the call that it stands for.
-fn questions() -> [(&'static str, Value, &'static str); 5] {
+/// Each path with its query, and the call that it stands for.
+fn queries() -> [(&'static str, Value, &'static str); 5] {
     let user = json!({ "type": "user", "id": "tom" });
     let view = json!({ "name": "view" });
     let document = json!({ "type": "document", "id": "a" });
@@ -71,10 +71,10 @@ impl GuardedSite {
         Self { site, key, trail, folder }
     }
 
-    async fn ask(&self, path: &str, question: &Value) -> Answer {
+    async fn ask(&self, path: &str, query: &Value) -> Answer {
         let authorization = format!("Bearer {}", self.key);
         let headers = [("authorization", authorization.as_str()), ("content-type", "application/json")];
-        self.site.send(Method::POST, path, &headers, question.to_string()).await
+        self.site.send(Method::POST, path, &headers, query.to_string()).await
     }
 
     /// The lines of the audit log about the key `asker`.
@@ -91,13 +91,13 @@ fn audit_log(folder: &Path) -> std::path::PathBuf {
 }
 
 #[tokio::test]
-async fn a_question_needs_the_scope_of_its_call() {
+async fn a_query_needs_the_scope_of_its_call() {
     let reader = GuardedSite::start(&[Scope::Read], |_| ()).await;
     let writer = GuardedSite::start(&[Scope::Write], |_| ()).await;
-    for (path, question, _) in questions() {
-        let answer = reader.ask(path, &question).await;
+    for (path, query, _) in queries() {
+        let answer = reader.ask(path, &query).await;
         assert_eq!(answer.code, StatusCode::OK, "{path}: {answer:?}");
-        let answer = writer.ask(path, &question).await;
+        let answer = writer.ask(path, &query).await;
         assert_eq!(answer.code, StatusCode::FORBIDDEN, "{path}: {answer:?}");
     }
 }
@@ -106,24 +106,24 @@ async fn a_question_needs_the_scope_of_its_call() {
 async fn a_key_that_is_bound_to_a_store_gets_no_answers_from_another() {
     let bound = |entry: &mut KeyEntry| entry.stores = Some(vec!["acme".parse().expect("a name")]);
     let site = GuardedSite::start(&[Scope::Read], bound).await;
-    for (path, question, _) in questions() {
-        let answer = site.ask(&format!("/stores/default{path}"), &question).await;
+    for (path, query, _) in queries() {
+        let answer = site.ask(&format!("/stores/default{path}"), &query).await;
         assert_ne!(answer.code, StatusCode::OK, "{path}: {answer:?}");
     }
 }
 
 #[tokio::test]
-async fn each_question_counts_once_against_the_rate_of_its_key() {
+async fn each_query_counts_once_against_the_rate_of_its_key() {
     const BURST: usize = 4;
     let limited = |entry: &mut KeyEntry| {
         (entry.rate, entry.burst) = (NonZeroU32::new(1), NonZeroU32::new(BURST as u32));
     };
-    for (path, question, _) in questions().into_iter().filter(|(path, ..)| *path != "/access/v1/search/action") {
+    for (path, query, _) in queries().into_iter().filter(|(path, ..)| *path != "/access/v1/search/action") {
         let site = GuardedSite::start(&[Scope::Read], limited).await;
         let mut codes = Vec::new();
         // One more is allowed each second, so a slow machine gets more answers.
         while codes.last() != Some(&StatusCode::TOO_MANY_REQUESTS) && codes.len() < 100 {
-            codes.push(site.ask(path, &question).await.code);
+            codes.push(site.ask(path, &query).await.code);
         }
         let answered = codes.iter().filter(|code| **code == StatusCode::OK).count();
         assert!(answered >= BURST && answered == codes.len() - 1, "{path}: {codes:?}");
@@ -131,19 +131,19 @@ async fn each_question_counts_once_against_the_rate_of_its_key() {
 }
 
 #[tokio::test]
-async fn each_question_has_its_line_in_the_audit_log() {
+async fn each_query_has_its_line_in_the_audit_log() {
     let site = GuardedSite::start(&[Scope::Read], |_| ()).await;
-    for (path, question, method) in questions() {
+    for (path, query, method) in queries() {
         let before = site.recorded().await.len();
-        assert_eq!(site.ask(path, &question).await.code, StatusCode::OK, "{path}");
+        assert_eq!(site.ask(path, &query).await.code, StatusCode::OK, "{path}");
         let line = site.recorded().await.remove(before);
         let shown = [&line["kind"], &line["method"], &line["outcome"]];
         assert_eq!(shown, ["read", method, "done"], "{path}: {line}");
         assert!(line["request_id"].as_str().is_some_and(|id| !id.is_empty()), "{path}: {line}");
     }
     let writer = GuardedSite::start(&[Scope::Write], |_| ()).await;
-    let (path, question, method) = &questions()[0];
-    assert_eq!(writer.ask(path, question).await.code, StatusCode::FORBIDDEN);
+    let (path, query, method) = &queries()[0];
+    assert_eq!(writer.ask(path, query).await.code, StatusCode::FORBIDDEN);
     let refused = writer.recorded().await.remove(0);
     assert_eq!([&refused["kind"], &refused["method"]], ["refused", method], "{refused}");
 }

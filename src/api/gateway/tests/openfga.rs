@@ -41,7 +41,7 @@ impl Store {
         self.ask(verb, &format!("/stores/{}/{path}", self.id), body).await
     }
 
-    /// The successful answer to a question.
+    /// The successful answer to a query.
     async fn post(&self, path: &str, body: Value) -> Value {
         let answer = self.in_store(Method::POST, path, body).await;
         assert_eq!(answer.code, StatusCode::OK, "{path}: {answer:?}");
@@ -186,7 +186,7 @@ async fn tuples_are_written_read_and_followed() {
 }
 
 #[tokio::test]
-async fn questions_are_answered() {
+async fn queries_are_answered() {
     let store = Store::create().await;
     store
         .post("write", write(&[key("user:anne", "writer", "document:1"), key("user:bob", "viewer", "document:2")]))
@@ -301,13 +301,13 @@ async fn authzen_knows_every_id_of_such_a_store() {
     let tuples = ["user:anne@example.com", "user:a=40b"].map(tuple);
     store.post("write", json!({ "writes": { "tuple_keys": tuples } })).await;
     let ask = async |path: &str, user: &str, document: &str| {
-        let question = json!({
+        let query = json!({
             "subject": { "type": "user", "id": user },
             "action": { "name": "viewer" },
             "resource": { "type": "document", "id": document },
         });
         let path = format!("/stores/{}/access/v1/{path}", store.id);
-        let answer = store.site.send(Method::POST, &path, &JSON, question.to_string()).await;
+        let answer = store.site.send(Method::POST, &path, &JSON, query.to_string()).await;
         assert_eq!(answer.code, StatusCode::OK, "{answer:?}");
         answer.json()
     };
@@ -338,7 +338,7 @@ async fn authzen_decides_by_the_model_that_a_request_names() {
     newer["type_definitions"][1]["relations"]["viewer"] = json!({ "this": {} });
     let written = store.in_store(Method::POST, "authorization-models", newer).await;
     assert_eq!(written.code, StatusCode::CREATED, "{written:?}");
-    let question = json!({
+    let query = json!({
         "subject": { "type": "user", "id": "anne" },
         "action": { "name": "viewer" },
         "resource": { "type": "document", "id": "1" },
@@ -351,7 +351,7 @@ async fn authzen_decides_by_the_model_that_a_request_names() {
             ("openfga-authorization-model-id", model),
         ];
         let path = format!("/stores/{}/access/v1/{path}", store.id);
-        store.site.send(Method::POST, &path, &headers, question.to_string()).await
+        store.site.send(Method::POST, &path, &headers, query.to_string()).await
     };
     let older = store.model.as_str();
     for (model, allowed, actions) in [("", false, &["writer"][..]), (older, true, &["viewer", "writer"])] {

@@ -226,7 +226,7 @@ impl Query {
         })
     }
 
-    /// Whether a question or a relationship is wanted.
+    /// Whether a query or a relationship is wanted.
     fn matches_relationship(&self, text: &str) -> bool {
         let [resource, permission, subject] = parts(text);
         self.resource.as_deref().is_none_or(|wanted| is_within(resource, wanted))
@@ -346,13 +346,13 @@ impl Query {
             Some(RequestSummary::Checks { checks, .. }) => {
                 checks.iter().enumerate().map(|(at, check)| check_fact(check, answers.get(at))).collect()
             }
-            Some(RequestSummary::Lookup { question, .. }) => {
-                let (name, question) = match question {
+            Some(RequestSummary::Lookup { asked, .. }) => {
+                let (name, asked) = match asked {
                     Lookup::Resources { lookup_resources } => ("lookup_resources", lookup_resources),
                     Lookup::Subjects { lookup_subjects } => ("lookup_subjects", lookup_subjects),
                     Lookup::Expand { expand } => ("expand", expand),
                 };
-                vec![fact(self.matches_relationship(question), format!("{name} {question}"), None)]
+                vec![fact(self.matches_relationship(asked), format!("{name} {asked}"), None)]
             }
             Some(RequestSummary::Write { relationships, .. }) => {
                 relationships.iter().map(|update| update_fact(update, "")).collect()

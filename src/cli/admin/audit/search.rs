@@ -372,7 +372,7 @@ fn rows(query: &Query, call: &StoredCall) -> Vec<[String; 8]> {
         ]
     });
     let path = call.path.iter().map(|step| {
-        let since = step.written_at.map_or("sent with the question".to_owned(), |at| format!("written at {at}"));
+        let since = step.written_at.map_or("sent with the query".to_owned(), |at| format!("written at {at}"));
         format!("by {} ({since})", step.relationship)
     });
     let omissions =
@@ -433,7 +433,7 @@ mod tests {
     #[test]
     fn a_line_of_a_later_version_is_printed_or_reported() {
         assert_eq!(search(&json!({ "merge": ["document:199", "document:1"] }), &Value::Null), [1, 0, 0]);
-        let check = |question: &str| json!({ "check": question, "on_behalf_of": "document:199" });
+        let check = |asked: &str| json!({ "check": asked, "on_behalf_of": "document:199" });
         assert_eq!(search(&check("document:199#view@user:tom"), &json!("allowed")), [1, 0, 0]);
         assert_eq!(search(&check("document:1#view@user:tom"), &json!("allowed")), [0, 0, 1]);
     }

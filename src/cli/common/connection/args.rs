@@ -11,7 +11,7 @@ use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::transport::Endpoint;
 
 use super::calls::{AnswerMetadata, Connection};
-use super::past_question::PastQuestion;
+use super::past_query::PastQuery;
 use crate::duration::parse_timeout;
 use crate::failure::Failure;
 use crate::output::note;
@@ -66,7 +66,7 @@ pub struct ConnectionArgs {
     awaited: Option<AnswerMetadata>,
     /// What all calls say about the past.
     #[arg(skip)]
-    past: Option<Arc<PastQuestion>>,
+    past: Option<Arc<PastQuery>>,
     /// What `--backup` is served by.
     #[arg(skip)]
     pub backup_opener: Option<BackupOpener>,
@@ -95,12 +95,12 @@ impl ConnectionArgs {
     }
 
     /// Returns the same flags, with calls that are about the past.
-    pub fn about_past(self, past: Arc<PastQuestion>) -> Self {
+    pub fn about_past(self, past: Arc<PastQuery>) -> Self {
         Self { past: Some(past), ..self }
     }
 
     /// What all calls say about the past.
-    pub fn past(&self) -> Option<&PastQuestion> {
+    pub fn past(&self) -> Option<&PastQuery> {
         self.past.as_deref()
     }
 

@@ -12,7 +12,7 @@ use tonic::transport::Endpoint;
 use tonic::{Code, Response, Status};
 
 use super::node_client::NodeClient;
-use super::past_question::PastQuestion;
+use super::past_query::PastQuery;
 use crate::call_error::{CallError, CallKind};
 use crate::failure::Failure;
 use crate::idempotency_key::WriteKey;
@@ -28,7 +28,7 @@ pub struct Connection {
     /// What every request carries, such as the key and the store.
     pub(super) metadata: MetadataMap,
     /// What all calls say about the past.
-    pub(super) past: Option<Arc<PastQuestion>>,
+    pub(super) past: Option<Arc<PastQuery>>,
     /// The metadata of the last answer to a write, if writes wait for the enforcement points.
     pub(super) awaited: Option<AnswerMetadata>,
 }
@@ -144,7 +144,7 @@ impl Connection {
         })
     }
 
-    /// Makes a call on one node. An answer to a question about the past counts only if it is about the past too.
+    /// Makes a call on one node. An answer to a query about the past counts only if it is about the past too.
     async fn attempt<T, F, Answer>(
         &self,
         attempt: Attempt,

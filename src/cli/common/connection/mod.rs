@@ -5,7 +5,7 @@ mod args;
 mod calls;
 mod node_client;
 mod openfga_errors;
-mod past_question;
+mod past_query;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -14,6 +14,6 @@ pub use args::{AWAIT_TIMEOUT, ConnectionArgs, parse_endpoint};
 pub use calls::Connection;
 pub use node_client::{NodeClient, OpenfgaClient};
 pub use openfga_errors::with_grpc_code;
-pub use past_question::PastQuestion;
+pub use past_query::PastQuery;
 pub use quorate_client::internal::DEFAULT_TIMEOUT;
 pub use streams::{NO_TIME_LIMIT, arriving, begun};

@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_rules_ask_beyond_the_questions_is_known() {
+    fn what_the_rules_ask_beyond_the_queries_is_known() {
         let folder = tempfile::tempdir().expect("a folder");
         let file = folder.path().join("rules.toml");
         let text = r#"

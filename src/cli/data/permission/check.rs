@@ -117,7 +117,7 @@ async fn content_change(connection: &ConnectionArgs, args: CheckArgs) -> Result<
 }
 
 /// Names the right command if the permission is one of the subject's type: OpenFGA's tools have the subject first.
-/// The swapped question is not asked, so that no decision is made or logged that nobody wanted.
+/// The swapped query is not asked, so that no decision is made or logged that nobody wanted.
 async fn with_order_hint(cluster: &Connection, args: &CheckArgs, error: CallError) -> Failure {
     let CheckArgs { resource, permission, subject, .. } = args;
     if error.reason().as_deref() != Some("UNKNOWN_RELATION_OR_PERMISSION") || subject.relation.is_some() {

@@ -44,7 +44,7 @@ fn draw(proof: &ProofTree, depth: usize, text: &mut String) {
         Verdict::Open | Verdict::Unspecified => " (may deny)",
     };
     // Writing to a string cannot fail.
-    let _ = writeln!(text, "{indent}{:<3} {}{excludes}", word(proof.verdict), proof.question);
+    let _ = writeln!(text, "{indent}{:<3} {}{excludes}", word(proof.verdict), proof.query);
     let reasons = proof.reasons.iter().filter(|reason| reason.kind != ReasonKind::Excludes);
     for line in reasons.map(|reason| &reason.plain_text).chain(&proof.condition) {
         let _ = writeln!(text, "{indent}      {}", printable(line));
@@ -54,7 +54,7 @@ fn draw(proof: &ProofTree, depth: usize, text: &mut String) {
 
 pub fn to_json(proof: &ProofTree) -> Value {
     json!({
-        "question": proof.question,
+        "question": proof.query,
         "answer": word(proof.verdict),
         "because": proof.reasons.iter().map(|reason| &reason.text).collect::<Vec<_>>(),
         "condition": proof.condition,

@@ -10,7 +10,7 @@ use quorate_wire::authzed::v1::check_debug_trace::{Permissionship, Resolution};
 use quorate_wire::authzed::v1::{CaveatEvalInfo, CheckDebugTrace};
 use quorate_wire::quorate::v1::Verdict;
 
-use super::proof_tree::{ProofTree, Reason, ReasonKind, condition_line, question};
+use super::proof_tree::{ProofTree, Reason, ReasonKind, condition_line, query};
 
 pub(super) fn to_proof_tree(trace: &CheckDebugTrace) -> ProofTree {
     let info = trace.caveat_evaluation_info.as_ref();
@@ -24,7 +24,7 @@ pub(super) fn to_proof_tree(trace: &CheckDebugTrace) -> ProofTree {
     // The notes follow the name of the product.
     let notes = trace.source.split_once(':').map_or("", |(_, notes)| notes);
     ProofTree {
-        question: question(trace.resource.as_ref(), &trace.permission),
+        query: query(trace.resource.as_ref(), &trace.permission),
         verdict: match trace.result() {
             Permissionship::HasPermission => Verdict::True,
             Permissionship::NoPermission => Verdict::False,

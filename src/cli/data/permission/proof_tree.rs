@@ -10,7 +10,7 @@ use quorate_wire::quorate::v1::{CaveatResult, Verdict};
 #[derive(Debug, PartialEq, Eq)]
 pub struct ProofTree {
     /// `document:plan#view`.
-    pub(super) question: String,
+    pub(super) query: String,
     pub(super) verdict: Verdict,
     pub(super) reasons: Vec<Reason>,
     /// The caveats that influenced the verdict, as a line.
@@ -45,7 +45,7 @@ impl ProofTree {
         let proof = outline.proof;
         let verdict = proof.verdict();
         Self {
-            question: question(proof.resource.as_ref(), &proof.permission),
+            query: query(proof.resource.as_ref(), &proof.permission),
             verdict,
             reasons: outline.notes.iter().copied().map(from_note).collect(),
             condition: proof.condition.as_ref().map(|it| condition_line(&it.expression, verdict, &it.missing)),
@@ -84,7 +84,7 @@ fn from_note(note: Note<'_>) -> Reason {
 }
 
 /// `document:plan#view`.
-pub(super) fn question(resource: Option<&ObjectReference>, permission: &str) -> String {
+pub(super) fn query(resource: Option<&ObjectReference>, permission: &str) -> String {
     let resource = resource.cloned().unwrap_or_default();
     format!("{}:{}#{permission}", resource.object_type, resource.object_id)
 }

@@ -9,7 +9,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 use prost_types::Struct;
 use quorate_cli_common::call_error::CallError;
-use quorate_cli_common::connection::{Connection, ConnectionArgs, PastQuestion};
+use quorate_cli_common::connection::{Connection, ConnectionArgs, PastQuery};
 use quorate_cli_common::consistency::{ConsistencyArgs, exactly};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::note;
@@ -106,9 +106,9 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ReviewArgs) -> Result
         };
         let mut grants = review(connection, &state).await;
         let mut is_one_state = true;
-        // Floors let only questions about the past stay at one state, which needs the scope `audit`.
+        // Floors let only queries about the past stay at one state, which needs the scope `audit`.
         if is_refused(&grants, "BELOW_FLOOR") {
-            grants = review(&connection.clone().about_past(Arc::new(PastQuestion::new(None, ()))), &state).await;
+            grants = review(&connection.clone().about_past(Arc::new(PastQuery::new(None, ()))), &state).await;
             if is_refused(&grants, "SCOPE_MISSING") {
                 grants = review(connection, &asked).await;
                 is_one_state = false;

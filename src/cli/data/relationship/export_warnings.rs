@@ -10,7 +10,7 @@ use quorate_core::schema::{Schema, spicedb};
 use quorate_wire::authzed::v1::{ObjectReference, ReadSchemaRequest, Relationship};
 use quorate_wire::quorate::v1::GetFloorsRequest;
 
-/// How long each question may take: a list of an older state needs no leader, and must not wait for one.
+/// How long each query may take: a list of an older state needs no leader, and must not wait for one.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +41,7 @@ impl ExportWarnings {
         }
     }
 
-    /// Never fails: the list is complete, and other products do not know these questions.
+    /// Never fails: the list is complete, and other products do not know these queries.
     pub(super) async fn print(self, cluster: &Connection) {
         let floors = cluster.read(async |node| node.consistency().get_floors(GetFloorsRequest {}).await);
         if let Ok(Ok(floors)) = tokio::time::timeout(TIMEOUT, floors).await

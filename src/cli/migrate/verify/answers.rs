@@ -35,7 +35,7 @@ type Answer = Option<(Permissionship, Vec<String>)>;
 impl Answers {
     /// Compares the answers to as many checks as the size of `sample`.
     pub(super) async fn compare(sides: &Sides<'_>, schema: &str, sample: Sample) -> Result<Self, Failure> {
-        let items = questions(schema, &sample.into_vec())?;
+        let items = queries(schema, &sample.into_vec())?;
         let mut answers = Self::default();
         for items in items.chunks(CHECKS_PER_REQUEST) {
             answers.ask(sides, items).await?;
@@ -57,7 +57,7 @@ impl Answers {
                     (Some(_), Some(_)) if may_wait => again.push(item),
                     (Some(there), Some(here)) => {
                         self.compared += 1;
-                        self.differ.push(format!("{}: {} there, {} here", question(&item), show(&there), show(&here)));
+                        self.differ.push(format!("{}: {} there, {} here", query(&item), show(&there), show(&here)));
                     }
                     _ => self.without_answer += 1,
                 }
@@ -73,7 +73,7 @@ impl Answers {
 
 /// Creates the checks: each relation and permission of a resource, for the subject of its relationship and for that of
 /// the next one.
-fn questions(schema: &str, sample: &[Relationship]) -> Result<Vec<CheckBulkPermissionsRequestItem>, Failure> {
+fn queries(schema: &str, sample: &[Relationship]) -> Result<Vec<CheckBulkPermissionsRequestItem>, Failure> {
     let schema = spicedb::parse(schema).map_err(|error| Failure::new(error.to_string()))?;
     let mut items = Vec::new();
     for (at, relationship) in sample.iter().enumerate() {
@@ -122,7 +122,7 @@ fn to_answer(pair: CheckBulkPermissionsPair) -> Answer {
     Some((item.permissionship(), missing))
 }
 
-fn question(item: &CheckBulkPermissionsRequestItem) -> String {
+fn query(item: &CheckBulkPermissionsRequestItem) -> String {
     let subject = quorate_validation::text_format::relationship_syntax::wire_subject_to_text(
         item.subject.clone().unwrap_or_default(),
     );
@@ -208,7 +208,7 @@ mod tests {
         let mut sample: Vec<Relationship> =
             texts.map(|text| relationship_to_wire(&parse_tuple(text).expect("a relationship"))).to_vec();
         sample.extend(sample.clone());
-        let asked: Vec<String> = questions(schema, &sample).expect("a schema").iter().map(question).collect();
+        let asked: Vec<String> = queries(schema, &sample).expect("a schema").iter().map(query).collect();
         let expected = [
             "doc:1#view@user:a",
             "doc:1#viewer@user:a",

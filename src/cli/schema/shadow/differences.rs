@@ -43,8 +43,8 @@ pub(super) async fn run(connection: &ConnectionArgs) -> Result<Exit, Failure> {
         .flat_map(|response| response.differences)
         .collect();
     // Several nodes may report the same check.
-    found.sort_by_cached_key(|one| (question(one), one.would));
-    found.dedup_by_key(|one| (question(one), one.would));
+    found.sort_by_cached_key(|one| (query(one), one.would));
+    found.dedup_by_key(|one| (query(one), one.would));
     let mut output = Output::new();
     for difference in &found {
         print(&mut output, difference, None, connection.json)?;
@@ -68,7 +68,7 @@ pub(super) fn would_text(would: Would) -> &'static str {
 }
 
 /// Formats the check: `document:plan#view@user:tom`.
-fn question(difference: &SchemaDifference) -> String {
+fn query(difference: &SchemaDifference) -> String {
     let asked = difference.answered.as_ref().and_then(|pair| pair.request.clone()).unwrap_or_default();
     let subject = asked.subject.map(wire_subject_to_text).unwrap_or_default();
     format!("{}#{}@{subject}", wire_object_to_text(asked.resource), asked.permission)
@@ -125,7 +125,7 @@ pub(super) fn print(
     let now = ShadowAnswer::from_pair(difference.answered.as_ref());
     let then = ShadowAnswer::from_pair(difference.tried.as_ref());
     let would = would_text(difference.would());
-    let check = question(difference);
+    let check = query(difference);
     if as_json {
         let mut document = json!({
             "check": check,

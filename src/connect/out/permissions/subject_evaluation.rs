@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::{
-    BatchContext, Budget, CheckContext, FoundSubject, LookupBudget, Plan, SubjectLookup, SubjectQuestion, check,
+    BatchContext, Budget, CheckContext, FoundSubject, LookupBudget, Plan, SubjectLookup, SubjectQuery, check,
 };
 use quorate_core::model::{Decision, Error, ObjectId, ObjectRef, SubjectRef, TimestampMs, TypeName};
 use quorate_core::store::TupleReader;
@@ -31,7 +31,7 @@ impl SubjectEvaluator<'_> {
         let TableKind::Each { subjects, .. } = &table_plan.kind else { return Ok(Vec::new()) };
         let mut rows = BTreeMap::new();
         for subject_type in subjects {
-            let question = SubjectQuestion {
+            let question = SubjectQuery {
                 resource: object.clone(),
                 permission: table_plan.member.clone(),
                 subject_type: subject_type.clone(),

@@ -16,7 +16,7 @@ use crate::engine::{Budget, CheckContext, CheckError, Explanation, ExplanationLi
 use crate::model::{Decision, ObjectId, SubjectRef, TimestampMs};
 use crate::store::TupleReader;
 
-/// The most nodes that an evaluation keeps for the next question; with more, the next one begins without results.
+/// The most nodes that an evaluation keeps for the next query; with more, the next one begins without results.
 const MAX_CACHED_NODES: usize = 1_000_000;
 
 /// Checks of one subject, with one context. A wildcard as the subject stands for one of its type that no
@@ -71,7 +71,7 @@ impl<'a> SubjectChecks<'a> {
         object: &ObjectId,
         budget: &Budget,
     ) -> Result<CheckOutcome, CheckError> {
-        // For a circular member, the order of questions can decide whether there is an answer at all, so each question begins
+        // For a circular member, the order of queries can decide whether there is an answer at all, so each query begins
         // without earlier results.
         if self.plan.member(member).circular {
             self.evaluation = None;

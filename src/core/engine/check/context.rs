@@ -1,4 +1,4 @@
-//! The input of a check besides its question: the time, the parameters of caveats, and who is suspended.
+//! The input of a check besides its query: the time, the parameters of caveats, and who is suspended.
 
 use crate::caveat::CaveatContext;
 use crate::model::{SuspendedSubjects, TimeBounds, TimestampMs};

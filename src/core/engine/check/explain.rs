@@ -99,7 +99,7 @@ pub(super) enum Part<'a> {
 /// Where the subject of a tuple leads.
 #[derive(Clone, Copy)]
 enum TupleTarget {
-    /// To the subject of the question itself.
+    /// To the subject of the query itself.
     End,
     /// To an object that lacks the target of the arrow.
     Nowhere,

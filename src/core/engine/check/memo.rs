@@ -190,7 +190,7 @@ impl Memo {
 
 #[derive(Debug)]
 pub(super) struct Subject {
-    /// The subject as given in the question.
+    /// The subject as given in the query.
     pub(super) reference: SubjectRef,
     pub(super) kind: SubjectKind,
     /// The wildcard that would match the subject. Made on first use, since few relations admit a wildcard.

@@ -1,4 +1,4 @@
-//! Finds what a conditional answer depends on: walks from the question over everything whose value is open, and
+//! Finds what a conditional answer depends on: walks from the query over everything whose value is open, and
 //! collects the missing parameters of the caveats on the way.
 //!
 //! Parts that are true or false contribute nothing, as in SpiceDB: for `a + b` with `a` false, only what `b` depends
@@ -19,7 +19,7 @@ use crate::engine::plan::{Arrow, Body, Edge, Expr, RelationPlan};
 use crate::model::{CaveatUse, Qualifiers};
 use crate::schema::ExclusionCycle;
 
-/// With more names than this, only those of the question itself are kept, since each node has a copy.
+/// With more names than this, only those of the query itself are kept, since each node has a copy.
 const MAX_SHARED_PARAMETERS: usize = 16;
 
 /// The tuples of one step whose verdict is not false: where each leads, and its caveat if that keeps it open. Contexts

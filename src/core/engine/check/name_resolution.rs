@@ -1,4 +1,4 @@
-//! Finds the names of a question in the plan.
+//! Finds the names of a query in the plan.
 
 use crate::engine::CheckError;
 use crate::engine::plan::{MemberId, Plan, SubjectKind, TypeId};

@@ -17,7 +17,7 @@ impl ObjectIx {
     pub(super) const FIRST: Self = Self(0);
 }
 
-/// Which of two boolean questions is asked.
+/// Which of two boolean queries is asked.
 ///
 /// A tuple whose caveat cannot be evaluated is neither true nor false, and so is what depends on it. Kleene's
 /// three-valued logic defines the result, and two boolean evaluations compute the same: one counts such tuples as

@@ -23,12 +23,12 @@ pub struct CheckItem {
     pub context: CaveatContext,
 }
 
-/// Refuses a client's question that names an attribute in place of a permission: its denial would read as "not set".
+/// Refuses a client's query that names an attribute in place of a permission: its denial would read as "not set".
 pub fn refuse_attribute(plan: &Plan, item: &CheckItem) -> Result<(), CheckError> {
     refuse_attribute_of(plan, &item.resource.object_type, &item.permission, &item.subject)
 }
 
-/// The same for a question about all objects of a type.
+/// The same for a query about all objects of a type.
 pub(in crate::engine) fn refuse_attribute_of(
     plan: &Plan,
     definition: &TypeName,
@@ -105,7 +105,7 @@ pub fn check_call(
     Ok(checks.call(&CallPlan::new(plan.schema(), call, false), at, &Budget::default())?.0)
 }
 
-/// Answers many questions over one view at one time. Each has a budget of its own. Items with the same subject and
+/// Answers many queries over one view at one time. Each has a budget of its own. Items with the same subject and
 /// context share results, and are answered in their order.
 pub fn check_bulk(
     plan: &Plan,

@@ -29,7 +29,7 @@ pub(in crate::engine) struct Residual {
 
 impl Residual {
     /// Whether the parts of the rewrites that lead to `wanted` can be checked one by one. They cannot where an exclusion may
-    /// depend on itself, since such a question has no answer; nor under an inactive schema version, where stored relationships
+    /// depend on itself, since such a query has no answer; nor under an inactive schema version, where stored relationships
     /// may not count.
     pub(in crate::engine) fn may_be_asked(plan: &Plan, wanted: MemberId) -> bool {
         !plan.member(wanted).circular && !plan.is_beside()

@@ -213,15 +213,15 @@ fn a_provisional_denial_is_forgotten_when_its_ground_falls() {
         "node:ccc#gate@user:tom",
     ];
     let bench = Fixture::new(schema, &tuples);
-    let questions =
+    let queries =
         ["node:aaa#reach@user:tom", "node:bbb#reach@user:tom", "node:aaa#probe@user:tom", "node:bbb#probe@user:tom"];
-    for order in [questions, {
-        let mut reversed = questions;
+    for order in [queries, {
+        let mut reversed = queries;
         reversed.reverse();
         reversed
     }] {
-        for (question, result) in order.iter().zip(bench.ask_bulk(&order)) {
-            assert!(result.unwrap(), "{question}");
+        for (query, result) in order.iter().zip(bench.ask_bulk(&order)) {
+            assert!(result.unwrap(), "{query}");
         }
     }
 }
@@ -244,9 +244,9 @@ fn a_denial_that_rests_on_a_provisional_one_is_provisional() {
     ];
     tuples.extend(["node:aaa#gate@user:*", "node:bbb#gate@user:*", "node:ccc#gate@user:*", "node:ddd#gate@user:*"]);
     let bench = Fixture::new(schema, &tuples);
-    let questions = ["node:aaa#reach@user:tom", "node:bbb#reach@user:tom", "node:ccc#reach@user:tom"];
-    for (question, result) in questions.iter().zip(bench.ask_bulk(&questions)) {
-        assert!(result.unwrap(), "{question}");
+    let queries = ["node:aaa#reach@user:tom", "node:bbb#reach@user:tom", "node:ccc#reach@user:tom"];
+    for (query, result) in queries.iter().zip(bench.ask_bulk(&queries)) {
+        assert!(result.unwrap(), "{query}");
     }
 }
 
@@ -270,9 +270,9 @@ fn an_exclusion_does_not_hide_what_was_relied_on_before_it() {
             "node:ccc#seed@user:tom",
         ],
     );
-    let questions = ["node:aaa#reach@user:tom", "node:bbb#reach@user:tom"];
-    for (question, result) in questions.iter().zip(bench.ask_bulk(&questions)) {
-        assert!(result.unwrap(), "{question}");
+    let queries = ["node:aaa#reach@user:tom", "node:bbb#reach@user:tom"];
+    for (query, result) in queries.iter().zip(bench.ask_bulk(&queries)) {
+        assert!(result.unwrap(), "{query}");
     }
 }
 
@@ -289,9 +289,9 @@ fn a_walk_that_finds_the_subject_denies_nobody() {
             "group:ddd#member@user:tom",
         ],
     );
-    let questions = ["group:aaa#member@user:tom", "group:bbb#member@user:tom", "group:ddd#member@user:tom"];
-    for (question, result) in questions.iter().zip(bench.ask_bulk(&questions)) {
-        assert!(result.unwrap(), "{question}");
+    let queries = ["group:aaa#member@user:tom", "group:bbb#member@user:tom", "group:ddd#member@user:tom"];
+    for (query, result) in queries.iter().zip(bench.ask_bulk(&queries)) {
+        assert!(result.unwrap(), "{query}");
     }
 }
 
@@ -316,9 +316,9 @@ fn an_exclusion_in_a_cycle_with_itself_is_an_error_and_never_an_allow() {
             "doc:self#rival@doc:self",
         ],
     );
-    for question in ["doc:one#view@user:tom", "doc:two#view@user:tom", "doc:self#view@user:tom"] {
-        let result = bench.ask(question);
-        assert!(matches!(result, Err(CheckError::CycleThroughExclusion { .. })), "{question}: {result:?}");
+    for query in ["doc:one#view@user:tom", "doc:two#view@user:tom", "doc:self#view@user:tom"] {
+        let result = bench.ask(query);
+        assert!(matches!(result, Err(CheckError::CycleThroughExclusion { .. })), "{query}: {result:?}");
     }
     // A subject that is no viewer is denied whatever the cycle results in; a rival without a cycle does no harm.
     bench.expect(&[("doc:one#view@user:amy", false), ("doc:three#view@user:tom", true)]);
@@ -367,7 +367,7 @@ fn what_the_schema_rules_out_costs_no_read() {
 }
 
 #[test]
-fn questions_that_make_no_sense_are_refused() {
+fn queries_that_make_no_sense_are_refused() {
     let bench = Fixture::new(groups(), &[]);
     assert!(matches!(bench.ask("ghost:one#member@user:tom"), Err(CheckError::UnknownDefinition { .. })));
     assert!(matches!(bench.ask("group:one#ghost@user:tom"), Err(CheckError::UnknownRelation { .. })));
@@ -384,9 +384,9 @@ fn a_failed_item_of_a_bulk_check_leaves_the_others_alone() {
         &["folder:aaa#parent@folder:bbb", "folder:bbb#parent@folder:ccc", "folder:ccc#viewer@user:tom"],
     );
     bench.budget = Budget { max_depth: 7, ..Budget::default() };
-    let questions =
+    let queries =
         ["folder:aaa#view@user:tom", "folder:ccc#view@user:tom", "ghost:aaa#view@user:tom", "folder:bbb#view@user:tom"];
-    let results = bench.ask_bulk(&questions);
+    let results = bench.ask_bulk(&queries);
     assert!(matches!(results[0], Err(CheckError::DepthExceeded { max_depth: 7 })), "{:?}", results[0]);
     assert!(matches!(results[1], Ok(true)));
     assert!(matches!(results[2], Err(CheckError::UnknownDefinition { .. })));
@@ -423,10 +423,9 @@ fn items_with_one_subject_share_what_was_found_out() {
 #[test]
 fn items_with_different_subjects_share_nothing() {
     let bench = Fixture::new(groups(), &["group:aaa#member@group:bbb#member", "group:bbb#member@user:tom"]);
-    let questions =
-        ["aaa#member@user:tom", "aaa#member@user:eve", "bbb#member@user:tom", "bbb#member@group:bbb#member"];
-    let questions = questions.map(|question| format!("group:{question}"));
-    let results = bench.ask_bulk(&questions.each_ref().map(String::as_str));
+    let queries = ["aaa#member@user:tom", "aaa#member@user:eve", "bbb#member@user:tom", "bbb#member@group:bbb#member"];
+    let queries = queries.map(|query| format!("group:{query}"));
+    let results = bench.ask_bulk(&queries.each_ref().map(String::as_str));
     assert!(matches!(results[..], [Ok(true), Ok(false), Ok(true), Ok(true)]), "{results:?}");
 }
 
@@ -457,9 +456,9 @@ fn a_circle_through_an_exclusion_is_an_error_alone_and_beside_others() {
     let results = bench.ask_bulk(&["group:c#odd@user:tom", "doc:d#view@user:tom", "group:c#plain@user:tom"]);
     assert!(matches!(results[..], [Ok(true), Err(_), Ok(false)]) && is_circle(&results[1]), "{results:?}");
     let circular = |member| {
-        let question = tuple(&format!("group:c#{member}@user:tom"));
-        let object_type = bench.plan.type_id(&question.resource.object_type).unwrap();
-        bench.plan.member(bench.plan.member_id(object_type, &question.relation).unwrap()).circular
+        let query = tuple(&format!("group:c#{member}@user:tom"));
+        let object_type = bench.plan.type_id(&query.resource.object_type).unwrap();
+        bench.plan.member(bench.plan.member_id(object_type, &query.relation).unwrap()).circular
     };
     assert_eq!(["odd", "blocked", "plain", "member"].map(circular), [true, true, false, false]);
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::condition::Column;
-use super::{FilterError, FilterQuestion, TableStorage};
+use super::{FilterError, FilterQuery, TableStorage};
 use crate::caveat::ValueType;
 use crate::engine::check::member;
 use crate::engine::plan::Plan;
@@ -13,29 +13,29 @@ use crate::schema::{AllowedSubject, AttributeHolder, Member, Rewrite, TypeRestri
 /// The longest name in a query, with its qualifiers.
 const MAX_NAME_BYTES: usize = 256;
 
-/// The columns of a question, by their names in the schema.
+/// The columns of a query, by their names in the schema.
 pub(super) type Columns = BTreeMap<RelationName, Column>;
 
-/// Checks the columns of a question, and returns those that the evaluation may compare.
-pub(super) fn resolve(plan: &Plan, question: &FilterQuestion) -> Result<Columns, FilterError> {
-    let definition = &question.resources.resource_type;
+/// Checks the columns of a query, and returns those that the evaluation may compare.
+pub(super) fn resolve(plan: &Plan, query: &FilterQuery) -> Result<Columns, FilterError> {
+    let definition = &query.resources.resource_type;
     let mut columns = Columns::new();
-    for name in &question.columns {
+    for name in &query.columns {
         member(plan, definition, name)?;
         let unfit = |reason| FilterError::UnfitColumn { definition: definition.clone(), name: name.clone(), reason };
         columns.insert(name.clone(), column(plan, definition, name).map_err(unfit)?);
     }
     let unfit = |column: String| move |reason| FilterError::UnfitStorage { column, reason };
-    question.storage.of(&Column::Id).check(ValueType::String).map_err(unfit("the id".to_owned()))?;
-    for name in question.storage.columns.keys().chain(question.fixed.keys()) {
+    query.storage.of(&Column::Id).check(ValueType::String).map_err(unfit("the id".to_owned()))?;
+    for name in query.storage.columns.keys().chain(query.fixed.keys()) {
         let checked = match columns.get(name) {
-            Some(column) => question.storage.of(column).check(column.value_type()),
+            Some(column) => query.storage.of(column).check(column.value_type()),
             None => Err("it is not among the columns of the request"),
         };
         checked.map_err(unfit(format!("`{name}`")))?;
     }
     // Compared with an attribute of the subject, a column would show that attribute's value. Ids show no more than checks do.
-    for leaf in leaves(plan, question).into_iter().filter(|_| question.hides_subject) {
+    for leaf in leaves(plan, query).into_iter().filter(|_| query.hides_subject) {
         if let Rewrite::Call(call) = leaf
             && call.attributes().any(|read| read.holder == AttributeHolder::Subject)
         {
@@ -63,12 +63,12 @@ pub(super) fn column(plan: &Plan, definition: &TypeName, name: &RelationName) ->
 
 /// The types whose objects the filter can list: that of the rows, and those to which the permission has an arrow over a
 /// column. Any other column is only compared with the subject. Depends on the schema alone.
-pub fn listed_types(plan: &Plan, question: &FilterQuestion) -> BTreeSet<TypeName> {
-    let definition = &question.resources.resource_type;
+pub fn listed_types(plan: &Plan, query: &FilterQuery) -> BTreeSet<TypeName> {
+    let definition = &query.resources.resource_type;
     let mut types = BTreeSet::from([definition.clone()]);
-    for leaf in leaves(plan, question) {
+    for leaf in leaves(plan, query) {
         if let Rewrite::Arrow { tupleset, .. } = leaf
-            && question.columns.contains(tupleset)
+            && query.columns.contains(tupleset)
         {
             let relation = plan.schema().member(definition.as_str(), tupleset.as_str()).and_then(Member::written);
             types.extend(relation.into_iter().flat_map(|it| &it.allowed).map(|it| it.subject.subject_type().clone()));
@@ -78,11 +78,11 @@ pub fn listed_types(plan: &Plan, question: &FilterQuestion) -> BTreeSet<TypeName
 }
 
 /// The leaves of the permission, and of the permissions of the same object that it needs.
-fn leaves<'a>(plan: &'a Plan, question: &'a FilterQuestion) -> Vec<&'a Rewrite> {
-    let definition = question.resources.resource_type.as_str();
+fn leaves<'a>(plan: &'a Plan, query: &'a FilterQuery) -> Vec<&'a Rewrite> {
+    let definition = query.resources.resource_type.as_str();
     let mut leaves = Vec::new();
-    let mut seen = BTreeSet::from([&question.resources.permission]);
-    let mut waiting = vec![&question.resources.permission];
+    let mut seen = BTreeSet::from([&query.resources.permission]);
+    let mut waiting = vec![&query.resources.permission];
     while let Some(name) = waiting.pop() {
         let Some(Member::Permission(permission)) = plan.schema().member(definition, name.as_str()) else { continue };
         for leaf in permission.rewrite.leaves() {
@@ -106,7 +106,7 @@ pub struct ColumnNames {
 }
 
 impl ColumnNames {
-    /// The names for the `columns` of a question. Those that `renamed` lacks are called as in the schema.
+    /// The names for the `columns` of a query. Those that `renamed` lacks are called as in the schema.
     pub fn new(
         id: &str,
         columns: &BTreeSet<RelationName>,
@@ -132,7 +132,7 @@ impl ColumnNames {
         Ok(Self { id: checked(id)?, others, storage: TableStorage::default() })
     }
 
-    /// With the `storage` of the same question.
+    /// With the `storage` of the same query.
     pub fn stored_as(self, storage: TableStorage) -> Self {
         Self { storage, ..self }
     }
@@ -141,12 +141,12 @@ impl ColumnNames {
         &self.storage
     }
 
-    /// The name of a column of the same question.
+    /// The name of a column of the same query.
     pub(super) fn of(&self, column: &Column) -> &str {
         match column {
             Column::Id => &self.id,
             Column::Relation(name) | Column::Attribute(name, _) => {
-                self.others.get(name).expect("a condition has only the columns of its question")
+                self.others.get(name).expect("a condition has only the columns of its query")
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::condition::{Column, ColumnTest, Comparison, RowCondition};
-use super::{FilterError, FilterQuestion, columns};
+use super::{FilterError, FilterQuery, columns};
 use crate::caveat::ValueType;
 use crate::engine::lookup::ExceptionSearch;
 use crate::engine::plan::{MemberId, Plan};
@@ -13,11 +13,11 @@ use crate::mutant::Mutant;
 /// Columns with the one value that every selected row has, as conditions spell it.
 pub(super) type FixedValues = Vec<(Column, String)>;
 
-/// Checks the fixed values of a question.
-pub(super) fn fixed_values(plan: &Plan, question: &FilterQuestion) -> Result<FixedValues, FilterError> {
+/// Checks the fixed values of a query.
+pub(super) fn fixed_values(plan: &Plan, query: &FilterQuery) -> Result<FixedValues, FilterError> {
     let resolve = |(name, value): (&RelationName, &String)| {
         let unfit = |reason: &str| FilterError::UnfitValue { name: name.clone(), reason: reason.to_owned() };
-        let column = columns::column(plan, &question.resources.resource_type, name).map_err(unfit)?;
+        let column = columns::column(plan, &query.resources.resource_type, name).map_err(unfit)?;
         let value = match &column {
             Column::Attribute(_, of @ (ValueType::Bool | ValueType::Int | ValueType::Uint | ValueType::String)) => {
                 let id = of.spell(value).map_err(|error| unfit(&error.to_string()))?;
@@ -33,7 +33,7 @@ pub(super) fn fixed_values(plan: &Plan, question: &FilterQuestion) -> Result<Fix
         };
         Ok((column, value))
     };
-    question.fixed.iter().map(resolve).collect()
+    query.fixed.iter().map(resolve).collect()
 }
 
 /// Finds rows by the relationships that their columns stand for.

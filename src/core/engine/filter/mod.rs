@@ -29,16 +29,16 @@ use self::evaluation::OpenEvaluation;
 pub(super) use self::evaluation::Thresholds;
 use super::check::{member, refuse_attribute_of};
 use super::lookup::ExceptionSearch;
-use super::{CancelToken, CheckContext, CheckError, LookupError, Plan, ResourceQuestion, suspension};
+use super::{CancelToken, CheckContext, CheckError, LookupError, Plan, ResourceQuery, suspension};
 use crate::model::{RelationName, Tuple, limits};
 use crate::mutant::Mutant;
 use crate::store::TupleReader;
 
 /// Which rows of a table may a subject see?
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FilterQuestion {
+pub struct FilterQuery {
     /// The type of the rows, the permission and the subject.
-    pub resources: ResourceQuestion,
+    pub resources: ResourceQuery,
     /// The relations and attributes that the table has as columns, each with one value or none.
     pub columns: BTreeSet<RelationName>,
     /// Whether the ids of relationships are the escaped forms of those in the table.
@@ -51,8 +51,8 @@ pub struct FilterQuestion {
     pub hides_subject: bool,
 }
 
-impl FilterQuestion {
-    pub fn new(resources: ResourceQuestion, columns: BTreeSet<RelationName>) -> Self {
+impl FilterQuery {
+    pub fn new(resources: ResourceQuery, columns: BTreeSet<RelationName>) -> Self {
         let (storage, fixed) = Default::default();
         Self { resources, columns, escaped_ids: false, storage, fixed, hides_subject: false }
     }
@@ -85,25 +85,25 @@ pub struct RowFilter {
 pub fn filter(
     plan: &Plan,
     view: &dyn TupleReader,
-    question: &FilterQuestion,
+    query: &FilterQuery,
     check_context: &CheckContext,
     cancel_token: &CancelToken,
 ) -> Result<RowFilter, FilterError> {
-    filter_with(Thresholds::DEFAULT, plan, view, question, check_context, cancel_token)
+    filter_with(Thresholds::DEFAULT, plan, view, query, check_context, cancel_token)
 }
 
 pub(super) fn filter_with(
     thresholds: Thresholds,
     plan: &Plan,
     view: &dyn TupleReader,
-    question: &FilterQuestion,
+    query: &FilterQuery,
     check_context: &CheckContext,
     cancel_token: &CancelToken,
 ) -> Result<RowFilter, FilterError> {
-    let ResourceQuestion { resource_type, permission, subject } = &question.resources;
+    let ResourceQuery { resource_type, permission, subject } = &query.resources;
     let wanted = member(plan, resource_type, permission)?;
     refuse_attribute_of(plan, resource_type, permission, subject)?;
-    let columns = (columns::resolve(plan, question)?, index::fixed_values(plan, question)?);
+    let columns = (columns::resolve(plan, query)?, index::fixed_values(plan, query)?);
     let search = ExceptionSearch::new(plan, view, subject, check_context, cancel_token)?;
     let suspended = suspension::since(&check_context.suspended, subject)?;
     let suspended = if Mutant::FilterIgnoresSuspensions.is_on() { None } else { suspended };
@@ -120,7 +120,7 @@ pub(super) fn filter_with(
             Err(_) => false,
         };
     let left_out = evaluation.undecided().filter(|_| !is_whole).cloned();
-    Ok(RowFilter { condition: question.storage.convert(condition, question.escaped_ids), left_out })
+    Ok(RowFilter { condition: query.storage.convert(condition, query.escaped_ids), left_out })
 }
 
 impl RowFilter {

@@ -17,8 +17,8 @@ mod tests;
 
 pub use budget::{BatchContext, LookupBudget};
 pub(super) use exceptions::ExceptionSearch;
-pub use resources::{FoundResource, ResourceLookup, ResourceQuestion};
-pub use subjects::{ExcludedSubject, FoundSubject, SubjectLookup, SubjectQuestion};
+pub use resources::{FoundResource, ResourceLookup, ResourceQuery};
+pub use subjects::{ExcludedSubject, FoundSubject, SubjectLookup, SubjectQuery};
 #[cfg(test)]
 pub(super) use tests::agreement::World;
 

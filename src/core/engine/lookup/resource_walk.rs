@@ -144,7 +144,7 @@ impl ResourceWalk {
         if !std::mem::take(&mut self.has_calls_left) || self.begin_at_calls(plan, checks, spent)? {
             return Ok(());
         }
-        // For this question, other operands of the intersections may lead better than the first.
+        // For this query, other operands of the intersections may lead better than the first.
         let mut leads = HashMap::new();
         for (member, call) in ReversePlan::all_calls(plan, self.wanted) {
             let lead = match attribute_scans::of_objects(plan, member, &call, checks, spent)? {

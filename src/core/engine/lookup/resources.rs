@@ -13,7 +13,7 @@ use crate::model::{Decision, ObjectId, RelationName, SubjectRef, TimestampMs, Ty
 use crate::store::TupleReader;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ResourceQuestion {
+pub struct ResourceQuery {
     pub resource_type: TypeName,
     pub permission: RelationName,
     pub subject: SubjectRef,
@@ -51,13 +51,13 @@ impl ResourceLookup {
     /// tuples that had expired by then are skipped and not counted.
     pub fn new(
         plan: &Plan,
-        question: ResourceQuestion,
+        query: ResourceQuery,
         check_context: CheckContext,
         walked_at: TimestampMs,
         position: u64,
         bounds: LookupBudget,
     ) -> Result<Self, LookupError> {
-        let ResourceQuestion { resource_type, permission, subject } = question;
+        let ResourceQuery { resource_type, permission, subject } = query;
         let wanted = member(plan, &resource_type, &permission)?;
         let kind = kind_of(plan, &subject)?;
         let is_suspended = suspension::since(&check_context.suspended, &subject)?.is_some();

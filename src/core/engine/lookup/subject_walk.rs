@@ -29,7 +29,7 @@ pub(super) struct Candidate {
     pub(super) status: Status,
 }
 
-/// What finding a subject at some point of the walk means for the question.
+/// What finding a subject at some point of the walk means for the query.
 #[derive(Debug, Clone)]
 pub(super) struct Status {
     /// Whether subjects found here are granted the member, or excluded from it.

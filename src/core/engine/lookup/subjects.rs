@@ -23,7 +23,7 @@ use crate::model::{Decision, ObjectId, ObjectRef, RelationName, SubjectRef, Time
 use crate::store::TupleReader;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SubjectQuestion {
+pub struct SubjectQuery {
     pub resource: ObjectRef,
     pub permission: RelationName,
     pub subject_type: TypeName,
@@ -58,7 +58,7 @@ pub struct SubjectLookup {
     wanted: MemberId,
     object: ObjectId,
     kind: SubjectKind,
-    question: SubjectQuestion,
+    query: SubjectQuery,
     check_context: CheckContext,
     walk: SubjectWalk,
     /// The time by which the walk chooses its way.
@@ -108,14 +108,14 @@ enum Stage {
 impl SubjectLookup {
     pub fn new(
         plan: &Plan,
-        question: SubjectQuestion,
+        query: SubjectQuery,
         check_context: CheckContext,
         bounds: LookupBudget,
     ) -> Result<Self, LookupError> {
-        let wanted = resource_member(plan, &question.resource, &question.permission)?;
-        let everyone = question.subject(ObjectId::wildcard());
+        let wanted = resource_member(plan, &query.resource, &query.permission)?;
+        let everyone = query.subject(ObjectId::wildcard());
         let kind = kind(plan, &everyone)?;
-        let object = question.resource.object_id.clone();
+        let object = query.resource.object_id.clone();
         let walked_at = check_context.now.earliest;
         let walk = SubjectWalk::new(plan, wanted, &object, kind, walked_at);
         let spent = LookupMeter::new(bounds);
@@ -124,7 +124,7 @@ impl SubjectLookup {
             wanted,
             object,
             kind,
-            question,
+            query,
             check_context,
             walk,
             walked_at,
@@ -173,13 +173,13 @@ impl SubjectLookup {
         self.check_context.now = self.check_context.now.at_least(turn.now);
         let check_context = self.check_context.clone();
         let mut checks = ResourceChecks::new(plan, view, self.wanted, &self.object, &check_context);
-        let everyone = self.question.subject(ObjectId::wildcard());
+        let everyone = self.query.subject(ObjectId::wildcard());
         let of_walk = CheckContext { now: self.walked_at.into(), ..check_context.clone() };
         let mut unnamed = SubjectChecks::new(plan, view, &everyone, &of_walk)?;
         let batch = self.batch(plan, view, &mut checks, &mut unnamed)?;
         self.holds_until = earlier(self.holds_until, checks.holds_until());
         Ok(batch
-            .map(|found| suspension::exclude_from_list(&check_context.suspended, &self.question, found))
+            .map(|found| suspension::exclude_from_list(&check_context.suspended, &self.query, found))
             .transpose()?)
     }
 
@@ -361,14 +361,14 @@ impl SubjectLookup {
         id: ObjectId,
         rest: Option<&Residual>,
     ) -> Result<Decision, LookupError> {
-        let outcome = checks.decide(&self.question.subject(id), rest, self.spent.budget())?;
+        let outcome = checks.decide(&self.query.subject(id), rest, self.spent.budget())?;
         // A check that reads nothing is still work.
         self.spent.read(outcome.work().max(1))?;
         Ok(outcome.decision)
     }
 }
 
-impl SubjectQuestion {
+impl SubjectQuery {
     fn subject(&self, object_id: ObjectId) -> SubjectRef {
         let object = ObjectRef { object_type: self.subject_type.clone(), object_id };
         SubjectRef { object, relation: self.subject_relation.clone() }

@@ -24,29 +24,29 @@ pub(super) fn decision(decision: &Decision) -> String {
 /// `type#permission@subject`, continued after a position.
 fn resource_lookup(
     bench: &Fixture,
-    question: &str,
+    query: &str,
     check_context: &CheckContext,
     walked_at: u64,
     position: u64,
     bounds: LookupBudget,
 ) -> Result<ResourceLookup, LookupError> {
-    let (left, asked) = question.split_once('@').unwrap();
+    let (left, asked) = query.split_once('@').unwrap();
     let (resource_type, permission) = left.split_once('#').unwrap();
-    let question = ResourceQuestion {
+    let query = ResourceQuery {
         resource_type: type_name(resource_type),
         permission: relation_name(permission),
         subject: subject(asked),
     };
-    ResourceLookup::new(&bench.plan, question, check_context.clone(), TimestampMs(walked_at), position, bounds)
+    ResourceLookup::new(&bench.plan, query, check_context.clone(), TimestampMs(walked_at), position, bounds)
 }
 
 pub(super) fn all_resources(
     bench: &Fixture,
-    question: &str,
+    query: &str,
     bounds: LookupBudget,
 ) -> Result<Vec<FoundResource>, LookupError> {
     let now = bench.check_context.now.earliest.0;
-    let mut lookup = resource_lookup(bench, question, &bench.check_context, now, 0, bounds)?;
+    let mut lookup = resource_lookup(bench, query, &bench.check_context, now, 0, bounds)?;
     let mut all = Vec::new();
     while let Some(batch) = lookup.next_batch(&bench.plan, &*bench.view, &BatchContext::default(), usize::MAX)? {
         all.extend(batch);
@@ -54,8 +54,8 @@ pub(super) fn all_resources(
     Ok(all)
 }
 
-fn resources(bench: &Fixture, question: &str) -> String {
-    let found = all_resources(bench, question, LookupBudget::default()).unwrap();
+fn resources(bench: &Fixture, query: &str) -> String {
+    let found = all_resources(bench, query, LookupBudget::default()).unwrap();
     let mut shown: Vec<String> =
         found.iter().map(|found| format!("{}{}", found.id, decision(&found.decision))).collect();
     shown.sort();
@@ -65,19 +65,19 @@ fn resources(bench: &Fixture, question: &str) -> String {
 /// `type:id#permission@type` or `…@type#relation`.
 pub(super) fn all_subjects(
     bench: &Fixture,
-    question: &str,
+    query: &str,
     bounds: LookupBudget,
 ) -> Result<Vec<FoundSubject>, LookupError> {
-    let (left, asked) = question.split_once('@').unwrap();
+    let (left, asked) = query.split_once('@').unwrap();
     let (resource, permission) = left.split_once('#').unwrap();
     let (subject_type, relation) = asked.split_once('#').unwrap_or((asked, ""));
-    let question = SubjectQuestion {
+    let query = SubjectQuery {
         resource: object(resource),
         permission: relation_name(permission),
         subject_type: type_name(subject_type),
         subject_relation: (!relation.is_empty()).then(|| relation_name(relation)),
     };
-    let mut lookup = SubjectLookup::new(&bench.plan, question, bench.check_context.clone(), bounds)?;
+    let mut lookup = SubjectLookup::new(&bench.plan, query, bench.check_context.clone(), bounds)?;
     let mut all = Vec::new();
     while let Some(batch) = lookup.next_batch(&bench.plan, &*bench.view, &BatchContext::default())? {
         all.extend(batch);
@@ -85,7 +85,7 @@ pub(super) fn all_subjects(
     Ok(all)
 }
 
-fn subjects(bench: &Fixture, question: &str) -> String {
+fn subjects(bench: &Fixture, query: &str) -> String {
     let show = |found: &FoundSubject| {
         let excluded = found.excluded.iter().map(|excluded| match excluded.missing.as_slice() {
             [] => format!(" -{}", excluded.id),
@@ -93,7 +93,7 @@ fn subjects(bench: &Fixture, question: &str) -> String {
         });
         format!("{}{}{}", found.id, decision(&found.decision), excluded.collect::<String>())
     };
-    let found = all_subjects(bench, question, LookupBudget::default()).unwrap();
+    let found = all_subjects(bench, query, LookupBudget::default()).unwrap();
     let mut shown: Vec<String> = found.iter().map(show).collect();
     shown.sort();
     shown.join("; ")
@@ -136,7 +136,7 @@ fn resources_are_found_by_every_way_that_leads_to_them() {
         ],
     )
     .under(100, "{}");
-    for (question, expected) in [
+    for (query, expected) in [
         ("doc#pub@user:tom", "all cond?bb own soon team"),
         ("doc#minus@user:tom", "all cond?bb own?aa soon team"),
         ("doc#minus@user:amy", ""),
@@ -148,7 +148,7 @@ fn resources_are_found_by_every_way_that_leads_to_them() {
         ("doc#minus@doc:own#pub", "own"),
         ("doc#one@group:core", ""),
     ] {
-        assert_eq!(resources(&bench, question), expected, "{question}");
+        assert_eq!(resources(&bench, query), expected, "{query}");
     }
     let bench = bench.under(100, r#"{"aa": true, "bb": true}"#);
     assert_eq!(resources(&bench, "doc#minus@user:tom"), "all cond soon team");
@@ -226,7 +226,7 @@ fn subjects_can_be_usersets_and_objects_themselves() {
         ],
     )
     .under(100, "{}");
-    for (question, expected) in [
+    for (query, expected) in [
         ("doc:d#minus@user", "tom"),
         ("doc:d#minus@group#member", "core; sub"),
         ("doc:d#minus@group", "plain"),
@@ -235,19 +235,19 @@ fn subjects_can_be_usersets_and_objects_themselves() {
         ("doc:d#self_or@doc", "d"),
         ("doc:none#minus@user", ""),
     ] {
-        assert_eq!(subjects(&bench, question), expected, "{question}");
+        assert_eq!(subjects(&bench, query), expected, "{query}");
     }
 }
 
 #[test]
-fn questions_that_cannot_be_asked_are_errors() {
+fn queries_that_cannot_be_asked_are_errors() {
     let bench = Fixture::new(documents(), &[]);
-    let resources = |question| all_resources(&bench, question, LookupBudget::default()).unwrap_err();
+    let resources = |query| all_resources(&bench, query, LookupBudget::default()).unwrap_err();
     assert!(matches!(resources("doc#pub@user:*"), LookupError::WildcardSubject { .. }));
     assert!(matches!(resources("nil#pub@user:tom"), LookupError::Check(CheckError::UnknownDefinition { .. })));
     assert!(matches!(resources("doc#none@user:tom"), LookupError::Check(CheckError::UnknownRelation { .. })));
     assert!(matches!(resources("doc#pub@user:tom#none"), LookupError::Check(CheckError::UnknownRelation { .. })));
-    let subjects = |question| all_subjects(&bench, question, LookupBudget::default()).unwrap_err();
+    let subjects = |query| all_subjects(&bench, query, LookupBudget::default()).unwrap_err();
     assert!(matches!(subjects("doc:d#none@user"), LookupError::Check(CheckError::UnknownRelation { .. })));
     assert!(matches!(subjects("doc:d#pub@nil"), LookupError::Check(CheckError::UnknownDefinition { .. })));
     assert!(matches!(subjects("doc:d#pub@user#none"), LookupError::Check(CheckError::UnknownRelation { .. })));
@@ -309,7 +309,7 @@ fn what_expires_between_two_batches_is_not_given() {
     // If the clock goes back, nothing expired comes back.
     assert_eq!((next(200).as_deref(), next(150)), (Some("bbb"), Some("ddd".to_owned())));
 
-    let question = || SubjectQuestion {
+    let query = || SubjectQuery {
         resource: object("doc:ddd"),
         permission: relation_name("minus"),
         subject_type: type_name("user"),
@@ -317,7 +317,7 @@ fn what_expires_between_two_batches_is_not_given() {
     };
     let everyone = |times: &[u64]| {
         let bounds = LookupBudget { batch_reads: 1, ..LookupBudget::default() };
-        let mut lookup = SubjectLookup::new(plan, question(), bench.check_context.clone(), bounds).unwrap();
+        let mut lookup = SubjectLookup::new(plan, query(), bench.check_context.clone(), bounds).unwrap();
         let mut all = Vec::new();
         let mut times = times.iter().copied();
         let mut now = times.next().unwrap();
@@ -356,13 +356,13 @@ fn a_lookup_ends_when_nobody_waits_and_loses_nothing_that_it_found() {
             .unwrap()
             .next_batch(plan, view, &turn, usize::MAX);
         assert!(matches!(resources, Err(LookupError::Check(CheckError::GivenUp))));
-        let question = SubjectQuestion {
+        let query = SubjectQuery {
             resource: object("group:g1"),
             permission: relation_name("member"),
             subject_type: type_name("user"),
             subject_relation: None,
         };
-        let mut lookup = SubjectLookup::new(plan, question, bench.check_context.clone(), bounds).unwrap();
+        let mut lookup = SubjectLookup::new(plan, query, bench.check_context.clone(), bounds).unwrap();
         let subjects = lookup.next_batch(plan, view, &turn).and_then(|_| lookup.next_batch(plan, view, &turn));
         assert!(matches!(subjects, Err(LookupError::Check(CheckError::GivenUp))));
     }
@@ -381,22 +381,22 @@ fn a_brief_batch_is_the_beginning_of_the_whole_and_often_all_of_it() {
         let brief_until = Some(Instant::now() + Duration::from_secs(60));
         let bounds = LookupBudget { brief_until, ..LookupBudget::default() };
 
-        let question = "group#member@user:tom";
-        let mut lookup = resource_lookup(&bench, question, &bench.check_context, 0, 0, bounds).unwrap();
+        let query = "group#member@user:tom";
+        let mut lookup = resource_lookup(&bench, query, &bench.check_context, 0, 0, bounds).unwrap();
         let mut found = lookup.next_batch(plan, view, &turn, usize::MAX).unwrap().unwrap_or_default();
         assert_eq!(lookup.is_over(), count < 100, "{count}");
         while !lookup.is_over() {
             found.extend(lookup.next_batch(plan, view, &turn, usize::MAX).unwrap().unwrap_or_default());
         }
-        assert_eq!(found, all_resources(&bench, question, LookupBudget::default()).unwrap());
+        assert_eq!(found, all_resources(&bench, query, LookupBudget::default()).unwrap());
 
-        let question = SubjectQuestion {
+        let query = SubjectQuery {
             resource: object("group:big"),
             permission: relation_name("member"),
             subject_type: type_name("user"),
             subject_relation: None,
         };
-        let mut lookup = SubjectLookup::new(plan, question, bench.check_context.clone(), bounds).unwrap();
+        let mut lookup = SubjectLookup::new(plan, query, bench.check_context.clone(), bounds).unwrap();
         let mut found = lookup.next_batch(plan, view, &turn).unwrap().unwrap_or_default();
         assert_eq!(lookup.is_over(), count < 100, "{count}");
         while !lookup.is_over() {

@@ -1,7 +1,7 @@
 //! Calls in a plan: their caveat, their operands, and the attribute that can index them.
 //!
 //! A call whose attributes have no value gives nothing, but still excludes. Which of the two it does depends on the way
-//! from the question to the call, so in a schema with calls each member exists twice, as in
+//! from the query to the call, so in a schema with calls each member exists twice, as in
 //! [`inactive_version`](super::inactive_version): for granting and for excluding.
 
 use std::sync::Arc;
@@ -96,8 +96,8 @@ impl CallPlan {
         }
     }
 
-    /// How well the call leads, whatever the question is. Cursors depend on the order that follows from this, also those of
-    /// other builds; so `in` gets its turn only when a question is known, and the first operand cannot lead.
+    /// How well the call leads, whatever the query is. Cursors depend on the order that follows from this, also those of
+    /// other builds; so `in` gets its turn only when a query is known, and the first operand cannot lead.
     pub(super) fn lead(&self) -> Lead {
         match self.compared(AttributeHolder::Object) {
             // A `bool` attribute that is false is not stored, so no index finds its holders.
@@ -164,7 +164,7 @@ pub(in crate::engine) enum Lead {
     Index,
     /// Like [`Lead::Index`], unless the request has no value, or asks for a `bool` that is false.
     IndexOrNone,
-    /// The call holds for all objects or for none, depending on the question.
+    /// The call holds for all objects or for none, depending on the query.
     AllOrNothing,
     /// Not at all, or only where nothing else does.
     None,

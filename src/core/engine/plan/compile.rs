@@ -248,7 +248,7 @@ impl<'a> Names<'a> {
                     types.insert(object_type);
                     plan.wildcard.push(object_type);
                 }
-                // No question can name such a subject.
+                // No query can name such a subject.
                 (AllowedSubject::Direct(_) | AllowedSubject::Wildcard(_), None) => {}
                 (AllowedSubject::Userset(name, member), _) => {
                     let named = known.and_then(|object_type| self.find(object_type, member, Polarity::Gives));

@@ -216,7 +216,7 @@ impl Plan {
         (self.twins > 0).then(|| MemberId(named.0 + self.twins))
     }
 
-    /// The granting variant of a member, which is the one that questions name.
+    /// The granting variant of a member, which is the one that queries name.
     pub(in crate::engine) fn named(&self, id: MemberId) -> MemberId {
         if (self.twins..2 * self.twins).contains(&id.0) { MemberId(id.0 - self.twins) } else { id }
     }
@@ -229,7 +229,7 @@ impl Plan {
         name: Option<&str>,
     ) -> Option<MemberId> {
         // Comparing a few names takes less time than hashing one. Where members exist twice, the userset may also lead to a
-        // member that no question can name.
+        // member that no query can name.
         if relation.usersets.len() <= LINEAR_SEARCH_USERSETS || self.twins > 0 {
             let is_named = |userset: &&Userset| {
                 self.type_name(userset.object_type).as_str() == object_type

@@ -109,7 +109,7 @@ impl<'a> InactiveVersionMembers<'a> {
         self.add(ExtraMember { type_id, object_type, name, body: Body::Relation(plan) })
     }
 
-    /// A type that the schema does not have, which no question can name.
+    /// A type that the schema does not have, which no query can name.
     pub(super) fn unknown_type(&self, name: &TypeName) -> TypeId {
         let mut more = self.more.borrow_mut();
         let types = &mut more.types;

@@ -1,5 +1,5 @@
 //! How well each part of a plan can lead a list of resources: by the schema, which puts the best parts first, or for one
-//! question.
+//! query.
 
 use super::calls::{CallPlan, Lead};
 use super::compiled_schema::{Arrow, Body, Edge, Expr, Member, Plan};

@@ -84,10 +84,10 @@ fn who(bench: &Fixture, doc: &str) -> String {
 fn documents(bench: &Fixture, user: &str) -> Result<String, LookupError> {
     let resource_type = type_name("doc");
     let permission = relation_name("top");
-    let question = ResourceQuestion { resource_type, permission, subject: subject(&format!("user:{user}")) };
+    let query = ResourceQuery { resource_type, permission, subject: subject(&format!("user:{user}")) };
     let context = bench.check_context.clone();
     let bounds = LookupBudget::default();
-    let mut lookup = ResourceLookup::new(&bench.plan, question, context, bench.check_context.now.earliest, 0, bounds)?;
+    let mut lookup = ResourceLookup::new(&bench.plan, query, context, bench.check_context.now.earliest, 0, bounds)?;
     let mut all = Vec::new();
     while let Some(batch) = lookup.next_batch(&bench.plan, &*bench.view, &BatchContext::default(), usize::MAX)? {
         all.extend(batch.into_iter().map(|found| found.id.to_string()));
@@ -101,8 +101,8 @@ fn documents(bench: &Fixture, user: &str) -> Result<String, LookupError> {
 fn users(bench: &Fixture, doc: &str) -> Result<String, LookupError> {
     let resource = object(&format!("doc:{doc}"));
     let permission = relation_name("top");
-    let question = SubjectQuestion { resource, permission, subject_type: type_name("user"), subject_relation: None };
-    let mut lookup = SubjectLookup::new(&bench.plan, question, bench.check_context.clone(), LookupBudget::default())?;
+    let query = SubjectQuery { resource, permission, subject_type: type_name("user"), subject_relation: None };
+    let mut lookup = SubjectLookup::new(&bench.plan, query, bench.check_context.clone(), LookupBudget::default())?;
     let mut all = Vec::new();
     while let Some(batch) = lookup.next_batch(&bench.plan, &*bench.view, &BatchContext::default())? {
         for found in batch {
@@ -114,7 +114,7 @@ fn users(bench: &Fixture, doc: &str) -> Result<String, LookupError> {
 }
 
 #[test]
-fn a_call_compares_the_subject_of_the_question_behind_groups_and_arrows() {
+fn a_call_compares_the_subject_of_the_query_behind_groups_and_arrows() {
     assert_eq!(who(&bench("reader & allowed & same(subject.department, department)"), "plan"), "ann");
     assert_eq!(who(&bench("parent->allowed"), "memo"), "ann");
     assert_eq!(who(&bench("reader + public"), "memo"), "ann bob eve new");
@@ -219,14 +219,14 @@ fn where_nothing_leads_a_list_goes_through_the_known_objects_and_says_so() {
 #[test]
 fn a_list_of_known_objects_keeps_to_its_budget() {
     let bench = bench("subject.admin");
-    let question = ResourceQuestion {
+    let query = ResourceQuery {
         resource_type: type_name("doc"),
         permission: relation_name("top"),
         subject: subject("user:ann"),
     };
     let bounds = LookupBudget { max_reads: 8, ..LookupBudget::default() };
     let now = bench.check_context.now.earliest;
-    let mut lookup = ResourceLookup::new(&bench.plan, question, bench.check_context.clone(), now, 0, bounds).unwrap();
+    let mut lookup = ResourceLookup::new(&bench.plan, query, bench.check_context.clone(), now, 0, bounds).unwrap();
     let first = lookup.next_batch(&bench.plan, &*bench.view, &BatchContext::default(), usize::MAX);
     assert!(matches!(first, Err(LookupError::ReadsExceeded { .. })), "{first:?}");
 }
@@ -348,9 +348,9 @@ fn a_list_reads_the_attributes_of_its_subject_once() {
 
 #[test]
 fn an_explanation_names_the_values() {
-    let explained = |top: &str, question: &str| {
+    let explained = |top: &str, query: &str| {
         let bench = bench_with(top, &["doc:wide#status@string:=unknown".to_owned()]);
-        let key = tuple(question);
+        let key = tuple(query);
         let context = bench.check_context.context.clone();
         let item = CheckItem { resource: key.resource, permission: key.relation, subject: key.subject, context };
         let now = bench.check_context.now;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::attribute_property::{choices, config, world};
-use super::property::{OBJECTS, QueriedSchema, RawCase, holds, questions, raw_case};
+use super::property::{OBJECTS, QueriedSchema, RawCase, holds, queries, raw_case};
 use crate::caveat::CaveatContext;
 use crate::engine::reference_evaluator::{Truth, TupleVerdict};
 use crate::engine::testbed::{object, tuple};
@@ -26,7 +26,7 @@ fn compare(case: &RawCase, choices: &[usize]) -> Result<(), String> {
     let (schema, tuples) = world(case, choices);
     let graph = DependencyGraph::of(&schema);
     let universe: BTreeSet<ObjectRef> = OBJECTS.iter().map(|text| object(text)).collect();
-    let mut items = questions(&schema, &universe, &CaveatContext::new());
+    let mut items = queries(&schema, &universe, &CaveatContext::new());
     items.retain(|item| {
         matches!(
             schema.member(item.resource.object_type.as_str(), item.permission.as_str()),

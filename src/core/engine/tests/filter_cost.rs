@@ -7,8 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::engine::testbed::{context, in_graph, qualified, relation_name, stored, subject, type_name};
 use crate::engine::{
-    CancelToken, CheckContext, Column, Comparison, FilterError, FilterQuestion, Plan, ResourceQuestion, RowCondition,
-    filter,
+    CancelToken, CheckContext, Column, Comparison, FilterError, FilterQuery, Plan, ResourceQuery, RowCondition, filter,
 };
 use crate::model::{ObjectRef, Qualifiers, RelationName, TimestampMs, Tuple, TupleFilter, TupleKey, limits};
 use crate::schema::spicedb;
@@ -92,15 +91,15 @@ fn tuples(lines: &[(usize, &str)]) -> Vec<Tuple> {
 fn ask(view: &Arc<dyn TupleReader>, text: &str) -> Result<(RowCondition, usize), FilterError> {
     let mut words = text.split(' ');
     let permission = relation_name(words.next().unwrap());
-    let resources = ResourceQuestion { resource_type: type_name("page"), permission, subject: subject("user:ann") };
+    let resources = ResourceQuery { resource_type: type_name("page"), permission, subject: subject("user:ann") };
     let columns = words.clone().map(|word| relation_name(word.split('=').next().unwrap())).collect();
     let fixed = words.filter_map(|word| word.split_once('='));
     let fixed: BTreeMap<_, _> = fixed.map(|(name, value)| (relation_name(name), value.to_owned())).collect();
-    let question = FilterQuestion { fixed, ..FilterQuestion::new(resources, columns) };
+    let query = FilterQuery { fixed, ..FilterQuery::new(resources, columns) };
     let plan = Plan::new(Arc::new(spicedb::parse(SCHEMA).unwrap()));
     let check_context = CheckContext::without_suspensions(TimestampMs(1), context("{}"));
     let view = Counted(Arc::clone(view), AtomicUsize::new(0));
-    let answer = filter(&plan, &view, &question, &check_context, &CancelToken::default())?;
+    let answer = filter(&plan, &view, &query, &check_context, &CancelToken::default())?;
     Ok((answer.condition, view.1.into_inner()))
 }
 

@@ -1,6 +1,6 @@
 //! Compares filters with the reference: the random schemas and tuples of [`property`](super::property), with and without
-//! attributes, and a random choice of columns. A real SQLite runs the filter of every question over a table of the objects,
-//! and must select exactly those that the reference allows. Each question is asked once more as if the data were large: in turn
+//! attributes, and a random choice of columns. A real SQLite runs the filter of every query over a table of the objects,
+//! and must select exactly those that the reference allows. Each query is asked once more as if the data were large: in turn
 //! with a fixed value, and compared with the length of the filter without columns.
 //!
 //! Where an exclusion is in a cycle with its right side, a filter may be refused or select fewer, as a check may.
@@ -15,7 +15,7 @@ use rusqlite::{Connection, params_from_iter};
 
 use super::attribute_property::{choices, config, world};
 use super::property::{
-    NOW, OBJECTS, QueriedSchema, RawCase, RawQualifiers, RawTraits, context_json, failed, holds, questions, raw_case,
+    NOW, OBJECTS, QueriedSchema, RawCase, RawQualifiers, RawTraits, context_json, failed, holds, queries, raw_case,
     raw_traits, schema, tuples, views,
 };
 use crate::caveat::ValueType;
@@ -23,8 +23,8 @@ use crate::engine::filter::{Thresholds, filter_with};
 use crate::engine::reference_evaluator::{FAILED, Truth};
 use crate::engine::testbed::{context, object};
 use crate::engine::{
-    CancelToken, CheckContext, CheckError, ColumnNames, FilterError, FilterQuestion, LookupError, ResourceQuestion,
-    Sql, SqlDialect, SqlOptions,
+    CancelToken, CheckContext, CheckError, ColumnNames, FilterError, FilterQuery, LookupError, ResourceQuery, Sql,
+    SqlDialect, SqlOptions,
 };
 use crate::model::{ObjectRef, RelationName, TupleKey, TypeName};
 use crate::mutant::Mutant;
@@ -115,13 +115,13 @@ pub(super) fn selected(database: &Connection, table: &str, sql: &Sql) -> BTreeSe
 fn choose_fixed(
     database: &Connection,
     tuples: &Tuples,
-    question: &FilterQuestion,
+    query: &FilterQuery,
     choice: usize,
 ) -> Option<((RelationName, String), BTreeSet<String>)> {
-    let of = &question.resources.resource_type;
+    let of = &query.resources.resource_type;
     let is_cell = |key: &&TupleKey| {
         key.resource.object_type == *of
-            && question.columns.contains(&key.relation)
+            && query.columns.contains(&key.relation)
             && key.subject.object.object_id.as_str() != ValueType::UNKNOWN_ID
     };
     let cells: Vec<&TupleKey> = tuples.keys().filter(is_cell).collect();
@@ -145,7 +145,7 @@ fn compare(
     let database = database(columns, tuples, &universe);
     let (plan, views) = (asked.plan(), views(tuples));
     let check_context = CheckContext::without_suspensions(NOW, context(&context_json(&case.context)));
-    let items = questions(&asked.schema, &universe, &check_context.context).into_iter();
+    let items = queries(&asked.schema, &universe, &check_context.context).into_iter();
     // All subjects that are objects, and the usersets of two.
     let items = items
         .filter(|it| it.subject.relation.is_none() || ["one", "aaa"].contains(&it.subject.object.object_id.as_str()));
@@ -154,15 +154,15 @@ fn compare(
         let rows = universe.iter().filter(|it| it.object_type == resource_type);
         let spots = rows.map(|row| (row.clone(), permission.clone()));
         let truths: Vec<_> = spots.map(|spot| (reference.truth(&spot, &subject), spot)).collect();
-        let resources = ResourceQuestion { resource_type: resource_type.clone(), permission, subject };
-        let mut question = FilterQuestion::new(resources, columns[&resource_type].clone());
+        let resources = ResourceQuery { resource_type: resource_type.clone(), permission, subject };
+        let mut query = FilterQuery::new(resources, columns[&resource_type].clone());
         let (is_eager, choice) = (number % 2 == 1, number / 2 + index);
-        let fixed = choose_fixed(&database, tuples, &question, choice / 2).filter(|_| is_eager && choice % 2 == 1);
-        question.fixed.extend(fixed.as_ref().map(|(value, _)| value.clone()));
+        let fixed = choose_fixed(&database, tuples, &query, choice / 2).filter(|_| is_eager && choice % 2 == 1);
+        query.fixed.extend(fixed.as_ref().map(|(value, _)| value.clone()));
         let thresholds = if is_eager { EAGER } else { Thresholds::DEFAULT };
-        let ask = |question: &FilterQuestion| {
+        let ask = |query: &FilterQuery| {
             let ask_in = |index: usize| {
-                filter_with(thresholds, &plan, &*views[index].1, question, &check_context, &CancelToken::default())
+                filter_with(thresholds, &plan, &*views[index].1, query, &check_context, &CancelToken::default())
             };
             // No graph has all tuples of a relation in one place; a node reads those from its store.
             match ask_in(index % 2) {
@@ -170,25 +170,25 @@ fn compare(
                 answer => answer,
             }
         };
-        let answer = ask(&question);
+        let answer = ask(&query);
         let answer = match answer {
             Ok(answer) => answer,
             Err(FilterError::Lookup(LookupError::Check(CheckError::CycleThroughExclusion {
                 resource,
                 permission,
-            }))) if !reference.stratified(&(resource.clone(), permission.clone())) || is_circular(&plan, &question) => {
+            }))) if !reference.stratified(&(resource.clone(), permission.clone())) || is_circular(&plan, &query) => {
                 continue;
             }
-            Err(error) => return Err(format!("{question:?}: {error}")),
+            Err(error) => return Err(format!("{query:?}: {error}")),
         };
         if is_eager
             && fixed.is_none()
-            && let Ok(ids) = ask(&FilterQuestion::new(question.resources.clone(), BTreeSet::new()))
+            && let Ok(ids) = ask(&FilterQuery::new(query.resources.clone(), BTreeSet::new()))
             && ids.condition.values() < answer.condition.values()
         {
-            return Err(format!("{question:?}: {answer:?} is longer than {ids:?}"));
+            return Err(format!("{query:?}: {answer:?} is longer than {ids:?}"));
         }
-        let names = ColumnNames::new("id", &question.columns, &BTreeMap::new()).unwrap();
+        let names = ColumnNames::new("id", &query.columns, &BTreeMap::new()).unwrap();
         let sql = Sql::new(answer.condition.clone(), &names, SQLITE);
         let selected = selected(&database, resource_type.as_str(), &sql);
         for (truth, spot) in truths {
@@ -205,7 +205,7 @@ fn compare(
             };
             if !fits {
                 return Err(format!(
-                    "{question:?}: {answer:?} as {sql:?} selects {selected:?}, but {} is {truth:?}",
+                    "{query:?}: {answer:?} as {sql:?} selects {selected:?}, but {} is {truth:?}",
                     spot.0
                 ));
             }
@@ -214,8 +214,8 @@ fn compare(
     Ok(())
 }
 
-fn is_circular(plan: &crate::engine::Plan, question: &FilterQuestion) -> bool {
-    let ResourceQuestion { resource_type, permission, .. } = &question.resources;
+fn is_circular(plan: &crate::engine::Plan, query: &FilterQuery) -> bool {
+    let ResourceQuery { resource_type, permission, .. } = &query.resources;
     plan.member(crate::engine::check::member(plan, resource_type, permission).unwrap()).circular
 }
 

@@ -183,9 +183,9 @@ let ours = decisions(&ours, of(false));
     }
 }
 
-/// Decides questions over a model and tuples: `object relation user`, each tuple perhaps with a condition and its
+/// Decides queries over a model and tuples: `object relation user`, each tuple perhaps with a condition and its
 /// context.
-fn decide(model: &str, tuples: &[&str], question: &str, request: &str) -> String {
+fn decide(model: &str, tuples: &[&str], query: &str, request: &str) -> String {
     let schema = openfga::parse(model).unwrap_or_else(|error| panic!("{error}"));
     let key = |text: &str| {
         let mut words = text.splitn(3, ' ');
@@ -213,7 +213,7 @@ fn decide(model: &str, tuples: &[&str], question: &str, request: &str) -> String
     });
     let view = stored(tuples.collect::<Vec<_>>());
     let check_context = CheckContext { context: context(request), ..CheckContext::default() };
-    let TupleKey { resource, relation, subject } = key(question);
+    let TupleKey { resource, relation, subject } = key(query);
     let plan = Plan::new(Arc::new(schema.clone()));
     match check(&plan, &*view, &resource, &relation, &subject, &check_context, &Budget::default()) {
         Ok(outcome) => match outcome.decision {
@@ -282,7 +282,7 @@ fn openfga_decides_so() {
             "true",
         ),
     ];
-    for (tuples, question, request, expected) in cases {
-        assert_eq!(decide(MODEL, tuples, question, request), *expected, "{tuples:?}: {question} {request}");
+    for (tuples, query, request, expected) in cases {
+        assert_eq!(decide(MODEL, tuples, query, request), *expected, "{tuples:?}: {query} {request}");
     }
 }

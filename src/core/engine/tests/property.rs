@@ -20,7 +20,7 @@ use crate::engine::testbed::{
     caveat, context, graph_view, in_graph, memory_view, object, relation_name, stored, type_name,
 };
 use crate::engine::{
-    BatchContext, CancelToken, LookupBudget, Plan, ResourceLookup, ResourceQuestion, SubjectLookup, SubjectQuestion,
+    BatchContext, CancelToken, LookupBudget, Plan, ResourceLookup, ResourceQuery, SubjectLookup, SubjectQuery,
 };
 use crate::engine::{
     Budget, CheckContext, CheckError, CheckItem, CheckOutcome, Explanation, ExplanationLimits, Proof, Step, Verdict,
@@ -694,7 +694,7 @@ impl ScopedQueries<'_> {
     fn lookups(&self, view: &dyn TupleReader, question: &Question, object: &ObjectRef) -> String {
         let turn = BatchContext { now: NOW.into(), cancel_token: CancelToken::default() };
         let permission = question.member.clone().expect("one is named");
-        let asked = ResourceQuestion {
+        let asked = ResourceQuery {
             resource_type: question.definition.clone(),
             permission: permission.clone(),
             subject: SubjectRef::direct(object.clone()),
@@ -715,7 +715,7 @@ impl ScopedQueries<'_> {
             return text;
         }
         for subject_type in self.plan.schema().definitions.keys() {
-            let asked = SubjectQuestion {
+            let asked = SubjectQuery {
                 resource: object.clone(),
                 permission: permission.clone(),
                 subject_type: subject_type.clone(),
@@ -740,7 +740,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_a_question_can_rest_on_is_enough_for_it(case in raw_case()) {
+    fn what_a_query_can_rest_on_is_enough_for_it(case in raw_case()) {
         let schema = schema(&case);
         let tuples = tuples(&case, &schema);
         compare_scoped(Arc::new(schema), &tuples, &case.context)?;

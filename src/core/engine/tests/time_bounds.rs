@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 
-use super::property::{NOW, OBJECTS, context_json, questions, raw_case, schema, tuples, views};
+use super::property::{NOW, OBJECTS, context_json, queries, raw_case, schema, tuples, views};
 use crate::engine::testbed::{Fixture, SchemaText, all, computed, context, minus, object};
 use crate::engine::{
     BatchContext, Budget, CheckContext, CheckItem, ExplanationLimits, LookupBudget, LookupError, Plan, ResourceLookup,
-    ResourceQuestion, SubjectLookup, SubjectQuestion, check, explain,
+    ResourceQuery, SubjectLookup, SubjectQuery, check, explain,
 };
 use crate::model::{Decision, ObjectRef, SuspendedSubjects, TimeBounds, TimestampMs};
 use crate::store::TupleReader;
@@ -55,16 +55,14 @@ fn is_listed(plan: &Plan, view: &dyn TupleReader, item: &CheckItem, now: TimeBou
     let check_context = CheckContext { now, context, suspended: SuspendedSubjects::NONE };
     let turn = BatchContext::default();
     let mut is_allowed = false;
-    let question =
-        ResourceQuestion { resource_type: resource.object_type.clone(), permission: permission.clone(), subject };
-    let mut lookup =
-        ResourceLookup::new(plan, question, check_context.clone(), now.earliest, 0, LookupBudget::default())?;
+    let query = ResourceQuery { resource_type: resource.object_type.clone(), permission: permission.clone(), subject };
+    let mut lookup = ResourceLookup::new(plan, query, check_context.clone(), now.earliest, 0, LookupBudget::default())?;
     while let Some(batch) = lookup.next_batch(plan, view, &turn, usize::MAX)? {
         is_allowed |= batch.iter().any(|found| found.id == resource.object_id && found.decision == Decision::Allowed);
     }
     let ObjectRef { object_type: subject_type, object_id: id } = item.subject.object.clone();
-    let question = SubjectQuestion { resource, permission, subject_type, subject_relation: None };
-    let mut lookup = SubjectLookup::new(plan, question, check_context, LookupBudget::default())?;
+    let query = SubjectQuery { resource, permission, subject_type, subject_relation: None };
+    let mut lookup = SubjectLookup::new(plan, query, check_context, LookupBudget::default())?;
     while let Some(batch) = lookup.next_batch(plan, view, &turn)? {
         for found in batch.iter().filter(|found| found.decision == Decision::Allowed) {
             is_allowed |=
@@ -84,7 +82,7 @@ proptest! {
         let [(_, view), _] = views(&tuples(&case, &schema));
         let universe: BTreeSet<ObjectRef> = OBJECTS.iter().map(|text| object(text)).collect();
         let given = context(&context_json(&case.context));
-        let items = questions(&schema, &universe, &given);
+        let items = queries(&schema, &universe, &given);
         let plan = Plan::new(Arc::new(schema));
         let budget = Budget::default();
         let times = [NOW.0 - 1, NOW.0, NOW.0 + 1].map(TimestampMs);

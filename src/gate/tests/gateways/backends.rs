@@ -99,7 +99,7 @@ impl Backends {
         Self { application, decider, signer, gate, deciding: Mutex::new(Some(deciding)), served, _rules: folder }
     }
 
-    /// Replaces the decider by a listener that accepts questions, and answers none while it lives.
+    /// Replaces the decider by a listener that accepts queries, and answers none while it lives.
     pub(super) async fn hang(&self) -> std::net::TcpListener {
         if let Some(deciding) = self.deciding.lock().take() {
             deciding.shutdown_background();
@@ -117,7 +117,7 @@ impl Backends {
         std::mem::take(&mut *self.served.lock())
     }
 
-    /// The clients' addresses in the contexts of all questions.
+    /// The clients' addresses in the contexts of all queries.
     pub(super) fn addresses(&self) -> Vec<String> {
         let contexts = self.gate.decider().contexts.lock();
         let address = |context: &String| {

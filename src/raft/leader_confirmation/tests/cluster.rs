@@ -52,7 +52,7 @@ impl Member {
         Self { region: Some(region), ..self }
     }
 
-    /// Of a version that does not know the question for its vote.
+    /// Of a version that does not know the query for its vote.
     pub(crate) const fn earlier(self) -> Self {
         Self { levels: SupportedLevels::UNANNOUNCED, ..self }
     }

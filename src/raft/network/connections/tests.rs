@@ -72,7 +72,7 @@ async fn silence_ends_a_connection_and_a_late_answer_does_not() {
     tokio::time::advance(almost).await;
     line.asked();
     tokio::time::advance(Duration::from_millis(1)).await;
-    assert!(line.is_silent(), "the first of the questions counts");
+    assert!(line.is_silent(), "the first of the queries counts");
 }
 
 #[tokio::test]

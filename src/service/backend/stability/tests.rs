@@ -16,8 +16,8 @@ use super::*;
 use crate::openfga::{CheckQuery, QueryOptions, Write};
 use crate::testing::{SCHEMA, TestNode, call, key, limits, schema_change, update};
 use crate::{
-    CheckItem, Consistency, Explain, ExportTuples, LookupResources, LookupSubjects, ReadTuples, ResourceQuestion,
-    ServiceLimits, Services, SubjectQuestion, WriteTuples,
+    CheckItem, Consistency, Explain, ExportTuples, LookupResources, LookupSubjects, ReadTuples, ResourceQuery,
+    ServiceLimits, Services, SubjectQuery, WriteTuples,
 };
 
 const FULL: &Consistency = &Consistency::FullyConsistent;
@@ -135,20 +135,20 @@ async fn other_reads(services: &Services) -> [bool; 7] {
     let filter = TupleFilter { resource_type: Some(subject_type.clone()), ..TupleFilter::default() };
     let resources = LookupResources {
         consistency: FULL.clone(),
-        question: ResourceQuestion { resource_type, permission: permission.clone(), subject },
+        query: ResourceQuery { resource_type, permission: permission.clone(), subject },
         context: context.clone(),
         limit: 0,
         cursor: None,
         contextual: Vec::new(),
     };
-    let question = SubjectQuestion {
+    let query = SubjectQuery {
         resource: resource.clone(),
         permission: permission.clone(),
         subject_type,
         subject_relation: None,
     };
     let subjects =
-        LookupSubjects { consistency: FULL.clone(), question, context, wildcards: true, contextual: Vec::new() };
+        LookupSubjects { consistency: FULL.clone(), query, context, wildcards: true, contextual: Vec::new() };
     let read = ReadTuples { consistency: FULL.clone(), filter, limit: 0, cursor: None };
     let export = ExportTuples { consistency: FULL.clone(), filter: None, page_tuples: 0, cursor: None };
     [

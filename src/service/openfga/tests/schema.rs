@@ -255,7 +255,7 @@ async fn a_candidate_is_rolled_out_and_becomes_the_latest_model() {
     let asked = || {
         vec![crate::openfga::CheckQuery { key: key("viewer"), contextual: Vec::new(), context: Default::default() }; 2]
     };
-    let lists = || crate::ResourceQuestion {
+    let lists = || crate::ResourceQuery {
         resource_type: key("viewer").resource.object_type,
         permission: key("viewer").relation,
         subject: key("viewer").subject,

@@ -162,10 +162,9 @@ fn an_answer_that_hangs_on_a_failed_condition_is_an_error() {
         ("doc:none#a_less_e@user:u", "denied"),
         ("doc:x#eee@user:v", "denied"),
     ]);
-    for question in ["doc:x#eee", "doc:x#a_and_e", "doc:x#a_less_e", "doc:y#a_or_e", "doc:y#a_and_e", "doc:y#a_less_e"]
-    {
-        let result = bench.decide(&format!("{question}@user:u"));
-        assert!(matches!(result, Err(CheckError::Caveat { .. })), "{question}: {result:?}");
+    for query in ["doc:x#eee", "doc:x#a_and_e", "doc:x#a_less_e", "doc:y#a_or_e", "doc:y#a_and_e", "doc:y#a_less_e"] {
+        let result = bench.decide(&format!("{query}@user:u"));
+        assert!(matches!(result, Err(CheckError::Caveat { .. })), "{query}: {result:?}");
     }
     let result = bench.decide("doc:lost#eee@user:u");
     assert!(matches!(result, Err(CheckError::UnknownCaveat { .. })), "{result:?}");

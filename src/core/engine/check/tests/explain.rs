@@ -23,8 +23,8 @@ fn bench(tuples: &[&str]) -> Fixture {
     Fixture::new(schema, tuples)
 }
 
-fn ask(bench: &Fixture, question: &str, max_nodes: usize) -> Explanation {
-    let key = tuple(question);
+fn ask(bench: &Fixture, query: &str, max_nodes: usize) -> Explanation {
+    let key = tuple(query);
     let item = CheckItem {
         resource: key.resource,
         permission: key.relation,
@@ -83,9 +83,9 @@ fn draw_proof(proof: &Proof, prefix: &str, depth: usize, text: &mut String) {
 }
 
 #[track_caller]
-fn expect(bench: &Fixture, question: &str, lines: &[&str]) {
+fn expect(bench: &Fixture, query: &str, lines: &[&str]) {
     let expected: String = lines.iter().map(|line| format!("{line}\n")).collect();
-    assert_eq!(draw(&ask(bench, question, 1000)), expected, "{question}");
+    assert_eq!(draw(&ask(bench, query, 1000)), expected, "{query}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Tests both lookups against the check: every question that can be asked over a few objects must have the same answer.
+//! Tests both lookups against the check: every query that can be asked over a few objects must have the same answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -42,7 +42,7 @@ impl World<'_> {
             .collect();
         for (resource, permission) in &spots {
             for (subject_type, subject_relation) in &kinds {
-                self.subjects_agree(SubjectQuestion {
+                self.subjects_agree(SubjectQuery {
                     resource: resource.clone(),
                     permission: permission.clone(),
                     subject_type: subject_type.clone(),
@@ -89,20 +89,20 @@ impl World<'_> {
                 Err(_) => return Ok(()),
             }
         }
-        let question = ResourceQuestion {
+        let query = ResourceQuery {
             resource_type: resource_type.clone(),
             permission: permission.clone(),
             subject: subject.clone(),
         };
         let text = format!("resources {resource_type}#{permission}@{subject}");
-        let (whole, is_of_known_objects) = match self.resources(&question, 0, usize::MAX) {
+        let (whole, is_of_known_objects) = match self.resources(&query, 0, usize::MAX) {
             // A graph alone cannot name all objects of a type, and says so.
             Err(LookupError::Store(StoreError::NotInMemory)) if self.plan.has_calls() => return Ok(()),
             whole => whole.map_err(|error| format!("{text}: {error}"))?,
         };
         let mut paged = Vec::new();
         while let page @ [_, ..] = self
-            .resources(&question, paged.last().map_or(0, |last: &FoundResource| last.position), 2)
+            .resources(&query, paged.last().map_or(0, |last: &FoundResource| last.position), 2)
             .map_err(|error| format!("{text}: {error}"))?
             .0
             .as_slice()
@@ -140,14 +140,14 @@ impl World<'_> {
 
     fn resources(
         &self,
-        question: &ResourceQuestion,
+        query: &ResourceQuery,
         position: u64,
         limit: usize,
     ) -> Result<(Vec<FoundResource>, bool), LookupError> {
         let now = self.check_context.now.earliest;
         let bounds = LookupBudget { batch_reads: 3, ..LookupBudget::default() };
         let mut lookup =
-            ResourceLookup::new(self.plan, question.clone(), self.check_context.clone(), now, position, bounds)?;
+            ResourceLookup::new(self.plan, query.clone(), self.check_context.clone(), now, position, bounds)?;
         let mut all = Vec::new();
         while let Some(batch) = lookup.next_batch(self.plan, self.view, &BatchContext::default(), usize::MAX)? {
             all.extend(batch);
@@ -156,8 +156,8 @@ impl World<'_> {
         Ok((all, lookup.is_of_known_objects()))
     }
 
-    fn subjects_agree(&self, question: SubjectQuestion) -> Result<(), String> {
-        let SubjectQuestion { resource, permission, subject_type, subject_relation } = &question;
+    fn subjects_agree(&self, query: SubjectQuery) -> Result<(), String> {
+        let SubjectQuery { resource, permission, subject_type, subject_relation } = &query;
         let mut expected = BTreeMap::new();
         // A subject that no tuple names has what everyone has; if that has no answer, a lookup has none either.
         let unnamed = ObjectRef::new(subject_type.as_str(), "unnamed").expect("valid");
@@ -171,7 +171,7 @@ impl World<'_> {
         }
         let kind = subject_relation.as_ref().map(|name| format!("#{name}")).unwrap_or_default();
         let text = format!("subjects {resource}#{permission}@{subject_type}{kind}");
-        let found = match self.subjects(&question) {
+        let found = match self.subjects(&query) {
             // A graph alone cannot name all holders of an attribute, and says so.
             Err(LookupError::Store(StoreError::NotInMemory)) if self.plan.has_calls() => return Ok(()),
             found => found.map_err(|error| format!("{text}: {error}"))?,
@@ -199,9 +199,9 @@ impl World<'_> {
         Ok(())
     }
 
-    fn subjects(&self, question: &SubjectQuestion) -> Result<Vec<FoundSubject>, LookupError> {
+    fn subjects(&self, query: &SubjectQuery) -> Result<Vec<FoundSubject>, LookupError> {
         let bounds = LookupBudget { batch_reads: 3, ..LookupBudget::default() };
-        let mut lookup = SubjectLookup::new(self.plan, question.clone(), self.check_context.clone(), bounds)?;
+        let mut lookup = SubjectLookup::new(self.plan, query.clone(), self.check_context.clone(), bounds)?;
         let mut all = Vec::new();
         while let Some(batch) = lookup.next_batch(self.plan, self.view, &BatchContext::default())? {
             all.extend(batch);

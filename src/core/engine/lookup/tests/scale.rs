@@ -78,10 +78,10 @@ fn who_is_found_in_one_of_many_groups_is_not_looked_for_in_all_of_them() {
     let bench = Fixture::large(schema, tuples);
     let bounds = LookupBudget { max_reads: 30_000, ..LookupBudget::default() };
     let cases: [(&str, &[&str]); 2] = [("org:acme#active@user", &["u7-7"]), ("door:main#open@user", &["u7-7", "u8-8"])];
-    for (question, without) in cases {
-        let found = all_subjects(&bench, question, bounds).unwrap();
-        assert_eq!(found.len(), 3_000 - without.len(), "{question}");
-        assert!(found.iter().all(|found| !without.contains(&found.id.as_str())), "{question}");
+    for (query, without) in cases {
+        let found = all_subjects(&bench, query, bounds).unwrap();
+        assert_eq!(found.len(), 3_000 - without.len(), "{query}");
+        assert!(found.iter().all(|found| !without.contains(&found.id.as_str())), "{query}");
     }
 }
 
@@ -102,14 +102,14 @@ fn who_is_in_a_group_for_a_while_is_found_as_easily_and_not_after_its_end() {
         assert_eq!(all_subjects(&bench, "org:acme#member@user", bounds).unwrap().len(), count, "{now}");
     }
     let bench = bench.under(100, "{}");
-    let question = SubjectQuestion {
+    let query = SubjectQuery {
         resource: object("org:acme"),
         permission: relation_name("member"),
         subject_type: type_name("user"),
         subject_relation: None,
     };
     let mut lookup =
-        SubjectLookup::new(&bench.plan, question, bench.check_context.clone(), LookupBudget::default()).unwrap();
+        SubjectLookup::new(&bench.plan, query, bench.check_context.clone(), LookupBudget::default()).unwrap();
     let mut found = 0;
     for now in [100, 199, 200, 200] {
         let turn = BatchContext { now: TimestampMs(now).into(), cancel_token: CancelToken::default() };

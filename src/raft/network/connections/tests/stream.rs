@@ -70,14 +70,14 @@ impl Member {
         self.calls.by_name.lock().get(name).copied().unwrap_or(0)
     }
 
-    /// A question for the read index of this member.
-    fn question(&self) -> Envelope {
+    /// A query for the read index of this member.
+    fn query(&self) -> Envelope {
         let to = self.replica.peers.me().node_id;
         self.replica.peers.envelope(to, MessageKind::ReadIndex, codec::encode(&()))
     }
 
-    async fn ask(&self, connections: &Connections, question: Envelope) -> Result<Reply, CallError> {
-        let asked = connections.call(Rpc::ReadIndex, &self.address, question);
+    async fn ask(&self, connections: &Connections, query: Envelope) -> Result<Reply, CallError> {
+        let asked = connections.call(Rpc::ReadIndex, &self.address, query);
         tokio::time::timeout(LIMIT, asked).await.expect("an answer")
     }
 
@@ -86,7 +86,7 @@ impl Member {
     async fn ask_after_the_end(&self, connections: &Connections) -> Result<Reply, CallError> {
         let asking = async {
             loop {
-                match self.ask(connections, self.question()).await {
+                match self.ask(connections, self.query()).await {
                     Err(CallError::Lost { .. }) => tokio::task::yield_now().await,
                     outcome => return outcome,
                 }
@@ -127,10 +127,10 @@ async fn messages_share_a_stream_and_what_is_too_long_for_it_is_a_call() {
     let member = Member::start(None).await;
     let connections = Connections::new(None);
     for _ in 0..5 {
-        member.ask(&connections, member.question()).await.unwrap();
+        member.ask(&connections, member.query()).await.unwrap();
     }
     assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (1, 0));
-    let long = Envelope { payload: vec![0; RECORD_BYTES + 1], ..member.question() };
+    let long = Envelope { payload: vec![0; RECORD_BYTES + 1], ..member.query() };
     member.ask(&connections, long).await.unwrap();
     assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (1, 1));
     member.replica.shutdown().await;
@@ -140,7 +140,7 @@ async fn messages_share_a_stream_and_what_is_too_long_for_it_is_a_call() {
 async fn messages_that_come_together_open_one_stream() {
     let member = Member::start(None).await;
     let connections = Connections::new(None);
-    let replies = join_all((0..50).map(|_| member.ask(&connections, member.question()))).await;
+    let replies = join_all((0..50).map(|_| member.ask(&connections, member.query()))).await;
     assert!(replies.iter().all(Result::is_ok), "{replies:?}");
     assert_eq!(member.calls(EXCHANGE), 1);
     member.replica.shutdown().await;
@@ -152,14 +152,14 @@ async fn a_node_without_streams_gets_calls_for_a_minute() {
     let connections = Connections::new(None);
     member.calls.is_old.store(true, Ordering::SeqCst);
     for _ in 0..5 {
-        member.ask(&connections, member.question()).await.unwrap();
+        member.ask(&connections, member.query()).await.unwrap();
     }
     assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (1, 5));
     member.calls.is_old.store(false, Ordering::SeqCst);
     let line = connections.line(TrafficClass::Control, &member.address).unwrap();
     let before = monotonic().checked_sub(WITHOUT_STREAM).expect("the machine has run for so long");
     *line.stream.lock() = StreamState::Unsupported(before);
-    member.ask(&connections, member.question()).await.unwrap();
+    member.ask(&connections, member.query()).await.unwrap();
     assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (2, 5));
     member.replica.shutdown().await;
 }
@@ -180,11 +180,11 @@ async fn appends_that_follow_one_another_on_the_stream_of_the_log_are_all_accept
             leader_commit: None,
         };
         let payload = encode_append(&request, &[record_of(&request.entries[0])]);
-        Envelope { from: 2, kind: MessageKind::Append as u32, payload, ..member.question() }
+        Envelope { from: 2, kind: MessageKind::Append as u32, payload, ..member.query() }
     };
-    member.ask(&connections, member.question()).await.unwrap();
+    member.ask(&connections, member.query()).await.unwrap();
     assert!(connections.ordered_stream(&member.address).is_none(), "the log has a stream of its own");
-    connections.call(Rpc::Raft, &member.address, member.question()).await.unwrap();
+    connections.call(Rpc::Raft, &member.address, member.query()).await.unwrap();
     let stream = connections.ordered_stream(&member.address).expect("the node has said that it keeps the order");
     let replies = join_all((0..250).map(|_| stream.enqueue(append())));
     for reply in tokio::time::timeout(LIMIT, replies).await.expect("all are answered") {
@@ -202,7 +202,7 @@ async fn each_message_is_checked_for_cluster_addressee_and_kind() {
     let member = Member::start(None).await;
     let connections = Connections::new(None);
     let foreign = || {
-        let of = member.question();
+        let of = member.query();
         let lineage = of.lineage + 1;
         let to = of.to + 1;
         [Envelope { lineage, ..of.clone() }, Envelope { to, ..of.clone() }, Envelope { kind: 999, ..of }]
@@ -215,7 +215,7 @@ async fn each_message_is_checked_for_cluster_addressee_and_kind() {
             let line = connections.line(TrafficClass::Control, &member.address).unwrap();
             assert_eq!(matches!(*line.stream.lock(), StreamState::Open(_)), is_open);
         }
-        member.ask(&connections, member.question()).await.unwrap();
+        member.ask(&connections, member.query()).await.unwrap();
     }
     assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (4, 0), "three were refused");
     member.replica.shutdown().await;
@@ -225,16 +225,16 @@ async fn each_message_is_checked_for_cluster_addressee_and_kind() {
 async fn a_removed_member_hears_so_over_the_stream_that_it_has() {
     let member = Member::start(None).await;
     let connections = Connections::new(None);
-    let question = || Envelope { from: 2, ..member.question() };
+    let query = || Envelope { from: 2, ..member.query() };
     let change = |change| member.replica.raft.change_membership(change, true);
     change(ChangeMembers::AddNodes(BTreeMap::from([(NodeId(2), NodeAddress::default())]))).await.unwrap();
-    member.ask(&connections, question()).await.unwrap();
+    member.ask(&connections, query()).await.unwrap();
     let index = change(ChangeMembers::RemoveNodes(BTreeSet::from([NodeId(2)]))).await.unwrap().log_id.index;
     member.replica.applied().wait_for(|mark| mark.revision.index() >= index).await.unwrap();
     let removal = NodeRemoval::new(member.replica.peers.me().lineage, NodeId(2));
     let removed = Err(CallError::Removed { address: member.address.clone(), removal });
-    assert_eq!(member.ask(&connections, question()).await, removed);
-    assert_eq!(member.ask(&Connections::new(None), question()).await, removed);
+    assert_eq!(member.ask(&connections, query()).await, removed);
+    assert_eq!(member.ask(&Connections::new(None), query()).await, removed);
     assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (2, 0));
     member.replica.shutdown().await;
 }
@@ -243,7 +243,7 @@ async fn a_removed_member_hears_so_over_the_stream_that_it_has() {
 async fn an_open_stream_does_not_keep_a_node_from_stopping() {
     let mut member = Member::start(None).await;
     let connections = Connections::new(None);
-    member.ask(&connections, member.question()).await.unwrap();
+    member.ask(&connections, member.query()).await.unwrap();
     member.stop.cancel();
     let ended = tokio::time::timeout(LIMIT, &mut member.serving).await;
     ended.expect("it ends while the other node has the stream").unwrap().unwrap();
@@ -283,7 +283,7 @@ async fn after_a_stream_that_broke_the_next_message_opens_another() {
     let connections = Connections::new(None);
     let cut = CancellationToken::new();
     member.address = pass_on(member.address.clone(), cut.clone()).await;
-    member.ask(&connections, member.question()).await.unwrap();
+    member.ask(&connections, member.query()).await.unwrap();
     let line = connections.line(TrafficClass::Control, &member.address).unwrap();
     cut.cancel();
     tokio::time::timeout(LIMIT, line.sockets().closed()).await.expect("the connection ends");
@@ -313,12 +313,12 @@ async fn a_stream_ends_when_certificates_are_renewed() {
     let ours = load();
     let connections = Connections::new(Some(Arc::clone(&ours)));
     for _ in 0..2 {
-        member.ask(&connections, member.question()).await.unwrap();
+        member.ask(&connections, member.query()).await.unwrap();
     }
     let before = connections.line(TrafficClass::Control, &member.address).unwrap().sockets();
     file("ca.pem", made.cert.pem() + &made.cert.pem());
     assert!(ours.reload().unwrap());
-    member.ask(&connections, member.question()).await.unwrap();
+    member.ask(&connections, member.query()).await.unwrap();
     assert_eq!((member.calls(EXCHANGE), member.calls(READ_INDEX)), (2, 0));
     tokio::time::timeout(LIMIT, before.closed()).await.expect("the connection with the old certificate ends");
     member.replica.shutdown().await;

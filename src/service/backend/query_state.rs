@@ -1,5 +1,5 @@
-//! The read context of a question about permissions. Later suspensions count in it, and so do the relationships that
-//! the client sends with the question, for this question alone.
+//! The read context of a query about permissions. Later suspensions count in it, and so do the relationships that
+//! the client sends with the query, for this query alone.
 
 use std::sync::Arc;
 
@@ -13,26 +13,26 @@ use quorate_storage::store::Overlay;
 use super::{Backend, ReadContext, ReadPath, SchemaChoice};
 use crate::{Call, Consistency};
 
-/// The state that a question about permissions is asked in.
+/// The state that a query about permissions is asked in.
 #[derive(Debug, Clone, Copy)]
-pub struct QuestionState<'a> {
+pub struct QueryState<'a> {
     pub consistency: &'a Consistency,
     /// Relationships that count beside the stored ones. They must be valid as if they were written.
     pub contextual: &'a [Tuple],
 }
 
-impl<'a> From<&'a Consistency> for QuestionState<'a> {
+impl<'a> From<&'a Consistency> for QueryState<'a> {
     fn from(consistency: &'a Consistency) -> Self {
         Self { consistency, contextual: &[] }
     }
 }
 
 impl Backend {
-    /// The read context of a question about objects of these types.
-    pub(crate) async fn read_context_of_question(
+    /// The read context of a query about objects of these types.
+    pub(crate) async fn read_context_of_query(
         &self,
         call: Call,
-        QuestionState { consistency, contextual }: QuestionState<'_>,
+        QueryState { consistency, contextual }: QueryState<'_>,
         types: AnswerTypes<'_>,
         path: ReadPath<'_>,
     ) -> Result<ReadContext, Error> {
@@ -41,7 +41,7 @@ impl Backend {
         self.with_contextual(call, read_context, contextual).await
     }
 
-    /// Keeps a question about permissions from getting around suspensions by naming an earlier state: it has no answer
+    /// Keeps a query about permissions from getting around suspensions by naming an earlier state: it has no answer
     /// about those who were suspended since. A node knows only those that it has applied, so the ceiling holds for its
     /// own state here, too. A call that is declared to be about the past lets nobody in, and is exempt.
     pub(crate) async fn with_later_suspensions(
@@ -69,8 +69,8 @@ impl Backend {
         Ok(read_context)
     }
 
-    /// The sources that are silent now, for an answer from the state at `revision`. None for a call that is declared to be about
-    /// the past. While a jump of the clock is doubted, the later time counts.
+    /// The sources that are silent now, for an answer from the state at `revision`. None for a call that is declared to be
+    /// about the past. While a jump of the clock is doubted, the later time counts.
     pub(super) fn silent_sources(&self, call: Call, revision: Revision) -> Result<SilentSources, Error> {
         let views = self.views()?;
         Ok(match views.silence_limits(call.store) {
@@ -98,7 +98,7 @@ impl Backend {
         self.pool.run(call.deadline, refuse).await
     }
 
-    /// Adds the relationships that come with a question.
+    /// Adds the relationships that come with a query.
     pub(crate) async fn with_contextual(
         &self,
         call: Call,
@@ -124,13 +124,13 @@ impl Backend {
     }
 }
 
-/// Refuses a value among the relationships that come with a question: no request overrules what is stored.
+/// Refuses a value among the relationships that come with a query: no request overrules what is stored.
 fn check_contextual(schema: &Schema, key: &TupleKey) -> Result<(), Error> {
     if schema.attribute(key.resource.object_type.as_str(), key.relation.as_str()).is_none() {
         return Ok(());
     }
     let message = format!(
-        "`{key}` is the value of an attribute, which cannot come with a question; store it, or let the permission read \
+        "`{key}` is the value of an attribute, which cannot come with a query; store it, or let the permission read \
          `context.{}`",
         key.relation
     );
@@ -144,7 +144,7 @@ mod tests {
 
     use super::*;
     use crate::testing::{SCHEMA, TestNode, call, key, update};
-    use crate::{CheckItem, Explain, LookupResources, ResourceQuestion, Services, WriteTuples};
+    use crate::{CheckItem, Explain, LookupResources, ResourceQuery, Services, WriteTuples};
 
     fn tuples(texts: &[&str]) -> Vec<Tuple> {
         texts.iter().map(|text| Tuple::unqualified(key(text))).collect()
@@ -154,7 +154,7 @@ mod tests {
         let view = key("document:any#view@user:ada");
         let lookup = LookupResources {
             consistency: Consistency::FullyConsistent,
-            question: ResourceQuestion {
+            query: ResourceQuery {
                 resource_type: TypeName::new("document").expect("valid"),
                 permission: view.relation,
                 subject: view.subject,
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_question_brings_along_counts_for_it_alone() {
+    async fn what_a_query_brings_along_counts_for_it_alone() {
         let (_, services) = TestNode::start();
         services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let updates = vec![update(UpdateKind::Touch, "document:plan#viewer@group:eng#member")];
@@ -185,7 +185,7 @@ mod tests {
             let permission = asked.relation;
             let subject = asked.subject;
             let item = CheckItem { resource, permission, subject, context: CaveatContext::new() };
-            let state = QuestionState { consistency: &Consistency::FullyConsistent, contextual: &tuples(with) };
+            let state = QueryState { consistency: &Consistency::FullyConsistent, contextual: &tuples(with) };
             services.checks.check(call(), state, item, Explain::No).await.map(|answer| answer.answer.decision)
         };
         let member = ["group:eng#member@user:ada"];

@@ -1,11 +1,11 @@
-//! A question: whether one formula implies another.
+//! A query: whether one formula implies another.
 
 use quorate_core::model::{RelationName, TypeName};
 
 use crate::formula::{Formula, Variable};
 use crate::vocabulary::Side;
 
-/// One side of a question.
+/// One side of a query.
 #[derive(Debug, Clone)]
 pub(crate) struct Term {
     pub(crate) side: Side,
@@ -20,13 +20,13 @@ pub(crate) struct Term {
 
 /// Whether each subject that has the premise on an object of the type has the conclusion there.
 #[derive(Debug, Clone)]
-pub(crate) struct Question {
+pub(crate) struct Query {
     pub(crate) object_type: TypeName,
     pub(crate) premise: Term,
     pub(crate) conclusion: Term,
 }
 
-impl Question {
+impl Query {
     pub(crate) fn paradox(&self) -> Option<Variable> {
         self.premise.paradox.or(self.conclusion.paradox)
     }

@@ -1,4 +1,4 @@
-//! The metadata of a question about the past, and the check that an answer is about the past too.
+//! The metadata of a query about the past, and the check that an answer is about the past too.
 //!
 //! Invariant: no answer is used unless it repeats the metadata. An earlier version ignores that, and answers about now.
 
@@ -19,7 +19,7 @@ const PAST: &str = "quorate-past";
 
 /// What all calls of a command say about the past.
 #[derive(Debug)]
-pub struct PastQuestion {
+pub struct PastQuery {
     at: Option<TimestampMs>,
     /// Whether they say `quorate-past`.
     is_declared: AtomicBool,
@@ -29,8 +29,8 @@ pub struct PastQuestion {
     _backup: Box<dyn Debug + Send + Sync>,
 }
 
-impl PastQuestion {
-    /// A question about the state at a time, or else at the zookie of the request.
+impl PastQuery {
+    /// A query about the state at a time, or else at the zookie of the request.
     pub fn new(at: Option<TimestampMs>, backup: impl Debug + Send + Sync + 'static) -> Self {
         Self { at, is_declared: AtomicBool::new(true), is_announced: AtomicBool::new(false), _backup: Box::new(backup) }
     }
@@ -61,7 +61,7 @@ impl PastQuestion {
 
     /// Refuses an answer that does not say that it is about the past.
     pub(super) fn confirm<T>(&self, answer: Response<T>) -> Result<Response<T>, Status> {
-        const IGNORED: &str = "the server ignored that the question is about the past, so its answer is not shown; \
+        const IGNORED: &str = "the server ignored that the query is about the past, so its answer is not shown; \
                                upgrade it, or ask another node";
         let header = |name: &str| answer.metadata().get(name).and_then(|value| value.to_str().ok());
         let at = header(AT).and_then(|time| parse_time(time).ok());
@@ -107,12 +107,12 @@ mod tests {
         for (at, is_declared, header, counts) in cases {
             let is_declared = AtomicBool::new(*is_declared);
             let is_announced = AtomicBool::new(true);
-            let question = PastQuestion { at: at.map(TimestampMs), is_declared, is_announced, _backup: Box::new(()) };
+            let query = PastQuery { at: at.map(TimestampMs), is_declared, is_announced, _backup: Box::new(()) };
             let mut answer = Response::new(());
             for (name, value) in *header {
                 answer.metadata_mut().insert(*name, value.parse().expect("plain text"));
             }
-            assert_eq!(question.confirm(answer).is_ok(), *counts, "{question:?} {header:?}");
+            assert_eq!(query.confirm(answer).is_ok(), *counts, "{query:?} {header:?}");
         }
     }
 }
