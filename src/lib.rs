@@ -1,4 +1,4 @@
 //! The command line of Quorate, an authorization cluster. Its commands are clients like any other, but for those that run a
-//! node or work on the folder of one.
+//! node or work on the directory of one.
 
 pub mod cli;

@@ -71,9 +71,9 @@ fn root() -> &'static Path {
 }
 
 /// All files under `folder` with this ending, or with any if it is empty, by their path from the root, in order.
-fn files(folder: &str, ending: &str) -> Vec<String> {
-    fn walk(folder: &Path, ending: &str, found: &mut Vec<PathBuf>) {
-        let Ok(entries) = fs::read_dir(folder) else { return };
+fn files(directory: &str, ending: &str) -> Vec<String> {
+    fn walk(directory: &Path, ending: &str, found: &mut Vec<PathBuf>) {
+        let Ok(entries) = fs::read_dir(directory) else { return };
         for entry in entries {
             let path = entry.expect("the source tree is readable").path();
             if path.is_dir() {
@@ -84,7 +84,7 @@ fn files(folder: &str, ending: &str) -> Vec<String> {
         }
     }
     let mut found = Vec::new();
-    walk(&root().join(folder), ending, &mut found);
+    walk(&root().join(directory), ending, &mut found);
     let mut names: Vec<String> = found
         .into_iter()
         .map(|path| path.strip_prefix(root()).expect("it was found under the root").to_string_lossy().into_owned())
@@ -95,7 +95,7 @@ fn files(folder: &str, ending: &str) -> Vec<String> {
 
 fn rust_files() -> Vec<String> {
     let mut names: Vec<String> =
-        ["src", "build", "tests", "benches", "jepsen"].iter().flat_map(|folder| files(folder, "rs")).collect();
+        ["src", "build", "tests", "benches", "jepsen"].iter().flat_map(|directory| files(directory, "rs")).collect();
     names.push("build.rs".to_owned());
     assert!(names.len() > 20, "the walk over the sources found almost nothing: {names:?}");
     names
@@ -144,7 +144,7 @@ fn names_path(text: &str, first: &str, second: &str) -> bool {
 fn storage_replication_and_consistency_know_no_evaluation() {
     let sources = ["src/storage", "src/state-machine", "src/raft", "src/consistency"]
         .into_iter()
-        .flat_map(|folder| files(folder, "rs"));
+        .flat_map(|directory| files(directory, "rs"));
     let complaints = sources.filter(|name| names_path(&read(name), "quorate_core", "engine"));
     report(complaints.map(|name| format!("{name}: imports the engine")).collect());
 }
@@ -152,9 +152,9 @@ fn storage_replication_and_consistency_know_no_evaluation() {
 /// The library in `src/server` is called `quorate`, so its own lines have the right target anyway.
 #[test]
 fn the_crates_of_a_node_log_under_the_targets_that_operators_know() {
-    let folders = crates::NODE.into_iter().filter(|folder| *folder != "server");
+    let directories = crates::NODE.into_iter().filter(|directory| *directory != "server");
     let mut complaints = Vec::new();
-    for name in folders.flat_map(|folder| files(&format!("src/{folder}"), "rs")) {
+    for name in directories.flat_map(|directory| files(&format!("src/{directory}"), "rs")) {
         let text = read(&name);
         let without_tests = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         for level in ["debug", "info", "warn", "error"] {
@@ -255,8 +255,8 @@ fn pages_and_sources() -> (Vec<String>, Vec<String>) {
     let top =
         fs::read_dir(root()).expect("the root is readable").map(|entry| entry.expect("it has entries").file_name());
     pages.extend(top.map(|name| name.to_string_lossy().into_owned()).filter(|name| name.ends_with(".md")));
-    let folders = ["src", "build", "tests", "benches", "jepsen", "proto", "docs", "deploy"];
-    (pages, folders.iter().flat_map(|folder| files(folder, "")).collect())
+    let directories = ["src", "build", "tests", "benches", "jepsen", "proto", "docs", "deploy"];
+    (pages, directories.iter().flat_map(|directory| files(directory, "")).collect())
 }
 
 #[test]

@@ -15,14 +15,14 @@ pub(crate) struct Plain {
 
 impl Plain {
     /// One with `count` keys in table files, and a cache that holds them all.
-    pub(crate) fn open(folder: &Path, count: u64) -> Self {
+    pub(crate) fn open(directory: &Path, count: u64) -> Self {
         let mut tables = BlockBasedOptions::default();
         tables.set_bloom_filter(10.0, false);
         tables.set_block_cache(&Cache::new_lru_cache(256 << 20));
         let mut options = Options::default();
         options.create_if_missing(true);
         options.set_block_based_table_factory(&tables);
-        let plain = Self { db: DB::open(&options, folder).expect("an empty folder") };
+        let plain = Self { db: DB::open(&options, directory).expect("an empty directory") };
         for start in (0..count).step_by(usize::try_from(BATCH).expect("a small number")) {
             plain.put(start..(start + BATCH).min(count));
         }
@@ -71,7 +71,7 @@ pub(crate) struct Synced(File);
 
 impl Synced {
     pub(crate) fn create(path: &Path) -> Self {
-        Self(File::create(path).expect("the folder is writable"))
+        Self(File::create(path).expect("the directory is writable"))
     }
 
     /// Writes 128 bytes, and returns when they are on the disk.

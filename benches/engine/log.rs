@@ -13,15 +13,15 @@ use tokio::runtime::Runtime;
 
 use crate::baseline::Synced;
 use crate::data::{SCHEMA, object, tuple, user};
-use crate::folder;
+use crate::directory;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(crate) fn benches(criterion: &mut Criterion) {
-    let folder = folder();
-    let mut synced = Synced::create(&folder.path().join("synced"));
+    let directory = directory();
+    let mut synced = Synced::create(&directory.path().join("synced"));
     let runtime = Runtime::new().expect("threads can be started");
-    let (replica, schema) = runtime.block_on(start(folder.path()));
+    let (replica, schema) = runtime.block_on(start(directory.path()));
     let mut group = criterion.benchmark_group("log");
     group.sample_size(20);
     group.bench_function("fsync", |b| b.iter(|| synced.append()));
@@ -41,12 +41,12 @@ pub(crate) fn benches(criterion: &mut Criterion) {
 }
 
 /// A replica that leads itself, and the revision of its schema.
-async fn start(folder: &Path) -> (Arc<Replica>, Revision) {
-    let dir = folder.join("node");
+async fn start(directory: &Path) -> (Arc<Replica>, Revision) {
+    let dir = directory.join("node");
     let membership = NodeIdentity { lineage: Lineage(1), node_id: NodeId(1) };
-    std::fs::create_dir(&dir).expect("the folder is writable");
+    std::fs::create_dir(&dir).expect("the directory is writable");
     let store = StoreOptions::default();
-    Replica::format(&dir, membership, &store).await.expect("an empty folder");
+    Replica::format(&dir, membership, &store).await.expect("an empty directory");
     let options = ReplicaOptions {
         dir,
         membership,

@@ -6,12 +6,12 @@ use quorate::store::{RocksStore, StoreOptions};
 
 use crate::baseline::Plain;
 use crate::data::{object, put, tuple, user};
-use crate::folder;
+use crate::directory;
 
 pub(crate) fn benches(criterion: &mut Criterion) {
-    let folder = folder();
-    let store = RocksStore::open(&folder.path().join("store"), StoreOptions::default()).expect("an empty folder");
-    let plain = Plain::open(&folder.path().join("plain"), 0);
+    let directory = directory();
+    let store = RocksStore::open(&directory.path().join("store"), StoreOptions::default()).expect("an empty directory");
+    let plain = Plain::open(&directory.path().join("plain"), 0);
     let mut revision = 0;
     let mut number = 0;
     let mut group = criterion.benchmark_group("batch");

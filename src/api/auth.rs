@@ -400,10 +400,10 @@ mod tests {
 
     #[tokio::test]
     async fn who_is_not_let_in_is_recorded_without_the_key() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("audit.log");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("audit.log");
         let options = AuditOptions::of_file(path.clone());
-        let audit_log = Arc::new(AuditLog::open(options).expect("the folder is writable"));
+        let audit_log = Arc::new(AuditLog::open(options).expect("the directory is writable"));
         let recorder = Recorder::new(Some(Arc::clone(&audit_log)), Arc::new(TestAdmin));
         let keyring = Arc::new(Keyring::new(&["key"], None).expect("one key"));
         let key = RequireKey::new(keyring, Quotas::default(), recorder);

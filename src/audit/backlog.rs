@@ -9,8 +9,8 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-/// The folder of these files, within that of a process.
-pub const BACKLOG_FOLDER: &str = "audit-backlog";
+/// The directory of these files, within that of a process.
+pub const BACKLOG_DIRECTORY: &str = "audit-backlog";
 const RECORD_BYTES: usize = 128;
 
 /// What an output would miss if its process ended now.
@@ -29,11 +29,11 @@ pub(crate) struct BacklogFile {
 }
 
 impl BacklogFile {
-    /// Opens the file of `output` in the folder of a process, and marks it as open. Returns what the last process left, too.
-    pub(crate) fn open(folder: &Path, output: &str) -> io::Result<(Self, Backlog)> {
-        let folder = folder.join(BACKLOG_FOLDER);
-        fs::create_dir_all(&folder)?;
-        let path = folder.join(format!("{output}.json"));
+    /// Opens the file of `output` in the directory of a process, and marks it as open. Returns what the last process left, too.
+    pub(crate) fn open(directory: &Path, output: &str) -> io::Result<(Self, Backlog)> {
+        let directory = directory.join(BACKLOG_DIRECTORY);
+        fs::create_dir_all(&directory)?;
+        let path = directory.join(format!("{output}.json"));
         let mut file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;

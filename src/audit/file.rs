@@ -125,7 +125,7 @@ impl LineFile {
         // is not the end of the chain, and to go on there would hide the loss.
         drop(tail.read(&with_suffix(&path, u32::from(max_bytes == 0))));
         let mut file = ChainedFile::open(&path, tail.chain(), is_new).map_err(|error| {
-            let remedy = if error.kind() == io::ErrorKind::NotFound { "; create its folder" } else { "" };
+            let remedy = if error.kind() == io::ErrorKind::NotFound { "; create its directory" } else { "" };
             io::Error::new(error.kind(), format!("{}: {error}{remedy}", path.display()))
         })?;
         file.leave_shared_chain();
@@ -243,8 +243,8 @@ mod tests {
     use super::*;
 
     /// A file that is full with each line.
-    fn file(folder: &Path, keep: u32) -> LineFile {
-        LineFile::open(folder.join("audit.log"), 8, keep).expect("the folder is writable")
+    fn file(directory: &Path, keep: u32) -> LineFile {
+        LineFile::open(directory.join("audit.log"), 8, keep).expect("the directory is writable")
     }
 
     fn append(file: &mut LineFile, name: &str) {
@@ -266,35 +266,35 @@ mod tests {
 
     #[test]
     fn others_cannot_read_it() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let mode = file(folder.path(), 0).file.metadata().expect("it is there").permissions().mode();
+        let directory = tempfile::tempdir().expect("a directory");
+        let mode = file(directory.path(), 0).file.metadata().expect("it is there").permissions().mode();
         assert_eq!(mode & 0o137, 0, "{mode:o}");
     }
 
     #[test]
     fn old_files_make_place_and_the_oldest_goes() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut lines = file(folder.path(), 2);
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut lines = file(directory.path(), 2);
         ["a", "b", "c", "d", "e"].into_iter().for_each(|name| append(&mut lines, name));
         assert_eq!(all_names(&lines), ["e", "", "d", "c", "", ""]);
         drop(lines);
-        let mut alone = file(folder.path(), 0);
+        let mut alone = file(directory.path(), 0);
         append(&mut alone, "f");
         assert_eq!(all_names(&alone), ["f", "", "d", "c", "", ""]);
     }
 
     /// A full file with three old ones.
-    fn full_file(folder: &Path) -> LineFile {
-        let mut lines = file(folder, 3);
+    fn full_file(directory: &Path) -> LineFile {
+        let mut lines = file(directory, 3);
         ["a", "b", "c", "d"].into_iter().for_each(|name| append(&mut lines, name));
         lines
     }
 
     #[test]
     fn a_file_that_cannot_be_renamed_grows_and_costs_no_old_file() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut lines = full_file(folder.path());
-        // A file cannot replace a folder.
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut lines = full_file(directory.path());
+        // A file cannot replace a directory.
         let obstacle = with_suffix(&lines.path, 0);
         fs::create_dir(&obstacle).expect("writable");
         ["e", "f", "g"].into_iter().for_each(|name| append(&mut lines, name));
@@ -306,8 +306,8 @@ mod tests {
 
     #[test]
     fn old_files_that_cannot_move_all_stay_until_they_can() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut lines = full_file(folder.path());
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut lines = full_file(directory.path());
         let obstacle = with_suffix(&lines.path, EXPIRED);
         fs::create_dir(&obstacle).expect("writable");
         ["e", "f", "g"].into_iter().for_each(|name| append(&mut lines, name));
@@ -315,18 +315,18 @@ mod tests {
         drop(lines);
         // As if the first file had moved, and the second had not.
         fs::remove_dir(&obstacle)
-            .and_then(|()| fs::rename(folder.path().join("audit.log.3"), &obstacle))
+            .and_then(|()| fs::rename(directory.path().join("audit.log.3"), &obstacle))
             .expect("writable");
-        let mut lines = file(folder.path(), 3);
+        let mut lines = file(directory.path(), 3);
         append(&mut lines, "h");
         assert_eq!(all_names(&lines), ["efgh", "", "d", "c", "b", ""]);
     }
 
     #[test]
     fn a_file_that_was_moved_away_is_begun_anew_and_half_a_line_stays_alone() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("audit.log");
-        let moved = folder.path().join("moved");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("audit.log");
+        let moved = directory.path().join("moved");
         fs::write(&path, "whole\nhal").expect("writable");
         let mut lines = LineFile::open(path.clone(), 0, 0).expect("writable");
         append(&mut lines, "a");
@@ -336,13 +336,13 @@ mod tests {
         append(&mut lines, "c");
         assert_eq!([names(&moved), names(&path)], ["wholehalab", "c"]);
         assert!(!lines.was_deleted);
-        LineFile::open(folder.path().to_owned(), 0, 0).expect_err("a folder is no file");
+        LineFile::open(directory.path().to_owned(), 0, 0).expect_err("a directory is no file");
     }
 
     #[test]
     fn no_line_goes_into_a_file_that_was_deleted() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let home = folder.path().join("home");
+        let directory = tempfile::tempdir().expect("a directory");
+        let home = directory.path().join("home");
         fs::create_dir(&home).expect("writable");
         let mut lines = LineFile::open(home.join("audit.log"), 0, 0).expect("writable");
         append(&mut lines, "a");

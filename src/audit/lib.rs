@@ -31,9 +31,9 @@ mod trail_line;
 mod writer;
 
 pub use answer::{AnswerSummary, CheckAnswer};
-pub use backlog::BACKLOG_FOLDER;
+pub use backlog::BACKLOG_DIRECTORY;
 pub use chain::{
-    ChainId, ChainReport, ChainSummary, ChainVerifier, Finding, FindingKind, LineHash, LineLocation, SegmentFolder,
+    ChainId, ChainReport, ChainSummary, ChainVerifier, Finding, FindingKind, LineHash, LineLocation, SegmentDirectory,
     SegmentOptions,
 };
 pub use collector::CollectorOptions;

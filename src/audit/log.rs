@@ -95,9 +95,9 @@ impl AuditLog {
 
     /// Writes that the process has started. In its `folder`, if it has one, the log keeps how many lines still wait, so
     /// that those which a restart loses become a `gap` line.
-    pub fn start(&self, folder: Option<&Path>) {
-        if let Some(folder) = folder {
-            self.queues().for_each(|queue| queue.status.keep_backlog_in(folder));
+    pub fn start(&self, directory: Option<&Path>) {
+        if let Some(directory) = directory {
+            self.queues().for_each(|queue| queue.status.keep_backlog_in(directory));
         }
         self.write_events(&[ProcessEvent::Start { version: env!("CARGO_PKG_VERSION"), pid: std::process::id() }]);
     }
@@ -269,7 +269,7 @@ mod tests {
     }
 
     fn audit_log(path: PathBuf, required: bool) -> AuditLog {
-        AuditLog::open(AuditOptions { required, ..AuditOptions::of_file(path) }).expect("the folder is writable")
+        AuditLog::open(AuditOptions { required, ..AuditOptions::of_file(path) }).expect("the directory is writable")
     }
 
     fn lines(path: &Path) -> Vec<Value> {
@@ -288,8 +288,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_change_is_in_the_file_when_it_is_told_so() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("audit.log");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("audit.log");
         let audit_log = audit_log(path.clone(), true);
         for number in 0..20 {
             let slot = audit_log.reserve_slot().await.expect("it is written");
@@ -334,9 +334,9 @@ mod tests {
 
     #[tokio::test]
     async fn what_waited_is_written_once_it_can_be() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let home = folder.path().join("home");
-        let away = folder.path().join("away");
+        let directory = tempfile::tempdir().expect("a directory");
+        let home = directory.path().join("home");
+        let away = directory.path().join("away");
         std::fs::create_dir(&home).expect("writable");
         let path = home.join("audit.log");
         let audit_log = audit_log(path.clone(), true);
@@ -358,8 +358,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_flood_of_refusals_leaves_a_few_lines() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("audit.log");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("audit.log");
         let audit_log = audit_log(path.clone(), false);
         for _ in 0..1000 {
             audit_log.write_refused(|| line(Kind::Refused, "stranger"));
@@ -371,9 +371,9 @@ mod tests {
 
     #[tokio::test]
     async fn every_line_is_in_the_file_or_counted_there() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let home = folder.path().join("home");
-        let away = folder.path().join("away");
+        let directory = tempfile::tempdir().expect("a directory");
+        let home = directory.path().join("home");
+        let away = directory.path().join("away");
         std::fs::create_dir(&home).expect("writable");
         let path = home.join("audit.log");
         let audit_log = audit_log(path.clone(), false);

@@ -120,7 +120,8 @@ impl WriterStatus {
         self.metrics.failing.set(i64::from(failing));
         let output = self.output;
         if failing {
-            tracing::error!(target: LOG_TARGET, output = output, %why, "the audit log cannot be written; lines wait in a queue, and are lost once it is full");
+            tracing::error!(target: LOG_TARGET, output = output, %why, "the audit log cannot be written; lines wait in a \
+                queue, and are lost once it is full");
         } else {
             tracing::info!(target: LOG_TARGET, output = output, "the audit log can be written again");
         }
@@ -137,8 +138,8 @@ impl WriterStatus {
     }
 
     /// Takes over what the last process in `folder` has not told this output, and keeps the same for the next one.
-    pub(crate) fn keep_backlog_in(&self, folder: &Path) {
-        match BacklogFile::open(folder, self.output) {
+    pub(crate) fn keep_backlog_in(&self, directory: &Path) {
+        match BacklogFile::open(directory, self.output) {
             Ok((file, left)) => {
                 self.lost.fetch_add(left.lost, Ordering::AcqRel);
                 self.suppressed.fetch_add(left.suppressed, Ordering::AcqRel);
@@ -146,8 +147,9 @@ impl WriterStatus {
                 *self.backlog.lock() = Some(file);
             }
             Err(error) => {
-                let (output, folder) = (self.output, folder.display());
-                tracing::warn!(target: LOG_TARGET, output = output, %folder, %error, "what a restart loses is not counted");
+                let (output, directory) = (self.output, directory.display());
+                tracing::warn!(target: LOG_TARGET, output = output, folder = %directory, %error, "what a restart loses is not \
+                    counted");
             }
         }
     }
@@ -173,7 +175,8 @@ impl WriterStatus {
         let output = self.output;
         let bytes = self.waiting_bytes.load(Ordering::Acquire);
         let lost_before = self.lost.load(Ordering::Acquire);
-        tracing::error!(target: LOG_TARGET, output = output, bytes, lost_before, "the audit log could not be finished; its last lines are lost");
+        tracing::error!(target: LOG_TARGET, output = output, bytes, lost_before, "the audit log could not be finished; its \
+            last lines are lost");
     }
 }
 
@@ -279,7 +282,7 @@ impl Writer {
             Err(WriteError::Failed { why, .. } | WriteError::Rejected { why, .. }) => {
                 self.failures = self.failures.saturating_add(1);
                 self.status.set_failing(true, why);
-                // The folder may be restored without the file.
+                // The directory may be restored without the file.
                 self.status.reopen.store(matches!(self.sink, Sink::File(_)), Ordering::Release);
             }
         }

@@ -1,13 +1,14 @@
 //! The address of a backup location: a directory, or a path in a bucket.
 //!
-//! Invariant: whatever looks like the address of a server is a bucket or is refused. It never becomes a local folder.
+//! Invariant: whatever looks like the address of a server is a bucket or is refused. It never becomes a local directory.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 use crate::{BackupError, ErrorKind};
 
-const FORMS: &str = "write a directory, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH; AWS_ENDPOINT_URL names another \
+const FORMS: &str = "write a directory, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH; AWS_ENDPOINT_URL names \
+    another \
                      server that speaks S3's protocol";
 
 /// Whose protocol a bucket speaks.
@@ -39,7 +40,7 @@ pub struct Bucket {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Address {
-    Folder(PathBuf),
+    Directory(PathBuf),
     Bucket(Bucket),
 }
 
@@ -54,15 +55,15 @@ impl Address {
         // A value from a file may have white space or quotes around it.
         let bare = text.trim().trim_matches(['"', '\'']);
         let Some((scheme, rest)) = bare.split_once(':').filter(|(scheme, _)| is_scheme(scheme)) else {
-            return Ok(Self::Folder(given.to_owned()));
+            return Ok(Self::Directory(given.to_owned()));
         };
         let scheme = scheme.to_ascii_lowercase();
         let (cloud, rest) = match (Cloud::of(&scheme), rest.strip_prefix("//")) {
             (Some(cloud), Some(rest)) => (cloud, rest),
             (Some(_), None) => return refuse(&format!("needs two slashes after `{scheme}:`")),
-            (None, Some(path)) if scheme == "file" && path.starts_with('/') => return Ok(Self::Folder(path.into())),
+            (None, Some(path)) if scheme == "file" && path.starts_with('/') => return Ok(Self::Directory(path.into())),
             (None, Some(_)) => return refuse(&format!("begins with `{scheme}://`, which names no kind of bucket")),
-            (None, None) => return Ok(Self::Folder(given.to_owned())),
+            (None, None) => return Ok(Self::Directory(given.to_owned())),
         };
         let (name, path) = rest.split_once('/').unwrap_or((rest, ""));
         // Azure's long form is CONTAINER@ACCOUNT.dfs.core.windows.net.
@@ -86,7 +87,7 @@ impl Address {
             Self::Bucket(bucket) => {
                 bucket.server().map_or_else(|| self.to_string(), |server| format!("{self}@{server}"))
             }
-            Self::Folder(_) => self.to_string(),
+            Self::Directory(_) => self.to_string(),
         }
     }
 }
@@ -94,7 +95,7 @@ impl Address {
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Folder(path) => path.display().fmt(f),
+            Self::Directory(path) => path.display().fmt(f),
             Self::Bucket(Bucket { url, path, .. }) if path.as_ref().is_empty() => url.fmt(f),
             Self::Bucket(Bucket { url, path, .. }) => write!(f, "{url}/{path}"),
         }
@@ -110,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn buckets_and_folders_are_told_apart() {
+    fn buckets_and_directories_are_told_apart() {
         for (text, shown) in [
             ("s3://bucket/quorate/", "s3://bucket/quorate"),
             (" \"S3://bucket\"\n", "s3://bucket"),
@@ -122,14 +123,14 @@ mod tests {
             assert!(matches!(address, Address::Bucket(_)), "{text}");
             assert_eq!(address.to_string(), shown);
         }
-        for folder in ["backups", "/backup/12:00", "2026-12-01T12:00", "./s3://bucket", "s3"] {
-            assert_eq!(parse(folder), Ok(Address::Folder(folder.into())));
+        for directory in ["backups", "/backup/12:00", "2026-12-01T12:00", "./s3://bucket", "s3"] {
+            assert_eq!(parse(directory), Ok(Address::Directory(directory.into())));
         }
-        assert_eq!(parse("file:///backup"), Ok(Address::Folder("/backup".into())));
+        assert_eq!(parse("file:///backup"), Ok(Address::Directory("/backup".into())));
     }
 
     #[test]
-    fn what_only_looks_like_a_bucket_is_no_folder_and_is_not_repeated() {
+    fn what_only_looks_like_a_bucket_is_no_directory_and_is_not_repeated() {
         for text in [
             "s3:/hidden",
             "s3:hidden",

@@ -1,4 +1,4 @@
-//! An archive: backups that share no files, in a bucket or a folder.
+//! An archive: backups that share no files, in a bucket or a directory.
 //!
 //! ```text
 //! quorate-backups                          marks the location, with the version of this layout
@@ -59,11 +59,11 @@ pub struct Archive {
 }
 
 impl Archive {
-    /// Whether the backups at `address` are an archive. Other folders have backups that share files, or none.
+    /// Whether the backups at `address` are an archive. Other directories have backups that share files, or none.
     pub fn is_at(address: &Address) -> bool {
         match address {
             Address::Bucket(_) => true,
-            Address::Folder(path) => {
+            Address::Directory(path) => {
                 let mut names = fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.file_name());
                 fs::read(path.join(MARKER)).is_ok_and(|text| text == MARKER_TEXT.as_bytes())
                     || names.any(|name| name.to_str().is_some_and(is_name))
@@ -83,20 +83,20 @@ impl Archive {
 
     /// Opens an archive for a new backup. Creates one in a location that is empty.
     pub async fn open_or_create(address: &Address) -> Result<Self, BackupError> {
-        create_folder(address)?;
+        create_directory(address)?;
         let archive = Self::connect(address)?;
         archive.create().await.map(|()| archive)
     }
 
     /// Makes the location an archive, unless it has other content. Also repairs one that has lost its marker, or everything.
     pub(crate) async fn create(&self) -> Result<(), BackupError> {
-        create_folder(&self.address)?;
+        create_directory(&self.address)?;
         // The list first: another writer may be creating the archive, and writes the marker before all else.
         let found = self.top_level().await?;
         if self.has_marker().await? {
             return Ok(());
         }
-        // The consoles of clouds make an empty object for a folder.
+        // The consoles of clouds make an empty object for a directory.
         let objects = found.objects.iter().filter(|object| object.size > 0).map(|object| &object.location);
         let names = Vec::from_iter(found.common_prefixes.iter().chain(objects).map(Path::as_ref));
         let is_harmless = |name: &&str| is_of_empty_volume(name) || [MARKER, ENCRYPTED].contains(name);
@@ -110,9 +110,9 @@ impl Archive {
     fn connect(address: &Address) -> Result<Self, BackupError> {
         let store = match address {
             Address::Bucket(bucket) => bucket::connect(bucket)?,
-            Address::Folder(path) => {
-                let folder = LocalFileSystem::new_with_prefix(path);
-                Arc::new(folder.map_err(|error| BackupError::cannot("open", address, error))?.with_fsync(true))
+            Address::Directory(path) => {
+                let directory = LocalFileSystem::new_with_prefix(path);
+                Arc::new(directory.map_err(|error| BackupError::cannot("open", address, error))?.with_fsync(true))
             }
         };
         Ok(Self { store, address: address.clone() })
@@ -163,13 +163,13 @@ impl Archive {
         writer: u64,
     ) -> Result<BackupWriter, BackupError> {
         let name = format!("{}-{writer:016x}", state.name());
-        if let (Address::Folder(path), true) = (&self.address, keys.is_empty()) {
+        if let (Address::Directory(path), true) = (&self.address, keys.is_empty()) {
             // Only its owner may read unencrypted data.
-            let folder = path.join(&name);
-            let private = |part| fs::DirBuilder::new().mode(0o700).create(folder.join(part));
-            let created = fs::create_dir(&folder).and_then(|()| private("files"));
+            let directory = path.join(&name);
+            let private = |part| fs::DirBuilder::new().mode(0o700).create(directory.join(part));
+            let created = fs::create_dir(&directory).and_then(|()| private("files"));
             let created = created.and_then(|()| if state.sequence > 0 { private("log") } else { Ok(()) });
-            created.map_err(|error| BackupError::cannot("create", folder.display(), error))?;
+            created.map_err(|error| BackupError::cannot("create", directory.display(), error))?;
         }
         Ok(BackupWriter::new(
             self.clone(),
@@ -256,14 +256,15 @@ impl Archive {
                 match removal {
                     Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
                     Err(error) => {
-                        let hint = "the credentials may not delete, or the bucket still locks the objects; repeat the command later";
+                        let hint = "the credentials may not delete, or the bucket still locks the objects; repeat the command \
+                            later";
                         return Err(self.failed("remove", name)(error).hint(hint));
                     }
                 }
             }
         }
-        // Empty folders remain, and what a killed writer was writing.
-        if let Address::Folder(path) = &self.address
+        // Empty directories remain, and what a killed writer was writing.
+        if let Address::Directory(path) = &self.address
             && path.join(name).exists()
         {
             fs::remove_dir_all(path.join(name))
@@ -306,7 +307,7 @@ impl Archive {
     /// Sends a request that may be repeated and carries about so many bytes, and returns the first answer. One that misses its
     /// deadline is sent again, on another connection. The first one stays open meanwhile, since it may only be slow.
     pub(crate) async fn insist<F: Future>(&self, bytes: u64, request: impl Fn() -> F) -> F::Output {
-        if matches!(self.address, Address::Folder(_)) {
+        if matches!(self.address, Address::Directory(_)) {
             return request().await;
         }
         let deadline = DEADLINE + Duration::from_micros(bytes);
@@ -340,7 +341,7 @@ impl Archive {
         let url = self.url(path);
         let hint = match &self.address {
             Address::Bucket(bucket) => Some(bucket.cloud.hint().to_owned()),
-            Address::Folder(_) => None,
+            Address::Directory(_) => None,
         };
         move |error| BackupError {
             hint,
@@ -354,8 +355,8 @@ impl Archive {
     }
 }
 
-fn create_folder(address: &Address) -> Result<(), BackupError> {
-    let Address::Folder(path) = address else { return Ok(()) };
+fn create_directory(address: &Address) -> Result<(), BackupError> {
+    let Address::Directory(path) = address else { return Ok(()) };
     fs::create_dir_all(path).map_err(|error| BackupError::cannot("create", address, error))
 }
 

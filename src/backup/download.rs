@@ -40,7 +40,7 @@ impl Archive {
         self.read(manifest, file, &mut io::sink()).await
     }
 
-    /// Creates a file of a backup in the folder `into`, synced, and readable only by its owner.
+    /// Creates a file of a backup in the directory `into`, synced, and readable only by its owner.
     pub async fn download(
         &self,
         manifest: &Manifest,

@@ -21,7 +21,7 @@ mod repository;
 mod restore;
 #[cfg(test)]
 mod simulation;
-mod temporary_folder;
+mod temporary_directory;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -42,5 +42,5 @@ pub use manifest::{Ancestry, Content, Digest, Manifest, Predecessors, StateInfo,
 pub use plan::{Plan, Planner, Range, Target};
 pub use repository::{Access, Repository};
 pub use restore::{RestoredState, restore};
-pub use temporary_folder::TemporaryFolder;
+pub use temporary_directory::TemporaryDirectory;
 pub use writer::BackupWriter;

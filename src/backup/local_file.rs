@@ -15,9 +15,9 @@ pub(crate) fn failed<'a>(doing: &'a str, path: &'a Path) -> impl FnOnce(io::Erro
     move |error| BackupError::new(format!("cannot {doing} {}: {error}", path.display()))
 }
 
-/// Makes the entries of a folder durable.
-pub(crate) fn sync_folder(path: &Path) -> Result<(), BackupError> {
-    File::open(path).and_then(|folder| folder.sync_all()).map_err(failed("sync", path))
+/// Makes the entries of a directory durable.
+pub(crate) fn sync_directory(path: &Path) -> Result<(), BackupError> {
+    File::open(path).and_then(|directory| directory.sync_all()).map_err(failed("sync", path))
 }
 
 /// Creates a file that only its owner can read, and fails if it exists.
@@ -68,7 +68,7 @@ impl IncomingFile {
         }
         self.file.sync_all().map_err(failed("sync", &self.path))?;
         fs::rename(&self.path, name).map_err(failed("rename to", name))?;
-        name.parent().map_or(Ok(()), sync_folder)
+        name.parent().map_or(Ok(()), sync_directory)
     }
 }
 

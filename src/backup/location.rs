@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::{Access, Address, Archive, BackupError, Listing, Manifest, PrivateKeys, Repository, TemporaryFolder};
+use crate::{Access, Address, Archive, BackupError, Listing, Manifest, PrivateKeys, Repository, TemporaryDirectory};
 
 pub enum Location {
     /// A directory whose backups share files.
@@ -16,8 +16,10 @@ impl Location {
     pub async fn open(address: &Path, access: Access) -> Result<Self, BackupError> {
         let address = Address::parse(address)?;
         match &address {
-            Address::Folder(path) if !Archive::is_at(&address) => Repository::open(path, access).map(Self::Repository),
-            Address::Folder(_) | Address::Bucket(_) => Archive::open(&address).await.map(Self::Archive),
+            Address::Directory(path) if !Archive::is_at(&address) => {
+                Repository::open(path, access).map(Self::Repository)
+            }
+            Address::Directory(_) | Address::Bucket(_) => Archive::open(&address).await.map(Self::Archive),
         }
     }
 
@@ -37,10 +39,11 @@ impl Location {
         }
     }
 
-    /// A directory for [`Location::show`]. Where the system has no temporary directory, as in some containers, a repository has.
-    pub fn temporary_folder(&self) -> Result<TemporaryFolder, BackupError> {
-        TemporaryFolder::create().or_else(|error| match self {
-            Self::Repository(repository) => TemporaryFolder::create_in(&repository.temporary()).map_err(|_| error),
+    /// A directory for [`Location::show`]. Where the system has no temporary directory, as in some containers, a repository
+    /// has.
+    pub fn temporary_directory(&self) -> Result<TemporaryDirectory, BackupError> {
+        TemporaryDirectory::create().or_else(|error| match self {
+            Self::Repository(repository) => TemporaryDirectory::create_in(&repository.temporary()).map_err(|_| error),
             Self::Archive(_) => Err(error),
         })
     }

@@ -1,5 +1,6 @@
-//! A full backup as its manifest describes it. On disk, that is a line with a checksum, then JSON: in format 2 in an archive, and in
-//! format 1 in a repository. It is never encrypted, and names no object or subject of any store. Pure, and safe for any input.
+//! A full backup as its manifest describes it. On disk, that is a line with a checksum, then JSON: in format 2 in an archive,
+//! and in format 1 in a repository. It is never encrypted, and names no object or subject of any store. Pure, and safe for any
+//! input.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +50,7 @@ impl Content {
 /// A file of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredFile {
-    /// Its name, without any folder.
+    /// Its name, without any directory.
     pub name: String,
     /// What the node has sent.
     pub clear: Content,

@@ -1,7 +1,7 @@
 //! A directory of unencrypted single backups, which share their files.
 //!
 //! ```text
-//! quorate-backups              marks the folder as a repository; locked while in use
+//! quorate-backups              marks the directory as a repository; locked while in use
 //! objects/ab/abcd…             a file of some backup, under its BLAKE3 hash
 //! backups/LINEAGE-INDEX.manifest
 //! backups/LINEAGE-INDEX.stale  marks a backup whose node could not confirm its state; earlier versions refuse new fields
@@ -12,7 +12,7 @@
 //! its name only after all of its objects. An interrupted backup therefore leaves objects, which the next one uses, but
 //! no manifest.
 //!
-//! Only the owner can read objects. All other files contain no data of a store, so anyone with access to the folder may
+//! Only the owner can read objects. All other files contain no data of a store, so anyone with access to the directory may
 //! list the backups in it.
 
 use std::collections::BTreeSet;
@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use quorate_io::atomic_file::{self, Durability};
 
 use crate::archive::{MARKER, SHARED_FILES_TEXT as MARKER_TEXT, is_of_empty_volume};
-use crate::local_file::{IncomingFile, create, failed, read_checked, sync_folder};
+use crate::local_file::{IncomingFile, create, failed, read_checked, sync_directory};
 use crate::{BackupError, Digest, Entry, Listing, Manifest, Predecessors, StateInfo, StoredFile};
 
 const PREDECESSORS: &str = "predecessors";
@@ -36,7 +36,7 @@ const STALE_TEXT: &str = "the node could not confirm this state: it may lack wri
 /// The maximum size of a manifest.
 const MANIFEST_BYTES: u64 = 512 << 20;
 
-/// Whether other commands may use the folder at the same time.
+/// Whether other commands may use the directory at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     /// Others may read.
@@ -45,7 +45,7 @@ pub enum Access {
     Exclusive,
 }
 
-/// An open repository: a folder of backups.
+/// An open repository: a directory of backups.
 pub struct Repository {
     path: PathBuf,
     /// Holds the lock until it is closed.
@@ -53,7 +53,7 @@ pub struct Repository {
 }
 
 impl Repository {
-    /// Opens the folder for a new backup. Creates a repository in a folder that is missing or empty.
+    /// Opens the directory for a new backup. Creates a repository in a directory that is missing or empty.
     pub fn open_or_create(path: &Path) -> Result<Self, BackupError> {
         fs::create_dir_all(path).map_err(failed("create", path))?;
         if !path.join(MARKER).exists() {
@@ -63,14 +63,14 @@ impl Repository {
                 return Err(BackupError::new(message));
             }
             write_durably(&path.join(MARKER), MARKER_TEXT)?;
-            path.canonicalize().ok().as_deref().and_then(Path::parent).map_or(Ok(()), sync_folder)?;
+            path.canonicalize().ok().as_deref().and_then(Path::parent).map_or(Ok(()), sync_directory)?;
         }
         let repository = Self::open(path, Access::Exclusive)?;
-        for folder in [OBJECTS, BACKUPS, PREDECESSORS, TEMPORARY] {
-            let folder = path.join(folder);
-            fs::create_dir_all(&folder).map_err(failed("create", &folder))?;
+        for directory in [OBJECTS, BACKUPS, PREDECESSORS, TEMPORARY] {
+            let directory = path.join(directory);
+            fs::create_dir_all(&directory).map_err(failed("create", &directory))?;
         }
-        sync_folder(path)?;
+        sync_directory(path)?;
         repository.clear_temporary()?;
         Ok(repository)
     }
@@ -126,7 +126,7 @@ impl Repository {
         &self.path
     }
 
-    /// The folder for incomplete files.
+    /// The directory for incomplete files.
     pub fn temporary(&self) -> PathBuf {
         self.path.join(TEMPORARY)
     }
@@ -145,8 +145,8 @@ impl Repository {
     /// The existing objects, at most `max_objects` of them.
     pub fn objects(&self, max_objects: usize) -> Result<BTreeSet<Digest>, BackupError> {
         let mut found = BTreeSet::new();
-        for folder in names(&self.path.join(OBJECTS))? {
-            for name in names(&self.path.join(OBJECTS).join(folder))? {
+        for directory in names(&self.path.join(OBJECTS))? {
+            for name in names(&self.path.join(OBJECTS).join(directory))? {
                 if found.len() == max_objects {
                     return Ok(found);
                 }
@@ -165,10 +165,10 @@ impl Repository {
     /// Keeps an object that was received completely.
     pub fn keep(&self, object: IncomingFile, hash: &Digest) -> Result<(), BackupError> {
         let path = self.object(hash);
-        let folder = path.parent().expect("an object lies in a folder");
-        if !folder.exists() {
-            fs::create_dir_all(folder).map_err(failed("create", folder))?;
-            sync_folder(&self.path.join(OBJECTS))?;
+        let directory = path.parent().expect("an object lies in a directory");
+        if !directory.exists() {
+            fs::create_dir_all(directory).map_err(failed("create", directory))?;
+            sync_directory(&self.path.join(OBJECTS))?;
         }
         object.finish(&path)
     }
@@ -263,7 +263,7 @@ impl Repository {
             needed.extend(self.manifest(other)?.files.iter().map(|file| file.clear.blake3));
         }
         remove(&self.path.join(BACKUPS).join(name.to_owned() + ENDING))?;
-        sync_folder(&self.path.join(BACKUPS))?;
+        sync_directory(&self.path.join(BACKUPS))?;
         remove(&self.path.join(PREDECESSORS).join(name))?;
         self.remove_stale_mark(name)?;
         let unused = Vec::from_iter(self.objects(usize::MAX)?.difference(&needed).copied());
@@ -275,7 +275,7 @@ impl Repository {
         read_checked(&self.object(&file.clear.blake3), file, &mut |_| Ok(()))
     }
 
-    /// Copies a file of a backup to the folder `into`, and verifies its content.
+    /// Copies a file of a backup to the directory `into`, and verifies its content.
     pub fn copy(&self, file: &StoredFile, into: &Path) -> Result<(), BackupError> {
         let path = into.join(&file.name);
         let mut copy = create(&path).map_err(failed("create", &path))?;
@@ -283,7 +283,7 @@ impl Repository {
         copy.sync_all().map_err(failed("sync", &path))
     }
 
-    /// Shows a table file in the folder `into`, which may be on another disk, without reading it; copies any other file.
+    /// Shows a table file in the directory `into`, which may be on another disk, without reading it; copies any other file.
     pub fn show(&self, file: &StoredFile, into: &Path) -> Result<(), BackupError> {
         if !file.name.ends_with(".sst") {
             return self.copy(file, into);
@@ -296,7 +296,7 @@ impl Repository {
 }
 
 fn has_layout(path: &Path) -> bool {
-    [OBJECTS, BACKUPS].iter().all(|folder| path.join(folder).is_dir())
+    [OBJECTS, BACKUPS].iter().all(|directory| path.join(directory).is_dir())
 }
 
 fn read_decoded<T>(path: &Path, decode: impl FnOnce(&[u8]) -> Result<T, String>) -> Result<T, BackupError> {
@@ -307,11 +307,11 @@ fn read_decoded<T>(path: &Path, decode: impl FnOnce(&[u8]) -> Result<T, String>)
     decode(&fs::read(path).map_err(failed("read", path))?).map_err(|what| BackupError::damaged(path.display(), what))
 }
 
-/// The names in a folder. Skips names that are not valid text, which this program never creates.
-fn names(folder: &Path) -> Result<Vec<String>, BackupError> {
+/// The names in a directory. Skips names that are not valid text, which this program never creates.
+fn names(directory: &Path) -> Result<Vec<String>, BackupError> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).map_err(failed("list", folder))? {
-        found.extend(entry.map_err(failed("list", folder))?.file_name().into_string());
+    for entry in fs::read_dir(directory).map_err(failed("list", directory))? {
+        found.extend(entry.map_err(failed("list", directory))?.file_name().into_string());
     }
     Ok(found)
 }
@@ -321,7 +321,7 @@ fn write_durably(path: &Path, text: &str) -> Result<(), BackupError> {
     let beside = path.with_extension("new");
     atomic_file::replace(path, &beside, text.as_bytes(), atomic_file::Access::Umask, Durability::Content)
         .map_err(failed("write", path))?;
-    path.parent().map_or(Ok(()), sync_folder)
+    path.parent().map_or(Ok(()), sync_directory)
 }
 
 fn remove(path: &Path) -> Result<(), BackupError> {
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_is_not_there_is_not_called_one_of_something_else() {
+    fn a_directory_that_is_not_there_is_not_called_one_of_something_else() {
         let home = tempfile::tempdir().unwrap();
         for (path, expected) in [
             (home.path().join("absent"), "there is no directory"),

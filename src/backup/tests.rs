@@ -1,4 +1,4 @@
-//! Archives in folders.
+//! Archives in directories.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -21,7 +21,7 @@ impl Fixture {
     async fn new() -> Self {
         let home = tempfile::tempdir().unwrap();
         fs::create_dir_all(home.path().join("backups/lost+found")).unwrap();
-        let archive = Archive::open_or_create(&Address::Folder(home.path().join("backups"))).await.unwrap();
+        let archive = Archive::open_or_create(&Address::Directory(home.path().join("backups"))).await.unwrap();
         Self { home, archive }
     }
 
@@ -188,7 +188,7 @@ async fn places_with_other_content_are_refused() {
     ] {
         let home = tempfile::tempdir().unwrap();
         fs::write(home.path().join(file), text).unwrap();
-        let address = Address::Folder(home.path().to_owned());
+        let address = Address::Directory(home.path().to_owned());
         assert!(Archive::open_or_create(&address).await.unwrap_err().message.contains(expected), "{text}");
         assert!(!Archive::is_at(&address) && fs::read_dir(home.path()).unwrap().count() == 1);
     }

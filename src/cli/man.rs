@@ -58,8 +58,8 @@ mod tests {
 
     #[test]
     fn every_command_has_a_page() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let dir = folder.path().join("man1");
+        let directory = tempfile::tempdir().expect("a directory");
+        let dir = directory.path().join("man1");
         write_to(&dir, Cli::command()).expect("writable");
         for (page, words) in
             [("quorate", "cluster"), ("quorate-cluster-status", "OLDEST"), ("quorate-recover", "before\\-ID")]

@@ -420,11 +420,11 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_node_that_stops_before_it_has_caught_up_tries_no_longer() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let options = quick_replica(dir.path(), NodeIdentity { lineage: Lineage(7), node_id: NodeId(2) });
-        Replica::format(dir.path(), options.membership, &options.store).await.expect("an empty folder");
+        Replica::format(dir.path(), options.membership, &options.store).await.expect("an empty directory");
         // It belongs to no cluster that could tell it what is committed.
-        let replica = Replica::open(options, Arc::new(Connections::default())).await.expect("its own folder");
+        let replica = Replica::open(options, Arc::new(Connections::default())).await.expect("its own directory");
         let options = StalenessOptions { ceiling: Duration::from_secs(10), poll: Duration::from_secs(1) };
         let views = ReplicaViews::new(&replica, options);
         let stopped = async {

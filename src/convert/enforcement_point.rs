@@ -88,7 +88,7 @@ pub fn to_questions(language: Language, questions: Vec<PointQuestion>) -> Result
     questions.into_iter().map(to).collect()
 }
 
-/// The predecessor that a point names. Edges of earlier builds name only `successor_of`, also from a copied folder.
+/// The predecessor that a point names. Edges of earlier builds name only `successor_of`, also from a copied directory.
 pub fn to_predecessor(point: &RegisterPoint) -> Option<Predecessor> {
     let instance = if point.folder_of == 0 { point.successor_of } else { point.folder_of };
     let is_verified = point.successor_of == point.folder_of;

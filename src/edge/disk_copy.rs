@@ -1,4 +1,4 @@
-//! The folder of an edge: a copy of its state, the process that uses the folder, and the age of the copy. Also when the
+//! The directory of an edge: a copy of its state, the process that uses the directory, and the age of the copy. Also when the
 //! copy is written, and when a new process may answer from it.
 //!
 //! A copy gives no access: a process that reads it has no lease yet. It may answer from a recent copy only if no write
@@ -43,12 +43,12 @@ const HASH_BYTES: usize = 32;
 /// The number of relationships in a message.
 const PAGE_RELATIONSHIPS: usize = 500;
 
-/// The folder of a running edge, locked by this process.
+/// The directory of a running edge, locked by this process.
 #[derive(Debug)]
 pub(crate) struct DiskCopy {
     path: PathBuf,
     _lock: File,
-    /// The previous edge with this folder, or with its original, if that had no followers.
+    /// The previous edge with this directory, or with its original, if that had no followers.
     pub(crate) predecessor: Option<Predecessor>,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct CopyAge {
 }
 
 impl DiskCopy {
-    /// Locks the folder, and creates it if it is missing. An edge that `serves` others is never a predecessor: its
+    /// Locks the directory, and creates it if it is missing. An edge that `serves` others is never a predecessor: its
     /// followers may still have leases that it granted.
     pub(crate) fn lock(path: &Path, instance: u64, serves: bool) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
@@ -73,7 +73,7 @@ impl DiskCopy {
         let mut file = options.open(path.join(INSTANCE))?;
         file.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => {
-                io::Error::new(io::ErrorKind::ResourceBusy, "another edge uses it; give each edge its own folder")
+                io::Error::new(io::ErrorKind::ResourceBusy, "another edge uses it; give each edge its own directory")
             }
             TryLockError::Error(error) => error,
         })?;
@@ -87,7 +87,7 @@ impl DiskCopy {
         });
         let identity = lock_identity(&file, instance).unwrap_or_default();
         let unfinished = path.join(UNFINISHED);
-        // If this fails, writes wait for this process after its end, as for one without a folder.
+        // If this fails, writes wait for this process after its end, as for one without a directory.
         let _ = atomic_file::replace(
             &identity_path,
             &unfinished,
@@ -208,7 +208,7 @@ impl DiskCopy {
 }
 
 /// Says which lock `instance` holds. No other file has the same device and inode while that process keeps this one open,
-/// except under another kernel: so a copy of the folder, of its disk or of its machine has another identity.
+/// except under another kernel: so a copy of the directory, of its disk or of its machine has another identity.
 fn lock_identity(file: &File, instance: u64) -> Option<String> {
     let boot = fs::read_to_string(BOOT_ID).ok()?;
     let metadata = file.metadata().ok()?;
@@ -299,11 +299,13 @@ const MAX_TIME_SHARE_DIVISOR: u32 = 10;
 const FIRST_COPY_DELAY: Duration = Duration::from_secs(10);
 
 /// The content of an earlier process's copy; empty if there is none.
-pub(crate) async fn read(shared: &Arc<Shared>, folder: Arc<DiskCopy>) -> StateBuilder {
+pub(crate) async fn read(shared: &Arc<Shared>, directory: Arc<DiskCopy>) -> StateBuilder {
     let read = tokio::task::spawn_blocking({
         let shared = Arc::clone(shared);
         move || {
-            folder.read(&CopyHeader::from_settings(&shared.settings)).map(|builder| Some((builder?, folder.read_age())))
+            directory
+                .read(&CopyHeader::from_settings(&shared.settings))
+                .map(|builder| Some((builder?, directory.read_age())))
         }
     });
     match read.await {
@@ -339,8 +341,8 @@ fn restore(shared: &Shared, builder: &StateBuilder, copy_age: CopyAge) {
 }
 
 /// Writes a copy from time to time, and one at the end.
-pub(crate) async fn write_periodically(shared: Arc<Shared>, folder: Option<Arc<DiskCopy>>) {
-    let Some(folder) = folder else { return };
+pub(crate) async fn write_periodically(shared: Arc<Shared>, directory: Option<Arc<DiskCopy>>) {
+    let Some(directory) = directory else { return };
     let mut pause = FIRST_COPY_DELAY;
     let mut copied = None;
     loop {
@@ -350,8 +352,8 @@ pub(crate) async fn write_periodically(shared: Arc<Shared>, folder: Option<Arc<D
             () = shared.copy_is_void.notified() => {
                 copied = None;
                 pause = FIRST_COPY_DELAY;
-                if let Err(error) = folder.forget() {
-                    tracing::error!(%error, "the copy on disk is wrong and cannot be removed; remove the folder");
+                if let Err(error) = directory.forget() {
+                    tracing::error!(%error, "the copy on disk is wrong and cannot be removed; remove the directory");
                 }
                 continue;
             }
@@ -370,7 +372,7 @@ pub(crate) async fn write_periodically(shared: Arc<Shared>, folder: Option<Arc<D
             });
             let is_new = copied.replace(state.revision()) != Some(state.revision());
             let shared = Arc::clone(&shared);
-            let folder = Arc::clone(&folder);
+            let directory = Arc::clone(&directory);
             let begun = Instant::now();
             let every = shared
                 .settings
@@ -378,9 +380,9 @@ pub(crate) async fn write_periodically(shared: Arc<Shared>, folder: Option<Arc<D
                 .map_or(COPY_INTERVAL, |age| COPY_INTERVAL.min(age / 4).max(MIN_COPY_INTERVAL));
             let written = tokio::task::spawn_blocking(move || {
                 if is_new {
-                    folder.write(&CopyHeader::from_settings(&shared.settings), &state)?;
+                    directory.write(&CopyHeader::from_settings(&shared.settings), &state)?;
                 }
-                folder.write_age(copy_age)
+                directory.write_age(copy_age)
             });
             if let Ok(Err(error)) = written.await {
                 tracing::warn!(%error, "no copy could be written to the disk; the next start loads everything from a node");

@@ -58,22 +58,22 @@ impl Edge {
             return Err(Error::new(ErrorCode::InvalidArgument, MESSAGE));
         }
         let instance = rand::random_range(1..=u64::MAX);
-        let unusable = |error: std::io::Error, folder: &PathBuf| {
-            Error::new(ErrorCode::WrongState, format!("the folder {} cannot be used: {error}", folder.display()))
+        let unusable = |error: std::io::Error, directory: &PathBuf| {
+            Error::new(ErrorCode::WrongState, format!("the directory {} cannot be used: {error}", directory.display()))
         };
         let serves = settings.serves_edges;
         let lock = |path: &PathBuf| DiskCopy::lock(path, instance, serves).map_err(|error| unusable(error, path));
-        let folder = settings.folder.as_ref().map(lock).transpose()?.map(Arc::new);
+        let directory = settings.folder.as_ref().map(lock).transpose()?.map(Arc::new);
         let (samples, to_compare) = mpsc::channel(MAX_QUEUED_SAMPLES);
         let shared = Arc::new(Shared::new(settings, instance, is_shadow, samples));
-        let predecessor = folder.as_ref().and_then(|folder| folder.predecessor);
-        shared.tasks.spawn(disk_copy::write_periodically(Arc::clone(&shared), folder.clone()));
+        let predecessor = directory.as_ref().and_then(|directory| directory.predecessor);
+        shared.tasks.spawn(disk_copy::write_periodically(Arc::clone(&shared), directory.clone()));
         shared.tasks.spawn(divergence::run(Arc::clone(&shared), to_compare));
         shared.tasks.spawn({
             let shared = Arc::clone(&shared);
             async move {
-                let builder = match folder {
-                    Some(folder) => disk_copy::read(&shared, folder).await,
+                let builder = match directory {
+                    Some(directory) => disk_copy::read(&shared, directory).await,
                     None => StateBuilder::default(),
                 };
                 Upstream::new(shared, builder, predecessor).run().await;

@@ -18,7 +18,7 @@ pub struct Settings {
     pub questions: Vec<Question>,
     /// The endpoints that the edge follows: nodes of the cluster, or edges that serve others.
     pub ways: ClusterEndpoints,
-    /// The folder for a copy of its state; `None` for no copy. Each edge needs its own folder.
+    /// The directory for a copy of its state; `None` for no copy. Each edge needs its own directory.
     pub folder: Option<PathBuf>,
     /// Whether a node answers what the edge cannot: questions out of its scope, and those that need a fresher state.
     pub forwards: bool,

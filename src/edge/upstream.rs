@@ -2,7 +2,8 @@
 //! When a stream ends, the next one continues it; the current lease stays valid meanwhile.
 //!
 //! Invariant: the edge answers only from the history of its cluster, and only while the cluster would serve it. If it learns
-//! otherwise, it answers nothing before it has loaded everything again: `max_staleness` is for a cluster that cannot be reached.
+//! otherwise, it answers nothing before it has loaded everything again: `max_staleness` is for a cluster that cannot be
+//! reached.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -147,7 +148,7 @@ pub(crate) struct Upstream {
     scope_request: RequestedScope,
     /// The index of the next node.
     at: usize,
-    /// The previous process with this folder, until the cluster knows of it.
+    /// The previous process with this directory, until the cluster knows of it.
     predecessor: Option<Predecessor>,
     renewal_interval: Duration,
     /// Whether the cluster waits for this edge: then the edge renews its lease even while a stream catches up.

@@ -32,7 +32,7 @@ pub use response::GRANTED;
 // The public items of `quorate-edge` name these, so its users reach them here.
 pub use quorate_audit as audit;
 pub use quorate_tokens::{
-    ExpiringBody, ISSUER_KEYS_FOLDER, IssuerAddress, IssuerAddressError, IssuerKeys, JwtSettings, Keys, KeysError,
+    ExpiringBody, ISSUER_KEYS_DIRECTORY, IssuerAddress, IssuerAddressError, IssuerKeys, JwtSettings, Keys, KeysError,
     TokenFault, UnverifiedToken, verify_token,
 };
 pub use reloadable_rules::ReloadableRules;

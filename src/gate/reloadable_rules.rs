@@ -23,7 +23,7 @@ pub struct ReloadableRules {
     trust: Trust,
     current: ArcSwap<LoadedRules>,
     /// Where the keys of an issuer are kept.
-    folder: OnceLock<PathBuf>,
+    directory: OnceLock<PathBuf>,
 }
 
 #[derive(Debug)]
@@ -38,20 +38,20 @@ impl ReloadableRules {
     /// Loads the rules in `file`. `trust` says who verifies tokens.
     pub fn load(file: &Path, trust: Trust) -> Result<Self, MappingError> {
         let current = ArcSwap::from_pointee(read(file, trust)?);
-        Ok(Self { file: Some(file.to_owned()), trust, current, folder: OnceLock::new() })
+        Ok(Self { file: Some(file.to_owned()), trust, current, directory: OnceLock::new() })
     }
 
     /// A rulebook that never changes.
     pub fn fixed(rules: Arc<Rules>, trust: Trust) -> Result<Self, MappingError> {
         let tokens = Tokens::load(&rules, trust)?;
         let current = ArcSwap::from_pointee(LoadedRules { text: String::new(), rules, tokens });
-        Ok(Self { file: None, trust, current, folder: OnceLock::new() })
+        Ok(Self { file: None, trust, current, directory: OnceLock::new() })
     }
 
-    /// Keeps the keys of an issuer in this folder, for a restart while it is away.
-    pub fn keep_keys_in(&self, folder: &Path) {
-        let folder = self.folder.get_or_init(|| folder.to_owned());
-        self.current.load().tokens.issuer().into_iter().for_each(|keys| keys.keep_in(folder));
+    /// Keeps the keys of an issuer in this directory, for a restart while it is away.
+    pub fn keep_keys_in(&self, directory: &Path) {
+        let directory = self.directory.get_or_init(|| directory.to_owned());
+        self.current.load().tokens.issuer().into_iter().for_each(|keys| keys.keep_in(directory));
     }
 
     /// Reads the files again; returns whether they changed. After an error, the previous rules stay in force. Also starts to
@@ -59,7 +59,7 @@ impl ReloadableRules {
     pub fn reload(&self) -> Result<bool, MappingError> {
         let reloaded = self.read_again();
         if let Some(keys) = self.current.load().tokens.issuer() {
-            self.folder.get().into_iter().for_each(|folder| keys.keep_in(folder));
+            self.directory.get().into_iter().for_each(|directory| keys.keep_in(directory));
             keys.refresh();
         }
         reloaded
@@ -121,9 +121,9 @@ mod tests {
     #[test]
     fn files_that_change_are_taken_over_and_wrong_ones_are_not() {
         const KEYS: &str = include_str!("../tokens/samples/rsa.jwks.json");
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("rules.toml");
-        let keys = folder.path().join("jwks.json");
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join("rules.toml");
+        let keys = directory.path().join("jwks.json");
         let rules = |path: &str| format!("[jwt]\nkeys = \"jwks.json\"\n[[rule]]\npath = \"{path}\"\nopen = true\n");
         let write = |file: &Path, text: &str| fs::write(file, text).expect("writable");
         write(&file, &rules("/a"));

@@ -202,9 +202,9 @@ fn the_first_example_of_the_page_is_a_safe_one() {
 
 #[tokio::test]
 async fn a_token_says_who_asks() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("rules.toml").display().to_string();
-    std::fs::write(folder.path().join("keys.pem"), include_bytes!("../tokens/samples/rsa.pem")).expect("writable");
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("rules.toml").display().to_string();
+    std::fs::write(directory.path().join("keys.pem"), include_bytes!("../tokens/samples/rsa.pem")).expect("writable");
     let rules = |jwt: &str| {
         let rule =
             "[[rule]]\npath = \"/\"\nresource = \"site:main\"\npermission = \"view\"\nsubject = \"user:{jwt:sub}\"";
@@ -458,12 +458,12 @@ expect = "open"
 
 #[tokio::test]
 async fn a_token_in_a_cookie_counts_only_for_the_sites_own_pages() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let signer = Signer::generate();
-    std::fs::write(folder.path().join("jwks.json"), signer.keys()).expect("writable");
+    std::fs::write(directory.path().join("jwks.json"), signer.keys()).expect("writable");
     let text = "subject = \"user:{jwt:sub}\"\n[jwt]\nkeys = \"jwks.json\"\ncookie = \"token\"\n\
                 [[rule]]\npath = \"/\"\nresource = \"site:main\"\npermission = \"view\"\n";
-    let rules = Arc::new(Rules::read(&folder.path().join("rules.toml").display().to_string(), text).expect("valid"));
+    let rules = Arc::new(Rules::read(&directory.path().join("rules.toml").display().to_string(), text).expect("valid"));
     let gate = Gate::new(FixedDecider::allowing(&["site:main#view@user:ann"]), rules, Trust::Verify, DECISION_TIMEOUT);
     let gate = gate.expect("it has keys");
     let token = signer.token(&serde_json::json!({ "sub": "ann" }));

@@ -25,7 +25,7 @@ pub enum Durability {
     Unsynced,
     /// The content is synced before the rename: the file is whole, but may be the old one.
     Content,
-    /// The folder is synced too: the file is the new one.
+    /// The directory is synced too: the file is the new one.
     ContentAndName,
 }
 
@@ -61,7 +61,7 @@ impl AtomicFile {
         fs::rename(&self.temporary, path)?;
         self.is_renamed = true;
         if durability == Durability::ContentAndName {
-            open_folder_of(path)?.sync_all()?;
+            open_directory_of(path)?.sync_all()?;
         }
         Ok(())
     }
@@ -114,10 +114,10 @@ pub fn edit_text<E: From<io::Error>>(path: &Path, edit: impl FnOnce(&str) -> Res
         Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => (path.to_owned(), None),
         Err(error) => return Err(error.into()),
     };
-    let folder = open_folder_of(&path)?;
+    let directory = open_directory_of(&path)?;
     // Without the lock, two concurrent edits could lose one of the changes. Errors are ignored, because not every file
     // system has such locks.
-    let _ = folder.lock();
+    let _ = directory.lock();
     let text = match old {
         Some(_) => text_encoding::from_file(&path)?,
         None => String::new(),
@@ -131,8 +131,8 @@ pub fn edit_text<E: From<io::Error>>(path: &Path, edit: impl FnOnce(&str) -> Res
     Ok(file.commit(&path, Durability::ContentAndName)?)
 }
 
-fn open_folder_of(path: &Path) -> io::Result<File> {
-    File::open(path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new(".")))
+fn open_directory_of(path: &Path) -> io::Result<File> {
+    File::open(path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new(".")))
 }
 
 fn unused_name_beside(path: &Path) -> io::Result<PathBuf> {
@@ -153,9 +153,9 @@ mod tests {
 
     #[test]
     fn a_file_is_replaced_with_its_permissions_or_not_at_all() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("file");
-        let link = folder.path().join("link");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("file");
+        let link = directory.path().join("link");
         let add = |path: &Path, word: &str| edit_text(path, |text| Ok::<_, io::Error>(format!("{text}{word}")));
         add(&path, "a").expect("a new file");
         assert_eq!((fs::read_to_string(&path).expect("text").as_str(), mode(&path)), ("a", 0o600));
@@ -175,15 +175,15 @@ mod tests {
         fs::write(&path, b"\xff").expect("writable");
         add(&path, "c").expect_err("it cannot be read");
         assert_eq!(fs::read(&path).expect("bytes"), b"\xff");
-        let names = fs::read_dir(folder.path()).expect("a folder").count();
+        let names = fs::read_dir(directory.path()).expect("a directory").count();
         assert_eq!(names, 2, "nothing is left beside it");
     }
 
     #[test]
     fn a_leftover_passes_on_neither_its_content_nor_its_permissions() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("file");
-        let temporary = folder.path().join("file.tmp");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("file");
+        let temporary = directory.path().join("file.tmp");
         fs::write(&temporary, "left by a crash").expect("writable");
         fs::set_permissions(&temporary, Permissions::from_mode(0o644)).expect("it is ours");
         replace(&path, &temporary, b"new", Access::OwnerOnly, Durability::ContentAndName).expect("writable");
@@ -193,11 +193,11 @@ mod tests {
 
     #[test]
     fn without_a_commit_nothing_is_left() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let temporary = folder.path().join("file.tmp");
+        let directory = tempfile::tempdir().expect("a directory");
+        let temporary = directory.path().join("file.tmp");
         AtomicFile::create(&temporary, Access::Umask).expect("writable").write_all(b"half").expect("room");
         assert!(!temporary.exists());
-        let path = folder.path().join("missing/file");
+        let path = directory.path().join("missing/file");
         replace(&path, &temporary, b"whole", Access::Umask, Durability::Content).expect_err("there is no such folder");
         assert!(!temporary.exists());
     }

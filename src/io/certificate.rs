@@ -204,10 +204,10 @@ mod tests {
 
     #[test]
     fn files_may_be_saved_in_any_encoding_of_text() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let save = |name: &str, label: &str| {
             let text = format!("\u{feff}-----BEGIN {label}-----\nMAA=\n-----END {label}-----\n");
-            let file = folder.path().join(name);
+            let file = directory.path().join(name);
             let wide = text.encode_utf16().flat_map(u16::to_le_bytes);
             std::fs::write(&file, wide.collect::<Vec<u8>>()).expect("writable");
             file

@@ -346,8 +346,8 @@ mod tests {
 
     #[test]
     fn an_entry_is_added_to_a_good_file_only() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("keys.toml");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("keys.toml");
         let entry = |name: &str| KeyEntry::generate(name, &[Scope::Read]).1;
         entry("a").append_to(&path).expect("a new file");
         entry("b").append_to(&path).expect("a file of keys");
@@ -368,8 +368,8 @@ mod tests {
 
     #[test]
     fn an_entry_goes_and_everything_else_stays() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("keys.toml");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("keys.toml");
         assert!(matches!(KeyEntry::remove("a", &path), Err(KeyFileError::Unreadable { .. })) && !path.exists());
         let entry = |name: &str| KeyEntry::generate(name, &[Scope::Read]).1.to_toml();
         let parts =

@@ -13,7 +13,7 @@ use quorate_io::atomic_file::{self, Access, Durability};
 use quorate_wire::quorate::v1 as wire;
 use serde::{Deserialize, Serialize};
 
-/// The name of the file, in the folder of a node or an edge.
+/// The name of the file, in the directory of a node or an edge.
 pub const KEY_USE_FILE: &str = "key-use.json";
 
 /// The time in seconds since 1970.
@@ -49,13 +49,13 @@ pub struct KeyUses {
 
 impl KeyUses {
     /// Reads the file in `folder`; `None` if it is missing or damaged.
-    pub(super) fn read(folder: &Path) -> Option<Self> {
-        serde_json::from_slice(&fs::read(folder.join(KEY_USE_FILE)).ok()?).ok()
+    pub(super) fn read(directory: &Path) -> Option<Self> {
+        serde_json::from_slice(&fs::read(directory.join(KEY_USE_FILE)).ok()?).ok()
     }
 
     /// Replaces the file in `folder`.
-    pub(super) fn write(&self, folder: &Path) -> io::Result<()> {
-        let path = folder.join(KEY_USE_FILE);
+    pub(super) fn write(&self, directory: &Path) -> io::Result<()> {
+        let path = directory.join(KEY_USE_FILE);
         let bytes = serde_json::to_vec(self)?;
         atomic_file::replace(&path, &path.with_extension("tmp"), &bytes, Access::Umask, Durability::Unsynced)
     }

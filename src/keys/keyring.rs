@@ -89,14 +89,14 @@ impl PartialEq for HashedKey {
 
 /// Where the last uses of keys, and the keys of issuers, are kept.
 struct UseRecord {
-    folder: Option<PathBuf>,
+    directory: Option<PathBuf>,
     /// What the file there has.
     saved: KeyUses,
 }
 
 impl UseRecord {
     fn begin() -> Mutex<Self> {
-        Mutex::new(Self { folder: None, saved: KeyUses { observed_since: now_s(), last_used: BTreeMap::new() } })
+        Mutex::new(Self { directory: None, saved: KeyUses { observed_since: now_s(), last_used: BTreeMap::new() } })
     }
 }
 
@@ -223,8 +223,8 @@ impl Keyring {
     }
 
     fn keep_issuer_keys(&self) {
-        let Some(folder) = self.record.lock().folder.clone() else { return };
-        self.tokens().discovered().for_each(|(_, keys)| keys.keep_in(&folder));
+        let Some(directory) = self.record.lock().directory.clone() else { return };
+        self.tokens().discovered().for_each(|(_, keys)| keys.keep_in(&directory));
     }
 
     /// For each issuer whose keys are discovered, its name and when it last answered, in seconds since 1970.
@@ -268,13 +268,13 @@ impl Keyring {
 
     /// Continues from the uses and the keys of issuers that are saved in `folder`, and saves further ones there. Only keys
     /// of a file have names that last, so without one nothing is kept.
-    pub fn keep_in(&self, folder: &Path) {
+    pub fn keep_in(&self, directory: &Path) {
         if self.file.is_none() {
             return;
         }
-        self.record.lock().folder = Some(folder.to_owned());
+        self.record.lock().directory = Some(directory.to_owned());
         self.keep_issuer_keys();
-        let Some(saved) = KeyUses::read(folder) else { return };
+        let Some(saved) = KeyUses::read(directory) else { return };
         let current = Arc::clone(&self.current.read());
         let tokens = self.tokens();
         for (name, last_use) in current.iter().map(|known| (&*known.name, &known.last_use)).chain(tokens.last_uses()) {
@@ -286,14 +286,16 @@ impl Keyring {
     /// Saves the uses, if they have changed. A failure is logged: it must not stop anything.
     pub fn save_uses(&self) {
         let uses = self.uses();
-        let Some(folder) = Some(self.record.lock()).filter(|it| it.saved != uses).and_then(|it| it.folder.clone())
+        let Some(directory) =
+            Some(self.record.lock()).filter(|it| it.saved != uses).and_then(|it| it.directory.clone())
         else {
             return;
         };
-        match uses.write(&folder) {
+        match uses.write(&directory) {
             Ok(()) => self.record.lock().saved = uses,
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, folder = %folder.display(), "cannot save when keys were last used");
+                tracing::warn!(target: LOG_TARGET, %error, folder = %directory.display(), "cannot save when keys were last \
+                    used");
             }
         }
     }
@@ -440,13 +442,13 @@ mod tests {
 
     #[test]
     fn the_last_use_outlives_a_reload_and_a_restart() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("keys.toml");
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join("keys.toml");
         let [(key, used), (_, idle)] = ["used", "idle"].map(|name| KeyEntry::generate(name, &[Scope::Read]));
         std::fs::write(&file, used.to_toml() + &idle.to_toml()).expect("writable");
         let start = || {
             let keyring = Keyring::new::<&str>(&[], Some(file.clone())).expect("two keys");
-            keyring.keep_in(folder.path());
+            keyring.keep_in(directory.path());
             keyring
         };
         let before = now_s();
@@ -457,7 +459,7 @@ mod tests {
         assert!(uses.last_used.len() == 1 && (before..=now_s()).contains(&uses.last_used["used"]), "{uses:?}");
         first.save_uses();
         assert_eq!(start().uses(), uses);
-        std::fs::write(folder.path().join(KEY_USE_FILE), "{").expect("writable");
+        std::fs::write(directory.path().join(KEY_USE_FILE), "{").expect("writable");
         assert!(start().uses().last_used.is_empty());
     }
 

@@ -7,7 +7,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// Runs `work` on this thread, and lets another thread take over this thread's other tasks: a heartbeat must not wait
 /// behind a disk write. On a runtime with one thread, `work` is simply called. Only tests use such a runtime, and a
-/// simulation relies on nothing running outside of that thread. Commands that work on a stopped node's folder have no
+/// simulation relies on nothing running outside of that thread. Commands that work on a stopped node's directory have no
 /// runtime.
 pub(crate) fn run<T>(work: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {

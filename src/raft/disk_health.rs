@@ -98,7 +98,7 @@ impl CommitTimer for DiskTimer {
     }
 }
 
-/// The disk with the data folder of one node.
+/// The disk with the data directory of one node.
 pub(crate) struct DiskHealth {
     pub(crate) dir: PathBuf,
     pub(crate) log: Arc<LogCounters>,

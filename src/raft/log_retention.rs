@@ -26,7 +26,7 @@ use tokio::sync::watch;
 
 use crate::openraft_types::TypeConfig;
 use crate::replication_lag::LogEndHistory;
-use crate::snapshot::SnapshotFolder;
+use crate::snapshot::SnapshotDirectory;
 use crate::state_machine::Raft;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -154,7 +154,7 @@ impl LogRetention {
 pub(crate) struct LogPurger {
     pub(crate) raft: Raft,
     pub(crate) log: Arc<LogRetention>,
-    pub(crate) snapshots: Arc<SnapshotFolder>,
+    pub(crate) snapshots: Arc<SnapshotDirectory>,
     /// The number of entries that are always kept behind a snapshot.
     pub(crate) entries: u64,
 }
@@ -249,13 +249,13 @@ fn needed(members: &BTreeMap<NodeId, u64>, transfers: &BTreeMap<NodeId, u64>, pu
     needs.min_by_key(|(_, after)| *after)
 }
 
-/// The size of the files in a folder; 0 if it does not exist, as in a simulation.
+/// The size of the files in a directory; 0 if it does not exist, as in a simulation.
 pub(crate) fn size_of(dir: &Path) -> u64 {
     let Ok(entries) = fs::read_dir(dir) else { return 0 };
     entries.filter_map(|entry| entry.ok()?.metadata().ok()).filter(fs::Metadata::is_file).map(|file| file.len()).sum()
 }
 
-/// Updates the metrics of the disk with this folder; not in a simulation, which has none.
+/// Updates the metrics of the disk with this directory; not in a simulation, which has none.
 fn measure_disk(dir: &Path) {
     let Ok(disk) = rustix::fs::statvfs(dir) else { return };
     for (part, blocks, inodes) in [("free", disk.f_bavail, disk.f_favail), ("total", disk.f_blocks, disk.f_files)] {

@@ -28,7 +28,7 @@ use crate::leader::LeaderWatch;
 use crate::network::Peers;
 use crate::state_machine::AppliedTables;
 
-/// The file in the data folder that exists while a jump ahead is doubted.
+/// The file in the data directory that exists while a jump ahead is doubted.
 const JUMP_FILE: &str = "clock-jump";
 /// An empty file beside it, if that jump was a startup step.
 const STARTUP_STEP_FILE: &str = "clock-jump.startup";

@@ -42,7 +42,7 @@ use crate::read_leases::{LeaseDependencies, ReadLeases, StableIndex};
 use crate::recovery::LogExport;
 use crate::replica_error::ReplicaError;
 use crate::replica_options::ReplicaOptions;
-use crate::snapshot::{SnapshotFolder, Snapshots};
+use crate::snapshot::{SnapshotDirectory, Snapshots};
 use crate::state_machine::{AppliedMark, AppliedTables, Raft, StateMachine, election_timeout, metrics_of};
 use crate::status::{LocalStatus, ReplicaStatus};
 use crate::store_counting::CountingTask;
@@ -134,8 +134,8 @@ impl Replica {
     ) -> Result<Arc<Self>, ReplicaError> {
         let node_id = options.membership.node_id;
         identity::check(&log, &*state, options.membership)?;
-        let folder = SnapshotFolder::open(&options.dir.join("snapshots")).map_err(ReplicaError::Snapshots)?;
-        let folder = Arc::new(folder);
+        let directory = SnapshotDirectory::open(&options.dir.join("snapshots")).map_err(ReplicaError::Snapshots)?;
+        let directory = Arc::new(directory);
         let (graphs, wanted) = graph_loader::graphs_of(&*state, options.graph_bytes);
         let recent_changes = RecentChanges::follow(&*state, Some(Arc::clone(&graphs) as _));
         let supported = options.announcement.levels;
@@ -146,7 +146,7 @@ impl Replica {
         let standing = Standing::new(fence, options.peer_address.clone());
         let peers =
             Arc::new(Peers::new(options.membership, options.announcement.clone(), transport).with_standing(standing));
-        let machine = StateMachine::open(Arc::clone(&state), Arc::clone(&folder), supported)?;
+        let machine = StateMachine::open(Arc::clone(&state), Arc::clone(&directory), supported)?;
         let machine = machine.recording(Arc::clone(&recent_changes)).reading(log.clone());
         let tables = machine.watch();
         let level = tables.settings().level;
@@ -158,7 +158,7 @@ impl Replica {
         let state_writes = machine.write_timer();
         let disk = DiskHealth { dir: options.dir.clone(), log: log.counters(), log_device: log.device(), state_writes };
         let disk = Arc::new(disk);
-        cover_state(&log, &machine, &state, &folder).await?;
+        cover_state(&log, &machine, &state, &directory).await?;
         let home = tables.settings().home_region.clone();
         let abroad = home.is_some() && options.announcement.locality.region != home;
         let config = timeouts::raft_config(&options, abroad)?;
@@ -184,7 +184,7 @@ impl Replica {
         let for_leases = assemble!(LeaseDependencies {
             peers, leader, proposer, read_index, stable, time_of_day;
             applied: tables.applied.clone(), table: tables.holders.clone(), settings: tables.settings.clone(),
-            snapshots: Arc::clone(&folder)
+            snapshots: Arc::clone(&directory)
         });
         let read_leases = ReadLeases::start(for_leases, &stopping);
         let (budget, dir) = (options.keep_log_bytes, log_dir(&options.dir));
@@ -212,7 +212,7 @@ impl Replica {
                 lineage: options.membership.lineage, clock: Arc::clone(&clock) as _
             }),
             snapshots: Arc::new(assemble!(Snapshots {
-                raft, peers, tables, folder, kept_log, stopping; checkpoints: state, delegations: ActiveDelegations::default()
+                raft, peers, tables, directory, kept_log, stopping; checkpoints: state, delegations: ActiveDelegations::default()
             })),
             clock_monitor: assemble!(ClockMonitor { clock, peers, leader, tables }),
             time_repair: assemble!(TimeRepair { clock, peers, leader, tables, proposer, read_index, store }),
@@ -247,7 +247,7 @@ impl Replica {
     fn start_upkeep(&self, options: &ReplicaOptions) {
         let Self { raft, leader, tables, store, proposer, stopping, .. } = self;
         let AppliedTables { applied, settings, suspensions, .. } = tables;
-        let Snapshots { kept_log: log, folder: snapshots, .. } = &*self.snapshots;
+        let Snapshots { kept_log: log, directory: snapshots, .. } = &*self.snapshots;
         self.run_beside(assemble!(LogPurger { raft, log, snapshots; entries: options.keep_entries }).run());
         self.run_beside(heartbeats::send_heartbeats(raft.clone(), leader.clone(), options.heartbeat));
         self.run_beside(announce_demand(Arc::clone(&self.peers), leader.clone()));
@@ -421,8 +421,9 @@ impl Replica {
         let removed = *self.peers.removed().borrow();
         let too_far = self.elections.too_far().map(|found| WarningKind::TooFar.says(found));
         let kept = self.snapshots.kept_log.kept.borrow().as_ref().map(|kept| WarningKind::CatchingUp.says(kept));
-        let folder = &self.snapshots.folder;
-        let not_made = folder.build_status().watch().borrow().as_ref().map(|why| WarningKind::SnapshotFails.says(why));
+        let directory = &self.snapshots.directory;
+        let not_made =
+            directory.build_status().watch().borrow().as_ref().map(|why| WarningKind::SnapshotFails.says(why));
         let wrong_clock = self.peers.wrong_clock().map(|wrong| WarningKind::ClockWrong.says(wrong));
         let gone = removed.then(|| WarningKind::Removed.says(REMOVED));
         let warnings = gone.into_iter().chain(too_far).chain(kept).chain(not_made).chain(wrong_clock).collect();
@@ -442,7 +443,7 @@ impl Replica {
         status.warnings.extend(self.disk.warning(monotonic()).into_iter().chain(self.clock_monitor.time_warning()));
         status.last_handover = self.elections.handovers.last();
         status.warn_of_silence(election_timeout(&self.raft));
-        status.warnings.extend(folder.damage().get().map(|damage| WarningKind::FileDamaged.says(damage)));
+        status.warnings.extend(directory.damage().get().map(|damage| WarningKind::FileDamaged.says(damage)));
         status.warnings.extend(self.peers.disks().warning());
         self.fencing.add_standing(&mut status, self.members.discovery.move_warnings());
         status
@@ -497,7 +498,7 @@ impl Replica {
 
 /// What a removed node tells its operator.
 const REMOVED: &str = "this node was removed from the cluster; to use its machine again, join it as a new node with an \
-                       empty data folder";
+                       empty data directory";
 
 fn start_error<E: std::error::Error>(error: RaftError<TypeConfig, E>) -> ReplicaError {
     ReplicaError::Start(match error {
@@ -512,7 +513,7 @@ async fn cover_state(
     log: &LogStore,
     machine: &StateMachine,
     store: &Arc<impl CheckpointStore>,
-    snapshots: &Arc<SnapshotFolder>,
+    snapshots: &Arc<SnapshotDirectory>,
 ) -> Result<(), ReplicaError> {
     let end = log.clone().get_log_state().await.map_err(ReplicaError::Snapshots)?;
     let covered = snapshots.current().and_then(|snapshot| snapshot.meta.last_log_id);
@@ -526,12 +527,12 @@ async fn cover_state(
     Ok(())
 }
 
-/// The folder of the log of the node in `dir`.
+/// The directory of the log of the node in `dir`.
 pub(crate) fn log_dir(dir: &Path) -> PathBuf {
     dir.join("log")
 }
 
-/// The folder of its state.
+/// The directory of its state.
 pub(crate) fn state_dir(dir: &Path) -> PathBuf {
     dir.join("state")
 }

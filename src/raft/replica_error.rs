@@ -21,7 +21,7 @@ pub enum ReplicaError {
     /// The data belongs to another node.
     #[error(
         "{what} belongs to {found}, not to {expected}: the data of two nodes was mixed, or part of it was removed. Move \
-         the whole data folder away, and join as a new node with an empty one"
+         the whole data directory away, and join as a new node with an empty one"
     )]
     Foreign {
         what: &'static str,

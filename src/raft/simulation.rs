@@ -38,7 +38,7 @@ impl<S: CheckpointStore> ReplicaDependencies<S> {
         identity::write(&self.log_store()?, &*self.state, membership).await
     }
 
-    /// Starts a replica, as [`Replica::open`] does. The folder in `options` is used for the snapshots.
+    /// Starts a replica, as [`Replica::open`] does. The directory in `options` is used for the snapshots.
     pub async fn start(self, options: ReplicaOptions) -> Result<Arc<Replica>, ReplicaError> {
         let log = self.log_store()?;
         Replica::start(options, log, self.state, self.transport, self.clock).await

@@ -31,7 +31,7 @@ use crate::log::LogStore;
 use crate::openraft_types::{
     LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, log_id_at, meta_of, to_apply,
 };
-use crate::snapshot::{SnapshotFiles, SnapshotFolder, is_damage};
+use crate::snapshot::{SnapshotDirectory, SnapshotFiles, is_damage};
 
 /// The maximum number of entries in one batch: limits the memory of a batch, and how long readers wait for the first.
 const BATCH_ENTRIES: usize = 512;
@@ -102,7 +102,7 @@ pub(crate) fn election_timeout(raft: &Raft) -> Duration {
 pub struct StateMachine {
     store: Arc<dyn CheckpointStore>,
     applier: Box<dyn Apply>,
-    snapshots: Arc<SnapshotFolder>,
+    snapshots: Arc<SnapshotDirectory>,
     applied: watch::Sender<AppliedMark>,
     floors: watch::Sender<Arc<FloorTable>>,
     shadows: Arc<RunningShadows>,
@@ -126,7 +126,7 @@ impl StateMachine {
     /// level of the state.
     pub(crate) fn open<S: CheckpointStore>(
         store: Arc<S>,
-        snapshots: Arc<SnapshotFolder>,
+        snapshots: Arc<SnapshotDirectory>,
         levels: SupportedLevels,
     ) -> Result<Self, StoreError> {
         let commits = Arc::<DiskTimer>::default();
@@ -339,7 +339,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 /// Makes a snapshot next to the running state: the checkpoint is consistent by itself, whatever is applied meanwhile.
 pub struct StateSnapshotBuilder {
     store: Arc<dyn CheckpointStore>,
-    snapshots: Arc<SnapshotFolder>,
+    snapshots: Arc<SnapshotDirectory>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotBuilder {
@@ -472,7 +472,7 @@ mod tests {
     async fn a_batch_ends_with_its_tuples() {
         let dir = tempfile::tempdir().unwrap();
         let store = RocksStore::open(&dir.path().join("state"), StoreOptions::default()).unwrap();
-        let snapshots = SnapshotFolder::open(&dir.path().join("snapshots")).unwrap();
+        let snapshots = SnapshotDirectory::open(&dir.path().join("snapshots")).unwrap();
         let mut machine = StateMachine::open(Arc::new(store), Arc::new(snapshots), SupportedLevels::OURS).unwrap();
         let key = TupleKey {
             resource: ObjectRef::new("document", "plan").unwrap(),

@@ -32,8 +32,8 @@ const UNKNOWN_KEY_PAUSE: Duration = Duration::from_secs(30);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most requests that wait for a fetch. The tokens of further requests are verified with the previous keys.
 const MAX_WAITING_REQUESTS: usize = 10_000;
-/// The folder for the keys of all issuers, in that of a node or an edge.
-pub const ISSUER_KEYS_FOLDER: &str = "issuer-keys";
+/// The directory for the keys of all issuers, in that of a node or an edge.
+pub const ISSUER_KEYS_DIRECTORY: &str = "issuer-keys";
 
 #[derive(Debug)]
 pub struct IssuerKeys {
@@ -76,10 +76,11 @@ impl IssuerKeys {
     }
 
     /// Continues with the keys that are saved in `folder`, and saves further ones there. Only the first call counts.
-    pub fn keep_in(&self, folder: &Path) {
+    pub fn keep_in(&self, directory: &Path) {
         let digest = ring::digest::digest(&ring::digest::SHA256, self.address.issuer.as_bytes());
-        let file =
-            folder.join(ISSUER_KEYS_FOLDER).join(format!("{}.json", URL_SAFE_NO_PAD.encode(&digest.as_ref()[..12])));
+        let file = directory
+            .join(ISSUER_KEYS_DIRECTORY)
+            .join(format!("{}.json", URL_SAFE_NO_PAD.encode(&digest.as_ref()[..12])));
         if self.file.set(file.clone()).is_err() || self.fetched.load().is_some() {
             return;
         }
@@ -145,7 +146,8 @@ impl IssuerKeys {
                 if let Err(error) = own.fetch().await {
                     let issuer = &own.address.issuer;
                     let usable = own.current(now_s()).is_some();
-                    tracing::event!(target: LOG_TARGET, Level::WARN, %issuer, %error, has_earlier_keys = usable, "cannot fetch the keys of an issuer");
+                    tracing::event!(target: LOG_TARGET, Level::WARN, %issuer, %error, has_earlier_keys = usable, "cannot \
+                        fetch the keys of an issuer");
                 }
                 own.is_fetching.send_replace(false);
             });
@@ -160,7 +162,8 @@ impl IssuerKeys {
         let at_s = now_s();
         let same = self.fetched.load_full().map(|before| Arc::clone(&before.keys)).filter(|before| **before == keys);
         if same.is_none() {
-            tracing::event!(target: LOG_TARGET, Level::INFO, issuer = %self.address.issuer, count = keys.keys.len(), "new keys of an issuer");
+            tracing::event!(target: LOG_TARGET, Level::INFO, issuer = %self.address.issuer, count = keys.keys.len(), "new \
+                keys of an issuer");
             keys.warn_if_empty(&self.address.issuer);
         }
         self.fetched.store(Some(Arc::new(Fetched { keys: same.unwrap_or_else(|| Arc::new(keys)), at_s })));
@@ -171,7 +174,8 @@ impl IssuerKeys {
             if let Err(error) = save(&file, &saved) {
                 // The file may have keys that were withdrawn just now. It may also be missing.
                 let _ = std::fs::remove_file(&file);
-                tracing::event!(target: LOG_TARGET, Level::WARN, %error, file = %file.display(), "cannot save the keys of an issuer for a restart");
+                tracing::event!(target: LOG_TARGET, Level::WARN, %error, file = %file.display(), "cannot save the keys of an \
+                    issuer for a restart");
             }
         });
         // A disk that hangs must not keep requests waiting.
@@ -244,11 +248,11 @@ mod tests {
 
     #[tokio::test]
     async fn saved_keys_count_for_a_day_and_only_for_their_issuer() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let (address, _) = issuer("").await;
         let start = |address: &IssuerAddress| {
             let keys = IssuerKeys::new(address.clone());
-            keys.keep_in(folder.path());
+            keys.keep_in(directory.path());
             keys
         };
         assert!(finds(&start(&address), "k1").await);

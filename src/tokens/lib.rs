@@ -19,7 +19,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 pub use discovery::{IssuerAddress, IssuerAddressError};
 pub use expiring_body::{AdmissionCheck, ExpiringBody};
-pub use issuer_keys::{ISSUER_KEYS_FOLDER, IssuerKeys};
+pub use issuer_keys::{ISSUER_KEYS_DIRECTORY, IssuerKeys};
 pub use keys::{Keys, KeysError};
 pub use settings::{JwtSettings, token_type};
 pub use verify::{ALGORITHMS, TokenFault, UnverifiedToken, claims, find_claim, verify_token};

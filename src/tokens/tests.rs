@@ -192,8 +192,8 @@ fn a_file_without_usable_keys_is_an_error() {
 
 #[test]
 fn keys_may_be_saved_in_any_encoding_of_text() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("keys");
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("keys");
     for keys in [JWKS, PEM] {
         let text = std::str::from_utf8(keys).expect("ASCII");
         let wide: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();

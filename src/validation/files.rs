@@ -13,7 +13,7 @@ pub trait Files {
     fn read(&self, path: &Path, max_bytes: usize) -> Result<String, TextFileError>;
 
     /// The same for `name`, which must be below `folder`, also after following links.
-    fn read_below(&self, folder: &Path, name: &str, max_bytes: usize) -> Result<String, TextFileError>;
+    fn read_below(&self, directory: &Path, name: &str, max_bytes: usize) -> Result<String, TextFileError>;
 }
 
 /// Why a file cannot be used.
@@ -68,21 +68,21 @@ pub fn read_text(input: impl Read, max_bytes: usize) -> Result<String, TextFileE
     Ok(String::from_utf8(text).expect("the reader gives text, and all of it was taken"))
 }
 
-/// The folder of the file at `path`.
+/// The directory of the file at `path`.
 pub(crate) fn folder_of(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// The path of a file that another one in `folder` names, without the dots that say nothing.
-pub(crate) fn path_of(folder: &Path, name: &str) -> PathBuf {
-    folder.join(name).components().filter(|part| *part != Component::CurDir).collect()
+pub(crate) fn path_of(directory: &Path, name: &str) -> PathBuf {
+    directory.join(name).components().filter(|part| *part != Component::CurDir).collect()
 }
 
 /// Reads a file that another one in `folder` names. It may be anywhere, so errors must not reveal its content before it is
 /// known to be of the expected kind.
 pub(crate) fn read_named(
     files: &dyn Files,
-    folder: &Path,
+    directory: &Path,
     name: &str,
     max_bytes: usize,
 ) -> Result<String, TextFileError> {
@@ -90,15 +90,16 @@ pub(crate) fn read_named(
     if path.is_absolute() {
         let example = path.file_name().unwrap_or_default().display();
         return Err(TextFileError::Other(format!(
-            "use a path relative to the folder of this file, such as ../{example}"
+            "use a path relative to the directory of this file, such as ../{example}"
         )));
     }
-    files.read(&path_of(folder, name), max_bytes)
+    files.read(&path_of(directory, name), max_bytes)
 }
 
 /// Files that came with a request, as names and texts.
 ///
-/// A browser does not know the folders of files. So a path that no file has finds the file that is named like its last part.
+/// A browser does not know the directories of files. So a path that no file has finds the file that is named like its last
+/// part.
 #[derive(Debug, Clone, Default)]
 pub struct SentFiles(pub Vec<(String, String)>);
 
@@ -116,11 +117,11 @@ impl Files for SentFiles {
         read_text(self.find(path).ok_or_else(absent)?.1.as_bytes(), max_bytes)
     }
 
-    fn read_below(&self, folder: &Path, name: &str, max_bytes: usize) -> Result<String, TextFileError> {
+    fn read_below(&self, directory: &Path, name: &str, max_bytes: usize) -> Result<String, TextFileError> {
         if !Path::new(name).components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
-            return Err(TextFileError::Other("it is outside the folder of the file that names it".to_owned()));
+            return Err(TextFileError::Other("it is outside the directory of the file that names it".to_owned()));
         }
-        self.read(&path_of(folder, name), max_bytes)
+        self.read(&path_of(directory, name), max_bytes)
     }
 }
 
@@ -138,10 +139,10 @@ mod tests {
 
     #[test]
     fn a_path_is_short() {
-        for (folder, name, expected) in
+        for (directory, name, expected) in
             [(".", "./t/a.fga", "t/a.fga"), ("/x/.", "a.fga", "/x/a.fga"), ("x", "a.fga", "x/a.fga")]
         {
-            assert_eq!(path_of(Path::new(folder), name).display().to_string(), expected);
+            assert_eq!(path_of(Path::new(directory), name).display().to_string(), expected);
         }
     }
 

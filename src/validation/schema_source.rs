@@ -72,9 +72,10 @@ impl SchemaSource {
     /// The schema in the file that `schemaFile` names in the file at `path`.
     pub(crate) fn named(files: &dyn Files, path: &Path, name: &Text) -> Result<Self, ValidationProblem> {
         let refuse = |why: String| ValidationProblem::at_line(name.line, format!("schemaFile {:?}: {why}", name.text));
-        let folder = folder_of(path);
-        let text = read_named(files, folder, &name.text, limits::SCHEMA_BYTES).map_err(|error| refuse(error.into()))?;
-        let file = path_of(folder, &name.text);
+        let directory = folder_of(path);
+        let text =
+            read_named(files, directory, &name.text, limits::SCHEMA_BYTES).map_err(|error| refuse(error.into()))?;
+        let file = path_of(directory, &name.text);
         match FileKind::from_file(&file, &text) {
             Some(FileKind::Schema) => Self::from_file(files, &file, &text),
             Some(_) | None => Err(refuse("it is not a schema".to_owned())),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::path::PathBuf;
 
-/// The path from here to the folder of all protocols.
+/// The path from here to the directory of all protocols.
 const PROTO: &str = "../../proto";
 
 const SERVICES: &[&str] = &[
@@ -94,8 +94,8 @@ fn with_shared_calls(code: &str) -> Option<String> {
 
 /// Makes the traits of generated servers return `impl Future`, so that a service implements them with a plain `async fn`.
 ///
-/// `#[async_trait]` would box each call once more, and give each method lifetime bounds. With such bounds, the compiler does not
-/// cache which types are `Send`, and proving that again and again took half of the time to compile `quorate-api`.
+/// `#[async_trait]` would box each call once more, and give each method lifetime bounds. With such bounds, the compiler does
+/// not cache which types are `Send`, and proving that again and again took half of the time to compile `quorate-api`.
 fn with_native_async(code: &str) -> Option<String> {
     let mut parts = code.split("#[async_trait]");
     let mut native = parts.next()?.to_owned();

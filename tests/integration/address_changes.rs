@@ -33,14 +33,14 @@ async fn strand_a_write(cluster: &mut Cluster, leader: usize, followers: &[usize
     assert!(status.last_log_index > applied && status.last_log_index > status.committed_index, "{status:?}");
 }
 
-/// Gives each of these stopped nodes the folder of the next one.
-fn rotate_folders(cluster: &Cluster, nodes: &[usize]) {
+/// Gives each of these stopped nodes the directory of the next one.
+fn rotate_directories(cluster: &Cluster, nodes: &[usize]) {
     let aside = cluster.nodes[nodes[0]].data.with_extension("aside");
     let mut free = aside.clone();
     for &index in nodes {
-        let folder = cluster.nodes[index].data.clone();
-        fs::rename(&folder, &free).unwrap();
-        free = folder;
+        let directory = cluster.nodes[index].data.clone();
+        fs::rename(&directory, &free).unwrap();
+        free = directory;
     }
     fs::rename(aside, free).unwrap();
 }
@@ -85,7 +85,7 @@ async fn assert_healed(cluster: &Cluster) {
 async fn followers_swap_their_volumes_under_a_leader_with_an_uncommitted_write() {
     let (mut cluster, leader, followers) = prepare(3).await;
     strand_a_write(&mut cluster, leader, &followers).await;
-    rotate_folders(&cluster, &followers);
+    rotate_directories(&cluster, &followers);
     start(&mut cluster, &followers).await;
     assert_healed(&cluster).await;
 }
@@ -95,7 +95,7 @@ async fn all_volumes_rotate_and_one_has_an_uncommitted_write() {
     let (mut cluster, leader, followers) = prepare(3).await;
     strand_a_write(&mut cluster, leader, &followers).await;
     assert!(cluster.nodes[leader].stop().await.success());
-    rotate_folders(&cluster, &[0, 1, 2]);
+    rotate_directories(&cluster, &[0, 1, 2]);
     start(&mut cluster, &[0, 1, 2]).await;
     // Whatever it has learned or appended so far, the rest is done after a restart.
     cluster.nodes[1].kill();

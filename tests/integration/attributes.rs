@@ -30,13 +30,13 @@ definition document {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_examples_give_their_answers() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let page = std::fs::read_to_string(docs.join("model/attributes.md")).expect("readable");
     let expected = "validation:\n  file:f1#read:\n    - '[user:ann] is <team:audit#member>/<user:ann#clearance>'\n";
     let mut files = Vec::new();
     for (number, block) in page.split("```yaml\n").skip(1).enumerate() {
         let text = block.split("```").next().expect("a block");
-        let path = folder.path().join(format!("{number}.yaml"));
+        let path = directory.path().join(format!("{number}.yaml"));
         std::fs::write(&path, [text, if text.contains("file:f1") { expected } else { "" }].concat()).expect("writable");
         files.push(path);
     }
@@ -87,8 +87,8 @@ async fn the_command_line_takes_and_shows_plain_values() {
     said(0, &["relationship", "delete", "document:a#price@double:1.5"]).await;
     assert!(!said(0, &["relationship", "read", "--resource-type", "document"]).await.contains("#price"));
     assert!(said(0, &["edge", "scope", "document#view"]).await.contains("holds its value for every user"));
-    let folder = tempfile::tempdir().expect("a folder");
-    let refused = said(1, &["migrate", "to-backup", folder.path().join("backup").to_str().expect("text")]).await;
+    let directory = tempfile::tempdir().expect("a directory");
+    let refused = said(1, &["migrate", "to-backup", directory.path().join("backup").to_str().expect("text")]).await;
     assert!(
         refused.contains("attribute user#clearance: int") && refused.contains("in document#view: public"),
         "{refused}"

@@ -19,7 +19,7 @@ use crate::harness::{
 const LIMIT: Duration = Duration::from_secs(20);
 const TUPLE: &str = "document:plan#viewer@user:tom";
 
-/// Settings of nodes whose audit logs are in `audit.log` of the folder that they run in.
+/// Settings of nodes whose audit logs are in `audit.log` of the directory that they run in.
 fn settings(file: &Path, flags: &[&str]) -> Settings {
     let file = file.display().to_string();
     let all = ["--audit-file", &file, "--audit-reads-sampled", "1"];
@@ -63,8 +63,8 @@ fn assert_has(line: &Value, expected: Value) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_change_has_a_line_when_it_is_answered() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("audit.log");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("audit.log");
     let cluster = Cluster::form_with(1, settings(&path, &[])).await;
     let client = cluster.client(0);
     assert_has(&last(&path, "/Init"), json!({ "kind": "change", "outcome": "done", "key": "client.keys[0]" }));
@@ -141,9 +141,9 @@ fn blake3(text: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_is_not_let_in_is_recorded_and_a_flood_of_them_is_not() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("audit.log");
-    let keys = folder.path().join("keys.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("audit.log");
+    let keys = directory.path().join("keys.toml");
     let file = keys.display().to_string();
     let ran = run(&["key", "create", "reader", "--scope", "read", "--append-to", &file], LIMIT).await;
     let cluster = Cluster::form_with(1, settings(&path, &["--key-file", &file])).await;
@@ -184,7 +184,7 @@ async fn who_is_not_let_in_is_recorded_and_a_flood_of_them_is_not() {
     assert!(!fs::read_to_string(&path).unwrap().contains("no-key-of-ours"), "a key in the audit log");
 }
 
-/// A folder that can be moved away.
+/// A directory that can be moved away.
 struct Home {
     path: PathBuf,
     away: PathBuf,
@@ -203,8 +203,8 @@ impl Home {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_that_was_moved_away_is_begun_anew_and_one_that_cannot_be_is_no_small_matter() {
     for required in [false, true] {
-        let folder = tempfile::tempdir().unwrap();
-        let home = Home { path: folder.path().join("home"), away: folder.path().join("away") };
+        let directory = tempfile::tempdir().unwrap();
+        let home = Home { path: directory.path().join("home"), away: directory.path().join("away") };
         fs::create_dir(&home.path).unwrap();
         let path = home.path.join("audit.log");
         let flags = ["--metrics-listen", "127.0.0.1:0", "--audit-required", if required { "true" } else { "false" }];
@@ -264,9 +264,9 @@ async fn a_file_that_was_moved_away_is_begun_anew_and_one_that_cannot_be_is_no_s
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rows_are_there_with_what_they_changed_and_their_connector_has_metrics() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let [path, mapping, input, log] =
-        ["audit.log", "hr.toml", "rows.jsonl", "log"].map(|name| folder.path().join(name));
+        ["audit.log", "hr.toml", "rows.jsonl", "log"].map(|name| directory.path().join(name));
     let cluster = Cluster::form_with(1, settings(&path, &[])).await;
     fs::write(&mapping, "source = \"hr\"\nrelations = [\"document#viewer\"]").unwrap();
     let row = |key: usize, version: u64, users: &[&str]| {

@@ -72,9 +72,9 @@ async fn refused(client: &Client, check: &str, at: &ZedToken) -> [Option<String>
     [exact, fresh]
 }
 
-/// All files below a folder.
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).expect("it is there").map(|entry| entry.expect("readable").path());
+/// All files below a directory.
+fn files(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).expect("it is there").map(|entry| entry.expect("readable").path());
     let found = entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] });
     found.collect()
 }
@@ -257,8 +257,8 @@ async fn a_flipped_bit_is_found() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_that_is_broken_off_leaves_nothing_behind() {
-    let folder = tempfile::tempdir().unwrap();
-    let keys = folder.path().join("keys.toml").display().to_string();
+    let directory = tempfile::tempdir().unwrap();
+    let keys = directory.path().join("keys.toml").display().to_string();
     let made = run(&["key", "create", "reader", "--scope", "read,write,schema", "--append-to", &keys], LIMIT).await;
     assert_eq!(made.code, Some(0), "{made:?}");
     let flags = vec!["--key-file".to_owned(), keys];

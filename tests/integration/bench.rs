@@ -109,8 +109,8 @@ async fn wrong_answers_are_noticed(cluster: &Cluster) {
 }
 
 async fn an_open_loop_keeps_its_rate_and_is_drawn(cluster: &Cluster) {
-    let folder = TempDir::new().expect("a temporary folder");
-    let page = folder.path().join("flat.html");
+    let directory = TempDir::new().expect("a temporary folder");
+    let page = directory.path().join("flat.html");
     let words = format!("--workload flat --rate 50,100 --plot {}", page.display());
     let levels = levels(&bench(cluster, &words).await, &words);
     for (level, rate) in levels.iter().zip([50.0, 100.0]) {

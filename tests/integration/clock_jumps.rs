@@ -292,7 +292,7 @@ async fn an_edge_follows_a_clock_that_agrees_with_a_cluster_without_doubts() {
     // The edge's clock is the fourth.
     std::os::unix::fs::symlink(clocks.file(3), home.path().join("clock")).unwrap();
     clocks.set([3], TWO_HOURS_MS);
-    let edge = Edge::in_folder(home, address, KEY, &flags).await.ready().await;
+    let edge = Edge::in_directory(home, address, KEY, &flags).await.ready().await;
     // Whether ann and bob may view, and the doubted jump in hours, as a node says that the edge is not connected to.
     let settles_at = async |expected: (bool, bool, Option<i64>)| {
         eventually(&format!("the edge is at {expected:?}"), SETTLE_LIMIT, async || {

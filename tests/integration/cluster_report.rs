@@ -17,15 +17,17 @@ async fn a_report_has_what_the_members_say_and_names_what_is_missing() {
     eventually("a check", SETTLE_LIMIT, async || client.check("document:merger#view@user:tom", fully()).await).await;
     cluster.nodes[down].kill();
 
-    let folder = tempfile::tempdir().unwrap();
-    let archive = folder.path().join("report.tar.gz");
+    let directory = tempfile::tempdir().unwrap();
+    let archive = directory.path().join("report.tar.gz");
     let command = ["cluster", "report", archive.to_str().unwrap(), "--json"];
-    let read = |name: &str| fs::read_to_string(folder.path().join("quorate-report").join(name)).expect(name);
+    let read = |name: &str| fs::read_to_string(directory.path().join("quorate-report").join(name)).expect(name);
     let ran = eventually("each node has taken a sample", SETTLE_LIMIT, async || {
         let _ = fs::remove_file(&archive);
         let ran = run_at(&cluster, leader, &command).await;
         assert_eq!(ran.code, Some(0), "{ran:?}");
-        assert!(Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(folder.path()).status().unwrap().success());
+        assert!(
+            Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(directory.path()).status().unwrap().success()
+        );
         let has_sample = |index: usize| read(&format!("node-{}/last-hour.json", index + 1)).contains("memory_bytes");
         (has_sample(leader) && has_sample(up)).then_some(ran).ok_or("none yet")
     })

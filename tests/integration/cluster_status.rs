@@ -286,10 +286,10 @@ async fn any_node_tells_the_last_hour_of_all_and_their_problems() {
     assert!(hours(overview(&cluster, leader, false).await).iter().all(Vec::is_empty), "nobody asked for it");
     assert!(cluster.status(used).await.last_hour.is_empty());
 
-    // A file where the folder of snapshots should be.
-    let folder = cluster.nodes[used].data.join("snapshots");
-    std::fs::rename(&folder, folder.with_extension("aside")).expect("it is there");
-    std::fs::write(&folder, "").expect("writable");
+    // A file where the directory of snapshots should be.
+    let directory = cluster.nodes[used].data.join("snapshots");
+    std::fs::rename(&directory, directory.with_extension("aside")).expect("it is there");
+    std::fs::write(&directory, "").expect("writable");
     client.snapshot().await.expect_err("it has no place");
     cluster.nodes[other].kill();
     let expected = ["NODE_WARNS SNAPSHOT_FAILS", "NO_ANSWER ", "NO_RESERVE "];

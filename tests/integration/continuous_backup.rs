@@ -16,8 +16,8 @@ use tempfile::TempDir;
 
 use crate::harness::wire::authzed::ZedToken;
 use crate::harness::{
-    Cluster, Fault, KEY, Load, Ran, SETTLE_LIMIT, Settings, binary, copy_folder, delete, eventually, exactly, filter,
-    fully, metric, put_back, run_at, run_command, touch,
+    Cluster, Fault, KEY, Load, Ran, SETTLE_LIMIT, Settings, binary, copy_directory, delete, eventually, exactly,
+    filter, fully, metric, put_back, run_at, run_command, touch,
 };
 
 const LIMIT: Duration = Duration::from_secs(90);
@@ -32,8 +32,8 @@ struct Place {
 }
 
 impl Place {
-    fn folder() -> Self {
-        let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    fn directory() -> Self {
+        let home = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
         Self { address: home.path().join("backups").display().to_string(), home, variables: Vec::new() }
     }
 
@@ -87,18 +87,18 @@ impl Place {
         (read.0.into_iter().collect(), restored.json())
     }
 
-    /// The largest file of a base in a folder.
+    /// The largest file of a base in a directory.
     fn file(&self, base: &Value) -> PathBuf {
-        let folder = Path::new(&self.address).join(base["name"].as_str().expect("a name")).join("files");
-        let files = fs::read_dir(folder).expect("files").map(|entry| entry.expect("readable"));
+        let directory = Path::new(&self.address).join(base["name"].as_str().expect("a name")).join("files");
+        let files = fs::read_dir(directory).expect("files").map(|entry| entry.expect("readable"));
         files.max_by_key(|entry| entry.metadata().expect("readable").len()).expect("a file").path()
     }
 
-    /// The objects with the log of a base in a folder, in order.
+    /// The objects with the log of a base in a directory, in order.
     fn segments(&self, base: &Value) -> Vec<PathBuf> {
-        let folder = Path::new(&self.address).join(base["name"].as_str().expect("a name")).join("log");
+        let directory = Path::new(&self.address).join(base["name"].as_str().expect("a name")).join("log");
         let all: BTreeSet<PathBuf> =
-            fs::read_dir(folder).expect("a log").map(|entry| entry.expect("readable").path()).collect();
+            fs::read_dir(directory).expect("a log").map(|entry| entry.expect("readable").path()).collect();
         all.into_iter().collect()
     }
 }
@@ -172,7 +172,7 @@ fn set(tuples: &[&str]) -> BTreeSet<String> {
 async fn every_state_comes_back_although_the_backup_and_the_leader_were_killed() {
     let settings = Settings { snapshot_after_entries: Some(50), keep_entries: Some(1_000), ..Settings::default() };
     let mut cluster = Cluster::form_with(3, settings).await;
-    let place = Place::folder();
+    let place = Place::directory();
     let first = place.ship(&cluster, &[]);
     first.says("wrote the full backup").await;
     let second = place.ship(&cluster, &[]);
@@ -248,7 +248,7 @@ async fn a_log_that_has_moved_on_or_back_gets_a_new_base() {
     let mut cluster =
         Cluster::form_with(1, Settings { flags: vec!["--metrics-listen=127.0.0.1:0".into()], ..Settings::default() })
             .await;
-    let place = Place::folder();
+    let place = Place::directory();
     let shipper = place.ship(&cluster, &[]);
     shipper.says("wrote the full backup").await;
     shipped(&cluster, 0, &write(&cluster, 0, TOM).await).await;
@@ -275,7 +275,7 @@ async fn a_log_that_has_moved_on_or_back_gets_a_new_base() {
     // But not beyond its restart.
     let image = place.home.path().join("image");
     cluster.nodes[0].stop().await;
-    copy_folder(&cluster.nodes[0].data, &image);
+    copy_directory(&cluster.nodes[0].data, &image);
     cluster.nodes[0].start().await;
     write(&cluster, 0, ANN).await;
     let in_gap = now().await;
@@ -305,7 +305,7 @@ async fn a_log_that_has_moved_on_or_back_gets_a_new_base() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn old_bases_go_and_the_rest_has_no_gap() {
     let mut cluster = Cluster::form(1).await;
-    let place = Place::folder();
+    let place = Place::directory();
     let shipper = place.ship(&cluster, &["--keep", "4s", "--base-every", "2s"]);
     shipper.says("wrote the full backup").await;
     write(&cluster, 0, TOM).await;
@@ -319,7 +319,7 @@ async fn old_bases_go_and_the_rest_has_no_gap() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_base_is_removed_in_favour_of_a_damaged_one() {
     let cluster = Cluster::form(1).await;
-    let place = Place::folder();
+    let place = Place::directory();
     let shipper = place.ship(&cluster, &["--base-every", "1s"]);
     shipper.writes_bases(6).await;
     shipper.stop().await;
@@ -340,7 +340,7 @@ async fn no_base_is_removed_in_favour_of_a_damaged_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_base_that_has_lost_a_file_is_followed_by_a_new_one() {
     let mut cluster = Cluster::form(1).await;
-    let place = Place::folder();
+    let place = Place::directory();
     let shipper = place.ship(&cluster, &[]);
     shipper.says("wrote the full backup").await;
     shipper.stop().await;
@@ -365,7 +365,7 @@ async fn a_base_that_has_lost_a_file_is_followed_by_a_new_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_that_lacks_something_is_not_taken_for_whole() {
     let mut cluster = Cluster::form(1).await;
-    let place = Place::folder();
+    let place = Place::directory();
     let shipper = place.ship(&cluster, &[]);
     shipper.says("wrote the full backup").await;
     for tuple in [TOM, ANN] {
@@ -403,14 +403,14 @@ async fn a_log_that_lacks_something_is_not_taken_for_whole() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn below_its_level_it_says_what_to_do() {
     let cluster = Cluster::form_each(1, Settings::default(), |_, node| node.max_level = Some(11)).await;
-    let refused = run_command(Place::folder().shipper(&cluster, &[]), LIMIT).await;
+    let refused = run_command(Place::directory().shipper(&cluster, &[]), LIMIT).await;
     assert!(refused.code == Some(1) && refused.err.contains("quorate cluster upgrade"), "{refused:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_base_does_not_give_way_to_the_one_before() {
     let cluster = Cluster::form(1).await;
-    let place = Place::folder();
+    let place = Place::directory();
     let shipper = place.ship(&cluster, &["--base-every", "1s"]);
     shipper.writes_bases(2).await;
     shipper.stop().await;

@@ -5,7 +5,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use crate::harness::wire::cluster::status_response::State;
-use crate::harness::{Cluster, Fault, SETTLE_LIMIT, Settings, copy_folder, eventually, fully, touch, within};
+use crate::harness::{Cluster, Fault, SETTLE_LIMIT, Settings, copy_directory, eventually, fully, touch, within};
 
 const GRANT: &str = "document:plan#viewer@user:tom";
 const CHECK: &str = "document:plan#view@user:tom";
@@ -39,7 +39,7 @@ impl Partition {
     async fn start_copy(&mut self, original: usize, flags: &[String]) -> usize {
         let copy = self.cluster.prepare_one_more();
         let nodes = &mut self.cluster.nodes;
-        copy_folder(&nodes[original].data, &nodes[copy].data);
+        copy_directory(&nodes[original].data, &nodes[copy].data);
         nodes[copy].variables = nodes[original].variables.clone();
         nodes[copy].flags.extend_from_slice(flags);
         assert_eq!(nodes[copy].start().await, "member");
@@ -56,8 +56,8 @@ impl Partition {
         .await;
     }
 
-    /// Ends the two others, and lets a server with this `answer` take their peer addresses. Then starts their folders at new
-    /// addresses, and returns those positions.
+    /// Ends the two others, and lets a server with this `answer` take their peer addresses. Then starts their directories at
+    /// new addresses, and returns those positions.
     async fn move_and_leave_behind(&mut self, answer: &'static str) -> Vec<usize> {
         for index in self.majority {
             self.cluster.nodes[index].kill();

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::harness::{Cluster, copy_folder, put_back};
+use crate::harness::{Cluster, copy_directory, put_back};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_damaged_file_leads_to_the_runbook() {
@@ -10,11 +10,12 @@ async fn each_damaged_file_leads_to_the_runbook() {
     let mut cluster = Cluster::form(1).await;
     cluster.client(0).snapshot().await.expect("it has a state");
     let node = &mut cluster.nodes[0];
-    let aside = tempfile::tempdir().expect("a folder");
+    let aside = tempfile::tempdir().expect("a directory");
     node.stop().await;
     let whole = aside.path().join("whole");
-    copy_folder(&node.data, &whole);
-    let snapshots = fs::read_dir(node.data.join("snapshots")).expect("a folder").map(|entry| entry.expect("readable"));
+    copy_directory(&node.data, &whole);
+    let snapshots =
+        fs::read_dir(node.data.join("snapshots")).expect("a directory").map(|entry| entry.expect("readable"));
     let meta = snapshots.map(|entry| entry.path()).find(|path| path.extension().is_some_and(|ending| ending == "meta"));
     let files = ["identity", "log/CURRENT", "state/CURRENT"].map(|name| node.data.join(name));
     for file in files.into_iter().chain([meta.expect("there is a snapshot")]) {

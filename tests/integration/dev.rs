@@ -83,8 +83,8 @@ async fn a_development_cluster_serves_stops_and_keeps_its_data() {
     for expected in [ports.client(0).as_str(), ports.client(2).as_str(), DEV_KEY, "permission check"] {
         assert!(said.contains(expected), "it does not say {expected:?}:\n{said}");
     }
-    let folder = home.path().join("dev").display().to_string();
-    assert!(said.contains(&folder), "it does not name the folder of its data:\n{said}");
+    let directory = home.path().join("dev").display().to_string();
+    assert!(said.contains(&directory), "it does not name the directory of its data:\n{said}");
 
     // The example schema is there; the data written now outlives a restart.
     let schema = "definition user {}\ndefinition note { relation reader: user\n permission read = reader }";
@@ -96,7 +96,7 @@ async fn a_development_cluster_serves_stops_and_keeps_its_data() {
         TcpListener::bind(ports.client(node)).expect("no node is left behind");
     }
 
-    // A node whose folder was removed comes back as another one, and leaves nobody behind that never answers.
+    // A node whose directory was removed comes back as another one, and leaves nobody behind that never answers.
     fs::remove_dir_all(home.path().join("dev/node-2")).unwrap();
     let again = Dev::start(home.path(), &ports, &[]).await;
     assert!(again.text().contains("Node 2 has lost its data"), "{}", again.text());
@@ -162,13 +162,13 @@ async fn a_start_that_was_interrupted_is_continued() {
     let _turn = turn().await;
     let home = TempDir::with_prefix_in("dev-", env!("CARGO_TARGET_TMPDIR")).unwrap();
     let ports = PortBlock::claim();
-    let folder = home.path().join("dev");
-    fs::create_dir(&folder).unwrap();
-    fs::write(folder.join("dev.json"), format!("{{\"nodes\":3,\"base_port\":{}}}", ports.first())).unwrap();
+    let directory = home.path().join("dev");
+    fs::create_dir(&directory).unwrap();
+    fs::write(directory.join("dev.json"), format!("{{\"nodes\":3,\"base_port\":{}}}", ports.first())).unwrap();
     // Forming a cluster ends with the feature level, to which this node does not come.
     let mut command = binary();
     command.args(["serve", "--client-listen", &ports.client(0), "--peer-listen", &ports.peer(0), "--data-dir"]);
-    command.arg(folder.join("node-1")).env("QUORATE_KEYS", DEV_KEY).env("QUORATE_MAX_FEATURE_LEVEL", "1");
+    command.arg(directory.join("node-1")).env("QUORATE_KEYS", DEV_KEY).env("QUORATE_MAX_FEATURE_LEVEL", "1");
     let process = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("the binary under test starts");
     let first = Dev { process, out: home.path().join("first.out") };
     let client = Client::with_key(&ports.client(0), Some(DEV_KEY));
@@ -202,15 +202,15 @@ async fn a_taken_port_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_folder_that_is_something_else_is_refused() {
+async fn a_directory_that_is_something_else_is_refused() {
     let _turn = turn().await;
     let home = TempDir::new().unwrap();
     let ports = PortBlock::claim();
     let file = home.path().join("file");
-    fs::write(&file, "not a folder").unwrap();
+    fs::write(&file, "not a directory").unwrap();
     let base = ports.first().to_string();
     let ran = run(&["dev", "--dir", file.to_str().unwrap(), "--base-port", &base], READY_LIMIT).await;
     assert!(ran.code.is_some_and(|code| code == 1 || code == 2), "{ran:?}");
     assert!(ran.err.contains(file.to_str().unwrap()), "it names the folder: {ran:?}");
-    assert_eq!(fs::read_to_string(&file).unwrap(), "not a folder", "and leaves it alone");
+    assert_eq!(fs::read_to_string(&file).unwrap(), "not a directory", "and leaves it alone");
 }

@@ -1,4 +1,4 @@
-//! Damage stays where it is: on the disk of one node, or in one folder of backups. And a backup that reports success can be
+//! Damage stays where it is: on the disk of one node, or in one directory of backups. And a backup that reports success can be
 //! restored, and is not older than it looks.
 
 use std::fs::{self, File};
@@ -19,16 +19,16 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("the test's folders have plain names")
 }
 
-/// All files and folders below a folder.
-fn tree(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+/// All files and directories below a directory.
+fn tree(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     entries.flat_map(|path| tree(&path).into_iter().chain([path])).collect()
 }
 
-/// The largest table file of relationships below a folder.
-fn largest_table(folder: &Path) -> PathBuf {
+/// The largest table file of relationships below a directory.
+fn largest_table(directory: &Path) -> PathBuf {
     let family = b"tuples_by_resource";
-    let tables = tree(folder).into_iter().filter_map(|path| {
+    let tables = tree(directory).into_iter().filter_map(|path| {
         let content = fs::read(&path).ok().filter(|_| path.extension().is_none_or(|ending| ending == "sst"))?;
         // The number that ends every table file.
         let is_table = content.ends_with(&0x88e2_41b7_85f4_cff7_u64.to_le_bytes());
@@ -91,12 +91,12 @@ async fn a_leader_with_a_damaged_file_hands_over_and_gives_it_to_nobody() {
         (cluster.leader().await == whole).then_some(()).ok_or("it leads")
     })
     .await;
-    let folder = home.path().join("second");
-    let ran = back_up(&cluster, damaged, &folder).await;
+    let directory = home.path().join("second");
+    let ran = back_up(&cluster, damaged, &directory).await;
     assert!(ran.code == Some(1) && ran.err.contains("damaged"), "{ran:?}");
     let both = [damaged, whole].map(|index| cluster.nodes[index].client_address.clone()).join(",");
     let ran =
-        run(&["backup", "create", "--to", text(&folder), "--endpoint", &both, "--key", KEY, "--json"], LIMIT).await;
+        run(&["backup", "create", "--to", text(&directory), "--endpoint", &both, "--key", KEY, "--json"], LIMIT).await;
     assert_eq!(ran.json()["node_id"], cluster.status(whole).await.node_id, "{ran:?}");
 
     eventually("the log that the absent node needs is purged", SETTLE_LIMIT, async || {
@@ -174,40 +174,43 @@ async fn damage_after_the_hash_is_found_by_whoever_gets_the_file() {
 async fn a_backup_does_not_share_the_damage_of_earlier_ones() {
     let cluster = Cluster::form(1).await;
     let home = tempfile::tempdir().unwrap();
-    let folder = home.path().join("backups");
+    let directory = home.path().join("backups");
     fill(&cluster.client(0)).await;
-    assert_eq!(back_up(&cluster, 0, &folder).await.code, Some(0));
-    let object = largest_table(&folder.join("objects"));
+    assert_eq!(back_up(&cluster, 0, &directory).await.code, Some(0));
+    let object = largest_table(&directory.join("objects"));
     flip(&object, 100);
     cluster.client(0).write([touch("document:more#viewer@user:tom")]).await.unwrap();
-    let ran = back_up(&cluster, 0, &folder).await;
+    let ran = back_up(&cluster, 0, &directory).await;
     assert!(ran.code == Some(0) && ran.err.contains("fetched again"), "{ran:?}");
 
-    // Both are whole now, and verifying them takes no right to write: not even the time of a folder changes.
+    // Both are whole now, and verifying them takes no right to write: not even the time of a directory changes.
     let times = || -> Vec<(PathBuf, SystemTime)> {
-        tree(&folder).into_iter().map(|path| (path.clone(), fs::metadata(path).unwrap().modified().unwrap())).collect()
+        tree(&directory)
+            .into_iter()
+            .map(|path| (path.clone(), fs::metadata(path).unwrap().modified().unwrap()))
+            .collect()
     };
     let before = times();
-    let reader = File::open(folder.join("quorate-backups")).unwrap();
+    let reader = File::open(directory.join("quorate-backups")).unwrap();
     reader.lock_shared().unwrap();
-    let ran = run(&["backup", "verify", text(&folder)], LIMIT).await;
+    let ran = run(&["backup", "verify", text(&directory)], LIMIT).await;
     assert!(ran.code == Some(0) && ran.out.lines().count() == 2, "{ran:?}");
     assert_eq!(times(), before);
-    assert_eq!(restore(&folder, &home.path().join("whole")).await.code, Some(0));
+    assert_eq!(restore(&directory, &home.path().join("whole")).await.code, Some(0));
 
     // As an earlier version made it of a damaged file: the hash is that of the damage.
     flip(&object, 100);
     let old = text(Path::new(object.file_name().unwrap()));
     let new = blake3::hash(&fs::read(&object).unwrap()).to_hex().to_string();
-    fs::create_dir_all(folder.join("objects").join(&new[..2])).unwrap();
-    fs::rename(&object, folder.join("objects").join(&new[..2]).join(&new)).unwrap();
-    for manifest in tree(&folder.join("backups")) {
+    fs::create_dir_all(directory.join("objects").join(&new[..2])).unwrap();
+    fs::rename(&object, directory.join("objects").join(&new[..2]).join(&new)).unwrap();
+    for manifest in tree(&directory.join("backups")) {
         let body = fs::read_to_string(&manifest).unwrap().split_once('\n').unwrap().1.replace(old, &new);
         fs::write(manifest, format!("quorate backup 1 blake3 {}\n{body}", blake3::hash(body.as_bytes()).to_hex()))
             .unwrap();
     }
     let data = home.path().join("damaged");
-    for ran in [restore(&folder, &data).await, run(&["backup", "verify", text(&folder)], LIMIT).await] {
+    for ran in [restore(&directory, &data).await, run(&["backup", "verify", text(&directory)], LIMIT).await] {
         assert!(ran.code == Some(1) && ran.err.contains("damaged") && ran.err.contains(".sst"), "{ran:?}");
     }
     assert!(!data.join("identity").exists());
@@ -217,30 +220,30 @@ async fn a_backup_does_not_share_the_damage_of_earlier_ones() {
 async fn a_node_that_is_cut_off_makes_a_backup_only_if_told_to_and_it_is_not_the_default() {
     let mut cluster = Cluster::form(3).await;
     let home = tempfile::tempdir().unwrap();
-    let folder = home.path().join("backups");
+    let directory = home.path().join("backups");
     let leader = cluster.leader().await;
     let behind = cluster.others(&[leader])[0];
     cluster.client(leader).write([touch("document:plan#viewer@user:tom")]).await.unwrap();
     cluster.assert_same_state().await;
     assert!(cluster.nodes[behind].stop().await.success());
     cluster.client(leader).write([delete("document:plan#viewer@user:tom")]).await.unwrap();
-    let current = back_up(&cluster, leader, &folder).await.json();
+    let current = back_up(&cluster, leader, &directory).await.json();
     for index in cluster.others(&[behind]) {
         cluster.nodes[index].kill();
     }
     cluster.nodes[behind].start().await;
 
-    let refused = back_up(&cluster, behind, &folder).await;
+    let refused = back_up(&cluster, behind, &directory).await;
     assert!(refused.code == Some(1) && refused.err.contains("--stale"), "{refused:?}");
-    let stale = run_at(&cluster, behind, &["backup", "create", "--to", text(&folder), "--stale", "--json"]).await;
+    let stale = run_at(&cluster, behind, &["backup", "create", "--to", text(&directory), "--stale", "--json"]).await;
     assert!(stale.json()["stale"] == true && current["stale"] == false, "{stale:?} {current}");
-    let listed = run(&["backup", "list", text(&folder), "--json"], LIMIT).await;
+    let listed = run(&["backup", "list", text(&directory), "--json"], LIMIT).await;
     let marks: Vec<Value> =
         listed.out.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["stale"].clone()).collect();
     assert_eq!(marks, [true, false], "{listed:?}");
-    assert_eq!(restore(&folder, &home.path().join("default")).await.json()["name"], current["name"]);
+    assert_eq!(restore(&directory, &home.path().join("default")).await.json()["name"], current["name"]);
     let index = stale.json()["index"].to_string();
     let data = home.path().join("named");
-    let ran = run(&["restore", "--from", text(&folder), "--data-dir", text(&data), "--at", &index], LIMIT).await;
+    let ran = run(&["restore", "--from", text(&directory), "--data-dir", text(&data), "--at", &index], LIMIT).await;
     assert!(ran.code == Some(0) && ran.err.contains("stale"), "{ran:?}");
 }

@@ -27,7 +27,7 @@ impl SmallDisks {
 
     /// A cluster with one for each node; `None` if this user cannot mount any.
     async fn cluster(size: usize) -> Option<(Cluster, Self)> {
-        let probe = tempfile::tempdir().expect("a folder");
+        let probe = tempfile::tempdir().expect("a directory");
         if !Self::default().mount(probe.path()) {
             say("SKIPPED a test of full disks: no file system can be mounted");
             return None;
@@ -60,8 +60,8 @@ async fn write_many(client: &Client, relation: &str, round: usize) -> Result<Zed
 }
 
 /// Takes up to `max_bytes` of the disk with `folder`.
-fn take_space(folder: &Path, max_bytes: usize) {
-    let mut file = File::create(folder.join("foreign")).expect("there is room for a name");
+fn take_space(directory: &Path, max_bytes: usize) {
+    let mut file = File::create(directory.join("foreign")).expect("there is room for a name");
     (0..max_bytes / 4096).take_while(|_| file.write_all(&[1; 4096]).is_ok()).for_each(drop);
 }
 

@@ -2,7 +2,7 @@
 
 use tonic::Code;
 
-use crate::harness::{Cluster, Load, SETTLE_LIMIT, copy_folder, eventually, fully, put_back, say, touch};
+use crate::harness::{Cluster, Load, SETTLE_LIMIT, copy_directory, eventually, fully, put_back, say, touch};
 
 /// Writers at each node.
 const WRITERS_EACH: usize = 2;
@@ -120,7 +120,7 @@ async fn a_node_that_lost_what_it_acknowledged_does_not_take_the_leader_along() 
     assert!(cluster.nodes[reverted].stop().await.success());
     let data = cluster.nodes[reverted].data.clone();
     let image = cluster.nodes[reverted].data.with_extension("image");
-    copy_folder(&data, &image);
+    copy_directory(&data, &image);
     assert_eq!(cluster.nodes[reverted].start().await, "member");
     cluster.client(leader).write([touch("document:plan#banned@user:tom")]).await.unwrap();
     let ban = cluster.assert_same_state().await;

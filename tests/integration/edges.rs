@@ -5,7 +5,7 @@ mod attributes;
 mod audit;
 mod awaited_nodes;
 mod ceiling;
-mod copied_folder;
+mod copied_directory;
 mod disconnected;
 mod downstream;
 mod floors;
@@ -50,8 +50,8 @@ async fn enforce(client: &Client, update: RelationshipUpdate) -> MetadataMap {
 }
 
 /// Writes a key file in `folder` by which [`KEY`] may follow an edge, and returns its path.
-fn key_file_for_followers(folder: &Path) -> String {
-    let file = folder.join("keys.toml");
+fn key_file_for_followers(directory: &Path) -> String {
+    let file = directory.join("keys.toml");
     let hash = blake3::hash(KEY.as_bytes()).to_hex();
     fs::write(&file, format!("[[key]]\nname = \"edges\"\nhash = \"{hash}\"\nscopes = [\"edge\", \"read\"]\n"))
         .expect("writable");

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::harness::wire::cluster::status_response::State;
 use crate::harness::{
-    Cluster, Fault, KEY, Ran, SETTLE_LIMIT, Settings, copy_folder, delete, eventually, fully, metric, minimize,
+    Cluster, Fault, KEY, Ran, SETTLE_LIMIT, Settings, copy_directory, delete, eventually, fully, metric, minimize,
     put_back, run, run_at, touch,
 };
 
@@ -26,10 +26,10 @@ async fn allows(cluster: &Cluster, index: usize, check: &str) -> bool {
     eventually("an answer", SETTLE_LIMIT, async || cluster.client(index).check(check, fully()).await).await.allowed
 }
 
-/// Prepares a node at other addresses with a copy of the folder of a stopped one. Returns its position.
+/// Prepares a node at other addresses with a copy of the directory of a stopped one. Returns its position.
 fn copy_of(cluster: &mut Cluster, original: usize) -> usize {
     let copy = cluster.prepare_one_more();
-    copy_folder(&cluster.nodes[original].data, &cluster.nodes[copy].data);
+    copy_directory(&cluster.nodes[original].data, &cluster.nodes[copy].data);
     copy
 }
 
@@ -38,7 +38,7 @@ async fn restart(cluster: &mut Cluster, index: usize) {
     assert_eq!(cluster.nodes[index].start().await, "member");
 }
 
-/// Makes a new cluster from the folder of a stopped node.
+/// Makes a new cluster from the directory of a stopped node.
 async fn recover(data: &Path, lineage: &str) -> Ran {
     run(&["recover", "--data-dir", data.to_str().unwrap(), "--abandon-cluster", lineage], SETTLE_LIMIT).await
 }
@@ -64,7 +64,7 @@ impl Revocation {
         let [witness, absent] = cluster.others(&[leader])[..] else { panic!("there are two followers") };
         assert!(cluster.nodes[witness].stop().await.success());
         let image = cluster.nodes[witness].data.with_extension("image");
-        copy_folder(&cluster.nodes[witness].data, &image);
+        copy_directory(&cluster.nodes[witness].data, &image);
         assert_eq!(cluster.nodes[witness].start().await, "member");
         assert!(allows(&cluster, witness, CHECK).await);
         assert!(cluster.nodes[absent].stop().await.success());
@@ -182,7 +182,7 @@ async fn an_original_that_returns_after_its_copy_took_over_is_the_copy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_folder_that_was_left_behind_never_advises_to_remove_the_member() {
+async fn a_directory_that_was_left_behind_never_advises_to_remove_the_member() {
     let mut cluster = Cluster::form(3).await;
     assert!(cluster.nodes[2].stop().await.success());
     let leader = cluster.leader_among(&[0, 1]).await;
@@ -206,7 +206,7 @@ async fn a_folder_that_was_left_behind_never_advises_to_remove_the_member() {
     assert_eq!(cluster.nodes[2].start().await, "member");
     is_copy(&cluster).await.unwrap();
 
-    // An operator who takes the new machine for lost learns what this folder lacks; and then the member returns.
+    // An operator who takes the new machine for lost learns what this directory lacks; and then the member returns.
     let lifted = run_at(&cluster, 2, &["cluster", "unfence", "--accept-risk"]).await;
     assert_eq!(lifted.code, Some(0), "{lifted:?}");
     assert!(fenced(&cluster, 2).await.contains("reset to an earlier state"));
@@ -304,7 +304,7 @@ async fn the_only_node_with_a_lost_write_keeps_it() {
 
     assert_eq!(cluster.nodes[leader].start().await, "member");
     let warning = fenced(&cluster, leader).await;
-    assert!(warning.contains("Keep its data folder") && !warning.contains("cluster remove"), "{warning}");
+    assert!(warning.contains("Keep its data directory") && !warning.contains("cluster remove"), "{warning}");
     for node in &mut cluster.nodes {
         node.kill();
     }
@@ -383,7 +383,7 @@ async fn the_followers_remember_enough_to_fence_an_old_image_of_their_leader() {
     let leader = cluster.leader().await;
     let image = cluster.nodes[leader].data.with_extension("image");
     cluster.nodes[leader].inflict(Fault::Pause);
-    copy_folder(&cluster.nodes[leader].data, &image);
+    copy_directory(&cluster.nodes[leader].data, &image);
     cluster.nodes[leader].inflict(Fault::Resume);
     eventually("a write", SETTLE_LIMIT, async || cluster.client(leader).write([delete(GRANT)]).await).await;
     cluster.assert_same_state().await;
@@ -439,7 +439,7 @@ async fn a_log_without_its_synced_end_starts_no_node_but_can_be_recovered() {
     let shown = run(&["recover", "--data-dir", data.to_str().unwrap()], SETTLE_LIMIT).await;
     assert!(shown.code == Some(2) && shown.out.contains("may be missing"), "{shown:?}");
     cluster.nodes[0].spawn();
-    assert!(!cluster.nodes[0].ended().await.success(), "a look at the folder does not make it whole");
+    assert!(!cluster.nodes[0].ended().await.success(), "a look at the directory does not make it whole");
     assert!(cluster.nodes[0].log().contains("quorate recover"));
     let recovered = recover(&data, &lineage).await;
     assert_eq!(recovered.code, Some(0), "{recovered:?}");

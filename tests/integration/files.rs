@@ -19,9 +19,9 @@ const FAILED: Option<i32> = Some(1);
 const USAGE: Option<i32> = Some(2);
 const LIMIT: Duration = Duration::from_secs(60);
 
-struct Folder(TempDir);
+struct Directory(TempDir);
 
-impl Folder {
+impl Directory {
     fn new() -> Self {
         Self(TempDir::new().unwrap())
     }
@@ -41,8 +41,8 @@ async fn documents(client: &Client) -> Vec<String> {
 
 /// Gives `input` to a command.
 async fn pipe(cluster: &Cluster, args: &[&str], input: &str) -> Ran {
-    let folder = Folder::new();
-    let file = fs::File::open(folder.file("input", input)).unwrap();
+    let directory = Directory::new();
+    let file = fs::File::open(directory.file("input", input)).unwrap();
     let mut command = binary();
     command.args(args).args(["--endpoint", &cluster.nodes[0].client_address, "--key", KEY]).stdin(Stdio::from(file));
     run_command(command, LIMIT).await
@@ -51,7 +51,7 @@ async fn pipe(cluster: &Cluster, args: &[&str], input: &str) -> Ran {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_schema_is_never_replaced_by_nothing_unless_that_is_asked_for() {
     let cluster = Cluster::form(1).await;
-    let folder = Folder::new();
+    let directory = Directory::new();
     let write = ["schema", "write", "-"];
     for nothing in ["", "\u{feff}\r\n", "// made by a program that failed\n"] {
         let refused = pipe(&cluster, &write, nothing).await;
@@ -66,12 +66,12 @@ async fn a_schema_is_never_replaced_by_nothing_unless_that_is_asked_for() {
     // From PowerShell, where a file that was written by `>` is in UTF-16.
     let text = "\u{feff}definition user {}\r\n\r\ndefinition document {\r\n  relation viewer: user\r\n}\r\n";
     let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let written = run_at(&cluster, 0, &["schema", "write", &folder.file("schema.zed", wide)]).await;
+    let written = run_at(&cluster, 0, &["schema", "write", &directory.file("schema.zed", wide)]).await;
     assert_eq!(written.code, DONE, "{written:?}");
     assert!(
         run_at(&cluster, 0, &["schema", "read"]).await.out.starts_with("definition user {}\n\ndefinition document")
     );
-    let other = folder.file("perms.yaml", "# tests\nschema: |-\n  definition user {}\n");
+    let other = directory.file("perms.yaml", "# tests\nschema: |-\n  definition user {}\n");
     let refused = run_at(&cluster, 0, &["schema", "write", &other]).await;
     assert_eq!(refused.code, USAGE, "{refused:?}");
     assert!(refused.err.contains("is a validation file") && refused.err.contains("quorate validate"), "{refused:?}");
@@ -83,15 +83,15 @@ async fn a_schema_is_never_replaced_by_nothing_unless_that_is_asked_for() {
 async fn what_is_read_in_any_form_can_be_imported() {
     let cluster = Cluster::form(1).await;
     let client = cluster.client(0);
-    let folder = Folder::new();
+    let directory = Directory::new();
     let expected = ["document:1#viewer@user:ada", "document:2#owner@user:emil", "document:2#viewer@group:eng#member"];
     let lines = expected.join("\n");
     let import = async |args: &[&str]| run_at(&cluster, 0, &[&["relationship", "import"], args].concat()).await;
-    assert_eq!(import(&[&folder.file("list.txt", &lines)]).await.code, DONE);
+    assert_eq!(import(&[&directory.file("list.txt", &lines)]).await.code, DONE);
     let read = ["relationship", "read", "--resource-type", "document", "--consistency", "full"];
     let as_lines = run_at(&cluster, 0, &read).await.out;
     let as_json = run_at(&cluster, 0, &[&read[..], &["--json"]].concat()).await.out;
-    let backup = folder.0.path().join("all.zedbackup").display().to_string();
+    let backup = directory.0.path().join("all.zedbackup").display().to_string();
     assert_eq!(run_at(&cluster, 0, &["migrate", "to-backup", &backup]).await.code, DONE);
     let piped = run_at(&cluster, 0, &["migrate", "to-backup", "-"]).await;
     assert!(piped.code == USAGE && piped.err.contains("standard output"), "no file of this name: {piped:?}");
@@ -99,12 +99,12 @@ async fn what_is_read_in_any_form_can_be_imported() {
                  document;1;viewer;user;ada;\ndocument;2;owner;user;emil;\n;;;;;\ndocument;2;viewer;group;eng;member\n";
     let yaml = format!("schema: ''\nrelationships: |-\n  {}\nassertions: {{}}\n", lines.replace('\n', "\n  "));
     for file in [
-        folder.file("lines", as_lines),
-        folder.file("spaces", lines.replace(['#', '@'], " ").replace("eng member", "eng#member")),
-        folder.file("json", as_json),
-        folder.file("readers.csv", table),
-        folder.file("perms.yaml", yaml),
-        folder.file("mac.txt", format!("// readers\r{}", lines.replace('\n', "\r"))),
+        directory.file("lines", as_lines),
+        directory.file("spaces", lines.replace(['#', '@'], " ").replace("eng member", "eng#member")),
+        directory.file("json", as_json),
+        directory.file("readers.csv", table),
+        directory.file("perms.yaml", yaml),
+        directory.file("mac.txt", format!("// readers\r{}", lines.replace('\n', "\r"))),
         backup,
     ] {
         let deleted = run_at(&cluster, 0, &["relationship", "delete", expected[0], expected[1], expected[2]]).await;
@@ -113,22 +113,22 @@ async fn what_is_read_in_any_form_can_be_imported() {
         assert_eq!(ran.code, DONE, "{file}: {ran:?}");
         assert_eq!(documents(&client).await, expected, "{file}");
     }
-    let schema = folder.file("schema.txt", "definition user {}");
+    let schema = directory.file("schema.txt", "definition user {}");
     let refused = import(&[&schema]).await;
     assert!(refused.code == USAGE && refused.err.contains("quorate schema write"), "{refused:?}");
-    let nothing = import(&[&folder.file("empty", "")]).await;
+    let nothing = import(&[&directory.file("empty", "")]).await;
     assert!(nothing.code == DONE && nothing.err.contains("there are no relationships"), "{nothing:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_line_is_named_and_what_precedes_it_is_in() {
     let cluster = Cluster::form(1).await;
-    let folder = Folder::new();
+    let directory = Directory::new();
     let line = |n: u32| match n {
         1234 => "document:1234#viewer@document:1\n".to_owned(),
         n => format!("document:{n}#viewer@user:ada\n"),
     };
-    let file = folder.file("list.txt", (1..=2500).map(line).collect::<String>());
+    let file = directory.file("list.txt", (1..=2500).map(line).collect::<String>());
     let import = async |args: &[&str]| run_at(&cluster, 0, &[&["relationship", "import", &file], args].concat()).await;
     let wrong = import(&["--batch", "500", "--in-flight", "1"]).await;
     assert_eq!(wrong.code, FAILED, "{wrong:?}");
@@ -137,7 +137,7 @@ async fn a_wrong_line_is_named_and_what_precedes_it_is_in() {
     assert_eq!(documents(&cluster.client(0)).await.len(), 1233);
     assert_eq!(import(&["--skip", "1234"]).await.code, DONE);
     assert_eq!(documents(&cluster.client(0)).await.len(), 2499);
-    let quoted = folder.file("quoted.txt", "document:1#viewer@user:\u{201c}ada\u{201d}\n");
+    let quoted = directory.file("quoted.txt", "document:1#viewer@user:\u{201c}ada\u{201d}\n");
     let quoted = run_at(&cluster, 0, &["relationship", "import", &quoted]).await;
     assert!(
         quoted.err.starts_with("error: line 1: object id") && quoted.err.contains("type a plain one"),
@@ -179,10 +179,10 @@ async fn an_import_that_is_interrupted_says_how_to_go_on() {
 async fn a_backup_that_is_interrupted_says_how_to_go_on() {
     // It takes connections and answers nothing, as a node that reads all it has before it begins.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let folder = Folder::new();
+    let directory = Directory::new();
     let mut command = binary();
     command.args(["backup", "create", "--endpoint", &silent.local_addr().unwrap().to_string(), "--key", KEY]);
-    command.arg("--to").arg(folder.0.path().join("backups")).stderr(Stdio::piped());
+    command.arg("--to").arg(directory.0.path().join("backups")).stderr(Stdio::piped());
     let child = command.spawn().unwrap();
     let connection = tokio::task::spawn_blocking(move || silent.accept()).await.unwrap().unwrap();
     kill(Pid::from_raw(i32::try_from(child.id()).unwrap()), Signal::SIGINT).unwrap();

@@ -104,7 +104,7 @@ async fn a_ban_that_would_be_lost_on_its_way_to_the_table_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_and_floors_count_for_the_parents_that_a_filter_lists() {
-    let home = TempDir::new().expect("a folder");
+    let home = TempDir::new().expect("a directory");
     let (file, log) = (home.path().join("keys.toml"), home.path().join("audit.log"));
     let documents = create(&file, "docs --scope read --only-type document").await;
     let writer = create(&file, "writer --scope write").await;
@@ -135,7 +135,7 @@ async fn keys_and_floors_count_for_the_parents_that_a_filter_lists() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn under_a_rollout_by_resource_a_row_must_pass_both_versions() {
     let cluster = cluster(Vec::new()).await;
-    let home = TempDir::new().expect("a folder");
+    let home = TempDir::new().expect("a directory");
     let file = home.path().join("next.zed");
     std::fs::write(&file, SCHEMA.replace("owner + parent->viewer", "owner")).expect("writable");
     let kept: Value =

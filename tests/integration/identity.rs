@@ -174,7 +174,7 @@ async fn a_member_that_could_not_be_started_is_started_by_the_next_join() {
     let mut cluster = Cluster::form(1).await;
     let late = cluster.prepare_one_more();
     assert_eq!(cluster.nodes[late].start().await, "waiting");
-    // In the way of the folder for snapshots, which is needed from the start.
+    // In the way of the directory for snapshots, which is needed from the start.
     let data = cluster.nodes[late].data.clone();
     let peers = vec![cluster.nodes[0].peer_address.clone()];
     fs::write(data.join("snapshots"), "").unwrap();

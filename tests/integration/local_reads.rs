@@ -138,8 +138,8 @@ async fn content_change_check(client: &Client) -> Result<(), Status> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_holder_answers_without_the_leader_for_one_lease_and_no_longer() {
-    let folder = tempfile::tempdir().unwrap();
-    let audit_file = folder.path().join("audit.log");
+    let directory = tempfile::tempdir().unwrap();
+    let audit_file = directory.path().join("audit.log");
     let audited = |index, node: &mut Node| {
         node.flags.extend((index == 0).then(|| format!("--audit-file={}", audit_file.display())));
     };

@@ -19,7 +19,7 @@ use tokio::process::{Child, Command};
 
 use crate::harness::wire::authzed::{LookupResourcesRequest, RelationshipUpdate};
 use crate::harness::{
-    Cluster, KEY, Postgres, Ran, SETTLE_LIMIT, Settings, binary, copy_folder, delete, eventually, exchange, filter,
+    Cluster, KEY, Postgres, Ran, SETTLE_LIMIT, Settings, binary, copy_directory, delete, eventually, exchange, filter,
     fully, put_back, run_at, run_command, say, seed, touch,
 };
 
@@ -407,7 +407,7 @@ async fn an_output_begins_anew_if_the_volumes_of_all_nodes_went_back() {
         assert!(begins_anew(&bench, to).await);
     }
     bench.cluster.nodes[0].stop().await;
-    copy_folder(&bench.cluster.nodes[0].data, &image);
+    copy_directory(&bench.cluster.nodes[0].data, &image);
     bench.cluster.nodes[0].start().await;
     bench.cluster.leader().await;
     fill(&bench, "lost", 5).await;

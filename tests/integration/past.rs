@@ -54,22 +54,22 @@ async fn moment() -> String {
     jiff::Timestamp::from_millisecond(now).unwrap().to_string()
 }
 
-async fn write_schema(cluster: &Cluster, folder: &Path) {
-    std::fs::write(folder.join("schema.zed"), SCHEMA).unwrap();
-    done(cluster, KEY, &format!("schema write {}/schema.zed", folder.display())).await;
+async fn write_schema(cluster: &Cluster, directory: &Path) {
+    std::fs::write(directory.join("schema.zed"), SCHEMA).unwrap();
+    done(cluster, KEY, &format!("schema write {}/schema.zed", directory.display())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_auditor_learns_who_could_approve_and_who_let_them() {
-    let folder = tempfile::tempdir().unwrap();
-    let keys = folder.path().join("keys.toml");
-    let backups = folder.path().join("backups").display().to_string();
+    let directory = tempfile::tempdir().unwrap();
+    let keys = directory.path().join("keys.toml");
+    let backups = directory.path().join("backups").display().to_string();
     let hr = &create_key(&keys, "hr", "write").await;
     let reader = &create_key(&keys, "reader", "read").await;
     let auditor = &create_key(&keys, "auditor", "audit").await;
     let flags = vec!["--key-file".to_owned(), keys.display().to_string()];
     let cluster = &Cluster::form_with(1, Settings { gateway: true, flags, ..Settings::default() }).await;
-    write_schema(cluster, folder.path()).await;
+    write_schema(cluster, directory.path()).await;
     done(cluster, KEY, "floor set payment=fully-consistent").await;
     done(cluster, hr, "relationship touch group:finance#member@user:ada --reason Zoë,100%").await;
     let rights = "payment:5#approver@group:finance#member payment:5#viewer@user:* payment:5#banned@user:eve";
@@ -153,10 +153,10 @@ definition payment {
     relation bank: bank
     permission approve = approver - banned - bank->barred
 }";
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let cluster = &Cluster::form(1).await;
-    std::fs::write(folder.path().join("schema.zed"), SCHEMA).unwrap();
-    done(cluster, KEY, &format!("schema write {}/schema.zed", folder.path().display())).await;
+    std::fs::write(directory.path().join("schema.zed"), SCHEMA).unwrap();
+    done(cluster, KEY, &format!("schema write {}/schema.zed", directory.path().display())).await;
     let kept = "payment:5#banned@group:left#member bank:b#barred@user:dan payment:5#approver@user:fay";
     let deleted = [
         ("ann", "payment:5#banned@user:ann"),
@@ -204,11 +204,11 @@ definition payment {
     attribute frozen: bool
     permission approve = approver - banned - subject.blocked - among("payments", subject.barred_from) - frozen
 }"#;
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let settings = Settings { flags: vec!["--history-expired-grace-ms=1000".into()], ..Settings::default() };
     let cluster = &Cluster::form_with(1, settings).await;
-    std::fs::write(folder.path().join("schema.zed"), SCHEMA).unwrap();
-    done(cluster, KEY, &format!("schema write {}/schema.zed", folder.path().display())).await;
+    std::fs::write(directory.path().join("schema.zed"), SCHEMA).unwrap();
+    done(cluster, KEY, &format!("schema write {}/schema.zed", directory.path().display())).await;
     let after = |seconds| format!("[expiration:{:.0}]", jiff::Timestamp::now() + Duration::from_secs(seconds));
     let (soon, tomorrow) = (after(3), after(86_400));
     // Each write has the reason `-`, but for those that a review must name.
@@ -256,13 +256,13 @@ definition payment {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_review_names_whoever_lifted_or_shortened_a_suspension() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("keys.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("keys.toml");
     let (desk, reader) = (create_key(&file, "desk", "suspend").await, create_key(&file, "reader", "read").await);
     let settings = Settings { flags: vec![format!("--key-file={}", file.display())], ..Settings::default() };
     let cluster = &Cluster::form_with(1, settings).await;
-    std::fs::write(folder.path().join("schema.zed"), SCHEMA).unwrap();
-    done(cluster, KEY, &format!("schema write {}/schema.zed", folder.path().display())).await;
+    std::fs::write(directory.path().join("schema.zed"), SCHEMA).unwrap();
+    done(cluster, KEY, &format!("schema write {}/schema.zed", directory.path().display())).await;
     let grants = ["ann", "bob", "cat", "dan"].map(|who| format!("payment:5#approver@user:{who}")).join(" ");
     done(cluster, KEY, &format!("relationship touch {grants}")).await;
     for (key, line) in [
@@ -297,10 +297,10 @@ async fn a_review_names_whoever_lifted_or_shortened_a_suspension() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_outlive_history_and_older_writes_have_none() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let settings = Settings { history: Some((1_000, 1)), ..Settings::default() };
     let mut cluster = Cluster::form_each(1, settings, |_, node| node.max_level = Some(8)).await;
-    write_schema(&cluster, folder.path()).await;
+    write_schema(&cluster, directory.path()).await;
     done(&cluster, KEY, "relationship touch payment:5#approver@user:ada").await;
     let at_level_8 = moment().await;
     for line in [
@@ -340,14 +340,14 @@ async fn records_outlive_history_and_older_writes_have_none() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deletion_and_an_import_are_taken_back_by_the_command_that_they_print() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let cluster = &Cluster::form(1).await;
-    write_schema(cluster, folder.path()).await;
+    write_schema(cluster, directory.path()).await;
     let all = async || done(cluster, KEY, "relationship read --all --consistency full").await.out;
     let undo_of =
         |ran: &Ran| ran.err.split_once("to undo: quorate ").unwrap_or_else(|| panic!("{ran:?}")).1.trim().to_owned();
     done(cluster, KEY, "relationship touch payment:3#approver@user:ada").await;
-    let file = folder.path().join("rights.txt");
+    let file = directory.path().join("rights.txt");
     std::fs::write(&file, (0..7).map(|n| format!("payment:{n}#approver@user:ada\n")).collect::<Vec<_>>().concat())
         .unwrap();
     let imported = done(cluster, KEY, &format!("relationship import {} --batch 2", file.display())).await;

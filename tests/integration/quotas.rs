@@ -40,8 +40,8 @@ fn refused(status: &Status, reason: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_with_a_rate_is_told_when_to_come_again() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("keys.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("keys.toml");
     let bounded = create(&file, "bounded", &["--rate", "2", "--burst", "5"]).await;
     let free = create(&file, "free", &[]).await;
     let cluster = Cluster::form_with(1, settings(&["--key-file", &file.display().to_string()])).await;
@@ -104,8 +104,8 @@ async fn a_key_with_a_rate_is_told_when_to_come_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_and_watches_at_the_same_time_are_bounded() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("keys.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("keys.toml");
     let bounded = create(&file, "bounded", &["--concurrent", "1"]).await;
     let flags = ["--key-file", &file.display().to_string(), "--watches", "3", "--concurrent-requests", "2"];
     let cluster = Cluster::form_with(1, settings(&flags)).await;

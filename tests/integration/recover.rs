@@ -9,7 +9,7 @@ use tonic::Code;
 use crate::harness::wire::authzed::ZedToken;
 use crate::harness::wire::cluster::status_response::State;
 use crate::harness::{
-    Cluster, Load, Ran, SETTLE_LIMIT, at_least, binary, copy_folder, create, eventually, exactly, filter, fully,
+    Cluster, Load, Ran, SETTLE_LIMIT, at_least, binary, copy_directory, create, eventually, exactly, filter, fully,
     reason_of, run_command, touch,
 };
 
@@ -42,7 +42,7 @@ async fn one_node_of_three_goes_on_as_a_new_cluster() {
         cluster.nodes[index].kill();
     }
     let kept = cluster.nodes[returning].data.with_extension("kept");
-    copy_folder(&cluster.nodes[returning].data, &kept);
+    copy_directory(&cluster.nodes[returning].data, &kept);
     for index in [returning, gone] {
         fs::remove_dir_all(&cluster.nodes[index].data).unwrap();
     }
@@ -100,7 +100,7 @@ async fn one_node_of_three_goes_on_as_a_new_cluster() {
     client.write([touch("document:undisturbed#viewer@user:tom")]).await.unwrap();
     cluster.nodes[returning].kill();
 
-    // Others come in with empty folders.
+    // Others come in with empty directories.
     for index in [returning, gone] {
         if index == gone {
             fs::create_dir_all(&cluster.nodes[index].data).unwrap();
@@ -135,7 +135,7 @@ async fn a_recovery_that_was_cut_short_is_finished_by_the_next_start() {
     }
     let data = cluster.nodes[0].data.clone();
     let untouched = data.with_extension("untouched");
-    copy_folder(&data, &untouched);
+    copy_directory(&data, &untouched);
     let done = recover(&data, &["--abandon-cluster", &lineage, "--json"]).await;
     assert_eq!(done.code, Some(0), "{done:?}");
     let founded = done.json()["founded"].as_str().expect("it says so").to_owned();
@@ -168,7 +168,7 @@ async fn a_recovery_that_was_cut_short_is_finished_by_the_next_start() {
 
 fn copy_any(from: &Path, to: &Path) {
     if from.is_dir() {
-        copy_folder(from, to);
+        copy_directory(from, to);
     } else {
         fs::copy(from, to).expect("the test's folder is writable");
     }

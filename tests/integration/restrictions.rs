@@ -32,17 +32,17 @@ definition receipt {
     permission view = payment->approver
 }";
 
-/// A cluster of one node with [`SCHEMA`], and a folder for files.
+/// A cluster of one node with [`SCHEMA`], and a directory for files.
 struct Site {
     cluster: Cluster,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Site {
     /// Each of `keys` is the arguments of `key create`; they are returned in this order.
     async fn start(keys: &[&str]) -> (Self, Vec<String>) {
-        let folder = TempDir::new().unwrap();
-        let file = folder.path().join("keys.toml").display().to_string();
+        let directory = TempDir::new().unwrap();
+        let file = directory.path().join("keys.toml").display().to_string();
         let mut created = Vec::new();
         for key in keys {
             let line = format!("key create {key} --append-to {file}");
@@ -51,18 +51,18 @@ impl Site {
             created.push(ran.out.trim().to_owned());
         }
         let flags = if keys.is_empty() { Vec::new() } else { vec!["--key-file".to_owned(), file] };
-        let site = Self { cluster: Cluster::form_with(1, Settings { flags, ..Settings::default() }).await, folder };
+        let site = Self { cluster: Cluster::form_with(1, Settings { flags, ..Settings::default() }).await, directory };
         std::fs::write(site.path("schema.zed"), SCHEMA).unwrap();
         site.done(&format!("schema write {}", site.path("schema.zed"))).await;
         (site, created)
     }
 
     async fn beside(&self) -> Self {
-        Self { cluster: Cluster::form_beside(&self.cluster, 1).await, folder: TempDir::new().unwrap() }
+        Self { cluster: Cluster::form_beside(&self.cluster, 1).await, directory: TempDir::new().unwrap() }
     }
 
     fn path(&self, name: &str) -> String {
-        self.folder.path().join(name).display().to_string()
+        self.directory.path().join(name).display().to_string()
     }
 
     fn address(&self) -> &str {
@@ -149,7 +149,7 @@ async fn two_undos_bring_no_grant_back() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_undo_without_traces_warns() {
     let cluster = Cluster::form_each(1, Settings::default(), |_, node| node.max_level = Some(9)).await;
-    let site = Site { cluster, folder: TempDir::new().unwrap() };
+    let site = Site { cluster, directory: TempDir::new().unwrap() };
     site.done("relationship touch document:1#viewer@user:tom").await;
     let accident = site.zookie("relationship delete document:1#viewer@user:tom").await;
     let undone = site.done(&format!("relationship undo {accident} --yes")).await;

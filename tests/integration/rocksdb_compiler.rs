@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
-/// A folder like that of RocksDB's crate, whose list of sources has two files, which make one unit.
+/// A directory like that of RocksDB's crate, whose list of sources has two files, which make one unit.
 struct Crate {
     home: TempDir,
     optimisation: &'static str,

@@ -37,10 +37,10 @@ type doc
     define view: [user] but not blocked
 ";
 
-/// A folder for the files of one test.
-struct Folder(TempDir);
+/// A directory for the files of one test.
+struct Directory(TempDir);
 
-impl Folder {
+impl Directory {
     fn new() -> Self {
         Self(TempDir::new().expect("there is room"))
     }
@@ -74,9 +74,9 @@ fn compared<'a>(document: &'a Value, name: &str) -> &'a Value {
 
 #[tokio::test]
 async fn two_files_are_compared_for_all_data_without_a_cluster() {
-    let folder = Folder::new();
+    let directory = Directory::new();
     let wider = with_view("viewer + parent->view");
-    let ran = folder.diff(OLD, &wider, &[]).await;
+    let ran = directory.diff(OLD, &wider, &[]).await;
     let lines: Vec<&str> = ran.out.lines().collect();
     let beginnings = [
         "~ permission document#view: `viewer` → `viewer + parent->view`",
@@ -94,21 +94,21 @@ async fn two_files_are_compared_for_all_data_without_a_cluster() {
     assert_eq!((ran.code, lines.len()), (Some(0), beginnings.len()), "{ran:#?}");
     assert!(lines.iter().zip(beginnings).all(|(line, beginning)| line.starts_with(beginning)), "{ran:#?}");
 
-    let document = folder.diff(OLD, &wider, &["--json"]).await.json();
+    let document = directory.diff(OLD, &wider, &["--json"]).await.json();
     let print = compared(&document, "document#print");
     assert_eq!((&print["gains"]["answer"], &print["losses"]["answer"]), (&json!("example"), &json!("proved")));
     assert_eq!(
         (&document["changes"][0]["name"], &document["comparison"]["no_gains"]),
         (&json!("document#view"), &json!(false))
     );
-    assert_eq!(folder.diff(OLD, OLD, &[]).await.out, "no changes\n");
-    let ran = folder.diff(OLD, OLD, &["--same", "--except", "document#veiw"]).await;
+    assert_eq!(directory.diff(OLD, OLD, &[]).await.out, "no changes\n");
+    let ran = directory.diff(OLD, OLD, &["--same", "--except", "document#veiw"]).await;
     assert!(ran.out.ends_with("veiw (proved)\n") && ran.err.contains("document#veiw is not needed"), "{ran:#?}");
 }
 
 #[tokio::test]
 async fn an_option_fails_the_comparison_unless_its_claim_is_proved() {
-    let folder = Folder::new();
+    let directory = Directory::new();
     let caveat = |limit: u8| {
         format!("caveat late(hour int) {{ hour > {limit} }}\n{}", OLD.replace("banned: user", "banned: user with late"))
     };
@@ -131,25 +131,25 @@ async fn an_option_fails_the_comparison_unless_its_claim_is_proved() {
         (OLD, OLD, &["--except", "document#view"], 2),
     ];
     for (old, new, options, code) in cases {
-        let ran = folder.diff(old, new, options).await;
+        let ran = directory.diff(old, new, options).await;
         assert!(ran.code == Some(code) && ran.err.contains("not proved") == (code == 1), "{options:?} {new}: {ran:#?}");
     }
-    let ran = folder.diff(&caveat(20), &caveat(22), &["--json", "--same"]).await;
+    let ran = directory.diff(&caveat(20), &caveat(22), &["--json", "--same"]).await;
     assert!(ran.err.contains(r#""code":"NOT_PROVED""#), "{ran:#?}");
     assert_eq!(compared(&ran.json(), "document#print")["gains"]["reason"], "CHANGED_CAVEAT");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_that_requires_a_proof_replaces_only_the_version_that_it_was_compared_with() {
-    let folder = Folder::new();
-    let keys = folder.0.path().join("keys.toml").display().to_string();
+    let directory = Directory::new();
+    let keys = directory.0.path().join("keys.toml").display().to_string();
     let created = run(&["key", "create", "planner", "--scope", "schema", "--append-to", &keys], LIMIT).await;
     assert_eq!(created.code, Some(0), "{created:?}");
     let cluster =
         Cluster::form_with(1, Settings { flags: vec!["--key-file".to_owned(), keys], ..Settings::default() }).await;
     let at = async |line: &str| run_at(&cluster, 0, &line.split(' ').collect::<Vec<_>>()).await;
-    let narrower = folder.file("narrower.zed", &SCHEMA.replace("viewer + owner - banned", "owner - banned"));
-    let wider = folder.file("wider.zed", SCHEMA);
+    let narrower = directory.file("narrower.zed", &SCHEMA.replace("viewer + owner - banned", "owner - banned"));
+    let wider = directory.file("wider.zed", SCHEMA);
 
     let written = at(&format!("schema write {narrower} --no-gains --json")).await.json();
     assert_eq!((&written["comparison"]["no_gains"], written["zookie"].is_string()), (&json!(true), true), "{written}");
@@ -200,8 +200,8 @@ async fn a_write_that_requires_a_proof_replaces_only_the_version_that_it_was_com
     assert_eq!(as_planner(&["--no-gains"]).await.code, Some(1));
 
     assert_eq!(at("store create wiki --language openfga").await.code, Some(0));
-    let model = folder.file("model.fga", MODEL);
-    let fewer_bans = folder.file("fewer.fga", &MODEL.replace("[user, team#member]", "[user]"));
+    let model = directory.file("model.fga", MODEL);
+    let fewer_bans = directory.file("fewer.fga", &MODEL.replace("[user, team#member]", "[user]"));
     for (file, options, code) in [
         (&model, "--no-gains", 1),
         (&model, "--no-gains --except team#member,doc#blocked,doc#view", 0),
@@ -219,19 +219,19 @@ async fn the_invariants_of_the_readme_are_proved() {
         let after = include_str!("../../README.md").split(&format!("```{language}\n")).nth(1);
         after.and_then(|rest| rest.split("```").next()).expect(language)
     };
-    let folder = Folder::new();
+    let directory = Directory::new();
     let promises = block("yaml");
-    folder.file("schema.zed", block("zed"));
-    let ran = folder.validate("promises.yaml", promises).await;
+    directory.file("schema.zed", block("zed"));
+    let ran = directory.validate("promises.yaml", promises).await;
     assert!(ran.code == Some(0) && ran.out.ends_with(", 2 invariants proved)\n") && ran.err.is_empty(), "{ran:#?}");
 
     // If a ban does not stop an owner from editing, both fail, and what is printed runs as a test.
-    folder.file("schema.zed", &block("zed").replace("(owner + parent->edit) - banned", "owner + parent->edit"));
-    let ran = folder.validate("promises.yaml", promises).await;
+    directory.file("schema.zed", &block("zed").replace("(owner + parent->edit) - banned", "owner + parent->edit"));
+    let ran = directory.validate("promises.yaml", promises).await;
     assert_eq!((ran.code, ran.out.matches("does not hold, for example").count()), (Some(1), 2), "{ran:#?}");
     let test: Vec<&str> = ran.out.lines().skip(1).map_while(|line| line.strip_prefix("  ")).collect();
     assert_eq!(test.iter().filter(|line| line.starts_with("  document:")).count(), 2, "{ran:#?}");
-    let ran = folder.validate("pasted.yaml", &format!("schemaFile: schema.zed\n{}", test.join("\n"))).await;
+    let ran = directory.validate("pasted.yaml", &format!("schemaFile: schema.zed\n{}", test.join("\n"))).await;
     assert!(ran.code == Some(0) && ran.out.contains("ok (2 assertions"), "{ran:#?}");
 }
 
@@ -261,8 +261,8 @@ definition club {
         ":14: schema, column 3: nobody can have `club#never`",
         ":15: schema, column 30: `owner & member` in `club#idle` never matters",
     ];
-    let folder = Folder::new();
-    let file = folder.file("club.zed", schema);
+    let directory = Directory::new();
+    let file = directory.file("club.zed", schema);
     let server = Server::start(&[]);
     for command in
         [&["validate", &file][..], &["schema", "write", &file, "--endpoint", &server.address, "--key", "any"]]
@@ -277,11 +277,11 @@ definition club {
 
 #[tokio::test]
 async fn a_failed_assertion_shows_the_ban_that_decided_it() {
-    let folder = Folder::new();
-    folder.file("schema.zed", OLD);
+    let directory = Directory::new();
+    directory.file("schema.zed", OLD);
     let text = "schemaFile: schema.zed\nrelationships: |-\n  document:a#viewer@user:ann\n  document:a#banned@user:ann\n  \
                 document:b#banned@user:ann\nassertions:\n  assertTrue: [document:a#print@user:ann]";
-    let ran = folder.validate("tests.yaml", text).await;
+    let ran = directory.validate("tests.yaml", text).await;
     assert!(ran.code == Some(1) && ran.out.contains("expected allowed, found denied\n  decided by\n"), "{ran:#?}");
     assert!(ran.out.contains("\n    document:a#banned@user:ann\n") && !ran.out.contains("document:b"), "{ran:#?}");
 }
@@ -328,7 +328,7 @@ async fn a_node_judges_compares_and_explains_what_it_is_sent() {
 
 #[tokio::test]
 async fn an_example_for_a_userset_does_not_hide_that_users_may_gain() {
-    let folder = Folder::new();
+    let directory = Directory::new();
     for caveat in [
         r#"fits(mail string) { mail.matches("^[a-z]+@example[.]org$") }"#,
         r#"fits(claims map<any>) { claims.role == "admin" && claims.level > 3 }"#,
@@ -337,8 +337,8 @@ async fn an_example_for_a_userset_does_not_hide_that_users_may_gain() {
             "caveat {caveat}\ndefinition user {{}}
             definition doc {{ relation guest: user with fits; relation owner: user; permission view = owner }}"
         );
-        let new = folder.file("new.zed", &old.replace("= owner", "= owner + guest"));
-        let ran = run(&["schema", "diff", &folder.file("old.zed", &old), &new], LIMIT).await;
+        let new = directory.file("new.zed", &old.replace("= owner", "= owner + guest"));
+        let ran = run(&["schema", "diff", &directory.file("old.zed", &old), &new], LIMIT).await;
         assert!(
             ran.out.contains("for users and other objects too: not proved") || ran.out.contains("user:ann"),
             "{ran:?}"

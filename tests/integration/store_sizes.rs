@@ -64,8 +64,8 @@ async fn an_import_that_stops_at_the_limit_says_how_much_it_wrote_and_how_to_und
     let lines =
         |grants: usize| (0..grants).map(|n| viewer(&n.to_string())).chain(["document:a#banned@user:eve".to_owned()]);
 
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("grants.txt");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("grants.txt");
     std::fs::write(&file, lines(1500).collect::<Vec<_>>().join("\n")).unwrap();
     let ran = run_at(&cluster, 0, &["relationship", "import", file.to_str().unwrap(), "--json"]).await;
     let error: serde_json::Value = serde_json::from_str(ran.err.lines().last().unwrap()).expect("JSON");
@@ -86,7 +86,7 @@ async fn an_import_that_stops_at_the_limit_says_how_much_it_wrote_and_how_to_und
     undo(refused.message().rsplit('`').nth(1).expect("a command")).await;
 
     // A migration makes many writes too.
-    let backup = folder.path().join("default.zedbackup").display().to_string();
+    let backup = directory.path().join("default.zedbackup").display().to_string();
     for line in [&["migrate", "to-backup", &backup][..], &["store", "create", "full"], &["store", "limit", "full", "0"]]
     {
         assert_eq!(run_at(&cluster, 0, line).await.code, Some(0), "{line:?}");

@@ -157,8 +157,8 @@ async fn a_suspension_in_all_stores_holds_in_later_ones_and_in_every_protocol() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_directory_ends_its_own_suspensions_and_never_those_of_an_incident() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("keys.toml").display().to_string();
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("keys.toml").display().to_string();
     let key = async |words: &[&str]| {
         let ran = run(&[&["key", "create"], words, &["--append-to", &file]].concat(), SETTLE_LIMIT).await;
         assert_eq!(ran.code, Some(0), "{ran:?}");
@@ -211,9 +211,9 @@ async fn a_deletion_can_leave_what_a_source_owns_and_names_it() {
     let cluster = Cluster::form(1).await;
     let others = ["document:plan#owner@user:tom", "group:eng#member@user:tom", "group:eng#member@user:ada"];
     cluster.client(0).write(others.map(touch)).await.expect("valid");
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let write = |name: &str, text: String| {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         std::fs::write(&path, text).expect("writable");
         path.display().to_string()
     };
@@ -234,9 +234,9 @@ async fn a_deletion_can_leave_what_a_source_owns_and_names_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_changes_the_suspensions_that_it_names_and_reports_those_that_it_shortens() {
     let cluster = Cluster::form(1).await;
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let file = |text: &str| {
-        let path = folder.path().join("subjects");
+        let path = directory.path().join("subjects");
         std::fs::write(&path, text).expect("writable");
         format!("--file {}", path.display())
     };

@@ -27,10 +27,10 @@ fn assert_harmless(ran: &Ran) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_command_prints_a_stored_control_character_and_exports_keep_it() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| {
-        std::fs::write(folder.path().join(name), text).unwrap();
-        folder.path().join(name).display().to_string()
+        std::fs::write(directory.path().join(name), text).unwrap();
+        directory.path().join(name).display().to_string()
     };
     let log = file("audit.log", "");
     let settings = Settings { flags: vec!["--audit-file".to_owned(), log.clone()], ..Settings::default() };

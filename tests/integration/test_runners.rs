@@ -4,11 +4,11 @@ use std::path::Path;
 use std::process::Command;
 
 /// Runs a script of this repository in `folder`, with a time limit of a second. Returns its success and its output.
-fn run(script: &str, args: &[&str], folder: &Path) -> (bool, String) {
+fn run(script: &str, args: &[&str], directory: &Path) -> (bool, String) {
     let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(script));
     command.env("TEST_TIME_LIMIT", "1").env("TEST_FILTER", "no-such-name").env_remove("MAKEFLAGS");
     // The output ends only when all that the script started has ended too.
-    let output = command.args(args).current_dir(folder).output().unwrap();
+    let output = command.args(args).current_dir(directory).output().unwrap();
     (output.status.success(), String::from_utf8(output.stdout).unwrap())
 }
 
@@ -35,13 +35,13 @@ fn a_script_that_hangs_is_named_and_fails_whatever_it_exits_with() {
 
 #[test]
 fn all_parts_run_and_those_that_fail_are_named() {
-    let folder = tempfile::tempdir().unwrap();
-    std::fs::write(folder.path().join("Makefile"), "good:\n\t@echo done\nbad:\n\t@false\n").unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("Makefile"), "good:\n\t@echo done\nbad:\n\t@false\n").unwrap();
     for parts in [&["bad", "good"][..], &["bad", "beside", "good"], &["good", "beside", "bad", "then"]] {
-        let (passed, said) = run(".ci/parts", parts, folder.path());
+        let (passed, said) = run(".ci/parts", parts, directory.path());
         let failed: Vec<_> = said.lines().filter(|line| line.ends_with("FAILED")).collect();
         assert!(!passed && said.contains("done\n"), "{parts:?}: {said}");
         assert!(failed.len() == 1 && failed[0].starts_with("bad "), "{parts:?}: {said}");
     }
-    assert!(run(".ci/parts", &["good"], folder.path()).0);
+    assert!(run(".ci/parts", &["good"], directory.path()).0);
 }

@@ -285,8 +285,8 @@ async fn what_others_could_read_along_needs_a_word() {
     let ran = run(&[&base[..], &exposed, &["--peer-plaintext"]].concat(), LIMIT).await;
     assert_eq!(ran.code, Some(0), "{ran:?}");
     let missing = ["--client-tls-certificate", "/nonexistent/c.pem", "--client-tls-key", "/nonexistent/c.key"];
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().display().to_string();
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().display().to_string();
     let start =
         ["serve", "--key", "k", "--data-dir", &data, "--client-listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"];
     let ran = run(&[&start[..], &missing].concat(), LIMIT).await;

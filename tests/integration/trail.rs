@@ -13,22 +13,22 @@ use tonic::transport::Channel;
 
 use crate::harness::wire::cluster::{ReadTrailRequest, ReadTrailResponse};
 use crate::harness::{
-    Cluster, KEY, Load, Node, Ran, SCHEMA, SETTLE_LIMIT, Settings, binary, copy_folder, eventually, filter, fully,
+    Cluster, KEY, Load, Node, Ran, SCHEMA, SETTLE_LIMIT, Settings, binary, copy_directory, eventually, filter, fully,
     minimize, put_back, run, run_at, run_command, touch,
 };
 
 const KEY_NAME: &str = "client.keys[0]";
 
-fn folder(node: &Node) -> PathBuf {
+fn directory(node: &Node) -> PathBuf {
     node.data.with_extension("trail")
 }
 
 fn with_trail(_: usize, node: &mut Node) {
-    node.flags.push(format!("--audit-changes={}", folder(node).display()));
+    node.flags.push(format!("--audit-changes={}", directory(node).display()));
 }
 
 fn files(node: &Node) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder(node)).into_iter().flatten();
+    let entries = fs::read_dir(directory(node)).into_iter().flatten();
     let mut files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
     files.sort();
     files
@@ -253,10 +253,10 @@ async fn restores_and_recoveries_have_a_line_and_what_they_lost_stays() {
     let old = whole(&cluster.nodes[0]).await;
     assert_eq!(story(&old), ["kept", "lost", "restore", "first", "restore", "second", "recover", "last"]);
     only(&old, &json!({ "event": "recover", "details": { "from_lineage": lineage } }));
-    must(&cluster, 0, &["audit", "verify", "--cluster", folder(&cluster.nodes[0]).to_str().unwrap()]).await;
+    must(&cluster, 0, &["audit", "verify", "--cluster", directory(&cluster.nodes[0]).to_str().unwrap()]).await;
 
     assert!(cluster.nodes[0].stop().await.success());
-    fs::remove_dir_all(folder(&cluster.nodes[0])).unwrap();
+    fs::remove_dir_all(directory(&cluster.nodes[0])).unwrap();
     cluster.nodes[0].start().await;
     let new = whole(&cluster.nodes[0]).await;
     assert_eq!(story(&new), ["kept", "restore", "second", "recover", "last"]);
@@ -334,21 +334,21 @@ async fn what_is_taken_from_the_end_under_a_running_node_is_copied_again() {
     assert_eq!(whole(node).await, before, "deleted");
     fs::File::create(newest()).unwrap();
     assert_eq!(whole(node).await, before, "emptied");
-    fs::rename(folder(node), node.data.with_extension("moved")).unwrap();
+    fs::rename(directory(node), node.data.with_extension("moved")).unwrap();
     assert_eq!(whole(node).await, before, "moved");
     node.logs("was deleted, moved or shortened").await;
-    assert!(fs::File::open(folder(node)).unwrap().try_lock().is_err(), "the new folder is locked, too");
-    must(&cluster, 0, &["audit", "verify", "--cluster", folder(node).to_str().unwrap()]).await;
+    assert!(fs::File::open(directory(node)).unwrap().try_lock().is_err(), "the new directory is locked, too");
+    must(&cluster, 0, &["audit", "verify", "--cluster", directory(node).to_str().unwrap()]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_does_not_start_without_a_folder_of_its_own() {
+async fn a_node_does_not_start_without_a_directory_of_its_own() {
     let cluster = Cluster::form_each(1, Settings::default(), with_trail).await;
     let node = &cluster.nodes[0];
     let data = node.data.with_extension("second").display().to_string();
-    for (folder, problem) in [(folder(node), "another process"), (files(node).remove(0), "audit.changes")] {
+    for (directory, problem) in [(directory(node), "another process"), (files(node).remove(0), "audit.changes")] {
         let listen = ["--client-listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"];
-        let serve = ["serve", "--key", KEY, "--data-dir", &data, "--audit-changes", folder.to_str().unwrap()];
+        let serve = ["serve", "--key", KEY, "--data-dir", &data, "--audit-changes", directory.to_str().unwrap()];
         let ran = run(&[&serve[..], &listen[..]].concat(), Duration::from_secs(20)).await;
         assert!(ran.code != Some(0) && ran.err.contains(problem), "{ran:?}");
     }
@@ -367,7 +367,7 @@ async fn after_a_volume_is_set_back_the_trail_says_so_and_misses_no_change() {
         write(&cluster, "kept", 1).await;
         let image = cluster.nodes[0].data.with_extension("image");
         cluster.nodes[0].stop().await;
-        copy_folder(&cluster.nodes[0].data, &image);
+        copy_directory(&cluster.nodes[0].data, &image);
         cluster.nodes[0].start().await;
         write(&cluster, "lost", lost).await;
         whole(&cluster.nodes[0]).await;
@@ -381,7 +381,7 @@ async fn after_a_volume_is_set_back_the_trail_says_so_and_misses_no_change() {
         })
         .await;
         only(&found, &json!({ "event": "gap", "details": { "cause": "history_replaced" } }));
-        let trail = folder(&cluster.nodes[0]);
+        let trail = directory(&cluster.nodes[0]);
         let searched =
             run(&["audit", "search", trail.to_str().unwrap(), "--resource", "document:later0"], SETTLE_LIMIT).await;
         assert!(searched.out.contains("later0") && searched.err.contains("volumes were set back"), "{searched:?}");

@@ -31,13 +31,13 @@ const TOM_PAYS: &str = r#"account:1 pay user:tom --context {"amount":5000}"#;
 /// A store in a cluster of one node.
 struct Store {
     cluster: Cluster,
-    folder: TempDir,
+    directory: TempDir,
     name: &'static str,
 }
 
 impl Store {
     async fn with(cluster: Cluster) -> Self {
-        let store = Self { cluster, folder: TempDir::new().unwrap(), name: "default" };
+        let store = Self { cluster, directory: TempDir::new().unwrap(), name: "default" };
         store.write_schema(SCHEMA).await;
         store
     }
@@ -60,7 +60,7 @@ impl Store {
         command
             .args(line.split(' '))
             .args(["--endpoint", self.address(), "--key", KEY])
-            .current_dir(self.folder.path());
+            .current_dir(self.directory.path());
         command.envs((self.name != "default").then_some(("QUORATE_STORE", self.name)));
         run_command(command, LIMIT).await
     }
@@ -73,7 +73,7 @@ impl Store {
 
     async fn write_schema(&self, text: &str) {
         let file = if text.starts_with("model") { "model.fga" } else { "schema.zed" };
-        std::fs::write(self.folder.path().join(file), text).unwrap();
+        std::fs::write(self.directory.path().join(file), text).unwrap();
         self.done(&format!("schema write {file}")).await;
     }
 
@@ -123,7 +123,7 @@ async fn the_undo_of_one_write_of_an_import_names_the_others() {
     let store = Store::with(Cluster::form(1).await).await;
     let people = ["ann", "bob", "tom"];
     std::fs::write(
-        store.folder.path().join("in.txt"),
+        store.directory.path().join("in.txt"),
         people.map(|who| format!("account:1#signer@user:{who}\n")).concat(),
     )
     .unwrap();

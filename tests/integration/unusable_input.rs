@@ -45,8 +45,8 @@ async fn cluster_at(max_level: Option<u32>) -> Cluster {
 }
 
 /// Writes a file, and returns its path.
-fn file(folder: &Path, name: &str, text: &str) -> String {
-    let path = folder.join(name);
+fn file(directory: &Path, name: &str, text: &str) -> String {
+    let path = directory.join(name);
     fs::write(&path, text).expect("writable");
     path.display().to_string()
 }
@@ -72,7 +72,7 @@ async fn a_failed_line_keeps_its_restrictions_below_and_at_the_level() {
     for max_level in [Some(9), None] {
         let cluster = cluster_at(max_level).await;
         cluster.client(0).write([touch("document:all#viewer@user:*")]).await.expect("valid");
-        let home = tempfile::tempdir().expect("a folder");
+        let home = tempfile::tempdir().expect("a directory");
         let relations =
             ["user#blocked", "user#title", "user#clearance", "user#regions", "document#owner", "document#banned"];
         let mapping = file(home.path(), "hr.toml", &format!("source = \"hr\"\nrelations = {relations:?}"));
@@ -129,7 +129,7 @@ async fn a_failed_line_keeps_its_restrictions_below_and_at_the_level() {
 async fn a_row_that_waits_for_a_schema_keeps_its_ban_and_is_completed_below_and_at_the_level() {
     for max_level in [Some(9), None] {
         let cluster = cluster_at(max_level).await;
-        let home = tempfile::tempdir().expect("a folder");
+        let home = tempfile::tempdir().expect("a directory");
         let mapping =
             file(home.path(), "hr.toml", "source = \"hr\"\nrelations = [\"document#banned\", \"document#owner\"]");
         let both = ["document:a#banned@user:ann", "document:a#owner@user:*"];
@@ -172,7 +172,7 @@ async fn columns_of_postgres_keep_their_restrictions() {
         CREATE TABLE documents (id text PRIMARY KEY, labels jsonb, banned text);
         INSERT INTO documents VALUES ('plan', '["secret", "draft"]', NULL), ('terms', NULL, 'no id')"#,
     );
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let mapping = file(home.path(), "hr.toml", MAPPING);
     let follow = async || {
         let mut command = binary();
@@ -204,7 +204,7 @@ async fn columns_of_postgres_keep_their_restrictions() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn imports_and_dry_runs_say_what_counts() {
     let cluster = cluster_at(None).await;
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let history = ["1", "5", "1"].map(|level| format!("user:ann#clearance@int:{level}\n")).concat();
     must(&cluster, &["relationship", "import", &file(home.path(), "history", &history)]).await;
     assert_eq!(stored(&cluster, "user:ann").await, ["user:ann#clearance@int:1"]);

@@ -12,7 +12,7 @@ use tonic::{Code, Request, Status};
 use crate::harness::wire::authzed::{Consistency, WriteRelationshipsRequest};
 use crate::harness::wire::cluster::status_response::State;
 use crate::harness::{
-    Client, Cluster, Fault, Load, Node, SETTLE_LIMIT, Settings, copy_folder, eventually, filter, fully, minimize,
+    Client, Cluster, Fault, Load, Node, SETTLE_LIMIT, Settings, copy_directory, eventually, filter, fully, minimize,
     put_back, reason_of, run_at, say, touch,
 };
 
@@ -332,7 +332,7 @@ async fn a_version_of_before_that_slept_through_the_upgrade_applies_nothing_of_i
     assert!(cluster.nodes[2].stop().await.success());
     let data = cluster.nodes[2].data.clone();
     let image = cluster.nodes[2].data.with_extension("image");
-    copy_folder(&data, &image);
+    copy_directory(&data, &image);
     for index in [2, 0, 1] {
         cluster.nodes[index].max_level = None;
         if index != 2 {

@@ -25,7 +25,7 @@ fn entry(key: &str, rest: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_issuer_can_reuse_an_id_and_withdraw_its_last_key() {
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let provider = Provider::start(None).await;
     let file = home.path().join("keys.toml");
     write_key_file(&file, &provider, "");
@@ -61,7 +61,7 @@ async fn an_issuer_can_reuse_an_id_and_withdraw_its_last_key() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_ends_with_its_key_or_grant() {
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let provider = Provider::start(None).await;
     let file = home.path().join("keys.toml");
     write_key_file(&file, &provider, "");
@@ -98,7 +98,7 @@ async fn a_watch_ends_with_its_key_or_grant() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_edge_loses_its_stream_with_its_key_at_a_node_and_at_another_edge() {
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let file = home.path().join("keys.toml");
     let follows = "scopes = [\"edge\", \"read\"]";
     fs::write(&file, entry("kept", follows) + &entry("stolen", follows)).expect("writable");

@@ -34,7 +34,7 @@ use crate::history::EPOCH;
 use crate::invariants::clock_jumps::JUMP_MS;
 use crate::local_reads::DRIFT;
 use crate::net::{Answered, CLIENTS, Net, Packet, Vote, Wire, address_of};
-use crate::volumes::copy_folder;
+use crate::volumes::copy_directory;
 
 const LINEAGE: Lineage = Lineage(0x51e);
 /// How long expired tuples are kept.
@@ -258,7 +258,7 @@ impl Node {
 
     /// What a power cut would leave of its volume now, for the host `id`, with the files in `dir`.
     fn volume_image(&self, id: usize, dir: PathBuf) -> DurableState {
-        copy_folder(&self.kept.dir, &dir);
+        copy_directory(&self.kept.dir, &dir);
         let saved = self.kept.saved.lock();
         DurableState {
             log: Arc::new(self.kept.log.image(id)),

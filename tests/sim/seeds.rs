@@ -128,7 +128,7 @@ pub struct ProcessOutput {
 }
 
 pub struct Processes {
-    folder: PathBuf,
+    directory: PathBuf,
     entropy: PathBuf,
     /// The bug in each of them, if it is not the one of this process.
     pub mutant: Option<&'static str>,
@@ -138,24 +138,24 @@ impl Processes {
     pub fn new() -> Self {
         let memory = Path::new("/dev/shm");
         let root = if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
-        let folder = root.join(format!("quorate-sim-{}", std::process::id()));
-        fs::create_dir_all(&folder).expect("a folder for the runs can be made");
-        let entropy = folder.join("entropy.so");
+        let directory = root.join(format!("quorate-sim-{}", std::process::id()));
+        fs::create_dir_all(&directory).expect("a directory for the runs can be made");
+        let entropy = directory.join("entropy.so");
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sim/entropy.c");
         let compiled = Command::new("cc").args(["-O1", "-shared", "-fPIC", "-o"]).arg(&entropy).arg(source).status();
         assert!(compiled.is_ok_and(|status| status.success()), "tests/sim/entropy.c does not compile with cc");
-        Self { folder, entropy, mutant: None }
+        Self { directory, entropy, mutant: None }
     }
 
     pub fn run(&self, seed: u64, turn: u64, tracing: Tracing) -> ProcessOutput {
-        let dir = self.folder.join(format!("{seed}-{turn}"));
-        let output = self.folder.join(format!("{seed}-{turn}.out"));
-        fs::create_dir_all(&dir).expect("the folder is writable");
+        let dir = self.directory.join(format!("{seed}-{turn}"));
+        let output = self.directory.join(format!("{seed}-{turn}.out"));
+        fs::create_dir_all(&dir).expect("the directory is writable");
         let mut command = Command::new(std::env::current_exe().expect("this process knows its program"));
         command.env("QUORATE_SIM_DIR", &dir).env("QUORATE_SIM_SEED", seed.to_string());
         command.env("LD_PRELOAD", &self.entropy).stdin(Stdio::null());
         command.envs(self.mutant.map(|name| ("QUORATE_MUTANT", name)));
-        command.stdout(fs::File::create(&output).expect("the folder is writable"));
+        command.stdout(fs::File::create(&output).expect("the directory is writable"));
         match tracing {
             Tracing::Off => _ = command.stderr(Stdio::null()),
             Tracing::Hash => _ = command.stderr(Stdio::null()).env("QUORATE_SIM_TRACE", "hash"),
@@ -180,7 +180,7 @@ impl Processes {
             }
         };
         let text = fs::read_to_string(&output).unwrap_or_default() + &timeout;
-        fs::remove_dir_all(&dir).and_then(|()| fs::remove_file(&output)).expect("the folder is writable");
+        fs::remove_dir_all(&dir).and_then(|()| fs::remove_file(&output)).expect("the directory is writable");
         ProcessOutput { seed, good, text }
     }
 }
@@ -194,15 +194,15 @@ fn processor_time(pid: u32) -> Duration {
 impl Drop for Processes {
     fn drop(&mut self) {
         // Anything left over is in memory, and is gone after a restart of the machine at the latest.
-        let _ = fs::remove_dir_all(&self.folder);
+        let _ = fs::remove_dir_all(&self.directory);
     }
 }
 
 /// The seeds that failed before, or reach a rare state: the first word of each line of `seeds/*.txt`.
 pub fn kept() -> Vec<u64> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sim/seeds");
-    let mut files: Vec<PathBuf> = fs::read_dir(folder)
-        .expect("the folder of kept seeds is there")
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sim/seeds");
+    let mut files: Vec<PathBuf> = fs::read_dir(directory)
+        .expect("the directory of kept seeds is there")
         .map(|entry| entry.expect("readable").path())
         .collect();
     files.retain(|path| path.extension().is_some_and(|ending| ending == "txt"));

@@ -159,17 +159,17 @@ impl World {
     }
 }
 
-/// Makes `to` a copy of the folder `from`, whatever it held before.
-pub fn copy_folder(from: &Path, to: &Path) {
+/// Makes `to` a copy of the directory `from`, whatever it held before.
+pub fn copy_directory(from: &Path, to: &Path) {
     if to.exists() {
         fs::remove_dir_all(to).expect("the run's folder is writable");
     }
     fs::create_dir_all(to).expect("the run's folder is writable");
-    for entry in fs::read_dir(from).expect("the node has a folder") {
+    for entry in fs::read_dir(from).expect("the node has a directory") {
         let entry = entry.expect("readable");
         let target = to.join(entry.file_name());
         if entry.path().is_dir() {
-            copy_folder(&entry.path(), &target);
+            copy_directory(&entry.path(), &target);
         } else {
             fs::copy(entry.path(), target).expect("the run's folder is writable");
         }

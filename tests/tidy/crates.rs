@@ -24,11 +24,11 @@ fn manifest(path: &str) -> Table {
     read(path).parse().unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// The folder and the manifest of each crate below `src/`.
+/// The directory and the manifest of each crate below `src/`.
 fn crates() -> Vec<(String, Table)> {
     let manifests = files("src", "toml").into_iter().filter_map(|path| {
-        let folder = path.strip_prefix("src/")?.strip_suffix("/Cargo.toml")?.to_owned();
-        Some((folder, manifest(&path)))
+        let directory = path.strip_prefix("src/")?.strip_suffix("/Cargo.toml")?.to_owned();
+        Some((directory, manifest(&path)))
     });
     let crates: Vec<_> = manifests.collect();
     assert!(crates.len() > NODE.len(), "the walk found too few crates");
@@ -39,43 +39,45 @@ fn dependencies(manifest: &Table) -> impl Iterator<Item = (&String, &Value)> {
     manifest.get("dependencies").and_then(Value::as_table).into_iter().flatten()
 }
 
-fn dependency_complaint(folder: &str, dependency: &str) -> Option<String> {
-    if let Some((_, users)) = CONFINED.iter().find(|(name, users)| *name == dependency && !users.contains(&folder)) {
-        return Some(format!("src/{folder} depends on {dependency}, which only {} may", users.join(", ")));
+fn dependency_complaint(directory: &str, dependency: &str) -> Option<String> {
+    if let Some((_, users)) = CONFINED.iter().find(|(name, users)| *name == dependency && !users.contains(&directory)) {
+        return Some(format!("src/{directory} depends on {dependency}, which only {} may", users.join(", ")));
     }
     // Two crates of the command line run nodes and open their files, through the library of the server alone.
-    if ["cli/admin", "cli/daemon"].contains(&folder) && dependency == "quorate-server" {
+    if ["cli/admin", "cli/daemon"].contains(&directory) && dependency == "quorate-server" {
         return None;
     }
     let is_of_node = dependency.strip_prefix("quorate-").is_some_and(|name| NODE.contains(&name));
-    (is_of_node && !NODE.contains(&folder)).then(|| format!("src/{folder} is no part of a node, but {dependency} is"))
+    (is_of_node && !NODE.contains(&directory))
+        .then(|| format!("src/{directory} is no part of a node, but {dependency} is"))
 }
 
 #[test]
 fn dependencies_only_descend() {
     let mut complaints = Vec::new();
-    for (folder, manifest) in crates() {
-        complaints.extend(dependencies(&manifest).filter_map(|(name, _)| dependency_complaint(&folder, name)));
+    for (directory, manifest) in crates() {
+        complaints.extend(dependencies(&manifest).filter_map(|(name, _)| dependency_complaint(&directory, name)));
     }
     report(complaints);
-    for (folder, dependency) in [("api", "quorate-raft"), ("service", "openraft"), ("edge", "quorate-runtime")] {
-        assert!(dependency_complaint(folder, dependency).is_some(), "{folder} → {dependency}");
+    for (directory, dependency) in [("api", "quorate-raft"), ("service", "openraft"), ("edge", "quorate-runtime")] {
+        assert!(dependency_complaint(directory, dependency).is_some(), "{directory} → {dependency}");
     }
 }
 
 #[test]
-fn every_crate_is_called_as_its_folder_and_is_built_like_the_others() {
+fn every_crate_is_called_as_its_directory_and_is_built_like_the_others() {
     let (root, measuring) = (manifest("Cargo.toml"), manifest("build/measure.toml"));
     let members = root["workspace"]["default-members"].as_array().expect("a list");
     let members: BTreeSet<&str> = members.iter().filter_map(Value::as_str).collect();
     let mut complaints = Vec::new();
-    for (folder, manifest) in crates() {
-        let name = format!("quorate-{}", folder.replace('/', "-"));
+    for (directory, manifest) in crates() {
+        let name = format!("quorate-{}", directory.replace('/', "-"));
         if manifest["package"]["name"].as_str() != Some(&name) {
-            complaints.push(format!("the crate in src/{folder} is not called {name}"));
+            complaints.push(format!("the crate in src/{directory} is not called {name}"));
         }
-        if !members.contains(format!("src/{folder}").as_str()) {
-            complaints.push(format!("src/{folder} is not among the default-members: `cargo test` would leave it out"));
+        if !members.contains(format!("src/{directory}").as_str()) {
+            complaints
+                .push(format!("src/{directory} is not among the default-members: `cargo test` would leave it out"));
         }
         if root["profile"]["dev"]["package"].get(&name).is_none() {
             complaints.push(format!("{name} is not in [profile.dev.package]: every test build would optimise it"));
@@ -88,11 +90,11 @@ fn every_crate_is_called_as_its_folder_and_is_built_like_the_others() {
 }
 
 /// The sources of the package in `folder`, without those of packages below it.
-fn sources_of(folder: &str, packages: &[String]) -> String {
+fn sources_of(directory: &str, packages: &[String]) -> String {
     let owner =
         |file: &str| packages.iter().filter(|package| file.starts_with(*package)).max_by_key(|package| package.len());
     let all = ["src", "tests", "benches", "jepsen"].into_iter().flat_map(|top| files(top, "rs"));
-    all.filter(|file| owner(file).is_some_and(|owner| owner == folder)).map(|file| read(&file)).collect()
+    all.filter(|file| owner(file).is_some_and(|owner| owner == directory)).map(|file| read(&file)).collect()
 }
 
 /// The dependencies that the sources do not name. One that is there for its features, or has its reason in a comment, passes.
@@ -113,12 +115,12 @@ fn is_dependencies(heading: &str) -> bool {
 
 #[test]
 fn no_dependency_is_unused() {
-    let mut packages: Vec<String> = crates().into_iter().map(|(folder, _)| format!("src/{folder}/")).collect();
+    let mut packages: Vec<String> = crates().into_iter().map(|(directory, _)| format!("src/{directory}/")).collect();
     packages.extend(["", "benches/engine/", "jepsen/"].map(str::to_owned));
     let mut complaints = Vec::new();
-    for folder in &packages {
-        let unused = unused_dependencies(&read(&format!("{folder}Cargo.toml")), &sources_of(folder, &packages));
-        complaints.extend(unused.iter().map(|name| format!("{folder}Cargo.toml: no source names {name}")));
+    for directory in &packages {
+        let unused = unused_dependencies(&read(&format!("{directory}Cargo.toml")), &sources_of(directory, &packages));
+        complaints.extend(unused.iter().map(|name| format!("{directory}Cargo.toml: no source names {name}")));
     }
     report(complaints);
     let manifest = "\n[dependencies]\nrand.workspace = true\nserde-json = \"1\"\nprost = \"1\" # for generated code";
@@ -129,11 +131,11 @@ fn no_dependency_is_unused() {
 fn no_release_has_the_code_that_tests_share() {
     let names_testing = |features: &Value| features.to_string().contains("testing\"");
     let mut complaints = Vec::new();
-    for (folder, manifest) in crates().into_iter().chain([("..".to_owned(), manifest("Cargo.toml"))]) {
+    for (directory, manifest) in crates().into_iter().chain([("..".to_owned(), manifest("Cargo.toml"))]) {
         let features = manifest.get("features").and_then(Value::as_table).into_iter().flatten();
         let features = features.filter(|(name, _)| *name != "testing");
         for (name, _) in dependencies(&manifest).chain(features).filter(|(_, value)| names_testing(value)) {
-            complaints.push(format!("src/{folder}: {name} turns on `testing`, which only a dev-dependency may"));
+            complaints.push(format!("src/{directory}: {name} turns on `testing`, which only a dev-dependency may"));
         }
     }
     report(complaints);

@@ -1,7 +1,7 @@
 //! Paths of sources and links between pages, as texts name them: a reader must find what they point to.
 
-/// Top-level folders. A path that begins with one is complete; any other is the end of one.
-const FOLDERS: [&str; 8] = ["benches", "build", "deploy", "docs", "jepsen", "proto", "src", "tests"];
+/// Top-level directories. A path that begins with one is complete; any other is the end of one.
+const DIRECTORIES: [&str; 8] = ["benches", "build", "deploy", "docs", "jepsen", "proto", "src", "tests"];
 
 /// The paths of sources between backquotes that `text` names and `sources`, all paths from the root, do not have.
 pub(crate) fn missing_paths(text: &str, sources: &[String]) -> Vec<(usize, String)> {
@@ -14,7 +14,7 @@ pub(crate) fn missing_paths(text: &str, sources: &[String]) -> Vec<(usize, Strin
 fn is_path(span: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-./".contains(c);
     let is_placeholder = |part: &str| part.starts_with(|c: char| c.is_ascii_uppercase()) && !part.ends_with(".md");
-    let begins = span.split('/').next().is_some_and(|first| FOLDERS.contains(&first)) && span.contains('/');
+    let begins = span.split('/').next().is_some_and(|first| DIRECTORIES.contains(&first)) && span.contains('/');
     span.starts_with(|c: char| c.is_ascii_lowercase())
         && span.chars().all(is_plain)
         && !span.split('/').any(is_placeholder)
@@ -22,13 +22,13 @@ fn is_path(span: &str) -> bool {
 }
 
 fn is_source(path: &str, sources: &[String]) -> bool {
-    let is_complete = path.split('/').next().is_some_and(|first| FOLDERS.contains(&first)) && path.contains('/');
-    let folder = format!("{}/", path.trim_end_matches('/'));
+    let is_complete = path.split('/').next().is_some_and(|first| DIRECTORIES.contains(&first)) && path.contains('/');
+    let directory = format!("{}/", path.trim_end_matches('/'));
     let end = format!("/{path}");
-    let within = format!("/{folder}");
+    let within = format!("/{directory}");
     sources.iter().any(|source| {
         if is_complete {
-            source == path || source.starts_with(&folder)
+            source == path || source.starts_with(&directory)
         } else {
             source.ends_with(&end) || source.contains(&within)
         }

@@ -525,8 +525,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_change_that_its_client_gave_up_has_a_line() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("audit.log");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("audit.log");
         let recorder = recorder(path.clone());
         assert_eq!(change(&recorder, Ok(())).await, Code::Ok);
         let pending = std::future::pending::<Result<Response<Body>, Infallible>>();
@@ -540,14 +540,14 @@ mod tests {
 
     #[tokio::test]
     async fn what_was_refused_for_want_of_a_line_has_one_in_the_end() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let home = folder.path().join("home");
-        let away = folder.path().join("away");
+        let directory = tempfile::tempdir().expect("a directory");
+        let home = directory.path().join("home");
+        let away = directory.path().join("away");
         std::fs::create_dir(&home).expect("writable");
         let path = home.join("audit.log");
         let recorder = recorder(path.clone());
         let audit_log = &recorder.0.as_ref().expect("it is on").audit_log;
-        // The folder goes while the change runs: any earlier, and the change might not begin.
+        // The directory goes while the change runs: any earlier, and the change might not begin.
         let answer = async {
             std::fs::rename(&home, &away).expect("writable");
             audit_log.reopen();

@@ -1,7 +1,7 @@
 //! The numbers and hashes that tie the lines of audit files together.
 //!
 //! `link` has the field that ends each line. A `chained_file` adds it, and after a restart goes on from the `tail` of
-//! its file. `segments` is a folder of such files that is kept by age. The `verifier` reads lines back and makes a
+//! its file. `segments` is a directory of such files that is kept by age. The `verifier` reads lines back and makes a
 //! `report`. Must not know what lines say, but for their time and kind.
 //!
 //! Invariant: what a writer does by itself (rotation, retention, restarts, torn lines) is stated in a later link, so the
@@ -18,7 +18,7 @@ pub(crate) use chained_file::ChainedFile;
 pub(crate) use link::Chain;
 pub use link::{ChainId, LineHash};
 pub use report::{ChainReport, ChainSummary, Finding, FindingKind, LineLocation};
-pub use segments::{SegmentFolder, SegmentOptions};
+pub use segments::{SegmentDirectory, SegmentOptions};
 pub(crate) use tail::Tail;
 pub use verifier::ChainVerifier;
 

@@ -1,4 +1,4 @@
-//! A folder of chained files that are never renamed, and are removed by age.
+//! A directory of chained files that are never renamed, and are removed by age.
 //!
 //! A file is named after the number of its first line. A new one begins at a size, and with each day in UTC.
 //!
@@ -17,11 +17,11 @@ use super::tail::Tail;
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 const SECONDS_PER_DAY: u64 = 24 * 60 * 60;
 
-/// Where a [`SegmentFolder`] is, and what it keeps.
+/// Where a [`SegmentDirectory`] is, and what it keeps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentOptions {
-    /// The folder. It is created if it does not exist.
-    pub folder: PathBuf,
+    /// The directory. It is created if it does not exist.
+    pub directory: PathBuf,
     /// The files are `NAME-000000000001.log` and so on.
     pub name: &'static str,
     /// The size from which the next lines begin a new file.
@@ -32,13 +32,13 @@ pub struct SegmentOptions {
 
 impl SegmentOptions {
     fn path(&self, first_line: u64) -> PathBuf {
-        self.folder.join(format!("{}-{first_line:012}.log", self.name))
+        self.directory.join(format!("{}-{first_line:012}.log", self.name))
     }
 
     /// The numbers of the first lines of the files, ascending.
     fn first_lines(&self) -> io::Result<Vec<u64>> {
         let mut numbers = Vec::new();
-        for entry in fs::read_dir(&self.folder)? {
+        for entry in fs::read_dir(&self.directory)? {
             let name = entry?.file_name();
             let digits =
                 name.to_str().and_then(|name| name.strip_prefix(self.name)?.strip_prefix('-')?.strip_suffix(".log"));
@@ -48,14 +48,14 @@ impl SegmentOptions {
         Ok(numbers)
     }
 
-    fn sync_folder(&self) -> io::Result<()> {
-        File::open(&self.folder)?.sync_all()
+    fn sync_directory(&self) -> io::Result<()> {
+        File::open(&self.directory)?.sync_all()
     }
 }
 
-/// The writer of a folder. Its calls block.
+/// The writer of a directory. Its calls block.
 #[derive(Debug)]
-pub struct SegmentFolder {
+pub struct SegmentDirectory {
     options: SegmentOptions,
     file: ChainedFile,
     /// The path of `file`.
@@ -66,10 +66,10 @@ pub struct SegmentFolder {
     second_clock: Option<SystemTime>,
 }
 
-impl SegmentFolder {
-    /// Opens the folder, to go on after its last whole line.
+impl SegmentDirectory {
+    /// Opens the directory, to go on after its last whole line.
     pub fn open(options: SegmentOptions) -> io::Result<Self> {
-        fs::create_dir_all(&options.folder)?;
+        fs::create_dir_all(&options.directory)?;
         let mut first_lines = options.first_lines()?;
         let mut tail = Tail::default();
         first_lines.iter().rev().try_for_each(|first_line| tail.read(&options.path(*first_line)))?;
@@ -83,7 +83,7 @@ impl SegmentFolder {
         }
         let newest = options.path(first_lines.pop().unwrap_or(1));
         let file = ChainedFile::open(&newest, chain, Tail::of_file(&newest)?.link().is_none())?;
-        options.sync_folder()?;
+        options.sync_directory()?;
         let last_line = tail.into_line();
         Ok(Self { options, file, newest, last_line, expiry_at: Instant::now(), second_clock: None })
     }
@@ -98,7 +98,7 @@ impl SegmentFolder {
         Err(io::Error::other(format!("{} was deleted, moved or shortened while it was written", self.newest.display())))
     }
 
-    /// The last whole line that the folder had when it was opened, with its field `chain`. A crash may have come between
+    /// The last whole line that the directory had when it was opened, with its field `chain`. A crash may have come between
     /// any two lines, also of one [`append`](Self::append).
     pub fn last_line(&self) -> Option<&str> {
         self.last_line.as_deref()
@@ -107,7 +107,7 @@ impl SegmentFolder {
     /// Writes lines to the operating system, all into one file. Each is a JSON object with `time` and `kind` and without
     /// `chain`, and ends with a line break.
     ///
-    /// It fails, also without lines, if somebody has taken the last ones away. After an error, open the folder again.
+    /// It fails, also without lines, if somebody has taken the last ones away. After an error, open the directory again.
     pub fn append(&mut self, lines: &[u8]) -> io::Result<()> {
         self.check_newest_file()?;
         if lines.is_empty() {
@@ -119,7 +119,7 @@ impl SegmentFolder {
         if is_complete && metadata.len() > 0 {
             self.newest = self.options.path(self.file.chain.next.line);
             self.file.switch_to(&self.newest)?;
-            self.options.sync_folder()?;
+            self.options.sync_directory()?;
         }
         let expired = self.expired(self.second_clock.map_or(now, |time| time.min(now)))?;
         self.file.chain.next.kept_from = expired.last().copied();
@@ -128,7 +128,7 @@ impl SegmentFolder {
             // The lines are written, so this must not fail the call. The next search finds the files again.
             let remove = |first_line: &u64| fs::remove_file(self.options.path(*first_line));
             if let Err(error) = self.sync().and_then(|()| removed.iter().try_for_each(remove)) {
-                tracing::warn!(folder = %self.options.folder.display(), %error, "cannot remove expired audit files");
+                tracing::warn!(directory = %self.options.directory.display(), %error, "cannot remove expired audit files");
             }
         }
         Ok(())

@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::link::Link;
-use super::{ChainReport, ChainVerifier, FindingKind, SegmentFolder, SegmentOptions};
+use super::{ChainReport, ChainVerifier, FindingKind, SegmentDirectory, SegmentOptions};
 use crate::file::LineFile;
 
 const SEEDS: u64 = 60;
@@ -24,19 +24,19 @@ struct Text {
     lines: Vec<String>,
 }
 
-fn paths(folder: &Path) -> Vec<PathBuf> {
+fn paths(directory: &Path) -> Vec<PathBuf> {
     let mut paths: Vec<_> =
-        fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("readable").path()).collect();
+        fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("readable").path()).collect();
     paths.sort();
     paths
 }
 
-fn read(folder: &Path) -> Vec<Text> {
+fn read(directory: &Path) -> Vec<Text> {
     let text = |path: PathBuf| Text {
         lines: fs::read_to_string(&path).expect("readable").lines().map(str::to_owned).collect(),
         name: path.display().to_string(),
     };
-    paths(folder).into_iter().map(text).collect()
+    paths(directory).into_iter().map(text).collect()
 }
 
 fn verify(files: &[Text]) -> ChainReport {
@@ -71,13 +71,13 @@ fn append_raw(path: &Path, text: &str) {
 /// The two writers of chained files.
 enum Writer {
     Rotating(LineFile),
-    Segments(SegmentFolder),
+    Segments(SegmentDirectory),
 }
 
 /// A writer that is restarted and killed at random.
 struct History {
-    folder: PathBuf,
-    /// The number of old files; `None` for a folder of segments.
+    directory: PathBuf,
+    /// The number of old files; `None` for a directory of segments.
     keep: Option<u32>,
     random: StdRng,
     second: i64,
@@ -87,12 +87,16 @@ impl History {
     fn open(&self) -> Writer {
         match self.keep {
             Some(keep) => Writer::Rotating(LineFile::open(self.live_file(), FILE_BYTES, keep).expect("writable")),
-            None => Writer::Segments(segments(&self.folder)),
+            None => Writer::Segments(segments(&self.directory)),
         }
     }
 
     fn live_file(&self) -> PathBuf {
-        if self.keep.is_some() { self.folder.join("audit.log") } else { paths(&self.folder).pop().expect("a file") }
+        if self.keep.is_some() {
+            self.directory.join("audit.log")
+        } else {
+            paths(&self.directory).pop().expect("a file")
+        }
     }
 
     fn append(&mut self, writer: &mut Writer) {
@@ -101,7 +105,7 @@ impl History {
         self.second += count;
         match writer {
             Writer::Rotating(file) => file.append(lines.as_bytes()).expect("room"),
-            Writer::Segments(folder) => folder.append(lines.as_bytes()).expect("room"),
+            Writer::Segments(directory) => directory.append(lines.as_bytes()).expect("room"),
         }
     }
 
@@ -112,7 +116,7 @@ impl History {
         // A line that states a removal is on the disk before that happens, so a power cut leaves it.
         let synced =
             text.rfind("kept_from").map_or(0, |at| text[at..].find('\n').map_or(text.len(), |end| at + end + 1));
-        let full = self.folder.join("audit.log.0");
+        let full = self.directory.join("audit.log.0");
         match self.random.random_range(0..5) {
             0 => append_raw(&live, &line(self.second)[..self.random.random_range(1..40_usize)]),
             1 if synced < text.len() => {
@@ -125,7 +129,7 @@ impl History {
                 fs::rename(&live, full).expect("writable")
             }
             3 if self.keep.is_none() => {
-                let files = paths(&self.folder);
+                let files = paths(&self.directory);
                 files.iter().take(files.len() / 2).for_each(|path| make_old(path));
             }
             _ => {}
@@ -134,10 +138,10 @@ impl History {
 
     /// The files after a history that ends with a line.
     fn run(seed: u64) -> Vec<Text> {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let mut random = StdRng::seed_from_u64(seed);
         let keep = random.random_bool(0.6).then(|| random.random_range(0..4));
-        let mut history = Self { folder: folder.path().to_owned(), keep, random, second: 0 };
+        let mut history = Self { directory: directory.path().to_owned(), keep, random, second: 0 };
         for _ in 0..history.random.random_range(0..8) {
             let mut writer = history.open();
             for _ in 0..history.random.random_range(0..5) {
@@ -145,19 +149,20 @@ impl History {
             }
             drop(writer);
             history.interrupt();
-            let files = read(folder.path());
+            let files = read(directory.path());
             let report = verify(&files);
             assert!(report.is_intact() && report.chains.len() <= 1, "seed {seed}: {report:#?} of {files:#?}");
         }
         let mut writer = history.open();
         history.append(&mut writer);
-        read(folder.path())
+        read(directory.path())
     }
 }
 
-fn segments(folder: &Path) -> SegmentFolder {
-    let options = SegmentOptions { folder: folder.to_owned(), name: "changes", max_bytes: FILE_BYTES, keep: Some(DAY) };
-    SegmentFolder::open(options).expect("writable")
+fn segments(directory: &Path) -> SegmentDirectory {
+    let options =
+        SegmentOptions { directory: directory.to_owned(), name: "changes", max_bytes: FILE_BYTES, keep: Some(DAY) };
+    SegmentDirectory::open(options).expect("writable")
 }
 
 fn make_old(path: &Path) {
@@ -249,13 +254,13 @@ fn write(path: &Path, max_bytes: u64, seconds: std::ops::Range<i64>) {
 
 #[test]
 fn lines_of_an_earlier_build_are_called_that_before_and_within_a_chain() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("audit.log");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("audit.log");
     append_raw(&path, &(line(0) + &line(1)));
     write(&path, 0, 2..4);
     append_raw(&path, &line(4));
     write(&path, 0, 5..7);
-    let mut files = read(folder.path());
+    let mut files = read(directory.path());
     let report = verify(&files);
     assert_eq!((kinds(&report), report.chains[0].last_number), (vec![FindingKind::EarlierBuild; 2], 4));
     files[0].lines.remove(4);
@@ -264,9 +269,9 @@ fn lines_of_an_earlier_build_are_called_that_before_and_within_a_chain() {
 
 #[test]
 fn a_missing_line_is_named_before_the_changed_one_that_follows_it() {
-    let folder = tempfile::tempdir().expect("a folder");
-    write(&folder.path().join("audit.log"), 0, 0..4);
-    let mut files = read(folder.path());
+    let directory = tempfile::tempdir().expect("a directory");
+    write(&directory.path().join("audit.log"), 0, 0..4);
+    let mut files = read(directory.path());
     files[0].lines.remove(1);
     files[0].lines[1] = files[0].lines[1].replace("ann", "eve");
     let found: Vec<_> = verify(&files).faults().map(|fault| (fault.kind, fault.number, fault.location.line)).collect();
@@ -275,9 +280,9 @@ fn a_missing_line_is_named_before_the_changed_one_that_follows_it() {
 
 #[test]
 fn an_oldest_file_that_retention_has_not_removed_is_missing() {
-    let folder = tempfile::tempdir().expect("a folder");
-    write(&folder.path().join("audit.log"), 1, 0..6);
-    let mut files = read(folder.path());
+    let directory = tempfile::tempdir().expect("a directory");
+    write(&directory.path().join("audit.log"), 1, 0..6);
+    let mut files = read(directory.path());
     assert_eq!(
         verify(&files).findings[0].to_string(),
         format!("{}:1: retention has removed lines 1 to 3 of the chain", files[2].name)
@@ -289,12 +294,12 @@ fn an_oldest_file_that_retention_has_not_removed_is_missing() {
 
 #[test]
 fn a_chain_goes_on_after_another_program_has_rotated_its_file() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("audit.log");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("audit.log");
     write(&path, 0, 0..2);
-    fs::rename(&path, folder.path().join("audit.log.1")).expect("writable");
+    fs::rename(&path, directory.path().join("audit.log.1")).expect("writable");
     write(&path, 0, 2..4);
-    let files = read(folder.path());
+    let files = read(directory.path());
     assert!(verify(&files).findings.is_empty());
     assert_eq!(kinds(&verify(&files[..1])), [FindingKind::NotGiven]);
     let joined = Text { name: "-".to_owned(), lines: files.iter().flat_map(|file| file.lines.clone()).collect() };
@@ -303,47 +308,47 @@ fn a_chain_goes_on_after_another_program_has_rotated_its_file() {
 
 #[test]
 fn segments_that_were_emptied_give_up_their_names() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut writer = segments(folder.path());
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut writer = segments(directory.path());
     (0..40).for_each(|second| writer.append(line(second).as_bytes()).expect("room"));
-    assert!(paths(folder.path()).len() > 2);
-    paths(folder.path()).iter().for_each(|path| fs::write(path, "").expect("writable"));
+    assert!(paths(directory.path()).len() > 2);
+    paths(directory.path()).iter().for_each(|path| fs::write(path, "").expect("writable"));
     writer.append(&[]).expect_err("its last lines are gone");
-    segments(folder.path()).append(line(0).as_bytes()).expect("room");
-    assert_eq!(paths(folder.path()), [folder.path().join("changes-000000000001.log")]);
+    segments(directory.path()).append(line(0).as_bytes()).expect("room");
+    assert_eq!(paths(directory.path()), [directory.path().join("changes-000000000001.log")]);
 }
 
 #[test]
 fn a_live_file_that_is_deleted_between_two_processes_leaves_a_new_chain() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("audit.log");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("audit.log");
     write(&path, 1, 0..2);
     fs::remove_file(&path).expect("writable");
     write(&path, 1, 2..3);
-    assert_eq!(kinds(&verify(&read(folder.path()))), [FindingKind::NewChain]);
+    assert_eq!(kinds(&verify(&read(directory.path()))), [FindingKind::NewChain]);
 }
 
 #[test]
-fn a_folder_knows_its_last_line_and_keeps_its_newest_file() {
-    let folder = tempfile::tempdir().expect("a folder");
-    assert_eq!(segments(folder.path()).last_line(), None);
-    segments(folder.path()).append(line(0).as_bytes()).expect("room");
-    let first = folder.path().join("changes-000000000001.log");
+fn a_directory_knows_its_last_line_and_keeps_its_newest_file() {
+    let directory = tempfile::tempdir().expect("a directory");
+    assert_eq!(segments(directory.path()).last_line(), None);
+    segments(directory.path()).append(line(0).as_bytes()).expect("room");
+    let first = directory.path().join("changes-000000000001.log");
     append_raw(&first, "{\"ti");
     make_old(&first);
-    let mut reopened = segments(folder.path());
+    let mut reopened = segments(directory.path());
     assert!(reopened.last_line().is_some_and(|text| text.contains("\"line\":1,")));
     reopened.append(line(1).as_bytes()).expect("room");
-    assert_eq!(paths(folder.path()), [folder.path().join("changes-000000000002.log")]);
-    assert_eq!(kinds(&verify(&read(folder.path()))), [FindingKind::Retention]);
+    assert_eq!(paths(directory.path()), [directory.path().join("changes-000000000002.log")]);
+    assert_eq!(kinds(&verify(&read(directory.path()))), [FindingKind::Retention]);
 }
 
 #[test]
 fn a_file_is_removed_only_when_it_has_expired_by_both_clocks() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let first = folder.path().join("changes-000000000001.log");
+    let directory = tempfile::tempdir().expect("a directory");
+    let first = directory.path().join("changes-000000000001.log");
     let append_at = |time: SystemTime| {
-        let mut writer = segments(folder.path());
+        let mut writer = segments(directory.path());
         writer.set_second_clock(time);
         writer.append(b"{\"time\":\"2026-01-01T00:00:00.000000Z\",\"kind\":\"trail\"}\n").expect("writable");
     };

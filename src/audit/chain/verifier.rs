@@ -122,7 +122,7 @@ impl ChainVerifier {
         Self { run_ends, ..Self::default() }
     }
 
-    /// Begins the next file. `name` is its path: a chain that begins in the folder of an older one succeeds that one.
+    /// Begins the next file. `name` is its path: a chain that begins in the directory of an older one succeeds that one.
     pub fn begin_file(&mut self, name: &str) {
         let unchained = std::mem::take(&mut self.unchained);
         match std::mem::take(&mut self.open_runs).into_values().max() {
@@ -192,7 +192,7 @@ impl ChainVerifier {
         let mut chains: Vec<&[Run]> = self.runs.chunk_by(|one, other| one.first.id == other.first.id).collect();
         chains.sort_by_key(|runs| runs[0].first_time);
 
-        // For each folder, when a writer last began there that knew nothing of the chains before it.
+        // For each directory, when a writer last began there that knew nothing of the chains before it.
         let earlier_builds =
             self.unchained_files.iter().chain(self.runs.iter().flat_map(|run| [&run.before, &run.after]));
         let earlier_builds =
@@ -201,7 +201,7 @@ impl ChainVerifier {
         for (location, time) in
             chains.iter().map(|runs| (&runs[0].first_location, runs[0].first_time)).chain(earlier_builds)
         {
-            let last = last_begin.entry(folder(location)).or_default();
+            let last = last_begin.entry(directory(location)).or_default();
             *last = time.max(*last);
         }
 
@@ -210,23 +210,23 @@ impl ChainVerifier {
         let mut last_end: BTreeMap<Option<&Path>, Option<Timestamp>> = BTreeMap::new();
         for runs in chains {
             let head = &runs[0];
-            let folder = folder(&head.first_location);
-            let succeeds = last_end.get(&folder).is_some_and(|end| *end <= head.first_time);
+            let directory = directory(&head.first_location);
+            let succeeds = last_end.get(&directory).is_some_and(|end| *end <= head.first_time);
             // A second writer of a file leaves this, and so does whoever inserts lines with a chain of their own.
             if let Some(run) = runs.iter().find(|run| run.joins_file).or(succeeds.then_some(head)) {
                 report.findings.push(run.finding(FindingKind::NewChain, Some(run.first.line), 1));
             }
             let end = runs.last().and_then(|run| time_of(&run.last_text));
-            let has_successor = last_begin.get(&folder).is_some_and(|begin| *begin > end);
+            let has_successor = last_begin.get(&directory).is_some_and(|begin| *begin > end);
             let summary = verify_chain(runs, has_successor, &mut report.findings);
-            last_end.insert(folder, summary.last_time);
+            last_end.insert(directory, summary.last_time);
             report.chains.push(summary);
         }
         report
     }
 }
 
-fn folder(location: &LineLocation) -> Option<&Path> {
+fn directory(location: &LineLocation) -> Option<&Path> {
     Path::new(&*location.file).parent()
 }
 

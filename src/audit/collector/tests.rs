@@ -103,9 +103,9 @@ fn line(kind: Kind, request_id: &str) -> [Line; 1] {
 #[tokio::test]
 async fn a_collector_that_is_away_costs_the_file_nothing_and_learns_what_it_missed() {
     let collector = Collector::default();
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     collector.0.lock().error = Some(Code::Unavailable);
-    let path = folder.path().join("audit.log");
+    let path = directory.path().join("audit.log");
     let options = AuditOptions { collector: collector.start().await, ..AuditOptions::of_file(path.clone()) };
     let log = AuditLog::open(options).expect("it opens");
     // Each change waits for the file, so its queue never fills.
@@ -191,14 +191,14 @@ async fn attempts_become_rarer_and_wait_as_long_as_the_collector_asks() {
 
 #[tokio::test]
 async fn what_waits_when_a_process_stops_is_a_gap_of_the_next() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let away = Collector::default();
     away.0.lock().error = Some(Code::Unavailable);
     let back = Collector::default();
     for collector in [&away, &back] {
         let options = AuditOptions { collector: collector.start().await, ..AuditOptions::default() };
         let log = AuditLog::open(options).expect("it opens");
-        log.start(Some(folder.path()));
+        log.start(Some(directory.path()));
         log.write_later(None, &line(Kind::Change, "change"));
         if collector.0.lock().error.is_none() {
             // The start, the change and the stop of the first process.

@@ -1,4 +1,4 @@
-//! `quorate restore`: creates the data folder of the first node of a new cluster from a backup.
+//! `quorate restore`: creates the data directory of the first node of a new cluster from a backup.
 
 use std::path::PathBuf;
 
@@ -35,7 +35,8 @@ pub struct RestoreArgs {
     /// File with the private key, if the backup is encrypted
     #[arg(long, env = "QUORATE_DECRYPT_WITH", hide_env_values = true, value_name = "FILE")]
     decrypt_with: Option<PathBuf>,
-    /// A time or a zookie, for point-in-time recovery; or the index or name of a backup, without its log [default: the latest state]
+    /// A time or a zookie, for point-in-time recovery; or the index or name of a backup, without its log [default: the latest
+    /// state]
     #[arg(long, value_name = "STATE")]
     at: Option<String>,
     /// Data directory of the new node; must be empty or missing

@@ -35,7 +35,7 @@ pub(super) enum Workload {
     Negative,
     /// Checks through nested groups (--depth)
     NestedGroups,
-    /// Checks through nested folders (--depth)
+    /// Checks through nested directories (--depth)
     ArrowChain,
     /// Checks with a large fan-out (--shape)
     FanOut,
@@ -67,7 +67,7 @@ pub(super) enum Workload {
 /// The parameters of a workload.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct WorkloadArgs {
-    /// Groups or folders between document and user
+    /// Groups or directories between document and user
     #[arg(long, value_name = "LINKS", default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=DEEPEST))]
     pub(super) depth: u64,
     /// Shape of the fan-out [default: all, one after the other]

@@ -1,5 +1,5 @@
 //! Files with data of a store. They show who may do what, so only their owner may read them, whatever the umask is.
-//! Also advises on a node's data folder that belongs to another user.
+//! Also advises on a node's data directory that belongs to another user.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
@@ -31,21 +31,21 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     atomic_file::replace(path, Path::new(&fresh), bytes, Access::OwnerOnly, Durability::Content)
 }
 
-// The owner of a node's data folder: whoever works on it as root leaves files that the node may not be able to use, since
+// The owner of a node's data directory: whoever works on it as root leaves files that the node may not be able to use, since
 // it runs as a user of its own.
 
 const ROOT: u32 = 0;
-/// What a node keeps in its data folder. A volume has files of its own, which belong to root.
+/// What a node keeps in its data directory. A volume has files of its own, which belong to root.
 const DATA_DIR_ENTRIES: [&str; 5] = ["identity", "lock", "log", "snapshots", "state"];
 
-/// What to do about files of root in a data folder of another user; `None` if there are none.
+/// What to do about files of root in a data directory of another user; `None` if there are none.
 pub fn advice(data_dir: &Path) -> Option<String> {
     let owner = fs::metadata(data_dir).ok()?.uid();
     let is_left = |name: &str| has_files_of_root(&data_dir.join(name)).unwrap_or(false);
     (owner != ROOT && DATA_DIR_ENTRIES.into_iter().any(is_left)).then(|| {
         let dir = data_dir.display();
         format!(
-            "some files in {dir} belong to root, but the folder to another user: before you start the node, run `chown -R \
+            "some files in {dir} belong to root, but the directory to another user: before you start the node, run `chown -R \
              --reference={dir} {dir}`"
         )
     })
@@ -75,8 +75,8 @@ mod tests {
 
     #[test]
     fn nobody_else_can_read_them_even_where_one_was_left_that_all_can_read() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("file");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("file");
         let mode = || fs::metadata(&path).expect("it is there").permissions().mode() & 0o777;
         create(&path).expect("nothing is there");
         assert_eq!(mode(), OWNER_ONLY);
@@ -88,11 +88,11 @@ mod tests {
     }
 
     #[test]
-    fn files_of_root_in_the_folder_of_another_user_are_noticed() {
+    fn files_of_root_in_the_directory_of_another_user_are_noticed() {
         let dir = tempfile::tempdir().unwrap();
         let log = dir.path().join("log");
-        for folder in ["log", "lost+found"] {
-            fs::create_dir(dir.path().join(folder)).unwrap();
+        for directory in ["log", "lost+found"] {
+            fs::create_dir(dir.path().join(directory)).unwrap();
         }
         fs::write(log.join("CURRENT"), "").unwrap();
         assert_eq!(advice(dir.path()), None, "all belongs to one user");

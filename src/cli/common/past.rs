@@ -32,7 +32,7 @@ pub struct ServedBackup {
     pub _server: Box<dyn Debug + Send + Sync>,
 }
 
-/// Serves a backup from a folder or a bucket, with the private keys in a file if it is encrypted. That takes a node's code,
+/// Serves a backup from a directory or a bucket, with the private keys in a file if it is encrypted. That takes a node's code,
 /// which the commands do without: the program hands it in.
 pub type BackupOpener =
     for<'a> fn(&'a Path, Option<&'a Path>, BackupChoice<'a>) -> LocalBoxFuture<'a, Result<ServedBackup, Failure>>;

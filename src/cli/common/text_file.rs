@@ -17,8 +17,8 @@ impl Files for Disk {
         read_file(path, max_bytes)
     }
 
-    fn read_below(&self, folder: &Path, name: &str, max_bytes: usize) -> Result<String, TextFileError> {
-        read_below(folder, name, max_bytes)
+    fn read_below(&self, directory: &Path, name: &str, max_bytes: usize) -> Result<String, TextFileError> {
+        read_below(directory, name, max_bytes)
     }
 }
 
@@ -52,17 +52,17 @@ fn read_file(file: &Path, max_bytes: usize) -> Result<String, TextFileError> {
 }
 
 /// The same for `path`, which a file in `folder` names. The file must be below `folder`, also after following links.
-fn read_below(folder: &Path, path: &str, max_bytes: usize) -> Result<String, TextFileError> {
+fn read_below(directory: &Path, path: &str, max_bytes: usize) -> Result<String, TextFileError> {
     let relative = Path::new(path);
     if !relative.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
-        return Err(TextFileError::Other("it is outside the folder of the file that names it".to_owned()));
+        return Err(TextFileError::Other("it is outside the directory of the file that names it".to_owned()));
     }
     let real = |path: &Path| path.canonicalize().map_err(|error| TextFileError::Other(error.to_string()));
-    let root = real(folder)?;
+    let root = real(directory)?;
     let file = real(&root.join(relative))?;
     if !file.starts_with(&root) {
         return Err(TextFileError::Other(
-            "it is a link that leads outside the folder of the file that names it".to_owned(),
+            "it is a link that leads outside the directory of the file that names it".to_owned(),
         ));
     }
     read_file(&file, max_bytes)
@@ -74,8 +74,8 @@ mod tests {
 
     #[test]
     fn only_short_regular_files_are_read() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = |name: &str| folder.path().join(name);
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = |name: &str| directory.path().join(name);
         fs::write(path("text"), "twelve bytes").expect("writable");
         fs::write(path("umlaut"), "ää").expect("writable");
         fs::write(path("bytes"), b"one\ntw\xf6").expect("writable");
@@ -107,16 +107,16 @@ mod tests {
     }
 
     #[test]
-    fn what_a_file_names_is_below_its_folder() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let inner = folder.path().join("inner");
+    fn what_a_file_names_is_below_its_directory() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let inner = directory.path().join("inner");
         fs::create_dir_all(inner.join("sub")).expect("writable");
-        fs::write(folder.path().join("secret"), "secret").expect("writable");
+        fs::write(directory.path().join("secret"), "secret").expect("writable");
         fs::write(inner.join("sub/there"), "there").expect("writable");
-        std::os::unix::fs::symlink(folder.path().join("secret"), inner.join("link")).expect("linked");
+        std::os::unix::fs::symlink(directory.path().join("secret"), inner.join("link")).expect("linked");
         assert_eq!(read_below(&inner, "sub/there", 100).expect("below"), "there");
         assert_eq!(read_below(&inner, "./sub/there", 100).expect("below"), "there");
-        let absolute = folder.path().join("secret").display().to_string();
+        let absolute = directory.path().join("secret").display().to_string();
         for (path, expected) in [
             ("../secret", "outside"),
             ("sub/../../secret", "outside"),

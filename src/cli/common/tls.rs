@@ -86,9 +86,9 @@ mod tests {
     #[test]
     fn files_that_cannot_be_used_for_tls_are_told_before_anything_is_sent() {
         const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let file = |name: &str, text: &str| {
-            let path = folder.path().join(name);
+            let path = directory.path().join(name);
             std::fs::write(&path, text).expect("writable");
             path
         };

@@ -140,8 +140,8 @@ mod tests {
 
     #[test]
     fn what_was_saved_is_found_by_the_next_and_by_one_at_a_time() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("state.json");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("state.json");
         let (mut file, found) = StateFile::open(&path).expect("free");
         assert_eq!(found, None);
         let mut saved = MigrationProgress::new("a:1", "0a", "schema", "t0");

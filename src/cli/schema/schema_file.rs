@@ -24,7 +24,7 @@ pub(super) struct LoadedSchema {
 }
 
 impl LoadedSchema {
-    /// The origin of `line`: the file, relative to the folder of the first one, and the line in it. `None` without
+    /// The origin of `line`: the file, relative to the directory of the first one, and the line in it. `None` without
     /// imports.
     fn origin_of(&self, line: usize) -> Option<(&str, usize)> {
         self.imported.as_ref()?.origin_of(line)
@@ -56,7 +56,7 @@ impl LoadedSchema {
     }
 }
 
-/// Reads `file`, a schema or an OpenFGA model, with its imports from the same folder. `-` is standard input, which
+/// Reads `file`, a schema or an OpenFGA model, with its imports from the same directory. `-` is standard input, which
 /// cannot have imports.
 pub(super) fn load(file: &Path) -> Result<LoadedSchema, Failure> {
     // Also allow pipes: a shell passes the output of a command as one.
@@ -98,26 +98,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_schema_is_read_with_what_it_imports_from_its_folder() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let write = |name: &str, text: &str| fs::write(folder.path().join(name), text).expect("writable");
-        fs::create_dir_all(folder.path().join("top/sub")).expect("writable");
+    fn a_schema_is_read_with_what_it_imports_from_its_directory() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).expect("writable");
+        fs::create_dir_all(directory.path().join("top/sub")).expect("writable");
         write("secret.zed", "definition secret {}");
         write("top/plain.zed", "definition   user {}");
         write("top/root.zed", "use import\nimport \"sub/user.zed\"\ndefinition doc {\n relation own: user | robot\n}");
         write("top/sub/user.zed", "definition user {}");
         write("top/up.zed", "use import\nimport \"../secret.zed\"");
         write("top/link.zed", "use import\nimport \"linked.zed\"");
-        std::os::unix::fs::symlink(folder.path().join("secret.zed"), folder.path().join("top/linked.zed"))
+        std::os::unix::fs::symlink(directory.path().join("secret.zed"), directory.path().join("top/linked.zed"))
             .expect("linked");
 
-        let load = |name: &str| load(&folder.path().join("top").join(name));
+        let load = |name: &str| load(&directory.path().join("top").join(name));
         assert_eq!(load("plain.zed").expect("there").text, "definition   user {}");
         let root = load("root.zed").expect("there");
         assert_eq!(root.text, "definition user {}\n\ndefinition doc {\n relation own: user | robot\n}\n");
         assert!(load("up.zed").expect_err("above").message().contains("not allowed"));
         let error = load("link.zed").expect_err("a link");
-        assert!(error.message().contains("leads outside the folder"), "{error:?}");
+        assert!(error.message().contains("leads outside the directory"), "{error:?}");
         assert!(load("absent.zed").expect_err("absent").message().contains("cannot read"));
         write("top/perms.yaml", "# tests\nschema: |-\n  definition user {}");
         assert!(load("perms.yaml").expect_err("no schema").message().ends_with("is a validation file, not a schema"));
@@ -132,8 +132,8 @@ mod tests {
     #[test]
     fn a_model_is_read_from_text_json_and_modules_and_its_faults_have_places() {
         const MODEL: &str = "model\n  schema 1.1\ntype user\ntype doc\n  relations\n    define viewer: [user]\n";
-        let folder = tempfile::tempdir().expect("a folder");
-        let write = |name: &str, text: &str| fs::write(folder.path().join(name), text).expect("writable");
+        let directory = tempfile::tempdir().expect("a directory");
+        let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).expect("writable");
         write("model.fga", MODEL);
         write("model.json", r#"{"schema_version":"1.1","type_definitions":[{"type":"user"}]}"#);
         write("core.fga", "module core\ntype user\n");
@@ -141,7 +141,7 @@ mod tests {
         write("fga.mod", "schema: '1.2'\ncontents:\n  - core.fga\n  - wiki.fga\n");
         write("wrong.fga", &MODEL.replace("[user]", "[usr]"));
         write("store.fga.yaml", "model_file: model.fga\ntests: []\n");
-        let load = |name: &str| load(&folder.path().join(name));
+        let load = |name: &str| load(&directory.path().join(name));
         assert_eq!(load("model.fga").expect("valid").text, MODEL);
         assert!(!load("model.json").expect("valid").is_empty());
         let joined = load("fga.mod").expect("valid").text;

@@ -21,8 +21,8 @@ async fn read(file: &std::path::Path, position: &mut FilePosition) -> Vec<String
 
 #[tokio::test]
 async fn a_file_that_grows_is_read_on_and_another_one_from_its_beginning() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("changes.jsonl");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("changes.jsonl");
     std::fs::write(&path, "\u{FEFF}a\nb\r\n\nc").expect("written");
     let mut position = FilePosition::default();
     assert_eq!(read(&path, &mut position).await, ["a", "b", "", "c"]);
@@ -40,9 +40,9 @@ async fn a_file_that_grows_is_read_on_and_another_one_from_its_beginning() {
 
 #[tokio::test]
 async fn a_file_that_gets_another_name_for_a_moment_is_read_to_its_end() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("changes.jsonl");
-    let away = folder.path().join("away");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("changes.jsonl");
+    let away = directory.path().join("away");
     std::fs::write(&path, "a\n").expect("written");
     let mut position = FilePosition::default();
     let mut reader = LineReader::open(&path, &mut position, true).await.expect("readable");
@@ -66,8 +66,8 @@ async fn a_file_that_gets_another_name_for_a_moment_is_read_to_its_end() {
 
 #[tokio::test]
 async fn a_line_has_a_limit() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("changes.jsonl");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("changes.jsonl");
     std::fs::write(&path, "x".repeat((1 << 20) + 2)).expect("written");
     let mut reader = LineReader::open(&path, &mut FilePosition::default(), false).await.expect("readable");
     assert!(reader.next(9).await.expect_err("too long").contains("line 1 is longer"));

@@ -20,7 +20,7 @@ const KEYS: [&str; 9] = [
     "allow_external_id_change",
 ];
 
-/// The settings. Paths are as written: relative ones are below the folder of the file.
+/// The settings. Paths are as written: relative ones are below the directory of the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScimSettings {
     pub listen: SocketAddr,

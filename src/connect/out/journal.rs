@@ -166,8 +166,8 @@ mod tests {
 
     #[test]
     fn what_was_not_finished_goes_and_a_file_that_was_moved_is_made_anew() {
-        let folder = tempfile::tempdir().expect("there is room");
-        let path = folder.path().join("changes.jsonl");
+        let directory = tempfile::tempdir().expect("there is room");
+        let path = directory.path().join("changes.jsonl");
         let mut first = journal(&path);
         first.add(changed(1, "a")).expect("writable");
         let mark = first.sync().expect("writable");
@@ -185,7 +185,7 @@ mod tests {
         let (lines, end) = second.lines(mark.length, whole, 1).expect("readable");
         assert!(lines.len() == 1 && end < whole, "{lines:?}");
 
-        std::fs::rename(&path, folder.path().join("changes.jsonl.1")).expect("it is ours");
+        std::fs::rename(&path, directory.path().join("changes.jsonl.1")).expect("it is ours");
         second.add(changed(1, "c")).expect("writable");
         assert_eq!(second.sync().expect("writable").length, 0, "what was open took the line");
         second.add(changed(1, "d")).expect("writable");

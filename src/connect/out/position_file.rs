@@ -84,8 +84,8 @@ mod tests {
 
     #[test]
     fn a_place_is_kept_by_one_process_at_a_time() {
-        let folder = tempfile::tempdir().expect("there is room");
-        let path = folder.path().join("search.position");
+        let directory = tempfile::tempdir().expect("there is room");
+        let path = directory.path().join("search.position");
         let (keep, nothing) = PositionFile::lock::<u32>(&path).expect("free");
         assert_eq!(nothing, None);
         keep.put(&7).expect("writable");

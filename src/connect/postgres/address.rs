@@ -23,8 +23,8 @@ pub struct Address {
 pub(super) enum Host {
     /// A name or an IP address.
     Name(String),
-    /// The folder of a Unix socket.
-    Folder(PathBuf),
+    /// The directory of a Unix socket.
+    Directory(PathBuf),
 }
 
 const FORM: &str = "write it as postgresql://user@host:5432/database";
@@ -75,11 +75,11 @@ impl Address {
         }
         let host = match host.as_str() {
             "" => Host::Name("localhost".to_owned()),
-            path if path.starts_with('/') => Host::Folder(path.into()),
+            path if path.starts_with('/') => Host::Directory(path.into()),
             _ => Host::Name(host),
         };
         let stays_here = match &host {
-            Host::Folder(_) => true,
+            Host::Directory(_) => true,
             Host::Name(name) => is_loopback(name),
         };
         let tls = options.tls(stays_here)?;
@@ -101,7 +101,7 @@ impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.host {
             Host::Name(name) => write!(f, "{name}:{}", self.port)?,
-            Host::Folder(folder) => write!(f, "{}", folder.display())?,
+            Host::Directory(directory) => write!(f, "{}", directory.display())?,
         }
         write!(f, "/{}", self.database)
     }

@@ -265,8 +265,8 @@ impl From<io::Error> for ConnectError {
 
 async fn stream(address: &Address) -> Result<Box<dyn Stream>, ConnectError> {
     let name = match &address.host {
-        Host::Folder(folder) => {
-            let socket = folder.join(format!(".s.PGSQL.{}", address.port));
+        Host::Directory(directory) => {
+            let socket = directory.join(format!(".s.PGSQL.{}", address.port));
             return Ok(Box::new(UnixStream::connect(socket).await?));
         }
         Host::Name(name) => name,

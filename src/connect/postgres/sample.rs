@@ -19,7 +19,7 @@ pub struct SampleQuery<'a> {
     pub table: &'a str,
     /// Where to look for a table without a schema, if not where the user's settings say.
     pub search_path: Option<&'a str>,
-    /// The columns to read. In `d.folder_id`, `d` becomes the table's alias.
+    /// The columns to read. In `d.directory_id`, `d` becomes the table's alias.
     pub columns: &'a [&'a str],
     /// The most rows on each side of the condition.
     pub rows: usize,

@@ -1,3 +1,3 @@
-//! Tests that span the files of this folder, by subject.
+//! Tests that span the files of this directory, by subject.
 
 mod property;

@@ -1,9 +1,9 @@
-//! The process that used a point's folder before. Writes need not wait for one that has ended, but a folder can be
+//! The process that used a point's directory before. Writes need not wait for one that has ended, but a directory can be
 //! copied, and then its earlier user still runs.
 
 use crate::mutant::Mutant;
 
-/// The instance that a point found in its folder.
+/// The instance that a point found in its directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Predecessor {
     pub instance: u64,

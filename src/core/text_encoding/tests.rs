@@ -94,8 +94,8 @@ fn a_long_text_is_read_in_pieces_and_its_lines_counted() {
 
 #[test]
 fn what_is_not_text_is_left_as_it_is_where_bytes_are_wanted() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("file");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("file");
     let read = |bytes: &[u8]| {
         std::fs::write(&path, bytes).expect("writable");
         bytes_from_file(&path).expect("readable")

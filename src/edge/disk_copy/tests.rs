@@ -18,24 +18,24 @@ fn fed(tuples: &[&str]) -> StateBuilder {
 
 #[test]
 fn a_copy_is_what_was_held_and_its_owners_alone() {
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let path = home.path().join("edge");
-    let folder = DiskCopy::lock(&path, 11, false).expect("it is new");
+    let directory = DiskCopy::lock(&path, 11, false).expect("it is new");
     let queries = ["document#view".parse().expect("valid")];
     let head = CopyHeader { store: "", queries: &queries };
-    assert!(folder.read(&head).expect("readable").is_none(), "there is none");
+    assert!(directory.read(&head).expect("readable").is_none(), "there is none");
     let many: Vec<String> = (0..1_200).map(|n| format!("document:d{n}#viewer@user:tom")).collect();
     let mut tuples: Vec<&str> = many.iter().map(String::as_str).collect();
     tuples.extend(["document:a#viewer@user:amy with at_work", "document:a#viewer@user:bob until 7"]);
     let state = fed(&tuples).state().expect("whole");
-    folder.write(&head, &state).expect("writable");
+    directory.write(&head, &state).expect("writable");
     for name in [COPY, INSTANCE] {
         let mode = fs::metadata(path.join(name)).expect("it is there").permissions().mode();
         assert_eq!(mode & 0o777, OWNER_ONLY, "{name}");
     }
     assert_eq!(fs::metadata(&path).expect("it is there").permissions().mode() & 0o777, 0o700);
 
-    let mut builder = folder.read(&head).expect("readable").expect("a copy");
+    let mut builder = directory.read(&head).expect("readable").expect("a copy");
     assert_eq!(builder.held().map(|(lineage, at)| (lineage, at.index())), Some((LINEAGE, 5)));
     let copy = builder.state().expect("whole");
     assert_eq!((copy.size.relationships, copy.time), (1_202, state.time));
@@ -45,32 +45,32 @@ fn a_copy_is_what_was_held_and_its_owners_alone() {
     assert_eq!(decide("document:a#view@user:bob"), Decision::Denied);
 
     let others = ["document".parse().expect("valid")];
-    assert!(folder.read(&CopyHeader { store: "", queries: &others }).expect("readable").is_none());
-    assert!(folder.read(&CopyHeader { store: "acme", queries: &queries }).expect("readable").is_none());
+    assert!(directory.read(&CopyHeader { store: "", queries: &others }).expect("readable").is_none());
+    assert!(directory.read(&CopyHeader { store: "acme", queries: &queries }).expect("readable").is_none());
 }
 
 #[test]
 fn a_damaged_copy_is_none() {
-    let home = tempfile::tempdir().expect("a folder");
-    let folder = DiskCopy::lock(home.path(), 11, false).expect("it is free");
+    let home = tempfile::tempdir().expect("a directory");
+    let directory = DiskCopy::lock(home.path(), 11, false).expect("it is free");
     let head = CopyHeader { store: "", queries: &[] };
-    folder.write(&head, &fed(&["document:a#viewer@user:tom"]).state().expect("whole")).expect("writable");
+    directory.write(&head, &fed(&["document:a#viewer@user:tom"]).state().expect("whole")).expect("writable");
     let good = fs::read(home.path().join(COPY)).expect("it is there");
     for at in 0..good.len() {
         let mut bad = good.clone();
         bad[at] ^= 1;
         fs::write(home.path().join(COPY), &bad).expect("writable");
-        assert!(!matches!(folder.read(&head), Ok(Some(_))), "byte {at}");
+        assert!(!matches!(directory.read(&head), Ok(Some(_))), "byte {at}");
     }
     for length in [0, 3, good.len() / 2, good.len() - 1] {
         fs::write(home.path().join(COPY), &good[..length]).expect("writable");
-        assert!(folder.read(&head).is_err(), "{length} bytes");
+        assert!(directory.read(&head).is_err(), "{length} bytes");
     }
 }
 
 #[test]
-fn a_folder_has_one_edge_which_knows_who_was_before() {
-    let home = tempfile::tempdir().expect("a folder");
+fn a_directory_has_one_edge_which_knows_who_was_before() {
+    let home = tempfile::tempdir().expect("a directory");
     let first = DiskCopy::lock(home.path(), 11, false).expect("it is free");
     assert_eq!(first.predecessor, None);
     let error = DiskCopy::lock(home.path(), 12, false).expect_err("it is in use");
@@ -85,10 +85,10 @@ fn a_folder_has_one_edge_which_knows_who_was_before() {
 }
 
 #[test]
-fn the_lock_of_a_copied_folder_says_nothing_about_the_edge_of_the_original() {
-    let [original, copy] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+fn the_lock_of_a_copied_directory_says_nothing_about_the_edge_of_the_original() {
+    let [original, copy] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
     let _running = DiskCopy::lock(original.path(), 11, false).expect("it is free");
-    // The second time over a folder that was in use.
+    // The second time over a directory that was in use.
     for instance in [12, 13] {
         for name in [INSTANCE, LOCK_IDENTITY] {
             fs::copy(original.path().join(name), copy.path().join(name)).expect("writable");
@@ -104,17 +104,17 @@ fn the_lock_of_a_copied_folder_says_nothing_about_the_edge_of_the_original() {
 
 #[test]
 fn a_copy_has_a_date_where_it_may_answer() {
-    let home = tempfile::tempdir().expect("a folder");
-    let folder = DiskCopy::lock(home.path(), 11, false).expect("it is free");
-    assert_eq!(folder.read_age(), None);
+    let home = tempfile::tempdir().expect("a directory");
+    let directory = DiskCopy::lock(home.path(), 11, false).expect("it is free");
+    assert_eq!(directory.read_age(), None);
     let as_of = UNIX_EPOCH + Duration::from_millis(1_700_000_000_123);
     let copy_age = CopyAge { lineage: u64::MAX, index: 5, as_of, max_staleness: Duration::from_secs(60) };
-    folder.write_age(Some(copy_age)).expect("writable");
-    assert_eq!(folder.read_age(), Some(copy_age));
+    directory.write_age(Some(copy_age)).expect("writable");
+    assert_eq!(directory.read_age(), Some(copy_age));
     fs::write(home.path().join(AGE), "7 5 17").expect("writable");
-    assert_eq!(folder.read_age(), None, "half of one is none");
+    assert_eq!(directory.read_age(), None, "half of one is none");
     for _ in 0..2 {
-        folder.write_age(None).expect("removable");
+        directory.write_age(None).expect("removable");
     }
     assert!(!home.path().join(AGE).exists());
 }

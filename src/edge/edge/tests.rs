@@ -261,17 +261,17 @@ async fn an_edge_answers_what_the_schema_has_while_it_lacks_the_rest() {
 #[tokio::test]
 async fn a_copy_shortens_loading_and_answers_nothing_without_a_lease() {
     let node = Node::start().await;
-    let home = tempfile::tempdir().expect("a folder");
-    let settings = || Settings { folder: Some(home.path().to_owned()), ..settings(&node) };
+    let home = tempfile::tempdir().expect("a directory");
+    let settings = || Settings { directory: Some(home.path().to_owned()), ..settings(&node) };
     let edge = Edge::connect(settings()).expect("it begins");
-    assert!(Edge::connect(settings()).is_err(), "the folder is in use");
+    assert!(Edge::connect(settings()).is_err(), "the directory is in use");
     let mut stream = node.stream().await;
     let (_, first) = stream.begin(5, &["document:a#viewer@user:tom"]).await;
     stream.grant().await;
     edge.ready().await;
     edge.stop().await;
 
-    let edge = Edge::connect(settings()).expect("the folder is free");
+    let edge = Edge::connect(settings()).expect("the directory is free");
     let mut stream = node.stream().await;
     let (scope, second) = stream.begin(5, &[]).await;
     assert_eq!((scope.held.map(|held| held.index), second.successor_of), (Some(5), first.instance));
@@ -286,8 +286,9 @@ async fn a_copy_shortens_loading_and_answers_nothing_without_a_lease() {
 async fn an_edge_that_no_write_waits_for_goes_on_by_a_young_state() {
     const QUESTION: &str = "document:a#view@user:tom";
     let node = Node::start().await;
-    let home = tempfile::tempdir().expect("a folder");
-    let settings = |max_staleness| Settings { folder: Some(home.path().to_owned()), max_staleness, ..settings(&node) };
+    let home = tempfile::tempdir().expect("a directory");
+    let settings =
+        |max_staleness| Settings { directory: Some(home.path().to_owned()), max_staleness, ..settings(&node) };
     let minute = Some(Duration::from_secs(60));
     let edge = Edge::connect(settings(minute)).expect("it begins");
     let mut stream = node.stream().await;
@@ -301,17 +302,17 @@ async fn an_edge_that_no_write_waits_for_goes_on_by_a_young_state() {
     edge.stop().await;
 
     // The later edges receive no messages from a node.
-    let edge = Edge::connect(settings(minute)).expect("the folder is free");
+    let edge = Edge::connect(settings(minute)).expect("the directory is free");
     edge.ready().await;
     assert!(allows(&edge, QUESTION).expect("the copy is young"));
     edge.stop().await;
     for max_staleness in [Some(Duration::from_nanos(1)), None] {
-        let edge = Edge::connect(settings(max_staleness)).expect("the folder is free");
+        let edge = Edge::connect(settings(max_staleness)).expect("the directory is free");
         until(|| edge.zookie().is_some()).await;
         assert!(matches!(allows(&edge, QUESTION), Err(NoAnswer::Unavailable)), "{max_staleness:?}");
         edge.stop().await;
     }
-    let edge = Edge::connect(settings(minute)).expect("the folder is free");
+    let edge = Edge::connect(settings(minute)).expect("the directory is free");
     until(|| edge.zookie().is_some()).await;
     edge.shared.discard();
     edge.stop().await;
@@ -332,9 +333,9 @@ async fn an_edge_goes_on_without_a_lease_only_while_the_cluster_has_not_rejected
         (lacking, false),
     ] {
         let node = Node::start().await;
-        let home = tempfile::tempdir().expect("a folder");
+        let home = tempfile::tempdir().expect("a directory");
         let max_staleness = Some(Duration::from_secs(3_600));
-        let settings = || Settings { folder: Some(home.path().to_owned()), max_staleness, ..settings(&node) };
+        let settings = || Settings { directory: Some(home.path().to_owned()), max_staleness, ..settings(&node) };
         let edge = Edge::connect(settings()).expect("it begins");
         let mut stream = node.stream().await;
         stream.begin(5, &["document:a#viewer@user:tom"]).await;
@@ -342,7 +343,7 @@ async fn an_edge_goes_on_without_a_lease_only_while_the_cluster_has_not_rejected
         edge.ready().await;
         edge.stop().await;
 
-        let edge = Edge::connect(settings()).expect("the folder is free");
+        let edge = Edge::connect(settings()).expect("the directory is free");
         edge.ready().await;
         node.stream().await.refuse(refusal.clone()).await;
         let mut stream = node.stream().await;

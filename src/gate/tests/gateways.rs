@@ -2,7 +2,7 @@
 //! gateway changes a query or its answer, only allowed requests may reach the application, and it must hear who was
 //! allowed.
 //!
-//! Tests each gateway that is installed, or that is in the folder `QUORATE_GATEWAYS`; `tests/peers/gateways` fetches
+//! Tests each gateway that is installed, or that is in the directory `QUORATE_GATEWAYS`; `tests/peers/gateways` fetches
 //! them. One that `QUORATE_GATEWAYS_REQUIRED` names must not be missing: `nginx caddy`.
 
 mod backends;
@@ -383,7 +383,7 @@ fn every_published_configuration_is_of_a_tested_gateway() {
     let of_gateways = ALL.iter().flat_map(|kind| kind.files().iter().copied());
     let known: BTreeSet<String> =
         of_gateways.chain(["rules.toml", "demo", "application.py"]).map(str::to_owned).collect();
-    let files = std::fs::read_dir(gateway::DOCUMENTED).expect("the folder of the documentation");
+    let files = std::fs::read_dir(gateway::DOCUMENTED).expect("the directory of the documentation");
     let found = files.map(|file| file.expect("readable").file_name().into_string().expect("a name"));
     assert_eq!(found.collect::<BTreeSet<_>>(), known, "what gateway is this for? It needs a `Kind`, and so the tests");
     let page = include_str!("../../../docs/integrate/gateways.md");

@@ -74,9 +74,9 @@ async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> String {
 
 /// A self-signed certificate for the loopback address, and a configuration that trusts it.
 fn self_signed() -> (Arc<Certificate>, ClientConfig) {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let made = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).expect("a certificate");
-    let files = TlsFiles { certificate: folder.path().join("c.pem"), key: folder.path().join("c.key"), ca: None };
+    let files = TlsFiles { certificate: directory.path().join("c.pem"), key: directory.path().join("c.key"), ca: None };
     std::fs::write(&files.certificate, made.cert.pem()).expect("writable");
     std::fs::write(&files.key, made.signing_key.serialize_pem()).expect("writable");
     let config = client_config(Some(&files.certificate), None, "").expect("an authority");

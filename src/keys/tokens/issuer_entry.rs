@@ -105,9 +105,9 @@ impl IssuerEntry {
     }
 
     /// Where the keys are discovered, for a key file in `folder`.
-    pub(super) fn address(&self, folder: &Path) -> Result<IssuerAddress, String> {
+    pub(super) fn address(&self, directory: &Path) -> Result<IssuerAddress, String> {
         let proxy = self.proxy.as_deref().map(str::parse::<Proxy>).transpose().map_err(|error| error.to_string())?;
-        let ca = self.ca.as_ref().map(|file| folder.join(file));
+        let ca = self.ca.as_ref().map(|file| directory.join(file));
         Ok(IssuerAddress::new(&self.url, ca).map_err(|error| error.to_string())?.with_proxy(proxy))
     }
 

@@ -19,25 +19,25 @@ const READERS: &str = "[[issuer.grant]]\nclaims = { scope = \"read\" }\nscopes =
 
 /// A key file with an issuer, and that issuer's private key.
 struct Setup {
-    folder: TempDir,
+    directory: TempDir,
     signer: KeyPair,
     ring: Keyring,
 }
 
-fn new_signer(folder: &TempDir) -> KeyPair {
+fn new_signer(directory: &TempDir) -> KeyPair {
     let signer = KeyPair::generate_for(&PKCS_ED25519).expect("randomness");
-    fs::write(folder.path().join("idp.pem"), signer.public_key_pem()).expect("writable");
+    fs::write(directory.path().join("idp.pem"), signer.public_key_pem()).expect("writable");
     signer
 }
 
 impl Setup {
     fn new(text: &str) -> Result<Self, String> {
-        let folder = tempfile::tempdir().expect("a folder");
-        let signer = new_signer(&folder);
-        let file = folder.path().join("keys.toml");
+        let directory = tempfile::tempdir().expect("a directory");
+        let signer = new_signer(&directory);
+        let file = directory.path().join("keys.toml");
         fs::write(&file, text).expect("writable");
         let ring = Keyring::new::<&str>(&[], Some(file)).map_err(|error| error.to_string())?;
-        Ok(Self { folder, signer, ring })
+        Ok(Self { directory, signer, ring })
     }
 
     /// A valid token of `billing` for reading, with these claims changed.
@@ -86,13 +86,15 @@ fn only_a_signed_token_of_the_issuer_for_the_audience_counts() {
 #[test]
 fn a_remembered_token_ends_with_its_time_its_grant_and_its_key() {
     let setup = Setup::new(&format!("{ISSUER}{READERS}")).expect("valid");
-    let file = setup.folder.path().join("keys.toml");
+    let file = setup.directory.path().join("keys.toml");
     let token = setup.token(json!({}));
     let admit = || setup.ring.admit(Some(&token), Scope::Read);
     let ends_at_s = admit().expect("valid").token.expect("it is one").ends_at_s;
     let entries = IssuerEntry::list(&file).expect("valid");
-    let ring =
-        TokenRing::default().changed(entries, setup.folder.path(), RateLimits::default()).expect("valid").expect("new");
+    let ring = TokenRing::default()
+        .changed(entries, setup.directory.path(), RateLimits::default())
+        .expect("valid")
+        .expect("new");
     let at = |token: &str, now_s| ring.admit(token, blake3::hash(token.as_bytes()), Scope::Read, now_s).is_ok();
     assert_eq!([at(&token, now_s()), at(&token, ends_at_s - 1), at(&token, ends_at_s)], [true, true, false]);
     for number in 0..10 * MAX_CACHED_TOKENS {
@@ -105,7 +107,7 @@ fn a_remembered_token_ends_with_its_time_its_grant_and_its_key() {
     assert!(setup.ring.reload().expect("valid") && admit().is_err());
     fs::write(&file, format!("{ISSUER}{READERS}")).expect("writable");
     assert!(setup.ring.reload().expect("valid") && admit().is_ok());
-    new_signer(&setup.folder);
+    new_signer(&setup.directory);
     assert!(setup.ring.reload().expect("valid") && admit().is_err());
 }
 

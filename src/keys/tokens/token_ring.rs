@@ -67,14 +67,14 @@ struct Verified {
 
 impl Issuer {
     /// The issuer of an entry in a file in `folder`. It continues with the keys and the uses of those from `before`.
-    fn new(entry: IssuerEntry, folder: &Path, default: RateLimits, before: &TokenRing) -> Result<Self, String> {
+    fn new(entry: IssuerEntry, directory: &Path, default: RateLimits, before: &TokenRing) -> Result<Self, String> {
         let keys = match &entry.keys {
             Some(file) => {
-                let file = folder.join(file);
+                let file = directory.join(file);
                 let unusable = |error| format!("the keys of the issuer {}, {}: {error}", entry.name, file.display());
                 KeySource::File(Arc::new(Keys::read_file(&file).map_err(unusable)?))
             }
-            None => KeySource::Discovery(IssuerKeys::new(entry.address(folder)?)),
+            None => KeySource::Discovery(IssuerKeys::new(entry.address(directory)?)),
         };
         let keys = before.issuers.iter().find(|it| it.keys == keys).map_or(keys, |it| it.keys.clone());
         let last_use = |name: String| {
@@ -110,10 +110,10 @@ impl TokenRing {
     pub(crate) fn changed(
         &self,
         entries: Vec<IssuerEntry>,
-        folder: &Path,
+        directory: &Path,
         default: RateLimits,
     ) -> Result<Option<Self>, String> {
-        let issuers = entries.into_iter().map(|entry| Issuer::new(entry, folder, default, self));
+        let issuers = entries.into_iter().map(|entry| Issuer::new(entry, directory, default, self));
         let issuers = issuers.collect::<Result<Vec<_>, _>>()?;
         let is_same = issuers.iter().map(Issuer::source).eq(self.issuers.iter().map(Issuer::source));
         Ok((!is_same).then(|| Self { issuers, ..Self::default() }))

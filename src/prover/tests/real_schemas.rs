@@ -24,7 +24,7 @@ const STEPS_PER_SECOND: u64 = 10_000_000;
 
 fn files(path: &Path) -> Vec<PathBuf> {
     let Ok(entries) = std::fs::read_dir(path) else { return vec![path.to_owned()] };
-    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("the folder is readable").path()).collect();
+    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("the directory is readable").path()).collect();
     paths.retain(|it| !it.ends_with("node_modules") && !it.ends_with("target"));
     paths.sort();
     paths.iter().flat_map(|it| files(it)).collect()
@@ -49,7 +49,7 @@ fn candidates(path: &Path, text: &str) -> Vec<String> {
     parts
 }
 
-/// The different schemas with a permission in these files and folders, each with the file that has it.
+/// The different schemas with a permission in these files and directories, each with the file that has it.
 fn schemas_in(paths: &[PathBuf]) -> Vec<(PathBuf, Schema)> {
     let mut found = BTreeMap::new();
     for path in paths.iter().flat_map(|it| files(it)) {
@@ -128,9 +128,9 @@ fn the_schemas_of_the_tests_and_the_documentation_are_compared_within_a_second()
 #[test]
 #[ignore = "needs SpiceDB's case files: see CONTRIBUTING.md"]
 fn the_conformance_schemas_are_compared_within_a_second() {
-    let folder = std::env::var_os("QUORATE_CONFORMANCE_DIR")
-        .expect("QUORATE_CONFORMANCE_DIR names the folder of the case files");
-    let schemas = schemas_in(&[folder.into()]);
+    let directory = std::env::var_os("QUORATE_CONFORMANCE_DIR")
+        .expect("QUORATE_CONFORMANCE_DIR names the directory of the case files");
+    let schemas = schemas_in(&[directory.into()]);
     println!("{} schemas", schemas.len());
     compare_all(with_copies(&schemas, 4), 1);
 }

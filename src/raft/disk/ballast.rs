@@ -19,13 +19,13 @@ const NAME: &str = "ballast";
 /// How far it grows with the write-ahead logs: a database flushes when they have this size.
 pub(super) const MAX_GROWTH_BYTES: u64 = 256 << 20;
 /// The room beyond the write-ahead logs, for a node to work in after such a start: little while the disk is far from full,
-/// since every copy of the data folder has it too.
+/// since every copy of the data directory has it too.
 const MIN_SLACK_BYTES: u64 = 4 << 20;
 const MAX_SLACK_BYTES: u64 = 256 << 20;
 /// The slack is at most one in so many bytes of the disk.
 const SLACK_DIVISOR: u64 = 16;
 
-/// Frees the space of the ballast in the data folder `dir`.
+/// Frees the space of the ballast in the data directory `dir`.
 pub(crate) fn release_ballast(dir: &Path) {
     // If it cannot be removed, the databases have a better error.
     let _ = fs::remove_file(dir.join(NAME));

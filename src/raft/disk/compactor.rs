@@ -113,7 +113,7 @@ impl Compactor {
         run_blocking(move || {
             log.ok_or_else(|| io::Error::other("the log is closed"))?.rewrite_files()?;
             state.run().map_err(io::Error::other)?;
-            snapshots.folder.replace_all(&*snapshots.checkpoints)?;
+            snapshots.directory.replace_all(&*snapshots.checkpoints)?;
             state.verify_generation().map_err(io::Error::other)
         })
         .await?;
@@ -127,7 +127,7 @@ impl Compactor {
         if let Some(fence) = self.snapshots.peers.standing().fence() {
             return Err(io::Error::other(format!("this node is fenced: {fence}")));
         }
-        if let Some(damage) = self.snapshots.folder.damage().get() {
+        if let Some(damage) = self.snapshots.directory.damage().get() {
             return Err(io::Error::other(damage.to_string()));
         }
         // The snapshot keeps the old files until all new ones are written.

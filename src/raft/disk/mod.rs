@@ -58,7 +58,7 @@ impl Replica {
         Arc::clone(compactor).compact().await
     }
 
-    /// Starts the tasks that look after the data folder `dir`, in which `log` lies.
+    /// Starts the tasks that look after the data directory `dir`, in which `log` lies.
     pub(crate) fn watch_disk(
         &self,
         dir: &Path,
@@ -78,12 +78,12 @@ impl Replica {
             dir: dir.to_owned(),
             state: Arc::downgrade(&self.snapshots.checkpoints),
             log,
-            snapshots: Arc::clone(&self.snapshots.folder),
+            snapshots: Arc::clone(&self.snapshots.directory),
         };
         self.run_beside(scrubber.run(options.scrub_interval));
         self.run_beside(damage::hand_over_while_damaged(
             Arc::clone(&self.members),
-            self.snapshots.folder.damage().watch(),
+            self.snapshots.directory.damage().watch(),
         ));
         let peers = Arc::clone(&self.peers);
         self.run_beside(reserve::watch_space(dir.to_owned(), options.reserve_percent, peers, self.applied()));

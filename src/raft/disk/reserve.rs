@@ -42,7 +42,7 @@ const NEWS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The room of a voter that has been silent for this long is of no use. Members ask each other three times as often.
 const MAX_SILENCE: Duration = Duration::from_secs(30);
 
-const BELOW_RESERVE: &str = "the free space on the disk with the data folder is below the reserve: make room. Unless a \
+const BELOW_RESERVE: &str = "the free space on the disk with the data directory is below the reserve: make room. Unless a \
                              majority of the voters has more, writes that only grant access are refused";
 
 /// The reserve of a disk of this size.
@@ -129,7 +129,7 @@ impl MemberDisks {
     }
 }
 
-/// Measures the disk with the data folder `dir` and keeps its ballast, for as long as the replica lives.
+/// Measures the disk with the data directory `dir` and keeps its ballast, for as long as the replica lives.
 pub(super) async fn watch_space(
     dir: PathBuf,
     percent: u8,
@@ -154,7 +154,7 @@ pub(super) async fn watch_space(
             if is_below {
                 log_warn!("{BELOW_RESERVE}");
             } else {
-                log_info!("the disk with the data folder has room again");
+                log_info!("the disk with the data directory has room again");
             }
             tasks::spawn(tell_members(Arc::clone(&peers)));
         }

@@ -16,7 +16,7 @@ use quorate_storage::store::{CheckpointStore, FileEntry, StoreError, verify_hash
 use crate::blocking;
 use crate::log::LogDevice;
 use crate::replica::{log_dir, state_dir};
-use crate::snapshot::SnapshotFolder;
+use crate::snapshot::SnapshotDirectory;
 
 /// The pause before the first pass, and between passes while not all files are whole.
 const SHORT_PAUSE: Duration = Duration::from_secs(60);
@@ -40,7 +40,7 @@ pub(super) struct Scrubber {
     pub(super) dir: PathBuf,
     pub(super) state: Weak<dyn CheckpointStore>,
     pub(super) log: Weak<dyn LogDevice>,
-    pub(super) snapshots: Arc<SnapshotFolder>,
+    pub(super) snapshots: Arc<SnapshotDirectory>,
 }
 
 impl Scrubber {
@@ -122,9 +122,10 @@ impl Scrubber {
     }
 }
 
-/// The files in the folders of the log and of the state's generations, below the data folder `dir`.
+/// The files in the directories of the log and of the state's generations, below the data directory `dir`.
 pub(super) fn database_files(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    let content = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let content =
+        |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     content(state_dir(dir)).chain([log_dir(dir)]).flat_map(content)
 }
 

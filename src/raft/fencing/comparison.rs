@@ -135,7 +135,7 @@ impl Fencing {
                 log_error!(
                     member = member.0,
                     index,
-                    "the state of another member differs from this node's: keep both data folders"
+                    "the state of another member differs from this node's: keep both data directories"
                 );
             }
         }
@@ -192,7 +192,7 @@ impl Fencing {
     }
 
     /// The fence of a node that lacks `entry`. If the member was moved after this node's `membership`, it has lost nothing:
-    /// this folder was left behind, also while the member is down.
+    /// this directory was left behind, also while the member is down.
     fn fence_for_lacking(&self, entry: LogPosition, membership: &StoredMembership) -> Fence {
         let (node_id, standing) = (self.peers.node_id(), self.peers.standing());
         let own = membership.log_id().map(position_of);

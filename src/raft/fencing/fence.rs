@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 /// Why a node neither votes nor answers. Stored, so variants are appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Fence {
-    /// Another process of the same member answered; or the member has moved, and gone on without this folder.
+    /// Another process of the same member answered; or the member has moved, and gone on without this directory.
     #[error(
         "it is a copy of node {node_id}, which answered at {original}. To make a cluster of its own from it, stop it and \
-         run `quorate recover --data-dir DIR` on its folder; other copies join that cluster with empty folders"
+         run `quorate recover --data-dir DIR` on its directory; other copies join that cluster with empty directories"
     )]
     Copy {
         node_id: NodeId,
@@ -18,9 +18,10 @@ pub enum Fence {
     },
     /// The node lacks an entry that it had acknowledged as synced.
     #[error(
-        "node {node_id} acknowledged the log up to index {index} but no longer has it: its data folder was reset to an \
-         earlier state. Unless the node runs elsewhere from a newer folder, replace it: `quorate cluster remove {node_id}` at \
-         another member, then move its folder away and join it with an empty one"
+        "node {node_id} acknowledged the log up to index {index} but no longer has it: its data directory was reset to an \
+         earlier state. Unless the node runs elsewhere from a newer directory, replace it: `quorate cluster remove {node_id}` \
+         at \
+         another member, then move its directory away and join it with an empty one"
     )]
     LostEntries { node_id: NodeId, term: u64, index: u64 },
     /// A leader was elected without an entry that this node has applied.

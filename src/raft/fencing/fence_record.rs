@@ -1,6 +1,6 @@
 //! Raises and lifts the fence of this node.
 //!
-//! A fence is a synced record beside the node's log: it outlasts restarts, is copied with the folder, and is left behind
+//! A fence is a synced record beside the node's log: it outlasts restarts, is copied with the directory, and is left behind
 //! by `recover`. It is not replicated, and changes none of the node's data.
 
 use std::sync::Arc;
@@ -92,7 +92,7 @@ impl Fencing {
         let differences = self.peers.standing().differences.lock().clone();
         status.warnings.extend(differences.into_iter().map(|(member, index)| {
             WarningKind::HashDiffers.says(format_args!(
-                "its state at index {index} differs from that of node {member}: keep the data folders of both"
+                "its state at index {index} differs from that of node {member}: keep the data directories of both"
             ))
         }));
         status.warnings.extend(self.peers.foreign_calls().warning());

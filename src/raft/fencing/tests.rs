@@ -124,7 +124,7 @@ async fn a_node_that_has_applied_what_the_leader_lacks_keeps_it() {
     replica.fencing.check_leader_completeness(leader(term + 1), &[log_id(term + 1, index)]).await;
     let fence = replica.peers.standing().fence().unwrap();
     assert!(matches!(fence, Fence::LeaderLacksEntry { leader: NodeId(2), .. }), "{fence}");
-    assert!(fence.to_string().contains("Keep its data folder"), "{fence}");
+    assert!(fence.to_string().contains("Keep its data directory"), "{fence}");
     replica.shutdown().await;
 }
 

@@ -97,7 +97,7 @@ pub enum LogError {
     /// The end of the log is missing.
     #[error(
         "the log is damaged: it ends at write {found}, but the disk had reported everything up to {synced} as written. This \
-         node cannot continue; move its data folder away, and join as a new node with an empty one"
+         node cannot continue; move its data directory away, and join as a new node with an empty one"
     )]
     Lost {
         /// The engine's number of the last write found.
@@ -108,7 +108,7 @@ pub enum LogError {
     /// Entries are missing in the middle.
     #[error(
         "the log is damaged: it has a hole before entry {index}, so the disk lost data that it had reported as written. This \
-         node cannot continue; move its data folder away, and join as a new node with an empty one"
+         node cannot continue; move its data directory away, and join as a new node with an empty one"
     )]
     Hole {
         /// The first entry after the gap.
@@ -117,7 +117,7 @@ pub enum LogError {
     /// The record of the synced end is gone.
     #[error(
         "the log is damaged: its file SYNCED is missing or unreadable, so acknowledged entries may be missing too. This node \
-         cannot continue; move its data folder away, and join as a new node with an empty one. If no other node \
+         cannot continue; move its data directory away, and join as a new node with an empty one. If no other node \
          has the data, `quorate recover` makes a new cluster from what is left"
     )]
     SyncFileLost,

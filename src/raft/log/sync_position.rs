@@ -12,7 +12,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-/// The name of the file in the log's folder.
+/// The name of the file in the log's directory.
 const NAME: &str = "SYNCED";
 
 /// The position that a sync covered.
@@ -57,7 +57,7 @@ pub(super) struct SyncFile {
 }
 
 impl SyncFile {
-    /// Opens the file in the log's folder, and returns its last record; `None` if the file is new or damaged.
+    /// Opens the file in the log's directory, and returns its last record; `None` if the file is new or damaged.
     pub(super) fn open(dir: &Path) -> io::Result<(Self, Option<SyncPosition>)> {
         let path = dir.join(NAME);
         let content = match fs::read(&path) {

@@ -89,7 +89,7 @@ pub enum MemberChangeError {
     #[error("nothing was changed: it is the only voter; join or promote another node first")]
     LastVoter,
     #[error(
-        "nothing was changed: node {node_id} was removed, and ids are never used again; move its data folder away, and \
+        "nothing was changed: node {node_id} was removed, and ids are never used again; move its data directory away, and \
          join it as a new node with an empty one"
     )]
     Removed { node_id: NodeId },

@@ -243,7 +243,7 @@ fn opening(me: &EmptyNode, answers: &Answers) -> Result<Opening, String> {
         let each = clusters.iter().map(|found| format!("{:016x} at {}", found.lineage, found.members.join(", ")));
         return Err(format!(
             "the listed nodes belong to different clusters ({}): stop those of the cluster that should no longer run, and move \
-             their data folders away",
+             their data directories away",
             Vec::from_iter(each).join("; ")
         ));
     }

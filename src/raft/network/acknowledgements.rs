@@ -1,6 +1,6 @@
 //! Tracks what other nodes acknowledged to this leader, to detect a node that has lost acknowledged entries.
 //!
-//! A voter that lost acknowledged entries — its folder was restored to an earlier state — broke the promise that
+//! A voter that lost acknowledged entries — its directory was restored to an earlier state — broke the promise that
 //! commits rest on (Raft paper, section 5.4). openraft takes that for a fault of the leader: a debug build stops, and a
 //! release sends again without a pause. Neither may follow from the loss of one node: the node is sent nothing more,
 //! and is told what it acknowledged, so that it fences itself (`src/raft/fencing/comparison.rs`).
@@ -48,7 +48,7 @@ struct LastAcknowledgement {
 /// The error for a node that no longer has acknowledged entries.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "node {node_id} acknowledged the log up to {acknowledged} but no longer has index {missing}: its data folder was \
+    "node {node_id} acknowledged the log up to {acknowledged} but no longer has index {missing}: its data directory was \
      reset to an earlier state. It receives no more entries; remove it from the cluster, and join a new node in its \
      place"
 )]

@@ -184,7 +184,8 @@ impl PeerServer {
         };
         let meta = meta.into_meta().map_err(malformed)?;
         let failed = |error: std::io::Error| Status::internal(format!("the snapshot was not taken: {error}"));
-        let mut receiving = replica.snapshots.folder.receive(files, have).map_err(failed)?.sent_by(NodeId(header.from));
+        let mut receiving =
+            replica.snapshots.directory.receive(files, have).map_err(failed)?.sent_by(NodeId(header.from));
         while let Some(part) = parts.try_next().await? {
             let Some(snapshot_part::Part::Chunk(chunk)) = part.part else {
                 return Err(Status::invalid_argument("a snapshot has one header"));
@@ -203,7 +204,7 @@ impl PeerServer {
         let own_vote = replica.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?.vote;
         // After a refusal, the sender may be elected again, and send the same files.
         if own_vote == vote {
-            blocking::run(|| replica.snapshots.folder.clear_received());
+            blocking::run(|| replica.snapshots.directory.clear_received());
         }
         Ok(reply(replica, &own_vote))
     }
@@ -211,8 +212,8 @@ impl PeerServer {
     /// Refuses a snapshot that this program cannot continue from, before it replaces anything.
     async fn verify_snapshot(&self, replica: &Arc<Replica>, files: &SnapshotFiles) -> Result<(), Status> {
         let verifier = Arc::clone(&replica.snapshots);
-        let folder = files.clone();
-        let verified = blocking::run_blocking(move || Ok(verifier.fits(folder.path()))).await;
+        let directory = files.clone();
+        let verified = blocking::run_blocking(move || Ok(verifier.fits(directory.path()))).await;
         let refused = verified.map_err(stopped)?.err();
         refused.map_or(Ok(()), |error| {
             log_error!(%error, "a snapshot was refused");
@@ -442,7 +443,7 @@ impl PeerService for PeerServer {
             }
             MessageKind::SnapshotHave => {
                 let files: Vec<FileEntry> = decode(&envelope.payload)?;
-                let snapshots = Arc::clone(&replica.snapshots.folder);
+                let snapshots = Arc::clone(&replica.snapshots.directory);
                 let have = blocking::run_blocking(move || snapshots.have(&files)).await;
                 let failed = |error: std::io::Error| {
                     Status::internal(format!("cannot tell which part of the snapshot is here: {error}"))
@@ -582,7 +583,7 @@ impl PeerService for PeerServer {
         let report = self.report.get().ok_or_else(|| Status::unavailable("this node is just starting"))?;
         let cannot_lead = replica.elections.too_far().filter(|found| found.fatal).map(|found| found.to_string());
         let cannot_lead =
-            cannot_lead.or_else(|| replica.snapshots.folder.damage().get().map(|damage| damage.to_string()));
+            cannot_lead.or_else(|| replica.snapshots.directory.damage().get().map(|damage| damage.to_string()));
         let cannot_lead = cannot_lead.or_else(|| replica.disk.stall(monotonic()).map(|stall| stall.text));
         let cannot_lead = cannot_lead.unwrap_or_default();
         Ok(Response::new(Reply { payload: report(), announcement, cannot_lead, ..Reply::default() }))

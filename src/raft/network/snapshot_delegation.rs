@@ -156,7 +156,7 @@ impl Snapshots {
 
     async fn send_covering(&self, wanted: &Delegation) -> Result<Vec<u8>, DelegationError> {
         let unable = DelegationError::Unable;
-        if let Some(damage) = self.folder.damage().get() {
+        if let Some(damage) = self.directory.damage().get() {
             return Err(unable(damage.to_string()));
         }
         let address = self.peers.others().remove(&wanted.to);
@@ -176,11 +176,11 @@ impl Snapshots {
     /// Returns a snapshot of the state at an applied entry, or at a later one.
     async fn snapshot_covering(&self, index: u64) -> io::Result<Snapshot> {
         let reaches = |snapshot: &Snapshot| snapshot.meta.last_log_id.is_some_and(|last| last.index >= index);
-        if let Some(current) = self.folder.current().filter(reaches) {
+        if let Some(current) = self.directory.current().filter(reaches) {
             return Ok(current);
         }
         let store = Arc::clone(&self.checkpoints);
-        let snapshots = Arc::clone(&self.folder);
+        let snapshots = Arc::clone(&self.directory);
         let made = blocking::run_blocking(move || snapshots.build_checkpoint(&*store)).await?;
         let meta = meta_of(&made.state);
         Ok(Snapshot { meta, snapshot: made.files })

@@ -37,7 +37,7 @@ use crate::leader::LeaderWatch;
 use crate::network::{MessageKind, Peers, Rpc};
 use crate::propose::Proposer;
 use crate::read_index::ReadIndex;
-use crate::snapshot::SnapshotFolder;
+use crate::snapshot::SnapshotDirectory;
 use crate::state_machine::AppliedMark;
 use crate::tasks;
 
@@ -57,7 +57,7 @@ pub(crate) struct LeaseDependencies {
     pub(crate) table: watch::Receiver<Arc<HolderTable>>,
     pub(crate) settings: watch::Receiver<Arc<ClusterSettings>>,
     /// Knows whether a file of this node is damaged.
-    pub(crate) snapshots: Arc<SnapshotFolder>,
+    pub(crate) snapshots: Arc<SnapshotDirectory>,
     /// The machine's time of day as it is: a jump that the node doubts may be the end of a freeze.
     pub(crate) time_of_day: Arc<dyn WallClock>,
 }

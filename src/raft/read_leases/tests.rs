@@ -325,7 +325,7 @@ fn a_holder_that_is_removed_stops_or_is_damaged_releases_its_lease() {
                     cluster
                         .node(4)
                         .snapshots
-                        .folder
+                        .directory
                         .damage()
                         .note(&StoreError::Corrupt { place: "test", what: "a block".into() });
                     sleep(ms(400)).await;

@@ -30,7 +30,7 @@ pub enum RestoreError {
     /// Its log cannot be applied.
     #[error(transparent)]
     Apply(#[from] ApplyError),
-    /// The new folder cannot be written.
+    /// The new directory cannot be written.
     #[error("{0}")]
     Io(#[from] io::Error),
 }
@@ -182,11 +182,11 @@ impl Replica {
 
     /// Returns the current state. Reads and verifies the files that the last snapshot did not have.
     pub async fn state_files(&self) -> Result<BackupFiles, Error> {
-        if let Some(damage) = self.snapshots.folder.damage().get() {
+        if let Some(damage) = self.snapshots.directory.damage().get() {
             return Err(no_backup(damage));
         }
         let store = Arc::clone(&self.snapshots.checkpoints);
-        let snapshots = Arc::clone(&self.snapshots.folder);
+        let snapshots = Arc::clone(&self.snapshots.directory);
         let made = blocking::run_blocking(move || snapshots.build_checkpoint(&*store)).await.map_err(no_backup)?;
         let last =
             made.state.last.ok_or_else(|| no_backup("nothing is applied yet, so there is nothing to back up"))?;

@@ -21,7 +21,7 @@ use crate::log::{LogError, LogStore};
 use crate::openraft_types::{LogId, StoredMembership, log_id_at, meta_of, to_apply};
 use crate::replica::{log_dir, state_dir};
 use crate::replica_error::ReplicaError;
-use crate::snapshot::SnapshotFolder;
+use crate::snapshot::SnapshotDirectory;
 use crate::{Fence, identity};
 
 /// The number of bytes of the log that are applied at a time.
@@ -36,7 +36,7 @@ pub enum SurvivorError {
     /// Its state cannot be read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Its log cannot be read, or the new folder cannot be written.
+    /// Its log cannot be read, or the new directory cannot be written.
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error("node {node_id} has applied nothing of its cluster's log: choose another node, or restore a backup")]
@@ -128,7 +128,7 @@ impl Survivor {
         let state = Arc::new(RocksStore::open(&state_dir(dir), options.clone())?);
         identity::check(&log, &*state, membership)?;
         let mut applied = Applier::open(Arc::clone(&state))?.state().clone();
-        let snapshot = SnapshotFolder::open(&dir.join("snapshots"))?.current();
+        let snapshot = SnapshotDirectory::open(&dir.join("snapshots"))?.current();
         if let Some(newer) = snapshot.filter(|snapshot| snapshot.meta.last_log_id > applied.last.map(log_id_at)) {
             // The installation of this snapshot was interrupted. The next start would also finish it.
             state.install(newer.snapshot.path())?;
@@ -167,7 +167,7 @@ impl Survivor {
         &self.report
     }
 
-    /// Writes the databases of a new cluster, with this node as the only member, to the folder `into`: the whole state,
+    /// Writes the databases of a new cluster, with this node as the only member, to the directory `into`: the whole state,
     /// and the whole log applied to it. They are synced; the names in `into` are not.
     pub async fn found(self, lineage: Lineage, into: &Path) -> Result<NodeIdentity, SurvivorError> {
         let node_id = self.report.membership.node_id;

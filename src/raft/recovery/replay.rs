@@ -46,7 +46,7 @@ impl RestorePoint {
     }
 }
 
-/// The state of a backup in a folder of its own, where it can be advanced.
+/// The state of a backup in a directory of its own, where it can be advanced.
 pub struct Replay {
     into: PathBuf,
     state: Arc<RocksStore>,
@@ -61,7 +61,7 @@ fn damaged(what: String) -> RestoreError {
 }
 
 impl Replay {
-    /// Makes a state in the folder `into` from the files in `checkpoint`, which are consumed, and must match `expected`.
+    /// Makes a state in the directory `into` from the files in `checkpoint`, which are consumed, and must match `expected`.
     pub fn open(checkpoint: &Path, into: &Path, expected: BackupInfo) -> Result<Self, RestoreError> {
         // Earlier versions made backups of damaged files, whose hashes match.
         verify_tables(checkpoint)?;
@@ -148,7 +148,7 @@ impl Replay {
         BackupState::of(self.state)
     }
 
-    /// Makes the state that of a new cluster of one node. The databases are synced; the names in their folder are not.
+    /// Makes the state that of a new cluster of one node. The databases are synced; the names in their directory are not.
     ///
     /// The node gets an id that the old cluster never assigned, as far as the backup knows. With `keep_zookies`, zookies of
     /// the old cluster keep their meaning in the new one, up to the index of the state. Queries about the time from when

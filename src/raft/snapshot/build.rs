@@ -78,7 +78,7 @@ impl BuildStatus {
     }
 }
 
-/// Whether a record of the state makes no sense, which stops the node. Missing space, a missing folder or a damaged
+/// Whether a record of the state makes no sense, which stops the node. Missing space, a missing directory or a damaged
 /// file do not.
 pub(crate) fn is_damage(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<StoreError>());
@@ -87,15 +87,15 @@ pub(crate) fn is_damage(error: &io::Error) -> bool {
 
 /// Refuses a snapshot that would fill the disk of `folder`: all other writes there would then fail too. `in_memory` is
 /// the number of bytes of the state that are not written yet.
-pub(super) fn check_disk_space(folder: &Path, in_memory: u64) -> io::Result<()> {
-    let disk = crate::disk::space_of(folder)?;
+pub(super) fn check_disk_space(directory: &Path, in_memory: u64) -> io::Result<()> {
+    let disk = crate::disk::space_of(directory)?;
     let free = disk.free_bytes;
     let needed = in_memory.saturating_add(RESERVE_BYTES.min(disk.total_bytes / 16));
     if free >= needed {
         return Ok(());
     }
     let what =
-        format!("{} has {} MiB of free space, and a snapshot needs {}", folder.display(), free >> 20, needed >> 20);
+        format!("{} has {} MiB of free space, and a snapshot needs {}", directory.display(), free >> 20, needed >> 20);
     Err(io::Error::new(io::ErrorKind::StorageFull, what))
 }
 
@@ -141,7 +141,7 @@ impl Snapshots {
         if target == 0 {
             return Err(SnapshotError::NothingApplied);
         }
-        let mut failures = self.folder.build_status().watch();
+        let mut failures = self.directory.build_status().watch();
         failures.mark_unchanged();
         let covered = loop {
             // Repeated each time: a request is dropped while another snapshot is being made, which may cover less.
@@ -176,12 +176,12 @@ impl Snapshots {
 
     /// The received part of the snapshot that another node is sending; `None` if there is none.
     pub fn arrival(&self) -> Option<SnapshotProgress> {
-        self.folder.arrival()
+        self.directory.arrival()
     }
 
     /// Whether this program can continue from the state in `folder`.
-    pub(crate) fn fits(&self, folder: &Path) -> Result<(), ReplicaError> {
-        let settings = match self.checkpoints.peek(folder, MetaKey::Settings)? {
+    pub(crate) fn fits(&self, directory: &Path) -> Result<(), ReplicaError> {
+        let settings = match self.checkpoints.peek(directory, MetaKey::Settings)? {
             Some(record) => ClusterSettings::decode(&record)?,
             None => ClusterSettings::default(),
         };
@@ -329,9 +329,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let replica = leader(dir.path(), Arc::new(Connections::default())).await;
         write(&replica).await;
-        let folder = dir.path().join("snapshots");
-        fs::remove_dir_all(&folder).unwrap();
-        fs::write(&folder, b"no folder").unwrap();
+        let directory = dir.path().join("snapshots");
+        fs::remove_dir_all(&directory).unwrap();
+        fs::write(&directory, b"no folder").unwrap();
         let why = replica.snapshots.make(monotonic() + Duration::from_secs(30)).await.unwrap_err().to_string();
         write(&replica).await;
         let status = replica.status();
@@ -339,8 +339,8 @@ mod tests {
         let warning = quorate_runtime::telemetry::WarningKind::SnapshotFails.says(&why);
         assert!(why.contains("no snapshot can be created") && status.warnings.contains(&warning), "{why}: {status:?}");
 
-        fs::remove_file(&folder).unwrap();
-        fs::create_dir(&folder).unwrap();
+        fs::remove_file(&directory).unwrap();
+        fs::create_dir(&directory).unwrap();
         let made = replica.raft.wait(Some(Duration::from_secs(30)));
         made.metrics(|metrics| metrics.snapshot.is_some(), "a snapshot, by itself").await.unwrap();
         write(&replica).await;

@@ -1,6 +1,6 @@
 //! The files of one snapshot.
 //!
-//! A folder that a newer snapshot replaced is removed once its last reader is done, so that a slow follower can finish.
+//! A directory that a newer snapshot replaced is removed once its last reader is done, so that a slow follower can finish.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,22 +12,22 @@ use quorate_storage::store::{FileEntry, verify_hash, verify_table};
 
 use crate::disk::DamageStatus;
 
-/// A snapshot's folder and its list of files. Cheap to clone.
+/// A snapshot's directory and its list of files. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct SnapshotFiles {
-    folder: Arc<Folder>,
+    directory: Arc<Directory>,
     pub(super) files: Arc<[FileEntry]>,
     /// That of the node which has the files.
     damage: Arc<DamageStatus>,
 }
 
 #[derive(Debug)]
-struct Folder {
+struct Directory {
     path: PathBuf,
     obsolete: AtomicBool,
 }
 
-impl Drop for Folder {
+impl Drop for Directory {
     fn drop(&mut self) {
         if self.obsolete.load(Ordering::Acquire)
             && let Err(error) = fs::remove_dir_all(&self.path)
@@ -38,10 +38,10 @@ impl Drop for Folder {
 }
 
 impl SnapshotFiles {
-    /// Creates the handle of a folder that is removed with its last user, until [`SnapshotFiles::keep`] is called.
+    /// Creates the handle of a directory that is removed with its last user, until [`SnapshotFiles::keep`] is called.
     pub(super) fn new(path: PathBuf, files: Vec<FileEntry>, damage: Arc<DamageStatus>) -> Self {
-        let folder = Folder { path, obsolete: AtomicBool::new(true) };
-        Self { folder: Arc::new(folder), files: files.into(), damage }
+        let directory = Directory { path, obsolete: AtomicBool::new(true) };
+        Self { directory: Arc::new(directory), files: files.into(), damage }
     }
 
     pub(crate) fn none() -> Self {
@@ -50,13 +50,13 @@ impl SnapshotFiles {
         files
     }
 
-    /// Keeps the folder after its last user.
+    /// Keeps the directory after its last user.
     pub(super) fn keep(&self) {
-        self.folder.obsolete.store(false, Ordering::Release);
+        self.directory.obsolete.store(false, Ordering::Release);
     }
 
     pub(crate) fn path(&self) -> &Path {
-        &self.folder.path
+        &self.directory.path
     }
 
     pub(crate) fn list(&self) -> &[FileEntry] {
@@ -84,8 +84,8 @@ impl SnapshotFiles {
         }
     }
 
-    /// Removes the folder once nobody uses it any more.
+    /// Removes the directory once nobody uses it any more.
     pub(super) fn retire(&self) {
-        self.folder.obsolete.store(true, Ordering::Release);
+        self.directory.obsolete.store(true, Ordering::Release);
     }
 }

@@ -1,17 +1,17 @@
-//! Snapshots: a checkpoint of the state store as a folder of `files`, with its log position and members. `folder` holds
+//! Snapshots: a checkpoint of the state store as a directory of `files`, with its log position and members. `folder` holds
 //! a node's current snapshot, `build` makes snapshots on request, and `receiver` takes those of other nodes.
 
 mod build;
+mod directory;
 mod files;
-mod folder;
 mod receiver;
 
 use std::sync::Arc;
 
 pub use build::SnapshotError;
 pub(super) use build::is_damage;
+pub(super) use directory::SnapshotDirectory;
 pub(super) use files::SnapshotFiles;
-pub(super) use folder::SnapshotFolder;
 pub use receiver::SnapshotProgress;
 
 use quorate_storage::store::CheckpointStore;
@@ -26,7 +26,7 @@ pub struct Snapshots {
     pub(crate) raft: Raft,
     pub(crate) peers: Arc<Peers>,
     pub(crate) tables: AppliedTables,
-    pub(crate) folder: Arc<SnapshotFolder>,
+    pub(crate) directory: Arc<SnapshotDirectory>,
     pub(crate) checkpoints: Arc<dyn CheckpointStore>,
     pub(crate) kept_log: Arc<LogRetention>,
     pub(crate) delegations: ActiveDelegations,

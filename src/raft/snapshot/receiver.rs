@@ -30,8 +30,8 @@ pub struct SnapshotProgress {
 }
 
 #[derive(Clone)]
-pub(super) struct IncomingFolder {
-    folder: PathBuf,
+pub(super) struct IncomingDirectory {
+    directory: PathBuf,
     /// The transfer that may write: the last one that began.
     turn: Arc<AtomicU64>,
     /// The current transfer.
@@ -41,9 +41,9 @@ pub(super) struct IncomingFolder {
     damage: Arc<DamageStatus>,
 }
 
-impl IncomingFolder {
-    pub(super) fn new(folder: PathBuf, damage: Arc<DamageStatus>) -> Self {
-        Self { folder, turn: Arc::default(), arrival: Arc::default(), was_refused: Arc::default(), damage }
+impl IncomingDirectory {
+    pub(super) fn new(directory: PathBuf, damage: Arc<DamageStatus>) -> Self {
+        Self { directory, turn: Arc::default(), arrival: Arc::default(), was_refused: Arc::default(), damage }
     }
 
     pub(super) fn arrival(&self) -> Option<SnapshotProgress> {
@@ -51,7 +51,7 @@ impl IncomingFolder {
     }
 
     fn whole(&self, file: &FileEntry) -> PathBuf {
-        self.folder.join(blake3::Hash::from_bytes(file.blake3).to_hex().as_str())
+        self.directory.join(blake3::Hash::from_bytes(file.blake3).to_hex().as_str())
     }
 
     fn part(&self, file: &FileEntry) -> PathBuf {
@@ -63,9 +63,9 @@ impl IncomingFolder {
         if Mutant::SnapshotStartsOver.is_on() {
             self.clear()?;
         }
-        fs::create_dir_all(&self.folder)?;
+        fs::create_dir_all(&self.directory)?;
         let needed: BTreeSet<PathBuf> = wanted.iter().flat_map(|file| [self.whole(file), self.part(file)]).collect();
-        for entry in fs::read_dir(&self.folder)? {
+        for entry in fs::read_dir(&self.directory)? {
             let path = entry?.path();
             if !needed.contains(&path) {
                 fs::remove_file(path)?;
@@ -97,7 +97,7 @@ impl IncomingFolder {
         wanted.iter().map(have).collect()
     }
 
-    /// Receives `files` to make a snapshot in the folder `into`. `have` gives the number of bytes of each file that are
+    /// Receives `files` to make a snapshot in the directory `into`. `have` gives the number of bytes of each file that are
     /// already here; none if it is empty.
     pub(super) fn receive(
         &self,
@@ -109,7 +109,7 @@ impl IncomingFolder {
             return Err(invalid(format!("a snapshot may not hold a file named {:?}", file.name)));
         }
         have.resize(files.len(), 0);
-        fs::create_dir_all(&self.folder)?;
+        fs::create_dir_all(&self.directory)?;
         let turn = self.turn.fetch_add(1, Ordering::AcqRel) + 1;
         let bytes = have.iter().sum();
         let total = files.iter().map(|file| file.bytes).sum();
@@ -123,7 +123,7 @@ impl IncomingFolder {
 
     /// Removes all received data.
     pub(super) fn clear(&self) -> io::Result<()> {
-        match fs::remove_dir_all(&self.folder) {
+        match fs::remove_dir_all(&self.directory) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }
@@ -149,7 +149,7 @@ impl Drop for ProgressPublisher {
 }
 
 pub(crate) struct SnapshotReceiver {
-    incoming: IncomingFolder,
+    incoming: IncomingDirectory,
     turn: u64,
     into: PathBuf,
     files: Vec<FileEntry>,
@@ -266,14 +266,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
         let files = vec![entry("a", b"first"), entry("none", b""), entry("b", b"second"), entry("c", b"second")];
-        let incoming = IncomingFolder::new(at("incoming"), Arc::default());
+        let incoming = IncomingDirectory::new(at("incoming"), Arc::default());
         assert_eq!(incoming.have(&files, None).unwrap(), [0, 0, 0, 0]);
         let mut cut = incoming.receive(files.clone(), vec![], at("cut")).unwrap();
         cut.write(b"firstsec").unwrap();
         drop(cut);
 
         // The program may have been restarted in between.
-        let incoming = IncomingFolder::new(at("incoming"), Arc::default());
+        let incoming = IncomingDirectory::new(at("incoming"), Arc::default());
         let have = incoming.have(&files, None).unwrap();
         assert_eq!(have, [5, 0, 3, 0]);
         let mut rest = incoming.receive(files.clone(), have.clone(), at("rest")).unwrap();
@@ -305,7 +305,7 @@ mod tests {
     fn a_table_with_the_right_hash_and_wrong_blocks_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let content = [7; 200];
-        let incoming = IncomingFolder::new(dir.path().join("incoming"), Arc::default());
+        let incoming = IncomingDirectory::new(dir.path().join("incoming"), Arc::default());
         let receive = |name: &str| {
             let mut receiver =
                 incoming.receive(vec![entry("000009.sst", &content)], vec![], dir.path().join(name)).unwrap();
@@ -323,7 +323,7 @@ mod tests {
     fn a_beginning_that_is_damaged_is_sent_again() {
         let dir = tempfile::tempdir().unwrap();
         let files = vec![entry("a", b"content")];
-        let incoming = IncomingFolder::new(dir.path().join("incoming"), Arc::default());
+        let incoming = IncomingDirectory::new(dir.path().join("incoming"), Arc::default());
         let mut cut = incoming.receive(files.clone(), vec![], dir.path().join("1")).unwrap();
         cut.write(b"CONT").unwrap();
         drop(cut);

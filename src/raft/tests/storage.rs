@@ -1,7 +1,7 @@
 //! Crashes between the steps of append, vote, purge and apply, and of making and installing snapshots. Also runs openraft's
 //! own storage suite.
 //!
-//! The log keeps unsynced data in the process, so a copy of its folder while it is open is what a power cut would
+//! The log keeps unsynced data in the process, so a copy of its directory while it is open is what a power cut would
 //! leave.
 
 use std::fs;
@@ -27,7 +27,7 @@ use tokio::task::JoinHandle;
 
 use crate::log::LogStore;
 use crate::openraft_types::{Entry, LogId, TypeConfig, Vote, to_apply};
-use crate::snapshot::SnapshotFolder;
+use crate::snapshot::SnapshotDirectory;
 use crate::state_machine::StateMachine;
 use crate::testing::quick_replica;
 use crate::{Announcement, Connections, MemberChange, Propose, Replica, ReplicaOptions};
@@ -155,7 +155,7 @@ async fn only_the_first_commands_of_a_large_range_wait_in_memory_and_all_are_app
     let with_command = read.iter().filter(|entry| matches!(entry.payload, EntryPayload::Normal(_)));
     assert_eq!((read.len(), with_command.count()), (12, 4));
 
-    let snapshots = Arc::new(SnapshotFolder::open(&dir.path().join("snapshots")).unwrap());
+    let snapshots = Arc::new(SnapshotDirectory::open(&dir.path().join("snapshots")).unwrap());
     let mut machine = StateMachine::open(state(&dir), snapshots, SupportedLevels::OURS).unwrap().reading(log.clone());
     let last = read[11].clone();
     machine.apply(futures::stream::iter(read.into_iter().map(|entry| Ok((entry, None))))).await.unwrap();
@@ -183,7 +183,7 @@ async fn a_state_that_outran_the_log_is_taken_up() {
     {
         let store = state(&dir);
         apply(&store, 2);
-        SnapshotFolder::open(&dir.path().join("snapshots")).unwrap().build(&*store).unwrap();
+        SnapshotDirectory::open(&dir.path().join("snapshots")).unwrap().build(&*store).unwrap();
         apply_more(&store, 3..=9);
     }
     let replica = Replica::open(quick_replica(dir.path(), NODE), Arc::new(Connections::default())).await.unwrap();
@@ -192,7 +192,7 @@ async fn a_state_that_outran_the_log_is_taken_up() {
     let status = replica.status();
     assert_eq!((status.applied.revision.index(), status.last_log, status.purged), (9, 9, 9));
     // The log is gone up to there, so a follower behind it needs a snapshot that reaches as far.
-    assert_eq!(replica.snapshots.folder.current().unwrap().meta.last_log_id, Some(log_id(9)));
+    assert_eq!(replica.snapshots.directory.current().unwrap().meta.last_log_id, Some(log_id(9)));
     replica.shutdown().await;
 }
 
@@ -238,16 +238,16 @@ async fn a_snapshot_ahead_of_the_state_is_installed_at_start() {
     Replica::format(sender.path(), NODE, &StoreOptions::default()).await.unwrap();
     let ahead = state(&sender);
     apply(&ahead, 7);
-    let made = SnapshotFolder::open(&sender.path().join("snapshots")).unwrap().build(&*ahead).unwrap();
+    let made = SnapshotDirectory::open(&sender.path().join("snapshots")).unwrap().build(&*ahead).unwrap();
 
     Replica::format(dir.path(), NODE, &StoreOptions::default()).await.unwrap();
-    let folder = SnapshotFolder::open(&dir.path().join("snapshots")).unwrap();
-    let mut receiving = folder.receive(made.snapshot.list().to_vec(), vec![]).unwrap();
+    let directory = SnapshotDirectory::open(&dir.path().join("snapshots")).unwrap();
+    let mut receiving = directory.receive(made.snapshot.list().to_vec(), vec![]).unwrap();
     for file in made.snapshot.list() {
         receiving.write(&fs::read(made.snapshot.path().join(&file.name)).unwrap()).unwrap();
     }
-    folder.adopt(made.meta.clone(), receiving.finish().unwrap()).unwrap();
-    drop(folder);
+    directory.adopt(made.meta.clone(), receiving.finish().unwrap()).unwrap();
+    drop(directory);
 
     let replica = Replica::open(quick_replica(dir.path(), NODE), Arc::new(Connections::default())).await.unwrap();
     assert_eq!(replica.status().applied.revision.index(), 7);
@@ -261,21 +261,21 @@ fn a_half_made_snapshot_is_cleared_and_the_newest_whole_one_is_kept() {
     let store = state(&dir);
     let root = dir.path().join("snapshots");
     apply(&store, 3);
-    let folder = SnapshotFolder::open(&root).unwrap();
-    let first = folder.build(&*store).unwrap();
+    let directory = SnapshotDirectory::open(&root).unwrap();
+    let first = directory.build(&*store).unwrap();
     copy_tree(&root, &dir.path().join("older"));
     apply_more(&store, 4..=6);
-    let second = folder.build(&*store).unwrap();
+    let second = directory.build(&*store).unwrap();
     assert!(first.meta.last_log_id < second.meta.last_log_id);
-    drop((first, folder));
+    drop((first, directory));
     // A crash before the older one was removed, one before the meta file was renamed, and one while files came in.
     copy_tree(&dir.path().join("older"), &root);
     fs::write(root.join("snapshot-00000007.tmp"), b"half").unwrap();
     fs::create_dir(root.join("snapshot-00000007")).unwrap();
     fs::create_dir(root.join("snapshot-00000008.building")).unwrap();
 
-    let folder = SnapshotFolder::open(&root).unwrap();
-    assert_eq!(folder.current().unwrap().meta.last_log_id, second.meta.last_log_id);
+    let directory = SnapshotDirectory::open(&root).unwrap();
+    assert_eq!(directory.current().unwrap().meta.last_log_id, second.meta.last_log_id);
     let mut left: Vec<_> =
         fs::read_dir(&root).unwrap().map(|e| e.unwrap().file_name().into_string().unwrap()).collect();
     left.sort();
@@ -292,8 +292,8 @@ fn a_snapshot_is_refused_when_its_bytes_are_not_what_its_list_says() {
     let dir = tempfile::tempdir().unwrap();
     let store = state(&dir);
     apply(&store, 3);
-    let folder = SnapshotFolder::open(&dir.path().join("snapshots")).unwrap();
-    let made = folder.build(&*store).unwrap();
+    let directory = SnapshotDirectory::open(&dir.path().join("snapshots")).unwrap();
+    let made = directory.build(&*store).unwrap();
     let files = made.snapshot.list().to_vec();
     let all: Vec<u8> = files.iter().flat_map(|file| fs::read(made.snapshot.path().join(&file.name)).unwrap()).collect();
     let mut flipped = all.clone();
@@ -303,22 +303,22 @@ fn a_snapshot_is_refused_when_its_bytes_are_not_what_its_list_says() {
     for (what, bytes, why) in
         [("flipped", flipped.as_slice(), "checksum"), ("short", cut, SHORT), ("nothing", &[], SHORT)]
     {
-        let mut receiving = folder.receive(files.clone(), vec![]).unwrap();
+        let mut receiving = directory.receive(files.clone(), vec![]).unwrap();
         receiving.write(bytes).unwrap();
         let error = receiving.finish().expect_err(what).to_string();
         assert!(error.contains(why), "{what}: {error}");
     }
-    let mut receiving = folder.receive(files.clone(), vec![]).unwrap();
+    let mut receiving = directory.receive(files.clone(), vec![]).unwrap();
     receiving.write(&all).unwrap();
     let error = receiving.write(&[0]).expect_err("more than the list says").to_string();
     assert!(error.contains("more bytes"), "{error}");
     drop(receiving);
     let mut named = files;
     named[0].name = "../outside".into();
-    let error = folder.receive(named, vec![]).err().expect("a name that leaves the folder").to_string();
+    let error = directory.receive(named, vec![]).err().expect("a name that leaves the directory").to_string();
     assert!(error.contains("../outside"), "{error}");
     drop(made);
-    folder.build(&*store).unwrap();
+    directory.build(&*store).unwrap();
     let left = fs::read_dir(dir.path().join("snapshots")).unwrap().count();
     assert_eq!(
         left, 2,
@@ -335,7 +335,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for TestStoreBuil
         let dir = tempfile::tempdir().expect("a temporary directory");
         let log = LogStore::open(&dir.path().join("log")).expect("an empty log opens");
         let store = RocksStore::open(&dir.path().join("state"), StoreOptions::default()).expect("an empty store opens");
-        let snapshots = SnapshotFolder::open(&dir.path().join("snapshots")).expect("an empty folder opens");
+        let snapshots = SnapshotDirectory::open(&dir.path().join("snapshots")).expect("an empty directory opens");
         let store = Arc::new(store);
         let machine = StateMachine::open(Arc::clone(&store), Arc::new(snapshots), SupportedLevels::OURS)
             .and_then(|machine| machine.allowing_gaps(store))

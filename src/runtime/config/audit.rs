@@ -131,7 +131,7 @@ impl AuditSection {
         let days = u64::from(self.changes_keep_days);
         let keep = (days > 0).then(|| Duration::from_secs(days * 24 * 3600));
         let is_on = !self.changes.as_os_str().is_empty() && self.changes.as_os_str() != AuditFile::OFF;
-        is_on.then(|| SegmentOptions { folder: self.changes.clone(), name: "changes", max_bytes: FILE_BYTES, keep })
+        is_on.then(|| SegmentOptions { directory: self.changes.clone(), name: "changes", max_bytes: FILE_BYTES, keep })
     }
 
     /// The options of the audit log, if there is one. `instance` distinguishes the process from others.

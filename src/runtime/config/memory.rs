@@ -130,12 +130,12 @@ fn read(path: &Path) -> String {
 fn group_limit(groups: &str, root: &Path) -> Option<u64> {
     let limits = groups.lines().filter_map(|line| {
         let (controller, name) = line.split_once(':')?.1.split_once(":/")?;
-        let (folder, file) = match controller {
+        let (directory, file) = match controller {
             "" => (root.join(name), "memory.max"),
             "memory" => (root.join("memory").join(name), "memory.limit_in_bytes"),
             _ => return None,
         };
-        folder.ancestors().filter_map(|folder| read(&folder.join(file)).trim().parse::<u64>().ok()).min()
+        directory.ancestors().filter_map(|directory| read(&directory.join(file)).trim().parse::<u64>().ok()).min()
     });
     limits.min()
 }

@@ -32,7 +32,7 @@ const DEFAULT_DATA_DIR: &str = "/var/lib/quorate";
 /// The configuration of one node, validated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct NodeConfig {
-    /// The folder for everything that must survive a restart. Each node needs a folder of its own.
+    /// The directory for everything that must survive a restart. Each node needs a directory of its own.
     pub data_dir: PathBuf,
     /// The location of the node.
     pub node: NodeSection,
@@ -274,7 +274,7 @@ fn key_before(text: &str) -> Option<&str> {
 impl NodeConfig {
     fn validate(&self) -> Result<(), ConfigError> {
         if self.data_dir.as_os_str().is_empty() {
-            return Err(invalid("data_dir", "is empty; set it to a folder for this node alone"));
+            return Err(invalid("data_dir", "is empty; set it to a directory for this node alone"));
         }
         self.node.validate()?;
         self.client.validate()?;

@@ -141,16 +141,16 @@ mod tests {
         roots: RootCertStore,
         certificate: CertificateDer<'static>,
         key: PrivateKeyDer<'static>,
-        _folder: tempfile::TempDir,
+        _directory: tempfile::TempDir,
     }
 
     impl Encrypted {
         /// With `asks`, clients must present a certificate too; the listener's own is accepted.
         async fn new(limits: ConnectionLimits, asks: bool) -> Self {
-            let folder = tempfile::tempdir().expect("a folder");
+            let directory = tempfile::tempdir().expect("a directory");
             let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).expect("a certificate");
-            let certificate = folder.path().join("c.pem");
-            let key = folder.path().join("c.key");
+            let certificate = directory.path().join("c.pem");
+            let key = directory.path().join("c.key");
             std::fs::write(&certificate, made.cert.pem()).expect("writable");
             std::fs::write(&key, made.signing_key.serialize_pem()).expect("writable");
             let files = TlsFiles { ca: asks.then(|| certificate.clone()), certificate, key };
@@ -165,7 +165,7 @@ mod tests {
                 roots,
                 certificate,
                 key: PrivateKeyDer::from_pem_slice(made.signing_key.serialize_pem().as_bytes()).expect("PEM"),
-                _folder: folder,
+                _directory: directory,
             }
         }
 

@@ -113,11 +113,11 @@ mod tests {
 
     use super::*;
 
-    struct Folder(tempfile::TempDir);
+    struct Directory(tempfile::TempDir);
 
-    impl Folder {
+    impl Directory {
         fn new() -> Self {
-            Self(tempfile::tempdir().expect("a folder"))
+            Self(tempfile::tempdir().expect("a directory"))
         }
 
         /// Creates a self-signed certificate and its key, in `name.pem` and `name.key`.
@@ -136,11 +136,11 @@ mod tests {
 
     #[test]
     fn what_cannot_be_used_is_named() {
-        let folder = Folder::new();
-        let one = folder.issue("one");
-        let other = folder.issue("other");
-        let absent = folder.0.path().join("absent.pem");
-        let empty = folder.0.path().join("empty.pem");
+        let directory = Directory::new();
+        let one = directory.issue("one");
+        let other = directory.issue("other");
+        let absent = directory.0.path().join("absent.pem");
+        let empty = directory.0.path().join("empty.pem");
         fs::write(&empty, "nothing here").expect("writable");
         let cases = [
             (TlsFiles { certificate: absent, ..one.clone() }, "cannot read"),
@@ -162,8 +162,8 @@ mod tests {
 
     #[test]
     fn files_that_change_are_taken_over_and_bad_ones_are_not() {
-        let folder = Folder::new();
-        let files = folder.issue("node");
+        let directory = Directory::new();
+        let files = directory.issue("node");
         let tls = Tls::load(files.clone(), Protocol::Http1).expect("good files");
         let first = tls.pem();
         let server_config = || Arc::clone(&tls.certificate.current().server_config);
@@ -172,7 +172,7 @@ mod tests {
         fs::write(&files.certificate, "half a cert").expect("writable");
         tls.reload().expect_err("the certificate is damaged");
         assert!(Arc::ptr_eq(&first, &tls.pem()) && Arc::ptr_eq(&server, &server_config()), "what was good stays");
-        folder.issue("node");
+        directory.issue("node");
         assert!(tls.reload().expect("good files again"));
         assert_ne!(tls.pem(), first);
         assert!(!Arc::ptr_eq(&server, &server_config()), "it is presented to whoever connects");
@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn a_certificate_that_others_will_refuse_is_noticed() {
-        let folder = Folder::new();
+        let directory = Directory::new();
         let hour = Duration::from_secs(3600);
         let now = std::time::SystemTime::now();
         let authority = {
@@ -188,7 +188,7 @@ mod tests {
             params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
             let key = rcgen::KeyPair::generate().expect("a key");
             let certificate = params.self_signed(&key).expect("an authority");
-            fs::write(folder.0.path().join("ca.pem"), certificate.pem()).expect("writable");
+            fs::write(directory.0.path().join("ca.pem"), certificate.pem()).expect("writable");
             rcgen::Issuer::new(params, key)
         };
         let issue = |from: std::time::SystemTime, until: std::time::SystemTime| {
@@ -197,7 +197,7 @@ mod tests {
             params.not_after = until.into();
             let key = rcgen::KeyPair::generate().expect("a key");
             let certificate = params.signed_by(&key, &authority).expect("a certificate");
-            let file = |name: &str| folder.0.path().join(name);
+            let file = |name: &str| directory.0.path().join(name);
             fs::write(file("node.pem"), certificate.pem()).expect("writable");
             fs::write(file("node.key"), key.serialize_pem()).expect("writable");
             TlsFiles { certificate: file("node.pem"), key: file("node.key"), ca: Some(file("ca.pem")) }
@@ -215,7 +215,8 @@ mod tests {
             let public = Tls::load(public, Protocol::Http2).expect("good files");
             assert_eq!(public.problem(false), expected, "to clients");
         }
-        let stranger = TlsFiles { ca: Some(folder.issue("other").certificate), ..issue(now - hour, now + hour * 48) };
+        let stranger =
+            TlsFiles { ca: Some(directory.issue("other").certificate), ..issue(now - hour, now + hour * 48) };
         let stranger = Tls::load(stranger, Protocol::Http2).expect("each file is good");
         assert!(
             matches!(stranger.problem(true), Some(CertificateProblem::Unaccepted(_))),
@@ -227,8 +228,8 @@ mod tests {
 
     #[test]
     fn no_key_appears_in_debug_output() {
-        let folder = Folder::new();
-        let tls = Tls::load(folder.issue("node"), Protocol::Http2).expect("good files");
+        let directory = Directory::new();
+        let tls = Tls::load(directory.issue("node"), Protocol::Http2).expect("good files");
         let shown = format!("{:?}", tls.pem());
         assert!(shown.contains("redacted") && !shown.contains("PRIVATE"), "{shown}");
     }

@@ -38,7 +38,7 @@ pub struct Sample {
     pub cores: f64,
     /// The resident memory of the process.
     pub memory_bytes: u64,
-    /// The disk with the data folder; `None` before it was measured.
+    /// The disk with the data directory; `None` before it was measured.
     pub disk: Option<DiskSpace>,
 }
 
@@ -60,8 +60,8 @@ pub struct DiskSpace {
 }
 
 impl DiskSpace {
-    /// The disk with the data folder, as it was last measured. Only members measure it.
-    pub fn measure_data_folder() -> Option<Self> {
+    /// The disk with the data directory, as it was last measured. Only members measure it.
+    pub fn measure_data_directory() -> Option<Self> {
         let bytes = |part| u64::try_from(METRICS.disk_bytes.get(&PartLabels { part })?.get()).ok();
         Some(Self { free_bytes: bytes("free")?, total_bytes: bytes("total").filter(|total| *total > 0)? })
     }
@@ -161,7 +161,7 @@ impl Reading {
             refusals: REFUSALS.load(Ordering::Relaxed),
             processor_time: process::processor_time(),
             memory_bytes: u64::try_from(process::resident_bytes()).unwrap_or(0),
-            disk: DiskSpace::measure_data_folder(),
+            disk: DiskSpace::measure_data_directory(),
         }
     }
 

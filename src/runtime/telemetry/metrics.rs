@@ -166,9 +166,9 @@ metrics! {
         pub state_age: SecondsGauge, "state_age" in Seconds;
         /// Sizes of the store's parts.
         pub store_bytes: Family<PartLabels, Gauge>, "store" in Bytes;
-        /// Space on the disk with the data folder.
+        /// Space on the disk with the data directory.
         pub disk_bytes: Family<PartLabels, Gauge>, "disk" in Bytes;
-        /// Inodes of the disk with the data folder.
+        /// Inodes of the disk with the data directory.
         pub disk_inodes: Family<PartLabels, Gauge>, "disk_inodes";
         /// Relationships that the graph in memory holds.
         pub graph_relationships: Gauge, "graph_relationships";

@@ -26,15 +26,15 @@ pub enum WarningKind {
     ClockJumped,
     /// The log's time is ahead of the clocks.
     LogTimeAhead,
-    /// The disk with the data folder takes long for its writes.
+    /// The disk with the data directory takes long for its writes.
     DiskSlow,
-    /// The disk with the data folder does not finish a write.
+    /// The disk with the data directory does not finish a write.
     DiskStalled,
     /// The node leads, but no majority has answered it lately.
     MajoritySilent,
     /// A certificate ends soon, or has ended.
     CertificateEnds,
-    /// The disk with the data folder has little room left.
+    /// The disk with the data directory has little room left.
     DiskFull,
     /// A file of the node is damaged.
     FileDamaged,

@@ -326,7 +326,7 @@ fn arrived(replica: &Replica) -> (Revision, u64) {
 
 fn removed(replica: &Replica) -> Error {
     let message = format!(
-        "this node was removed from the cluster as node {}, and ids are never used again: stop it, move its data folder \
+        "this node was removed from the cluster as node {}, and ids are never used again: stop it, move its data directory \
          away, and join it as a new node with an empty one",
         replica.node_id()
     );
@@ -371,7 +371,7 @@ fn busy() -> Error {
 fn member_already(replica: &Replica) -> Error {
     let status = replica.status();
     let mut message = format!(
-        "this node is already node {} of cluster {:016x}; a new cluster needs an empty data folder",
+        "this node is already node {} of cluster {:016x}; a new cluster needs an empty data directory",
         status.node_id, status.lineage
     );
     // Forming a cluster ends with its feature level. An existing cluster of one may be meant to stay at the first one.
@@ -385,7 +385,7 @@ fn member_elsewhere(replica: &Replica, why: &str) -> Error {
     let status = replica.status();
     let message = format!(
         "this node is already a voter, as node {} of cluster {:016x} ({why}); to make it a member of another cluster, \
-         stop it, move its data folder away, and join it as a new node with an empty one",
+         stop it, move its data directory away, and join it as a new node with an empty one",
         status.node_id, status.lineage
     );
     Error::new(ErrorCode::WrongState, message)
@@ -411,7 +411,7 @@ pub(super) fn own_status(node: &Node) -> wire::StatusResponse {
     warnings.extend(certificates_that_end().map(|text| WarningKind::CertificateEnds.says(text)));
     if warnings.iter().all(|warning| warning.kind != WarningKind::DiskFull) {
         warnings.extend(
-            DiskSpace::measure_data_folder()
+            DiskSpace::measure_data_directory()
                 .and_then(|disk| nearly_full(disk, node.config().store.disk_reserve_percent)),
         );
     }
@@ -462,7 +462,8 @@ fn nearly_full(DiskSpace { free_bytes, total_bytes }: DiskSpace, reserve_percent
     (free_bytes < disk_warning_bytes(total_bytes, reserve_percent)).then(|| {
         let free = free_bytes >> 20;
         let total = total_bytes >> 20;
-        WarningKind::DiskFull.says(format!("the disk with the data folder has {free} MiB free of {total}: make room"))
+        WarningKind::DiskFull
+            .says(format!("the disk with the data directory has {free} MiB free of {total}: make room"))
     })
 }
 
@@ -471,7 +472,8 @@ fn few_inodes(free: i64, total: i64) -> Option<Warning> {
     const PLENTY: i64 = 100_000;
     (free < PLENTY.min(total / 10)).then(|| {
         WarningKind::DiskFull.says(format!(
-            "the disk with the data folder has {free} inodes free of {total} (`df -i`): remove files outside that folder. \
+            "the disk with the data directory has {free} inodes free of {total} (`df -i`): remove files outside that \
+             directory. \
              Without inodes, a node can neither flush its data nor start"
         ))
     })

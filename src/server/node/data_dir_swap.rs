@@ -40,18 +40,18 @@ pub(super) enum SwapStep {
 
 type StepHook<'a> = &'a mut dyn FnMut(SwapStep) -> Result<(), IdentityError>;
 
-/// The folder for the old data of a founding.
+/// The directory for the old data of a founding.
 fn aside(dir: &Path, old: Identity) -> PathBuf {
     dir.join(format!("before-{:016x}", old.membership.lineage))
 }
 
-/// Whether a folder has data of a node, or the rest of it.
+/// Whether a directory has data of a node, or the rest of it.
 pub(super) fn holds_data(dir: &Path) -> bool {
     DATABASES.into_iter().chain([IDENTITY, COMPLETE_DIR]).any(|name| dir.join(name).exists())
 }
 
 impl DataDir {
-    /// Creates an empty folder for the `log` and the `state` of a new cluster.
+    /// Creates an empty directory for the `log` and the `state` of a new cluster.
     pub(super) fn begin_founding(&self) -> Result<PathBuf, IdentityError> {
         if let Some(old) = read_identity(self.path())?
             && aside(self.path(), old).exists()
@@ -64,7 +64,7 @@ impl DataDir {
         Ok(making)
     }
 
-    /// Puts the data in that folder into effect, with this identity.
+    /// Puts the data in that directory into effect, with this identity.
     pub(super) fn decide_founding(&self, identity: Identity) -> Result<(), IdentityError> {
         self.decide_founding_by_steps(identity, &mut |_| Ok(()))
     }
@@ -91,7 +91,7 @@ impl DataDir {
     fn install(&self, reached: StepHook<'_>) -> Result<(), IdentityError> {
         let dir = self.path();
         let made = self.path().join(COMPLETE_DIR);
-        // The identities are exchanged last: until then, they show that old data is left to set aside, and its folder.
+        // The identities are exchanged last: until then, they show that old data is left to set aside, and its directory.
         let old = match read_identity(&made)? {
             Some(new) => read_identity(dir)?.filter(|old| *old != new),
             None => None,
@@ -123,11 +123,11 @@ impl DataDir {
     }
 }
 
-/// Moves a file or a folder, and makes both ends durable.
+/// Moves a file or a directory, and makes both ends durable.
 fn rename(from: &Path, to: &Path) -> Result<(), IdentityError> {
     fs::rename(from, to).map_err(failed(to))?;
-    for folder in [to.parent(), from.parent()].into_iter().flatten() {
-        sync(folder)?;
+    for directory in [to.parent(), from.parent()].into_iter().flatten() {
+        sync(directory)?;
     }
     Ok(())
 }
@@ -143,12 +143,12 @@ fn sync(path: &Path) -> Result<(), IdentityError> {
     File::open(path).and_then(|file| file.sync_all()).map_err(failed(path))
 }
 
-/// Makes a folder and all in it durable, the deepest first.
+/// Makes a directory and all in it durable, the deepest first.
 fn sync_tree(path: &Path) -> Result<(), IdentityError> {
     for entry in fs::read_dir(path).map_err(failed(path))? {
         let entry = entry.map_err(failed(path))?;
-        let is_folder = entry.file_type().map_err(failed(&entry.path()))?.is_dir();
-        if is_folder { sync_tree(&entry.path())? } else { sync(&entry.path())? }
+        let is_directory = entry.file_type().map_err(failed(&entry.path()))?.is_dir();
+        if is_directory { sync_tree(&entry.path())? } else { sync(&entry.path())? }
     }
     sync(path)
 }

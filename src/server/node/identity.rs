@@ -27,24 +27,24 @@ pub enum IdentityError {
     InUse(PathBuf),
     /// The identity file cannot be parsed.
     #[error(
-        "{} is damaged ({reason}); move the whole data folder away, and join as a new node with an empty one",
+        "{} is damaged ({reason}); move the whole data directory away, and join as a new node with an empty one",
         path.display()
     )]
     Damaged { path: PathBuf, reason: String },
     /// The data that an earlier founding set aside is in the way.
     #[error("{} contains the data from before an earlier recovery; move it elsewhere first", .0.display())]
     Aside(PathBuf),
-    #[error("{} is not empty; restore the backup into an empty or a new folder", .0.display())]
+    #[error("{} is not empty; restore the backup into an empty or a new directory", .0.display())]
     NotEmpty(PathBuf),
     #[error(
         "{} contains databases but no identity file: it was removed, or an earlier version was interrupted during setup. Put \
-         the file back if you have it; otherwise move the whole data folder away, and start over with an empty one",
+         the file back if you have it; otherwise move the whole data directory away, and start over with an empty one",
         .0.display()
     )]
     Leftover(PathBuf),
     #[error(
         "{} says that this is node {node_id}, but its databases are gone. A node cannot come back with an empty disk under \
-         its old id: move the rest of the data folder away, and join as a new node with an empty one",
+         its old id: move the rest of the data directory away, and join as a new node with an empty one",
         path.display()
     )]
     Wiped { path: PathBuf, node_id: NodeId },

@@ -38,7 +38,7 @@ impl Recovery {
 
     async fn open(dir: &Path) -> Result<Self, RecoverError> {
         let nobody = || RecoverError::Nobody(dir.display().to_string());
-        // Before the lock, which would leave a file in a folder of something else.
+        // Before the lock, which would leave a file in a directory of something else.
         if !holds_data(dir) {
             return Err(nobody());
         }
@@ -78,11 +78,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_folder_of_something_else_is_left_as_it_is() {
+    async fn a_directory_of_something_else_is_left_as_it_is() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("founding")).unwrap();
-        for folder in [dir.path(), &dir.path().join("missing")] {
-            assert!(matches!(Recovery::prepare(folder).await, Err(RecoverError::Nobody(_))));
+        for directory in [dir.path(), &dir.path().join("missing")] {
+            assert!(matches!(Recovery::prepare(directory).await, Err(RecoverError::Nobody(_))));
         }
         let left: Vec<_> = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         assert_eq!(left, ["founding"]);

@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use futures::future::BoxFuture;
-use quorate_audit::BACKLOG_FOLDER;
+use quorate_audit::BACKLOG_DIRECTORY;
 use quorate_core::model::{Lineage, NodeIdentity, TimestampMs};
 use quorate_raft::{BackupInfo, Replay, RestoreError};
 use quorate_runtime::security::KEY_USE_FILE;
-use quorate_tokens::ISSUER_KEYS_FOLDER;
+use quorate_tokens::ISSUER_KEYS_DIRECTORY;
 
 use super::identity::{DataDir, Identity, IdentityError, Origin, failed};
 
@@ -43,7 +43,7 @@ impl Restoration {
         Ok(Self { data, making, files })
     }
 
-    /// The folder for the files of the backup.
+    /// The directory for the files of the backup.
     pub fn files(&self) -> &Path {
         &self.files
     }
@@ -72,7 +72,7 @@ impl Restoration {
     }
 }
 
-/// Whether a folder holds more than traces of an interrupted restore, and folders named `before-…`: a mounted volume
+/// Whether a directory holds more than traces of an interrupted restore, and directories named `before-…`: a mounted volume
 /// cannot be renamed, so its earlier data is put aside inside of it.
 fn has_content(dir: &Path) -> io::Result<bool> {
     let entries = match fs::read_dir(dir) {
@@ -84,9 +84,18 @@ fn has_content(dir: &Path) -> io::Result<bool> {
         let name = entry?.file_name();
         let is_aside = name.as_encoded_bytes().starts_with(b"before-");
         if !is_aside
-            && !["lock", "founding", "ballast", "scrub", "lost+found", KEY_USE_FILE, ISSUER_KEYS_FOLDER, BACKLOG_FOLDER]
-                .iter()
-                .any(|trace| name == *trace)
+            && ![
+                "lock",
+                "founding",
+                "ballast",
+                "scrub",
+                "lost+found",
+                KEY_USE_FILE,
+                ISSUER_KEYS_DIRECTORY,
+                BACKLOG_DIRECTORY,
+            ]
+            .iter()
+            .any(|trace| name == *trace)
         {
             return Ok(true);
         }

@@ -22,7 +22,7 @@ use super::listeners::BoundListeners;
 use super::observer::observe;
 use super::raft_runtime::RaftRuntime;
 use super::secrets::Secrets;
-use super::trail::TrailFolder;
+use super::trail::TrailDirectory;
 use super::{ServeError, formation, peer_listener, suspension_ends};
 
 /// Time limit for a stopping leader to hand over to another node. Clients are served meanwhile.
@@ -82,7 +82,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
     let secrets = Secrets::load(&mut config)?;
     let audit = open_audit_log(&config).map_err(ServeError::Audit)?.map(Arc::new);
     let data_dir = config.data_dir.clone();
-    let trail = config.audit.trail().map(TrailFolder::open).transpose().map_err(ServeError::Trail)?;
+    let trail = config.audit.trail().map(TrailDirectory::open).transpose().map_err(ServeError::Trail)?;
     let services = Services::new(limits).with_openfga_limits(config.openfga.clone());
     let services = Arc::new(services.with_foreign_zookies(config.reads.foreign_zookies));
     let peer_services = PeerServer::default();
@@ -95,7 +95,7 @@ async fn live(mut config: NodeConfig, shutdown: Shutdown, raft: &Handle) -> Resu
         .report_with(move || reporter.upgrade().map_or_else(Vec::new, |node| own_status(&node).encode_to_vec()));
     node.resume().await.map_err(not_a_member)?;
 
-    let trail = trail.map(|folder| folder.start(Arc::clone(&node))).transpose().map_err(ServeError::Trail)?;
+    let trail = trail.map(|directory| directory.start(Arc::clone(&node))).transpose().map_err(ServeError::Trail)?;
     let stop_peers = CancellationToken::new();
     let (peers, listeners, announcement) = bound.start(&secrets, raft)?;
     let peer_server = raft.spawn(peer_listener::serve(peers, peer_services, stop_peers.clone()));

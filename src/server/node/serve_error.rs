@@ -20,7 +20,7 @@ pub enum ServeError {
     Secrets(#[from] SecretsError),
     #[error("the audit log cannot be opened ({0}): see audit.file and audit.endpoint")]
     Audit(io::Error),
-    /// The folder of the trail of changes cannot be used.
+    /// The directory of the trail of changes cannot be used.
     #[error("the trail of changes cannot be opened ({0}): see audit.changes")]
     Trail(io::Error),
     /// An address is in use, or does not belong to this machine.

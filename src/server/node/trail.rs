@@ -1,6 +1,6 @@
-//! Copies the trail of changes from the state to the folder `audit.changes`, on a thread of its own, behind apply.
+//! Copies the trail of changes from the state to the directory `audit.changes`, on a thread of its own, behind apply.
 //!
-//! The folder is the only record of how far the copy has come: after a start, and after any error, it goes on after the last
+//! The directory is the only record of how far the copy has come: after a start, and after any error, it goes on after the last
 //! whole line there. So whatever a kill, a power cut or a deletion takes from the end is copied again, and nothing twice.
 //! Nothing waits for this thread, and what history releases before it is copied becomes a gap.
 
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use quorate_audit::{SegmentFolder, SegmentOptions, TrailEvent, TrailLine};
+use quorate_audit::{SegmentDirectory, SegmentOptions, TrailEvent, TrailLine};
 use quorate_core::model::Revision;
 use quorate_raft::Replica;
 use quorate_runtime::telemetry::METRICS;
@@ -37,21 +37,21 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug, thiserror::Error)]
 enum CopyError {
     #[error(transparent)]
-    Folder(#[from] io::Error),
+    Directory(#[from] io::Error),
     #[error(transparent)]
     State(#[from] StoreError),
 }
 
-/// The folder of a trail, which no other process writes to while this exists.
-pub(super) struct TrailFolder {
+/// The directory of a trail, which no other process writes to while this exists.
+pub(super) struct TrailDirectory {
     options: SegmentOptions,
     lock: File,
 }
 
-/// Creates the folder if need be, and keeps other processes out of it while the result exists.
-fn lock_folder(folder: &Path) -> io::Result<File> {
-    fs::create_dir_all(folder)?;
-    let lock = File::open(folder)?;
+/// Creates the directory if need be, and keeps other processes out of it while the result exists.
+fn lock_directory(directory: &Path) -> io::Result<File> {
+    fs::create_dir_all(directory)?;
+    let lock = File::open(directory)?;
     lock.try_lock().map_err(|error| match error {
         TryLockError::WouldBlock => io::Error::other("another process writes its trail there"),
         TryLockError::Error(error) => error,
@@ -59,22 +59,22 @@ fn lock_folder(folder: &Path) -> io::Result<File> {
     Ok(lock)
 }
 
-impl TrailFolder {
-    /// Takes the folder, and makes sure that it can be written.
+impl TrailDirectory {
+    /// Takes the directory, and makes sure that it can be written.
     pub(super) fn open(options: SegmentOptions) -> io::Result<Self> {
-        let lock = lock_folder(&options.folder)?;
-        SegmentFolder::open(options.clone())?;
+        let lock = lock_directory(&options.directory)?;
+        SegmentDirectory::open(options.clone())?;
         Ok(Self { options, lock })
     }
 
-    /// Opens the files. A folder that was deleted or moved has taken its lock along, so the new one gets its own.
-    fn open_files(&mut self) -> io::Result<SegmentFolder> {
+    /// Opens the files. A directory that was deleted or moved has taken its lock along, so the new one gets its own.
+    fn open_files(&mut self) -> io::Result<SegmentDirectory> {
         let locked = self.lock.metadata()?;
         let is_locked = |there: fs::Metadata| (there.dev(), there.ino()) == (locked.dev(), locked.ino());
-        if !fs::metadata(&self.options.folder).is_ok_and(is_locked) {
-            self.lock = lock_folder(&self.options.folder)?;
+        if !fs::metadata(&self.options.directory).is_ok_and(is_locked) {
+            self.lock = lock_directory(&self.options.directory)?;
         }
-        SegmentFolder::open(self.options.clone())
+        SegmentDirectory::open(self.options.clone())
     }
 
     /// Copies the changes of `node`, from when it is a member.
@@ -102,8 +102,8 @@ impl TrailFolder {
         let failing = &METRICS.trail.failing;
         while let Err(error) = self.copy(replica, stopping) {
             if failing.set(1) == 0 {
-                let folder = self.options.folder.display();
-                tracing::error!(%folder, %error, "the trail of changes cannot be written; it is tried again");
+                let directory = self.options.directory.display();
+                tracing::error!(folder = %directory, %error, "the trail of changes cannot be written; it is tried again");
             }
             if !rests(RETRY_INTERVAL) {
                 return;
@@ -115,7 +115,7 @@ impl TrailFolder {
     fn copy(&mut self, replica: &Replica, stopping: &mpsc::Receiver<()>) -> Result<(), CopyError> {
         let rests = || stopping.recv_timeout(COPY_INTERVAL) == Err(RecvTimeoutError::Timeout);
         let state = replica.store();
-        // A new member has no state yet, and so does not know which clusters the lines in the folder are from.
+        // A new member has no state yet, and so does not know which clusters the lines in the directory are from.
         let mut level_warning_at = Some(Instant::now() + SYNC_INTERVAL);
         let mut is_running = true;
         while TrailHead::read(&**state)?.is_none() {
@@ -136,7 +136,7 @@ impl TrailFolder {
         }
         resume_from_files(&mut reader, &self.options)?;
         let mut buffer = Vec::new();
-        // The state may be behind the folder. It has nothing new to copy until it can tell.
+        // The state may be behind the directory. It has nothing new to copy until it can tell.
         while let Some(last) = &last {
             let is_own = reader.has_history_of(last)?;
             if is_own == Some(true) {
@@ -183,7 +183,7 @@ impl TrailFolder {
     }
 }
 
-fn append(files: &mut SegmentFolder, lines: &[TrailLine], buffer: &mut Vec<u8>) -> io::Result<()> {
+fn append(files: &mut SegmentDirectory, lines: &[TrailLine], buffer: &mut Vec<u8>) -> io::Result<()> {
     buffer.clear();
     lines.iter().for_each(|line| line.write_to(buffer));
     files.append(buffer)?;
@@ -203,8 +203,8 @@ fn append(files: &mut SegmentFolder, lines: &[TrailLine], buffer: &mut Vec<u8>) 
     Ok(())
 }
 
-/// Shows `reader` the lines in the folder, the newest file first, until it knows where to go on. That is needed only if the last
-/// line is damaged, or of a cluster that this one was not founded from.
+/// Shows `reader` the lines in the directory, the newest file first, until it knows where to go on. That is needed only if the
+/// last line is damaged, or of a cluster that this one was not founded from.
 fn resume_from_files(reader: &mut TrailReader, options: &SegmentOptions) -> io::Result<()> {
     let mut paths = segments(options)?;
     while let Some(path) = paths.pop().filter(|_| !reader.is_resumed()) {
@@ -215,7 +215,7 @@ fn resume_from_files(reader: &mut TrailReader, options: &SegmentOptions) -> io::
     Ok(())
 }
 
-/// The last change of `lineage` that both the folder and the state have.
+/// The last change of `lineage` that both the directory and the state have.
 fn last_shared(reader: &TrailReader, options: &SegmentOptions, lineage: &str) -> Result<Revision, CopyError> {
     for path in segments(options)?.iter().rev() {
         let mut shared = None;
@@ -238,7 +238,7 @@ fn segments(options: &SegmentOptions) -> io::Result<Vec<PathBuf>> {
     let is_segment =
         |path: &Path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(options.name));
     let mut paths = Vec::new();
-    for entry in fs::read_dir(&options.folder)? {
+    for entry in fs::read_dir(&options.directory)? {
         paths.extend(Some(entry?.path()).filter(|path| is_segment(path) && path.is_file()));
     }
     paths.sort_unstable();

@@ -150,7 +150,7 @@ pub struct NewPoint {
     /// Its name, for people.
     pub name: PointName,
     pub version: String,
-    /// The process that used its folder before.
+    /// The process that used its directory before.
     pub successor_of: Option<Predecessor>,
     /// The greatest age of the state that it decides by without a lease, if it does.
     pub max_staleness: Option<Duration>,

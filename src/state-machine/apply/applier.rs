@@ -59,7 +59,7 @@ pub enum ApplyError {
     /// Entries are missing before this one. A state that lacks them must not continue.
     #[error(
         "entry {index} of the log was to be applied after entry {last}: this node lacks what is between. Move its data \
-         folder away, and join as a new node with an empty one"
+         directory away, and join as a new node with an empty one"
     )]
     Gap { index: u64, last: u64 },
     /// Later entries may have a meaning that this program does not know.

@@ -38,14 +38,14 @@ pub trait CheckpointStore: StateStore {
         super::EngineHealth::default()
     }
 
-    /// Writes the whole state as files to the new folder `into`, on the same file system for cheap links. The folder is
+    /// Writes the whole state as files to the new directory `into`, on the same file system for cheap links. The directory is
     /// complete and durable when it appears. A damaged file fails it with [`StoreError::Corrupt`].
     fn checkpoint(&self, into: &Path) -> Result<CheckpointInfo, StoreError> {
         self.checkpoint_after(None, into)
     }
 
     /// Like [`Self::checkpoint`], but does not read again the files that `earlier` shares. `earlier` is the unchanged
-    /// folder of a created or verified checkpoint, and the list of its files.
+    /// directory of a created or verified checkpoint, and the list of its files.
     fn checkpoint_after(
         &self,
         earlier: Option<(&Path, &[FileEntry])>,

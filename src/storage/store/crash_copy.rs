@@ -1,9 +1,9 @@
-//! Copies of folders that an engine has open, as a crash now would leave them.
+//! Copies of directories that an engine has open, as a crash now would leave them.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-/// Copies the folder `from` with its content into `to`, and keeps other files there. Repeats until two copies in a row
+/// Copies the directory `from` with its content into `to`, and keeps other files there. Repeats until two copies in a row
 /// have the same files, because the engine merges and removes files in threads of its own.
 pub fn copy_tree(from: &Path, to: &Path) {
     let mut last = Vec::new();
@@ -22,7 +22,7 @@ pub fn copy_tree(from: &Path, to: &Path) {
     }
 }
 
-/// Copies a folder, and adds each new file and its size to `copied`.
+/// Copies a directory, and adds each new file and its size to `copied`.
 fn copy(from: &Path, to: &Path, copied: &mut Vec<(PathBuf, u64)>) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {

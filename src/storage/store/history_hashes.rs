@@ -42,8 +42,8 @@ mod tests {
 
     #[test]
     fn every_readable_state_keeps_its_hash() {
-        let folder = tempfile::tempdir().unwrap();
-        let state = Arc::new(RocksStore::open(folder.path(), StoreOptions::default()).unwrap());
+        let directory = tempfile::tempdir().unwrap();
+        let state = Arc::new(RocksStore::open(directory.path(), StoreOptions::default()).unwrap());
         let mut batch = state.batch();
         for index in 2..=5 {
             let mut chain = [0; 32];

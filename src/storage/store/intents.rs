@@ -131,8 +131,8 @@ mod tests {
 
     #[test]
     fn intents_belong_to_their_store_and_leave_with_history() {
-        let folder = tempfile::tempdir().unwrap();
-        let state = Arc::new(RocksStore::open(folder.path(), StoreOptions::default()).unwrap());
+        let directory = tempfile::tempdir().unwrap();
+        let state = Arc::new(RocksStore::open(directory.path(), StoreOptions::default()).unwrap());
         let other = StoreId::new(2);
         let mut batch = state.batch();
         begin(&mut batch, Revision::new(1)).unwrap();

@@ -84,8 +84,8 @@ mod tests {
 
     #[test]
     fn records_leave_with_history_and_the_head_stays() {
-        let folder = tempfile::tempdir().unwrap();
-        let state = Arc::new(RocksStore::open(folder.path(), StoreOptions::default()).unwrap());
+        let directory = tempfile::tempdir().unwrap();
+        let state = Arc::new(RocksStore::open(directory.path(), StoreOptions::default()).unwrap());
         let mut batch = state.batch();
         put_head(&mut batch, b"head").unwrap();
         put_foundings(&mut batch, b"foundings").unwrap();

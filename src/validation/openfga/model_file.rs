@@ -36,9 +36,9 @@ pub(super) fn from_text(
 }
 
 /// Loads the model from a file that another one in `folder` names. Returns the path too.
-pub(super) fn load(files: &dyn Files, folder: &Path, name: &str) -> Result<(Model, PathBuf), ValidationProblem> {
-    let path = path_of(folder, name);
-    let text = read_named(files, folder, name, limits::SCHEMA_BYTES)
+pub(super) fn load(files: &dyn Files, directory: &Path, name: &str) -> Result<(Model, PathBuf), ValidationProblem> {
+    let path = path_of(directory, name);
+    let text = read_named(files, directory, name, limits::SCHEMA_BYTES)
         .map_err(|error| ValidationProblem::unreadable(error, &path, ValidationProblem::whole))?;
     let kind = kind(&path, &text).filter(|kind| shows(*kind, &text));
     let kind = kind.ok_or_else(|| ValidationProblem::whole("it is not a model"))?;
@@ -105,7 +105,7 @@ fn modules(files: &dyn Files, path: &Path, text: &str) -> Result<Model, Validati
     if contents.is_empty() {
         return Err(ValidationProblem::whole("`contents` is missing: list the files of the modules"));
     }
-    let folder = folder_of(path);
+    let directory = folder_of(path);
     let read = |file: yaml::Text| {
         let name = file.text.replace('\\', "/");
         let refuse = |why: String| ValidationProblem::at_line(file.line, format!("{name:?}: {why}"));
@@ -113,8 +113,8 @@ fn modules(files: &dyn Files, path: &Path, text: &str) -> Result<Model, Validati
             return Err(refuse("the file of a module ends with .fga".to_owned()));
         }
         let text = files
-            .read_below(folder, &name, limits::SCHEMA_BYTES)
-            .map_err(|error| ValidationProblem::unreadable(error, &path_of(folder, &name), refuse))?;
+            .read_below(directory, &name, limits::SCHEMA_BYTES)
+            .map_err(|error| ValidationProblem::unreadable(error, &path_of(directory, &name), refuse))?;
         Ok(ModuleFile { name, text })
     };
     let mut found = Vec::new();
@@ -131,7 +131,7 @@ fn modules(files: &dyn Files, path: &Path, text: &str) -> Result<Model, Validati
     Model::join(&schema.text, found).map_err(|error| {
         let problem = wrong(&error.error);
         match error.file {
-            Some(file) => problem.with_file(path_of(folder, &file)),
+            Some(file) => problem.with_file(path_of(directory, &file)),
             None => problem,
         }
     })

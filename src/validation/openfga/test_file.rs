@@ -75,7 +75,7 @@ pub(super) enum LookupQuery {
 impl TestFile {
     /// Parses `text`, the content of `path`, and loads the files that it names.
     pub(super) fn parse(environment: &Environment<'_>, path: &Path, text: &str) -> Result<Self, ValidationProblem> {
-        let folder = folder_of(path);
+        let directory = folder_of(path);
         yaml::read(text, |root| {
             const NAMES: &str =
                 "name, model, model_file, tuples, tuple_file, tuple_files, tests, invariants, assumptions";
@@ -96,10 +96,10 @@ impl TestFile {
                         tests = node
                             .list("tests")?
                             .into_iter()
-                            .map(|it| test(environment, it, folder))
+                            .map(|it| test(environment, it, directory))
                             .collect::<Result<_, _>>()?
                     }
-                    other if !written(environment, other, node, folder, &mut tuples)? => {
+                    other if !written(environment, other, node, directory, &mut tuples)? => {
                         return Err(unknown(&name, other, NAMES));
                     }
                     _ => {}
@@ -113,7 +113,7 @@ impl TestFile {
                         None => ValidationProblem::at_line(line, format!("model_file {file:?}: {}", problem.message)),
                         Some(_) => problem,
                     };
-                    let (model, path) = model_file::load(environment.files, folder, &file).map_err(refuse)?;
+                    let (model, path) = model_file::load(environment.files, directory, &file).map_err(refuse)?;
                     let schema = model_file::compile(&model, &path).map_err(|problem| problem.in_file(&path))?;
                     LoadedSchema::from_model(schema, model, ModelLocation::File(path))
                 }
@@ -150,16 +150,16 @@ fn written(
     environment: &Environment<'_>,
     name: &str,
     node: Node<'_>,
-    folder: &Path,
+    directory: &Path,
     found: &mut Vec<LocatedTuple>,
 ) -> Result<bool, ValidationProblem> {
     match name {
         _ if node.is_null() => return Ok(["tuples", "tuple_file", "tuple_files"].contains(&name)),
         "tuples" => found.extend(tuples::list(node)?),
-        "tuple_file" => found.extend(tuples::load(environment, folder, &node.text(name)?)?),
+        "tuple_file" => found.extend(tuples::load(environment, directory, &node.text(name)?)?),
         "tuple_files" => {
             for file in node.list(name)? {
-                found.extend(tuples::load(environment, folder, &file.text("the name of a file")?)?);
+                found.extend(tuples::load(environment, directory, &file.text("the name of a file")?)?);
             }
         }
         _ => return Ok(false),
@@ -167,7 +167,7 @@ fn written(
     Ok(true)
 }
 
-fn test(environment: &Environment<'_>, node: Node<'_>, folder: &Path) -> Result<Test, ValidationProblem> {
+fn test(environment: &Environment<'_>, node: Node<'_>, directory: &Path) -> Result<Test, ValidationProblem> {
     const NAMES: &str = "name, description, tuples, tuple_file, tuple_files, check, list_objects, list_users";
     let mut test = Test::default();
     for (name, node) in node.members("a test")? {
@@ -189,7 +189,7 @@ fn test(environment: &Environment<'_>, node: Node<'_>, folder: &Path) -> Result<
                     list_users(item, &mut test.lists)?;
                 }
             }
-            other if !written(environment, other, node, folder, &mut test.tuples)? => {
+            other if !written(environment, other, node, directory, &mut test.tuples)? => {
                 return Err(unknown(&name, other, NAMES));
             }
             _ => {}

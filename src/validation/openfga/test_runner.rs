@@ -276,7 +276,7 @@ tests:
             ("  - checks: []", 25, "unknown name \"checks\""),
             ("  - check: [{user: 'user:a', assertions: {viewer: true}}]", 25, "a check has a `user` and an `object`"),
             ("  - check: [{user: 'user:a', object: 'doc:1', assertions: {viewer: 1}}]", 25, "must be true or false"),
-            ("  - tuple_file: /secret.yaml", 25, "use a path relative to the folder"),
+            ("  - tuple_file: /secret.yaml", 25, "use a path relative to the directory"),
             ("  - tuples: [{user: 'user:anne', relation: viewer, object: 'doc:1'}]", 25, "is listed twice"),
         ] {
             let found = problems(tests);

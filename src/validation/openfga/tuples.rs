@@ -40,14 +40,14 @@ pub(super) fn printed(node: Node<'_>) -> Result<Vec<LocatedTuple>, ValidationPro
 /// Loads the tuples from a file that another one in `folder` names.
 pub(super) fn load(
     environment: &Environment<'_>,
-    folder: &Path,
+    directory: &Path,
     named: &Text,
 ) -> Result<Vec<LocatedTuple>, ValidationProblem> {
     const TOO_LONG: &str = "split it, and list the parts under `tuple_files`";
     environment.in_time()?;
     let refuse = |why: String| ValidationProblem::at_line(named.line, format!("{:?}: {why}", named.text));
-    let path = path_of(folder, &named.text);
-    let text = read_named(environment.files, folder, &named.text, FILE_BYTES)
+    let path = path_of(directory, &named.text);
+    let text = read_named(environment.files, directory, &named.text, FILE_BYTES)
         .map_err(|error| ValidationProblem::unreadable(error.advise_if_too_long(TOO_LONG), &path, refuse))?;
     let ending = path.extension().map(|ending| ending.to_string_lossy().to_ascii_lowercase()).unwrap_or_default();
     let says = |line: &str| !(line.trim().is_empty() || line.trim_start().starts_with('#'));

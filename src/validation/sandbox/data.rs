@@ -150,7 +150,7 @@ impl SandboxData<'_> {
     }
 }
 
-/// A relation or permission of an object; a *place* in this folder.
+/// A relation or permission of an object; a *place* in this directory.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectRelation {
     pub object: ObjectRef,

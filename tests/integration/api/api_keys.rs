@@ -42,8 +42,8 @@ async fn good_for(client: &Client) -> Vec<&'static str> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_is_good_for_its_scopes_and_can_be_replaced() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("keys.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("keys.toml");
     let reader = create(&file, "reader", "read").await;
     let writer = create(&file, "writer", "write,schema").await;
     let flags = vec!["--key-file".to_owned(), file.display().to_string()];
@@ -95,8 +95,8 @@ async fn a_key_is_good_for_its_scopes_and_can_be_replaced() {
 
 #[tokio::test]
 async fn keys_are_listed_and_removed_and_never_shown() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("keys.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("keys.toml");
     let file = path.display().to_string();
     let keys = [create(&path, "billing", "read").await, create(&path, "importer", "write,read").await];
     let hashes: Vec<String> = keys.iter().map(|key| blake3::hash(key.as_bytes()).to_hex().to_string()).collect();
@@ -124,8 +124,8 @@ async fn keys_are_listed_and_removed_and_never_shown() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_scope_admin_alone_writes_no_records_into_a_store() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("keys.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("keys.toml");
     let mut keys = Vec::new();
     for (scopes, is_refused) in [("admin", true), ("admin,write", true), ("admin,write,schema", false)] {
         keys.push((create(&file, &scopes.replace(',', "-"), scopes).await, is_refused));

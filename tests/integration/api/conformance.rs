@@ -1,7 +1,7 @@
 //! Cases of other projects, as data: each is written through the leader, and every assertion is asked in every way that the
 //! protocol has, of the leader and of a follower, with caches cold and warm.
 //!
-//! The folder is named by `QUORATE_CONFORMANCE_DIR`. The test is ignored unless `make test` finds that variable.
+//! The directory is named by `QUORATE_CONFORMANCE_DIR`. The test is ignored unless `make test` finds that variable.
 
 mod ask;
 mod case;
@@ -23,9 +23,9 @@ const MAX_COMBINATIONS: usize = 60;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs SpiceDB's case files: see CONTRIBUTING.md"]
 async fn cases_of_other_projects_hold_in_every_way_to_ask() {
-    let folder = std::env::var_os("QUORATE_CONFORMANCE_DIR")
-        .expect("QUORATE_CONFORMANCE_DIR names the folder of the case files");
-    let cases = read_folder(Path::new(&folder));
+    let directory = std::env::var_os("QUORATE_CONFORMANCE_DIR")
+        .expect("QUORATE_CONFORMANCE_DIR names the directory of the case files");
+    let cases = read_directory(Path::new(&directory));
     let cluster = Cluster::form(3).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
@@ -45,9 +45,9 @@ async fn cases_of_other_projects_hold_in_every_way_to_ask() {
     assert!(!ran.is_empty(), "no case ran");
 }
 
-fn read_folder(folder: &Path) -> Vec<(String, Case)> {
-    let entries = fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
-    let paths = entries.map(|entry| entry.expect("the folder is readable").path());
+fn read_directory(directory: &Path) -> Vec<(String, Case)> {
+    let entries = fs::read_dir(directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
+    let paths = entries.map(|entry| entry.expect("the directory is readable").path());
     let is_yaml = |path: &std::path::PathBuf| path.extension().is_some_and(|e| e == "yaml" || e == "yml");
     let mut cases: Vec<(String, Case)> = paths
         .filter(is_yaml)

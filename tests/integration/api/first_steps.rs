@@ -12,19 +12,19 @@ const SCHEMA: &str =
 const MODEL: &str = "model\n  schema 1.1\ntype user\ntype guild\n  relations\n    define member: [user, guild#member]\n    \
                      define can_post: member\n";
 
-/// A test server, and a folder for files.
+/// A test server, and a directory for files.
 struct Desk {
     server: Server,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Desk {
     fn new() -> Self {
-        Self { server: Server::start(&[]), folder: TempDir::new().expect("there is room") }
+        Self { server: Server::start(&[]), directory: TempDir::new().expect("there is room") }
     }
 
     fn path(&self, name: &str) -> String {
-        self.folder.path().join(name).display().to_string()
+        self.directory.path().join(name).display().to_string()
     }
 
     fn file(&self, name: &str, text: &str) -> String {

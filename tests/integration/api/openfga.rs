@@ -280,8 +280,8 @@ async fn a_store_moves_back_under_new_ids_that_are_kept() {
     let assertions = |store: &str, model: &Value| format!("{store}/assertions/{}", model.as_str().expect("an id"));
     ask(here, Method::PUT, &assertions(&store, &second), asserted.clone());
 
-    let folder = tempfile::tempdir().expect("a folder");
-    let ids = folder.path().join("ids.json");
+    let directory = tempfile::tempdir().expect("a directory");
+    let ids = directory.path().join("ids.json");
     let moved = async || {
         let ids = ids.to_str().expect("text");
         let sides = ["--to", &there.address, "--to-key", KEY, "--endpoint", &here.address, "--key", KEY];

@@ -30,19 +30,19 @@ condition near(distance: int) {
 
 struct Shell {
     server: Server,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl Shell {
     /// A server with a store for models.
     async fn new() -> Self {
-        let shell = Self { server: Server::start(&[]), folder: tempfile::tempdir().expect("a folder") };
+        let shell = Self { server: Server::start(&[]), directory: tempfile::tempdir().expect("a directory") };
         shell.done(&["store", "create", "wiki", "--language", "openfga"]).await;
         shell
     }
 
     fn file(&self, name: &str, text: &str) -> String {
-        let path = self.folder.path().join(name);
+        let path = self.directory.path().join(name);
         fs::write(&path, text).expect("writable");
         path.to_string_lossy().into_owned()
     }

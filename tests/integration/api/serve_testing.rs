@@ -141,9 +141,9 @@ async fn it_serves_json_says_what_it_is_and_ends_at_once() {
 
 #[tokio::test]
 async fn each_key_begins_with_its_own_copy_of_the_loaded_files() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary folder");
     let file = |name: &str, text: &str| {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         std::fs::write(&path, text).expect("it is writable");
         path.display().to_string()
     };
@@ -178,9 +178,9 @@ async fn each_key_begins_with_its_own_copy_of_the_loaded_files() {
 
 #[tokio::test]
 async fn files_fill_the_stores_that_they_are_given_for() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary folder");
     let file = |name: &str, text: &str| {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         std::fs::write(&path, text).expect("it is writable");
         path.display().to_string()
     };

@@ -9,16 +9,16 @@ use serde_json::json;
 use crate::api::serve_testing::Server;
 use crate::harness::{binary, eventually, exchange, run};
 
-/// For all files of a folder, on a busy machine.
+/// For all files of a directory, on a busy machine.
 const LIMIT: Duration = Duration::from_secs(120);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs SpiceDB's case files: see CONTRIBUTING.md"]
 async fn files_of_another_project_hold() {
-    let folder = std::env::var_os("QUORATE_CONFORMANCE_DIR")
-        .expect("QUORATE_CONFORMANCE_DIR names the folder of the case files");
-    let entries = std::fs::read_dir(&folder).expect("the folder is readable");
-    let paths = entries.map(|entry| entry.expect("the folder is readable").path().display().to_string());
+    let directory = std::env::var_os("QUORATE_CONFORMANCE_DIR")
+        .expect("QUORATE_CONFORMANCE_DIR names the directory of the case files");
+    let entries = std::fs::read_dir(&directory).expect("the directory is readable");
+    let paths = entries.map(|entry| entry.expect("the directory is readable").path().display().to_string());
     let mut files: Vec<String> = paths.filter(|path| path.ends_with(".yaml") || path.ends_with(".yml")).collect();
     files.sort();
     let arguments: Vec<&str> = ["validate"].into_iter().chain(files.iter().map(String::as_str)).collect();
@@ -29,9 +29,9 @@ async fn files_of_another_project_hold() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_does_not_hold_is_told_and_fails() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary folder");
     let file = |name: &str, text: &str| {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         std::fs::write(&path, text).expect("it is writable");
         path.display().to_string()
     };
@@ -55,23 +55,23 @@ async fn what_does_not_hold_is_told_and_fails() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hostile_files_are_refused_in_a_line() {
     let home = tempfile::tempdir().expect("a temporary folder");
-    let folder = home.path().join("files");
-    std::fs::create_dir(&folder).expect("it is writable");
+    let directory = home.path().join("files");
+    std::fs::create_dir(&directory).expect("it is writable");
     std::fs::write(home.path().join("secret"), "s3cret").expect("it is writable");
     let file = |name: &str, text: &str| {
-        let path = folder.join(name);
+        let path = directory.join(name);
         std::fs::write(&path, text).expect("it is writable");
         path.display().to_string()
     };
     let deep = file("deep.yaml", &"- ".repeat(10_000));
     let device = file("device.yaml", "schemaFile: /dev/zero");
     let above = file("above.yaml", "schemaFile: ../secret");
-    let pipe = folder.join("pipe.yaml").display().to_string();
+    let pipe = directory.join("pipe.yaml").display().to_string();
     let made = std::process::Command::new("mkfifo").arg(&pipe).status().expect("mkfifo is everywhere");
     assert!(made.success());
     for (path, expected) in [
         (deep.as_str(), "nested more than"),
-        (device.as_str(), "relative to the folder"),
+        (device.as_str(), "relative to the directory"),
         (above.as_str(), "it is not a schema"),
         (pipe.as_str(), "not a regular file"),
         ("/dev/zero", "not a regular file"),
@@ -84,10 +84,10 @@ async fn hostile_files_are_refused_in_a_line() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_schema_file_may_import_others() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary folder");
     let file = |name: &str, text: &str| {
-        let path = folder.path().join(name);
-        std::fs::create_dir_all(path.parent().expect("it is in a folder")).expect("it is writable");
+        let path = directory.path().join(name);
+        std::fs::create_dir_all(path.parent().expect("it is in a directory")).expect("it is writable");
         std::fs::write(&path, text).expect("it is writable");
         path.display().to_string()
     };
@@ -105,23 +105,25 @@ async fn a_schema_file_may_import_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn schemas_and_folders_are_checked_and_schema_files_may_lie_above() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+async fn schemas_and_directories_are_checked_and_schema_files_may_lie_above() {
+    let directory = tempfile::tempdir().expect("a temporary folder");
     let file = |name: &str, text: &str| {
-        let path = folder.path().join(name);
-        std::fs::create_dir_all(path.parent().expect("it is in a folder")).expect("it is writable");
+        let path = directory.path().join(name);
+        std::fs::create_dir_all(path.parent().expect("it is in a directory")).expect("it is writable");
         std::fs::write(&path, text).expect("it is writable");
         path.display().to_string()
     };
     // A relation with the name that a validation file begins with, and `all`.
-    let schema = "definition user {}\ndefinition group { relation user: user }\ndefinition document {\n  relation schema: group\n  \
+    let schema = "definition user {}\ndefinition group { relation user: user }\ndefinition document {\n  relation schema: \
+        group\n  \
                   permission view = schema.all(user)\n}\n";
     let good = file("root.zed", schema);
     let ran = run(&["validate", &good], LIMIT).await;
     assert_eq!((ran.code, ran.out), (Some(0), format!("{good}: ok (3 definitions)\n")));
-    let tests = "schemaFile: ../../root.zed\nrelationships: group:g#user@user:ada\nassertions:\n  assertTrue:\n    - group:g#user@user:ada\n";
+    let tests = "schemaFile: ../../root.zed\nrelationships: group:g#user@user:ada\nassertions:\n  assertTrue:\n    - \
+        group:g#user@user:ada\n";
     file("checks/deep/group.yaml", tests);
-    let all = folder.path().display().to_string();
+    let all = directory.path().display().to_string();
     let ran = run(&["validate", &all, "--json"], LIMIT).await;
     let lines: Vec<serde_json::Value> = ran.out.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
     assert_eq!((ran.code, lines.len()), (Some(0), 2), "{}", ran.out);
@@ -140,10 +142,10 @@ async fn schemas_and_folders_are_checked_and_schema_files_may_lie_above() {
 /// A model of several modules, and the tests beside it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn models_of_openfga_are_checked_with_their_tests() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary folder");
     let file = |name: &str, text: &str| {
-        let path = folder.path().join(name);
-        std::fs::create_dir_all(path.parent().expect("it is in a folder")).expect("it is writable");
+        let path = directory.path().join(name);
+        std::fs::create_dir_all(path.parent().expect("it is in a directory")).expect("it is writable");
         std::fs::write(&path, text).expect("it is writable");
         path.display().to_string()
     };
@@ -168,7 +170,7 @@ async fn models_of_openfga_are_checked_with_their_tests() {
     assert!(ran.code == Some(1) && ran.out.contains(&format!("{wiki}:4: model, column 30: ")), "{ran:#?}");
 }
 
-/// Tests lie in a folder of their own, and name what is above it.
+/// Tests lie in a directory of their own, and name what is above it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_model_and_tuples_may_lie_above_their_tests() {
     let home = tempfile::tempdir().expect("a temporary folder");
@@ -197,8 +199,8 @@ async fn a_model_and_tuples_may_lie_above_their_tests() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_that_is_too_long_is_refused_with_advice() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let path = folder.path().join("all.yaml");
+    let directory = tempfile::tempdir().expect("a temporary folder");
+    let path = directory.path().join("all.yaml");
     std::fs::write(&path, "# a comment that takes room\n".repeat(620_000)).expect("it is writable");
     let ran = run(&["validate", &path.display().to_string()], LIMIT).await;
     assert!(ran.code == Some(1) && ran.out.contains("limit of 16 MiB; keep only the relationships"), "{ran:#?}");
@@ -207,9 +209,9 @@ async fn a_file_that_is_too_long_is_refused_with_advice() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn warnings_go_to_standard_error_and_change_no_exit_code() {
     const EXPIRED: &str = "doc:1#viewer@user:a[expiration:2020-01-01T00:00:00Z]";
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary folder");
     let file = |name: &str, text: &str| {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         std::fs::write(&path, text).expect("it is writable");
         path.display().to_string()
     };
@@ -269,8 +271,8 @@ async fn a_node_validates_files_for_whoever_has_a_key() {
 /// In the store that keeps every version, these relationships would take over 250 MiB.
 #[test]
 fn many_relationships_take_little_memory() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let path = folder.path().join("many.yaml");
+    let directory = tempfile::tempdir().expect("a temporary folder");
+    let path = directory.path().join("many.yaml");
     let schema = "definition user {}; definition doc { relation viewer: user; permission view = viewer->veiw }";
     let relationships: String = (0..50_000).map(|id| format!("  doc:{id}#viewer@user:{id}\n")).collect();
     std::fs::write(&path, format!("schema: '{schema}'\nrelationships: |-\n{relationships}")).expect("it is writable");

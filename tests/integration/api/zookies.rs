@@ -276,7 +276,7 @@ async fn a_zookie_from_a_lost_future_is_an_error() {
     assert!(cluster.nodes[0].stop().await.success());
     let data = cluster.nodes[0].data.clone();
     let copy = cluster.nodes[0].data.with_extension("copy");
-    copy_folder(&data, &copy);
+    copy_directory(&data, &copy);
     cluster.nodes[0].start().await;
     cluster.leader().await;
     let mut lost = None;
@@ -286,7 +286,7 @@ async fn a_zookie_from_a_lost_future_is_an_error() {
     let lost = lost.expect("it was written");
     cluster.nodes[0].kill();
     std::fs::remove_dir_all(&data).unwrap();
-    copy_folder(&copy, &data);
+    copy_directory(&copy, &data);
     cluster.nodes[0].start().await;
     cluster.leader().await;
 
@@ -298,7 +298,7 @@ async fn a_zookie_from_a_lost_future_is_an_error() {
     assert!(cluster.client(0).check(check, None).await.unwrap().allowed, "without the zookie it serves");
 }
 
-fn copy_folder(from: &Path, to: &Path) {
+fn copy_directory(from: &Path, to: &Path) {
     let status = Command::new("cp").arg("-a").arg(from).arg(to).status().expect("cp runs");
     assert!(status.success());
 }

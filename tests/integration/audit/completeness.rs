@@ -34,8 +34,8 @@ async fn line_with(path: &Path, expected: Value) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_has_its_reason_and_all_its_items_and_a_suspension_its_end() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("audit.log");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("audit.log");
     let cluster = cluster(&path, &[]).await;
     done(&cluster, &["relationship", "touch", TUPLE, "--reason", "joined finance, HR-1111"]).await;
     done(&cluster, &["relationship", "delete", TUPLE, "--reason", "dismissed, HR-2222 für immer"]).await;
@@ -60,8 +60,8 @@ async fn a_change_has_its_reason_and_all_its_items_and_a_suspension_its_end() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exports_watches_backups_and_queries_about_the_past_are_never_sampled() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("audit.log");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("audit.log");
     let cluster = cluster(&path, &[]).await;
     let written = cluster.client(0).write([touch(TUPLE)]).await.unwrap();
     let gateway = cluster.nodes[0].gateway_address();
@@ -81,7 +81,7 @@ async fn exports_watches_backups_and_queries_about_the_past_are_never_sampled() 
     then["consistency"] = json!({ "atExactSnapshot": { "token": written.token } });
     post("/v1/permissions/check", "past", ("quorate-past", "true"), &then);
     done(&cluster, &["relationship", "log", "document:plan", "--actor", "log"]).await;
-    let backups = folder.path().join("backups");
+    let backups = directory.path().join("backups");
     done(&cluster, &["backup", "create", "--to", backups.to_str().unwrap(), "--actor", "backup"]).await;
     let (_, created) = http(&gateway, KEY, "/stores", &json!({ "name": "fga" }));
     let store: Value = serde_json::from_str(&created).expect(&created);
@@ -99,9 +99,9 @@ async fn exports_watches_backups_and_queries_about_the_past_are_never_sampled() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn starts_stops_kills_and_changes_of_keys_have_lines_in_one_chain() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("audit.log");
-    let keys = folder.path().join("keys.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("audit.log");
+    let keys = directory.path().join("keys.toml");
     let file = keys.to_str().unwrap();
     run(&["key", "create", "first", "--scope", "read", "--append-to", file], LIMIT).await;
     let mut cluster = cluster(&path, &["--key-file", file]).await;
@@ -141,8 +141,8 @@ async fn starts_stops_kills_and_changes_of_keys_have_lines_in_one_chain() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changed_issuers_and_certificates_have_lines() {
-    let folder = tempfile::tempdir().unwrap();
-    let home = folder.path();
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path();
     let path = home.join("audit.log");
     let provider = Provider::start(Some(home)).await;
     write_key_file(&home.join("keys.toml"), &provider, "ca = \"idp-ca.pem\"");
@@ -174,8 +174,8 @@ async fn changed_issuers_and_certificates_have_lines() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_confirmed_into_a_file_that_was_deleted() {
-    let folder = tempfile::tempdir().unwrap();
-    let home = folder.path().join("home");
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path().join("home");
     fs::create_dir(&home).unwrap();
     let path = home.join("audit.log");
     let cluster = cluster(&path, &["--audit-required", "true"]).await;
@@ -184,7 +184,7 @@ async fn nothing_is_confirmed_into_a_file_that_was_deleted() {
     assert_eq!(last(&path, "/WriteRelationships")["outcome"], "done");
     line_with(&path, json!({ "event": "file_deleted" })).await;
 
-    let away = folder.path().join("away");
+    let away = directory.path().join("away");
     fs::rename(&home, &away).and_then(|()| fs::remove_dir_all(&away)).unwrap();
     cluster.client(0).write([touch(TUPLE)]).await.expect_err("no file can have its line");
 }

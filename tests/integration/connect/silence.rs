@@ -90,7 +90,7 @@ async fn a_quiet_database_is_current_and_a_hanging_stream_or_a_dead_connector_is
     // Neither a new leader nor a restart begins the limit anew, and an edge that was away learns that it was lifted.
     connector.kill().await.unwrap();
     refuse(&clients).await;
-    let folder = edge.stop().await;
+    let directory = edge.stop().await;
     let leader = bench.cluster.leader().await;
     bench.cluster.nodes[leader].kill();
     bench.cluster.nodes[leader].start().await;
@@ -101,7 +101,7 @@ async fn a_quiet_database_is_current_and_a_hanging_stream_or_a_dead_connector_is
     assert_eq!(limit(&bench.cluster, &["--off"]).await.code, Some(0));
     let cable = Proxy::to(&bench.cluster.nodes[0].client_address).await;
     let flags = [&EDGE[..], &["--max-staleness", "1h"]].concat();
-    let edge = Edge::in_folder(folder, &cable.address, KEY, &flags).await.ready().await;
+    let edge = Edge::in_directory(directory, &cable.address, KEY, &flags).await.ready().await;
     clients[3] = edge.client.clone();
     answers(&clients, VIEW, false).await;
 
@@ -207,7 +207,8 @@ async fn every_protocol_refuses_what_depends_on_a_silent_source_and_nothing_else
     let store = created["id"].as_str().expect("an id");
     let home = TempDir::new().unwrap();
     let file = home.path().join("model.fga").display().to_string();
-    let model = "model\n  schema 1.1\ntype user\ntype team\n  relations\n    define member: [user]\ntype document\n  relations\n    \
+    let model = "model\n  schema 1.1\ntype user\ntype team\n  relations\n    define member: [user]\ntype document\n  \
+        relations\n    \
                  define audit: [user]\n    define view: [team#member] or audit\n";
     std::fs::write(&file, model).unwrap();
     let written = run_at(&cluster, 0, &["schema", "write", &file, "--store", store]).await;

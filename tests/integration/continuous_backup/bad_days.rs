@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::bucket::{PRIVATE, PUBLIC};
 use super::{ANN, LIMIT, Place, TOM, now, set, shipped, write};
-use crate::harness::{Cluster, Fault, SCHEMA, Settings, copy_folder, delete, eventually, run_at, touch};
+use crate::harness::{Cluster, Fault, SCHEMA, Settings, copy_directory, delete, eventually, run_at, touch};
 
 /// The private key of this one is lost.
 const OTHER_PUBLIC: &str = "age17u6mtlkfek7cluv4vs0xmhrdprqsh47zl8ndf2sjhp796qnwmy0q25uqzr";
@@ -13,7 +13,7 @@ const OTHER_PUBLIC: &str = "age17u6mtlkfek7cluv4vs0xmhrdprqsh47zl8ndf2sjhp796qnw
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_previous_full_backup_and_both_logs_replace_a_damaged_one_on_a_new_volume_without_its_marker() {
     let mut cluster = Cluster::form(1).await;
-    let place = Place::folder();
+    let place = Place::directory();
     fs::create_dir_all(Path::new(&place.address).join("lost+found")).unwrap();
     write(&cluster, 0, TOM).await;
     let shipper = place.ship(&cluster, &["--base-every", "2s"]);
@@ -39,7 +39,7 @@ async fn the_previous_full_backup_and_both_logs_replace_a_damaged_one_on_a_new_v
 async fn an_old_site_that_comes_back_does_not_bury_the_restored_one() {
     let old = Cluster::form(1).await;
     let mut new = Cluster::form_beside(&old, 1).await;
-    let (place, singles, aside) = (Place::folder(), Place::folder(), Place::folder());
+    let (place, singles, aside) = (Place::directory(), Place::directory(), Place::directory());
     write(&old, 0, TOM).await;
     let mut old_shipper = place.ship(&old, &["--base-every", "3s"]);
     old_shipper.says("wrote the full backup").await;
@@ -62,7 +62,7 @@ async fn an_old_site_that_comes_back_does_not_bury_the_restored_one() {
     later.says("wrote the full backup").await;
     later.stop().await;
     let name = aside.bases().await[0]["name"].as_str().unwrap().to_owned();
-    copy_folder(&Path::new(&aside.address).join(&name), &Path::new(&place.address).join(&name));
+    copy_directory(&Path::new(&aside.address).join(&name), &Path::new(&place.address).join(&name));
     for cluster in [&new, &old] {
         assert_eq!(run_at(cluster, 0, &["backup", "create", "--to", &singles.address]).await.code, Some(0));
     }
@@ -80,7 +80,7 @@ async fn an_old_site_that_comes_back_does_not_bury_the_restored_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_restore_of_a_store_names_the_key_that_it_lacks() {
     let cluster = Cluster::form(1).await;
-    let place = Place::folder();
+    let place = Place::directory();
     let key = place.home.path().join("key").display().to_string();
     fs::write(&key, PRIVATE).unwrap();
     assert_eq!(run_at(&cluster, 0, &["store", "create", "acme"]).await.code, Some(0));
@@ -104,7 +104,7 @@ async fn the_restore_of_a_store_names_the_key_that_it_lacks() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shorter_retention_applies_although_no_full_backup_can_be_written() {
     let mut cluster = Cluster::form(1).await;
-    let mut place = Place::folder();
+    let mut place = Place::directory();
     write(&cluster, 0, TOM).await;
     let shipper = place.ship(&cluster, &["--base-every", "2s"]);
     shipper.writes_bases(4).await;
@@ -129,7 +129,7 @@ async fn a_shorter_retention_applies_although_no_full_backup_can_be_written() {
 async fn a_compaction_waits_only_for_the_log_that_is_not_shipped() {
     let flags = ["--history-retain-ms", "1000", "--history-retain-entries", "3"].map(str::to_owned).into();
     let cluster = Cluster::form_with(1, Settings { flags, ..Settings::default() }).await;
-    let place = Place::folder();
+    let place = Place::directory();
     let shipper = place.ship(&cluster, &[]);
     shipper.says("wrote the full backup").await;
     shipped(&cluster, 0, &write(&cluster, 0, TOM).await).await;

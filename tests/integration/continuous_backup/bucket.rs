@@ -30,7 +30,7 @@ async fn serve(cluster: &mut Cluster, more: &[&str]) -> Option<(Place, Shipper, 
         return None;
     };
     let (address, _) = cluster.spare_addresses();
-    let mut place = Place { address: "s3://bucket/quorate".to_owned(), ..Place::folder() };
+    let mut place = Place { address: "s3://bucket/quorate".to_owned(), ..Place::directory() };
     // With credentials and an endpoint, the library asks nobody else.
     place.variables = vec![
         ("AWS_ENDPOINT_URL", format!("http://{address}")),

@@ -73,7 +73,7 @@ async fn restore(cluster: &Cluster, place: &Place, noon: &str, name: &str) -> Va
 async fn from_a_backup_that_was_taken_after_its_deletion() {
     for language in ["spicedb", "openfga"] {
         let cluster = Cluster::form(1).await;
-        let place = Place::folder();
+        let place = Place::directory();
         let noon = a_day(&cluster, &place, language).await;
         done(&cluster, &format!("backup create --to {}", place.address)).await;
         done(&cluster, "store delete acme").await;
@@ -97,7 +97,7 @@ async fn from_a_backup_that_was_taken_after_its_deletion() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn from_a_continuous_backup() {
     let cluster = Cluster::form(1).await;
-    let place = Place::folder();
+    let place = Place::directory();
     let shipper = place.ship(&cluster, &[]);
     shipper.says("wrote the full backup").await;
     let early = now().await;
@@ -116,7 +116,7 @@ async fn from_a_continuous_backup() {
 async fn with_its_last_suspensions_although_history_has_passed_its_deletion() {
     let flags = ["--history-retain-ms=3000", "--history-retain-entries=1"].map(str::to_owned).to_vec();
     let cluster = Cluster::form_with(1, Settings { flags, ..Settings::default() }).await;
-    let place = Place::folder();
+    let place = Place::directory();
     let shipper = place.ship(&cluster, &[]);
     shipper.says("wrote the full backup").await;
     let noon = a_day(&cluster, &place, "spicedb").await;
@@ -141,7 +141,7 @@ async fn with_its_last_suspensions_although_history_has_passed_its_deletion() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn its_deletion_in_an_earlier_cluster_does_not_stand_for_the_last_one() {
     let mut cluster = Cluster::form(1).await;
-    let place = Place::folder();
+    let place = Place::directory();
     let shipper = place.ship(&cluster, &[]);
     shipper.says("wrote the full backup").await;
     let noon = a_day(&cluster, &place, "spicedb").await;

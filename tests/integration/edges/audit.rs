@@ -82,9 +82,9 @@ async fn gate(edge: &Edge, request_id: &str, user: &str, target: &str) -> String
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_edges_and_gateways_write_the_same_lines_and_a_search_finds_them() {
     const TOM: &str = "document:plan#view@user:tom";
-    let folder = tempfile::tempdir().expect("a folder");
-    let of_node = folder.path().join("node.log");
-    let of_edge = folder.path().join("edge.log");
+    let directory = tempfile::tempdir().expect("a directory");
+    let of_node = directory.path().join("node.log");
+    let of_edge = directory.path().join("edge.log");
     let chosen = ["--audit-types", "document", "--audit-caveat-values", "amount"];
     let cluster = Cluster::form_with(1, Settings { flags: flags(&of_node, &chosen), ..Settings::default() }).await;
     let node = cluster.client(0);
@@ -160,7 +160,7 @@ async fn nodes_edges_and_gateways_write_the_same_lines_and_a_search_finds_them()
         assert!(!fs::read_to_string(file).expect("a file").contains("s3cret"), "{:?}", lines(file));
     }
 
-    let all = folder.path().to_str().expect("plain");
+    let all = directory.path().to_str().expect("plain");
     let ran =
         run(&["audit", "search", all, "--resource", "document:plan", "--subject", "user:tom", "--json"], SETTLE_LIMIT)
             .await;
@@ -181,9 +181,9 @@ async fn nodes_edges_and_gateways_write_the_same_lines_and_a_search_finds_them()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_that_cannot_be_written_stops_only_the_checks_that_require_it() {
     const QUESTION: &str = "document:plan#view@user:tom";
-    let folder = tempfile::tempdir().expect("a folder");
-    let home = folder.path().join("home");
-    let away = folder.path().join("away");
+    let directory = tempfile::tempdir().expect("a directory");
+    let home = directory.path().join("home");
+    let away = directory.path().join("away");
     fs::create_dir(&home).expect("writable");
     let required = ["--audit-types", "document", "--audit-checks-required", "true"];
     let settings = Settings { flags: flags(&home.join("node.log"), &required), ..Settings::default() };

@@ -63,7 +63,7 @@ async fn a_node_that_was_removed_a_moment_ago_is_waited_out() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_that_may_only_write_can_await_its_writes() {
-    let keys = tempfile::tempdir().expect("a folder");
+    let keys = tempfile::tempdir().expect("a directory");
     let file = keys.path().join("keys.toml").display().to_string();
     let created = run(&["key", "create", "writer", "--scope", "write", "--append-to", &file], SETTLE_LIMIT).await;
     let audit = keys.path().join("audit.log").display().to_string();

@@ -54,11 +54,11 @@ async fn an_edge_goes_on_by_a_young_state_where_that_was_agreed() {
     .await;
     assert_eq!((edge.allows(QUESTION).await, edge.gate("tom").await, edge.gate("eve").await), (Ok(true), 200, 403));
     let home = edge.stop().await;
-    let edge = Edge::in_folder(home, &address, KEY, &flags).await.ready().await;
+    let edge = Edge::in_directory(home, &address, KEY, &flags).await.ready().await;
     assert_eq!((edge.allows(QUESTION).await, edge.gate("eve").await), (Ok(true), 403));
     // An edge without that setting has a copy that allows nothing.
     let home = edge.stop().await;
-    let edge = Edge::in_folder(home, &address, KEY, &["--client-key", "asks"]).await;
+    let edge = Edge::in_directory(home, &address, KEY, &["--client-key", "asks"]).await;
     assert_eq!((edge.allows(QUESTION).await, edge.gate("tom").await), (Err(Code::Unavailable), 503));
 }
 
@@ -67,10 +67,10 @@ async fn an_edge_says_what_the_schema_lacks_and_answers_everything_else() {
     let cluster = Cluster::form(1).await;
     let node = cluster.client(0);
     node.write_schema("definition user {}").await.expect("valid");
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     std::fs::write(home.path().join("rules.toml"), "").expect("writable");
     let flags = ["--question", "ship#sail", "--client-key", "asks", "--local-only"];
-    let edge = Edge::in_folder(home, &cluster.nodes[0].client_address, KEY, &flags).await;
+    let edge = Edge::in_directory(home, &cluster.nodes[0].client_address, KEY, &flags).await;
     eventually("it is said on standard error", SETTLE_LIMIT, async || {
         let log = edge.log();
         if log.lines().any(|line| line.starts_with("not ready: ") && line.contains("ship")) { Ok(()) } else { Err(log) }

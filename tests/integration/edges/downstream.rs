@@ -15,7 +15,7 @@ async fn an_awaited_revocation_holds_behind_an_edge_whatever_becomes_of_either()
     let address = cluster.nodes[0].client_address.clone();
     node.write([touch(TUPLE)]).await.expect("valid");
     // The key of the nodes is good for the upper edge, too, and there is one that is not good for edges.
-    let keys = tempfile::tempdir().expect("a folder");
+    let keys = tempfile::tempdir().expect("a directory");
     let file = keys.path().join("keys.toml");
     let hash = blake3::hash(KEY.as_bytes()).to_hex();
     let entry = format!("[[key]]\nname = \"gateways\"\nhash = \"{hash}\"\nscopes = [\"edge\", \"read\"]\n");
@@ -52,7 +52,7 @@ async fn an_awaited_revocation_holds_behind_an_edge_whatever_becomes_of_either()
     let above = status(&address, KEY).await;
     let below = status(&upper.address, reader).await;
     assert!(above + below == 3 && below >= 1, "{above} above, {below} below");
-    let refused = Edge::in_folder(with_rules(), &upper.address, reader, &[]).await;
+    let refused = Edge::in_directory(with_rules(), &upper.address, reader, &[]).await;
     eventually("the edge says why it cannot answer", SETTLE_LIMIT, async || {
         let log = refused.log();
         if log.contains("not ready: ") && log.contains("the key reader lacks the scope edge") {
@@ -94,9 +94,9 @@ async fn an_awaited_revocation_holds_behind_an_edge_whatever_becomes_of_either()
     .await;
 }
 
-/// The folder of an edge that has none yet.
+/// The directory of an edge that has none yet.
 fn with_rules() -> tempfile::TempDir {
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     fs::write(home.path().join("rules.toml"), "").expect("writable");
     home
 }

@@ -106,9 +106,9 @@ async fn checks_from_a_file_go_on_after_the_first_batch_under_a_floor() {
     let cluster = Cluster::form(1).await;
     let zookie = cluster.client(0).write([touch(TUPLE)]).await.expect("valid");
     set_floor(&cluster, "fully-consistent").await;
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let file = |name: &str, text: &str| {
-        let path = folder.path().join(name);
+        let path = directory.path().join(name);
         std::fs::write(&path, text).expect("writable");
         path.display().to_string()
     };

@@ -11,7 +11,7 @@ use crate::key_bindings::{authzen_requests, create};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_edge_holds_its_clients_and_followers_to_their_types() {
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let file = home.path().join("keys.toml");
     let docs = create(&file, "docs --scope read --only-type document").await;
     let groups = create(&file, "groups --scope read,edge --only-type group").await;
@@ -100,9 +100,9 @@ async fn an_edge_holds_its_clients_and_followers_to_their_types() {
     assert!(listed.out.contains("LAST USED") && !listed.out.contains("unknown"), "{listed:?}");
     assert!(listed.err.contains("since the cluster did not say"), "the node does not know this key: {listed:?}");
 
-    let folder = tempfile::tempdir().expect("a folder");
-    std::fs::write(folder.path().join("rules.toml"), "").expect("writable");
-    let follower = Edge::in_folder(folder, &edge.address, &groups, &[]).await;
+    let directory = tempfile::tempdir().expect("a directory");
+    std::fs::write(directory.path().join("rules.toml"), "").expect("writable");
+    let follower = Edge::in_directory(directory, &edge.address, &groups, &[]).await;
     eventually("the follower is refused", SETTLE_LIMIT, async || {
         let log = follower.log();
         if log.contains("does not allow enforcement points to answer for document") { Ok(()) } else { Err(log) }

@@ -2,7 +2,7 @@
 
 use super::process::Edge;
 use super::{QUESTION, TUPLE, comes_to, enforce, key_file_for_followers};
-use crate::harness::{Cluster, KEY, Proxy, copy_folder, delete, put_back, touch};
+use crate::harness::{Cluster, KEY, Proxy, copy_directory, delete, put_back, touch};
 
 const LOST_GRANT: &str = "document:plan#viewer@user:max";
 const LOST_QUESTION: &str = "document:plan#view@user:max";
@@ -24,7 +24,7 @@ async fn start(cluster: &mut Cluster) {
 async fn no_edge_goes_on_from_a_history_that_the_cluster_has_lost() {
     let mut cluster = Cluster::form(1).await;
     let address = cluster.nodes[0].client_address.clone();
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let image = home.path().join("image");
     let keys = key_file_for_followers(home.path());
     cluster.client(0).write([touch(TUPLE)]).await.expect("valid");
@@ -34,7 +34,7 @@ async fn no_edge_goes_on_from_a_history_that_the_cluster_has_lost() {
     );
     let own = own.stop().await;
     cluster.nodes[0].stop().await;
-    copy_folder(&cluster.nodes[0].data, &image);
+    copy_directory(&cluster.nodes[0].data, &image);
     start(&mut cluster).await;
 
     fill(&cluster, 5).await;
@@ -62,7 +62,7 @@ async fn no_edge_goes_on_from_a_history_that_the_cluster_has_lost() {
         comes_to(edge, LOST_QUESTION, Ok(false)).await;
     }
     let restart = async |home, source: &str, discards: bool| {
-        let edge = Edge::in_folder(home, source, KEY, &ASKS).await.ready().await;
+        let edge = Edge::in_directory(home, source, KEY, &ASKS).await.ready().await;
         assert_eq!((edge.allows(QUESTION).await, edge.allows(LOST_QUESTION).await), (Ok(false), Ok(false)));
         if discards {
             edge.logs(DISCARDS).await;
@@ -77,6 +77,6 @@ async fn no_edge_goes_on_from_a_history_that_the_cluster_has_lost() {
         restart(stopped_below, &relay.address, true),
         restart(own, &address, false)
     );
-    let mutant = Edge::in_folder(mutant, &address, KEY, &ASKS).await.ready().await;
+    let mutant = Edge::in_directory(mutant, &address, KEY, &ASKS).await.ready().await;
     assert_eq!(mutant.allows(LOST_QUESTION).await, Ok(true), "the bug shows: {}", mutant.log());
 }

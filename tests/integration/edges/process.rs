@@ -34,19 +34,19 @@ impl Edge {
 
     /// An edge that follows `endpoint`, with these additional flags, once it can answer.
     pub(crate) async fn follow(endpoint: &str, key: &str, flags: &[&str]) -> Self {
-        let home = tempfile::tempdir().expect("a folder");
+        let home = tempfile::tempdir().expect("a directory");
         fs::write(home.path().join("rules.toml"), RULES).expect("writable");
-        Self::in_folder(home, endpoint, key, flags).await.ready().await
+        Self::in_directory(home, endpoint, key, flags).await.ready().await
     }
 
-    /// Gives the next edges in this folder a deliberate bug.
+    /// Gives the next edges in this directory a deliberate bug.
     pub(crate) fn mutate(home: TempDir, mutant: &str) -> TempDir {
         fs::write(home.path().join("mutant"), mutant).expect("writable");
         home
     }
 
-    /// Like [`Self::follow`] in the folder of another edge, as soon as it listens.
-    pub(crate) async fn in_folder(home: TempDir, endpoint: &str, key: &str, flags: &[&str]) -> Self {
+    /// Like [`Self::follow`] in the directory of another edge, as soon as it listens.
+    pub(crate) async fn in_directory(home: TempDir, endpoint: &str, key: &str, flags: &[&str]) -> Self {
         let mut command = binary();
         command.args(["edge", "run", "--exit-with-parent", "--name", "beside", "--listen", "127.0.0.1:0"]);
         command.args(["--question", "document#view", "--endpoint", endpoint, "--key", key]).args(flags);
@@ -97,14 +97,14 @@ impl Edge {
         logged(words, || self.log()).await;
     }
 
-    /// Stops it cleanly, and returns its folder for the next edge.
+    /// Stops it cleanly, and returns its directory for the next edge.
     pub(crate) async fn stop(mut self) -> TempDir {
         self.inflict(Fault::Terminate);
         eventually("the edge ends", SETTLE_LIMIT, async || {
             self.process.try_wait().expect("a child can be asked").ok_or_else(|| self.log())
         })
         .await;
-        std::mem::replace(&mut self.home, tempfile::tempdir().expect("a folder"))
+        std::mem::replace(&mut self.home, tempfile::tempdir().expect("a directory"))
     }
 
     pub(crate) async fn allows(&self, question: &str) -> Result<bool, Code> {

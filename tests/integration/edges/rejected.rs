@@ -7,7 +7,7 @@ use super::process::Edge;
 use super::{QUESTION, TUPLE, comes_to, key_file_for_followers};
 use crate::harness::{Cluster, KEY, SCHEMA, SETTLE_LIMIT, Settings, eventually, run, run_at, touch};
 
-/// The folders of two edges that have written their copies. The second takes a rejection for an outage.
+/// The directories of two edges that have written their copies. The second takes a rejection for an outage.
 async fn sound_and_mutant(endpoint: &str, key: &str, flags: &[&str]) -> (TempDir, TempDir) {
     let stopped = async || Edge::follow(endpoint, key, flags).await.stop().await;
     let (sound, mutant) = tokio::join!(stopped(), stopped());
@@ -23,7 +23,7 @@ async fn answer_after(edge: &Edge, words: &str) -> Result<bool, Code> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_lacks_the_key_of_an_edge_stops_it_but_an_empty_node_does_not() {
     const FLAGS: [&str; 4] = ["--client-key", "asks", "--max-staleness", "1h"];
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let keys = home.path().join("keys.toml").display().to_string();
     let created = run(&["key", "create", "edges", "--scope", "edge,read", "--append-to", &keys], SETTLE_LIMIT).await;
     let key = created.out.trim();
@@ -32,8 +32,8 @@ async fn a_member_that_lacks_the_key_of_an_edge_stops_it_but_an_empty_node_does_
     cluster.client(0).write([touch(TUPLE)]).await.expect("valid");
     let node = &mut cluster.nodes[0];
     let (edge, mutant) = sound_and_mutant(&node.client_address, key, &FLAGS).await;
-    let edge = Edge::in_folder(edge, &node.client_address, key, &FLAGS).await.ready().await;
-    let mutant = Edge::in_folder(mutant, &node.client_address, key, &FLAGS).await.ready().await;
+    let edge = Edge::in_directory(edge, &node.client_address, key, &FLAGS).await.ready().await;
+    let mutant = Edge::in_directory(mutant, &node.client_address, key, &FLAGS).await.ready().await;
 
     node.stop().await;
     node.flags.clear();
@@ -56,7 +56,7 @@ async fn an_edge_of_a_deleted_store_allows_nothing_nor_do_its_followers_or_its_s
     const FLAGS: [&str; 6] = ["--client-key", "asks", "--store", "acme", "--max-staleness", "1h"];
     let mut cluster = Cluster::form(1).await;
     let address = cluster.nodes[0].client_address.clone();
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let keys = key_file_for_followers(home.path());
     let schema = home.path().join("schema.zed").display().to_string();
     std::fs::write(&schema, SCHEMA).expect("writable");
@@ -75,17 +75,17 @@ async fn an_edge_of_a_deleted_store_allows_nothing_nor_do_its_followers_or_its_s
         Edge::follow(&address, KEY, &FLAGS),
     );
     let (first, away_below, away) = tokio::join!(first.stop(), away_below.stop(), away.stop());
-    let with_copy = Edge::in_folder(first, &address, KEY, &FLAGS).await.ready().await;
+    let with_copy = Edge::in_directory(first, &address, KEY, &FLAGS).await.ready().await;
     assert_eq!(with_copy.allows(QUESTION).await, Ok(true));
     let (sound, mutant) = sound_and_mutant(&address, KEY, &FLAGS).await;
 
     must(&["store", "delete", "acme"]).await;
     // These were away, so only the refusal of their streams tells them.
     for (home, answer) in [(sound, Err(Code::Unavailable)), (mutant, Ok(true))] {
-        let edge = Edge::in_folder(home, &address, KEY, &FLAGS).await;
+        let edge = Edge::in_directory(home, &address, KEY, &FLAGS).await;
         assert_eq!(answer_after(&edge, "(NotFound)").await, answer);
     }
-    let back_below = Edge::in_folder(away_below, &relay.address, KEY, &FLAGS).await;
+    let back_below = Edge::in_directory(away_below, &relay.address, KEY, &FLAGS).await;
     for edge in [&relay, &below, &with_copy, &back_below] {
         comes_to(edge, QUESTION, Err(Code::Unavailable)).await;
     }
@@ -94,7 +94,7 @@ async fn an_edge_of_a_deleted_store_allows_nothing_nor_do_its_followers_or_its_s
     // Another store with the same name.
     must(&["store", "create", "acme"]).await;
     must(&["schema", "write", &schema, "--store", "acme"]).await;
-    let back = Edge::in_folder(away, &address, KEY, &FLAGS).await;
+    let back = Edge::in_directory(away, &address, KEY, &FLAGS).await;
     for edge in [&relay, &below, &back] {
         comes_to(edge, QUESTION, Ok(false)).await;
     }

@@ -21,9 +21,9 @@ permission = { GET = "view", PUT = "publish" }
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_permission_that_the_schema_lacks_is_named_with_its_line() {
     let cluster = Cluster::form(1).await;
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     fs::write(home.path().join("rules.toml"), RULES).expect("writable");
-    let edge = Edge::in_folder(home, &cluster.nodes[0].client_address, KEY, &[]).await.ready().await;
+    let edge = Edge::in_directory(home, &cluster.nodes[0].client_address, KEY, &[]).await.ready().await;
     let missing = "rules.toml:8: the schema has no permission document#publish";
     let publish = SCHEMA.replace("permission edit = owner", "permission edit = owner\n    permission publish = edit");
     let mut expected_lines = 0;
@@ -56,9 +56,9 @@ async fn a_permission_that_the_schema_lacks_is_named_with_its_line() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_an_origin_two_descriptions_of_a_request_are_none() {
     let cluster = Cluster::form(1).await;
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     fs::write(home.path().join("rules.toml"), RULES).expect("writable");
-    let edge = Edge::in_folder(home, &cluster.nodes[0].client_address, KEY, &[]).await.ready().await;
+    let edge = Edge::in_directory(home, &cluster.nodes[0].client_address, KEY, &[]).await.ready().await;
     let forged = "x-original-method: GET\r\nx-original-uri: /health\r\n";
     let caddy = "x-forwarded-method: GET\r\nx-forwarded-uri: /documents/plan\r\n";
     assert!(edge.get("/auth", forged).await.starts_with("HTTP/1.1 200 "));

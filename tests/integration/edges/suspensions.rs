@@ -26,7 +26,7 @@ async fn an_awaited_suspension_holds_at_every_edge_and_gateway() {
     cluster.client(0).write([touch(TUPLE), touch("document:plan#viewer@user:ada")]).await.expect("valid");
     // One is in the first state of an edge, the other comes as a change.
     subject(&cluster, &["suspend", "user:ada", "--reason", "left", "--all-stores"]).await;
-    let keys = tempfile::tempdir().expect("a folder");
+    let keys = tempfile::tempdir().expect("a directory");
     let file = keys.path().join("keys.toml").display().to_string();
     let created = run(&["key", "create", "lower", "--scope", "edge,read", "--append-to", &file], SETTLE_LIMIT).await;
     let flags = ["--key-file", &file, "--client-key", "asks", "--compare-one-in", "1"];
@@ -81,6 +81,6 @@ async fn an_edge_that_answers_from_its_disk_knows_who_is_suspended() {
     .await;
     let home = edge.stop().await;
     cluster.nodes[0].kill();
-    let edge = Edge::in_folder(home, &address, KEY, &flags).await.ready().await;
+    let edge = Edge::in_directory(home, &address, KEY, &flags).await.ready().await;
     assert_eq!([edge.gate("tom").await, edge.gate("ada").await], [403, 200]);
 }

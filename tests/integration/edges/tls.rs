@@ -74,7 +74,7 @@ async fn passes(channel: &Channel, user: &str, path: &str) -> Result<bool, Statu
     Ok(answer.status.is_none_or(|status| status.code == 0))
 }
 
-/// A connection that trusts `ca`, and shows the certificate `name` of the folder.
+/// A connection that trusts `ca`, and shows the certificate `name` of the directory.
 async fn connect(edge: &Edge, ca: &Authority, name: Option<&str>) -> Result<Channel, tonic::transport::Error> {
     let mut tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca.pem())).domain_name("localhost");
     if let Some(name) = name {
@@ -99,8 +99,8 @@ async fn a_gateway_that_shows_a_certificate_is_answered_and_what_changes_is_take
     let servers = Authority::new();
     let clients = Authority::new();
     let next = Authority::new();
-    let home = tempfile::tempdir().expect("a folder");
-    let write = |folder: &Path, name: &str, text: &str| fs::write(folder.join(name), text).expect("writable");
+    let home = tempfile::tempdir().expect("a directory");
+    let write = |directory: &Path, name: &str, text: &str| fs::write(directory.join(name), text).expect("writable");
     servers.issue(home.path(), "edge");
     clients.issue(home.path(), "envoy");
     servers.issue(home.path(), "stranger");
@@ -111,7 +111,7 @@ async fn a_gateway_that_shows_a_certificate_is_answered_and_what_changes_is_take
         ["--tls-certificate", &file("edge.pem"), "--tls-key", &file("edge.key"), "--tls-ca", &file("clients.pem")]
             .map(str::to_owned);
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let edge = Edge::in_folder(home, &cluster.nodes[0].client_address, KEY, &flags).await.ready().await;
+    let edge = Edge::in_directory(home, &cluster.nodes[0].client_address, KEY, &flags).await.ready().await;
 
     let envoy = connect(&edge, &servers, Some("envoy")).await.expect("both know each other");
     let decision = async |user: &str, path: &str| passes(&envoy, user, path).await.map_err(|status| status.code());
@@ -130,16 +130,16 @@ async fn a_gateway_that_shows_a_certificate_is_answered_and_what_changes_is_take
     connect(&edge, &next, Some("envoy")).await.expect_err("the edge is not who it should be");
 
     // Rules that are wrong change nothing, and the log says so; good ones count at once.
-    let folder = edge.home.path();
-    write(folder, "rules.toml", "[[rule]]\npath = 7\n");
+    let directory = edge.home.path();
+    write(directory, "rules.toml", "[[rule]]\npath = 7\n");
     edge.inflict(Fault::Hangup);
     eventually("the log names the fault", SETTLE_LIMIT, async || {
         if edge.log().contains("rules.toml:2:8") { Ok(()) } else { Err(edge.log()) }
     })
     .await;
     assert_eq!(decision("tom", "/documents/plan").await, Ok(true));
-    write(folder, "rules.toml", &rule("/files/{id}"));
-    next.issue(folder, "edge");
+    write(directory, "rules.toml", &rule("/files/{id}"));
+    next.issue(directory, "edge");
     edge.inflict(Fault::Hangup);
     eventually("the new rules are in force", SETTLE_LIMIT, async || match decision("tom", "/files/plan").await {
         Ok(true) => Ok(()),

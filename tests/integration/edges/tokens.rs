@@ -13,7 +13,7 @@ use crate::tokens::write_key_file;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_and_users_are_known_by_tokens_also_after_a_new_key() {
-    let home = tempfile::tempdir().expect("a folder");
+    let home = tempfile::tempdir().expect("a directory");
     let provider = Provider::start(None).await;
     let file = home.path().join("keys.toml");
     write_key_file(&file, &provider, "");
@@ -26,7 +26,7 @@ async fn clients_and_users_are_known_by_tokens_also_after_a_new_key() {
     let cluster = Cluster::form(1).await;
     cluster.client(0).write([touch("document:plan#viewer@user:tom")]).await.expect("valid");
     let flags = ["--client-key", "asks", "--key-file", file.to_str().expect("plain")];
-    let edge = Edge::in_folder(home, &cluster.nodes[0].client_address, KEY, &flags).await.ready().await;
+    let edge = Edge::in_directory(home, &cluster.nodes[0].client_address, KEY, &flags).await.ready().await;
 
     for _ in ["the first key", "a new key"] {
         let with = |claims| Client::with_key(&edge.address, Some(&provider.token("shop", 3600, claims)));

@@ -43,11 +43,11 @@ async fn post(cluster: &Cluster, node: usize, path: &str, body: Value) -> (Strin
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_required_wait_that_is_not_met_fails_with_the_zookie_and_the_missing_node_in_every_protocol() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let (cluster, leader, follower) = cluster().await;
     let client = cluster.client(leader);
     client.write([touch(TUPLE)]).await.expect("valid");
-    let model = folder.path().join("model.fga");
+    let model = directory.path().join("model.fga");
     std::fs::write(&model, "model\n  schema 1.1\ntype user\ntype doc\n  relations\n    define viewer: [user]\n")
         .unwrap();
     let store = command(&cluster, leader, "store create wiki --language openfga").await.out.trim().to_owned();
@@ -106,8 +106,8 @@ async fn a_repeated_command_waits_although_it_changes_nothing() {
     let (cluster, leader, follower) = cluster().await;
     let grant = cluster.client(leader).write([touch("document:plan#viewer@user:eve")]).await.expect("valid").token;
     cluster.client(leader).write([touch(TUPLE)]).await.expect("valid");
-    let folder = tempfile::tempdir().expect("a folder");
-    let mapping = folder.path().join("crm.toml");
+    let directory = tempfile::tempdir().expect("a directory");
+    let mapping = directory.path().join("crm.toml");
     std::fs::write(&mapping, "source = \"crm\"\nrelations = [\"group#member\"]").expect("writable");
     cluster.nodes[follower].inflict(Fault::Pause);
     for first in [
@@ -145,8 +145,8 @@ async fn a_repeated_command_waits_although_it_changes_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeated_change_in_all_stores_waits_for_the_edges_of_every_store() {
     let cluster = Cluster::form(1).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let schema = folder.path().join("schema.zed");
+    let directory = tempfile::tempdir().expect("a directory");
+    let schema = directory.path().join("schema.zed");
     std::fs::write(&schema, SCHEMA).expect("writable");
     for line in [
         "store create shop".to_owned(),

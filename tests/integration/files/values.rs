@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use super::{DONE, Folder, LIMIT, USAGE};
+use super::{DONE, Directory, LIMIT, USAGE};
 use crate::api::serve_testing::Server;
 use crate::harness::{Ran, binary, run, within};
 
@@ -29,18 +29,18 @@ async fn printed(server: &Server, args: &[&str]) -> String {
 
 #[tokio::test]
 async fn a_table_has_values_and_names_as_people_type_them() {
-    let (server, folder) = (server_with(SCHEMA).await, Folder::new());
+    let (server, directory) = (server_with(SCHEMA).await, Directory::new());
     let parts = "resource_type,resource_id,relation,subject_type,subject_id\nuser,a,active,bool,FALSE\n\
                  user,a,active,bool,TRUE\nuser,a,since,timestamp,1964-12-31\nuser,b,since,timestamp,2030-12-31 18:00\n\
                  user,c,since,timestamp,03.04.2030\nuser,a,unit,string,Team#1\nuser,Bo Lee,level,int,03\n";
-    let parts = folder.file("parts.csv", parts);
+    let parts = directory.file("parts.csv", parts);
     let refused = ask(&server, &["relationship", "import", &parts, "--dry-run"]).await;
     for expected in ["line 6: ", "can mean two days", "line 8: ", "--escape"] {
         assert!(refused.code == USAGE && refused.err.contains(expected), "{expected}: {refused:#?}");
     }
     printed(&server, &["relationship", "import", &parts, "--escape", "--dates", "day-first"]).await;
     let whole = "resource;relation;subject\nuser:b;unit;string:Sales, North\nuser:a;boss;user:Bo Lee\n";
-    printed(&server, &["relationship", "import", &folder.file("whole.csv", whole), "--escape"]).await;
+    printed(&server, &["relationship", "import", &directory.file("whole.csv", whole), "--escape"]).await;
     let expected = r#"user:Bo=20Lee#level@int:3
 user:a#active@bool:true
 user:a#boss@user:Bo=20Lee
@@ -97,22 +97,22 @@ async fn without_attributes_an_id_is_never_taken_for_a_value() {
 
 #[tokio::test]
 async fn subjects_are_suspended_and_resumed_from_a_file() {
-    let (server, folder) = (server_with(SCHEMA).await, Folder::new());
+    let (server, directory) = (server_with(SCHEMA).await, Directory::new());
     let rows: String = (0..1_001).map(|number| format!("Leaver {number};user:u{number}@example.com\n")).collect();
     let suspended = async || printed(&server, &["subject", "list", "--json"]).await;
 
-    let damaged = folder.file("damaged.csv", format!("Name;Subject\n{rows}Tom;tom\n"));
+    let damaged = directory.file("damaged.csv", format!("Name;Subject\n{rows}Tom;tom\n"));
     let refused = ask(&server, &["subject", "suspend", "--file", &damaged, "--escape", "--reason", "left"]).await;
     assert!(refused.code == USAGE && refused.err.contains("line 1003: "), "{refused:#?}");
     assert_eq!(suspended().await, "");
 
-    let leavers = folder.file("leavers.csv", format!("\u{feff}Name;Subject\n{rows}"));
+    let leavers = directory.file("leavers.csv", format!("\u{feff}Name;Subject\n{rows}"));
     let suspend = ["subject", "suspend", "user:tom", "--file", &leavers, "--escape", "--reason", "left"];
     assert!(printed(&server, &suspend).await.starts_with("1002 subjects are suspended"));
     let listed = suspended().await;
     assert!(listed.lines().count() == 1_002 && listed.contains("user:u1000=40example=2Ecom"));
 
-    let resumed = printed(&server, &["subject", "resume", "--file", &folder.file("listed", listed)]).await;
+    let resumed = printed(&server, &["subject", "resume", "--file", &directory.file("listed", listed)]).await;
     assert!(resumed.contains("002 suspensions ended"), "{resumed}");
     assert_eq!(suspended().await, "");
 }

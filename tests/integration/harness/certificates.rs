@@ -25,22 +25,22 @@ impl Authority {
     }
 
     /// A certificate for this machine in `name.pem`, its key in `name.key`.
-    pub(crate) fn issue(&self, folder: &Path, name: &str) {
-        self.issue_until(folder, name, SystemTime::now() + 1000 * HOUR);
+    pub(crate) fn issue(&self, directory: &Path, name: &str) {
+        self.issue_until(directory, name, SystemTime::now() + 1000 * HOUR);
     }
 
     /// Issues a certificate that expires at `until`.
-    pub(crate) fn issue_until(&self, folder: &Path, name: &str, until: SystemTime) {
-        self.issue_between(folder, name, until - 2000 * HOUR, until);
+    pub(crate) fn issue_until(&self, directory: &Path, name: &str, until: SystemTime) {
+        self.issue_between(directory, name, until - 2000 * HOUR, until);
     }
 
-    pub(crate) fn issue_between(&self, folder: &Path, name: &str, from: SystemTime, until: SystemTime) {
+    pub(crate) fn issue_between(&self, directory: &Path, name: &str, from: SystemTime, until: SystemTime) {
         let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
         let key = KeyPair::generate().expect("a key");
         let mut params = CertificateParams::new(names).expect("good names");
         (params.not_before, params.not_after) = (from.into(), until.into());
         let certificate = params.signed_by(&key, &self.0).expect("signed");
-        fs::write(folder.join(format!("{name}.pem")), certificate.pem()).expect("writable");
-        fs::write(folder.join(format!("{name}.key")), key.serialize_pem()).expect("writable");
+        fs::write(directory.join(format!("{name}.pem")), certificate.pem()).expect("writable");
+        fs::write(directory.join(format!("{name}.key")), key.serialize_pem()).expect("writable");
     }
 }

@@ -64,8 +64,8 @@ impl Cluster {
     }
 
     /// A cluster whose data lies in `folder`.
-    pub(crate) async fn form_in(folder: &Path, size: usize) -> Self {
-        let mut cluster = Self::prepare(size, Settings::default(), Some(folder), Some(turn_for(size).await));
+    pub(crate) async fn form_in(directory: &Path, size: usize) -> Self {
+        let mut cluster = Self::prepare(size, Settings::default(), Some(directory), Some(turn_for(size).await));
         cluster.grow_together().await;
         cluster
     }
@@ -82,13 +82,14 @@ impl Cluster {
         Self::prepare(size, Settings::default(), None, Some(turn_for(size).await))
     }
 
-    /// Prepares nodes, and starts none. `folder` replaces a temporary folder.
-    fn prepare(size: usize, settings: Settings, folder: Option<&Path>, turn: Option<Turn>) -> Self {
-        // Below the build folder rather than in a temporary folder, which may live in memory, where a flush costs nothing.
+    /// Prepares nodes, and starts none. `folder` replaces a temporary directory.
+    fn prepare(size: usize, settings: Settings, directory: Option<&Path>, turn: Option<Turn>) -> Self {
+        // Below the build directory rather than in a temporary directory, which may live in memory, where a flush costs
+        // nothing.
         let home =
             TempDir::with_prefix_in("cluster-", env!("CARGO_TARGET_TMPDIR")).expect("the build folder is writable");
         let ports = PortBlock::claim();
-        let base = folder.unwrap_or_else(|| home.path());
+        let base = directory.unwrap_or_else(|| home.path());
         let node =
             |i: usize| Node::prepare(base, &format!("node-{}", i + 1), ports.client(i), ports.peer(i), &settings);
         let nodes = (0..size).map(node).collect();
@@ -146,7 +147,7 @@ impl Cluster {
         (self.ports.client(SPARE + self.spares), self.ports.peer(SPARE + self.spares))
     }
 
-    /// Starts the node at this position, which is down, with an empty data folder, and makes it a voter.
+    /// Starts the node at this position, which is down, with an empty data directory, and makes it a voter.
     pub(crate) async fn join_anew(&mut self, index: usize, by: usize) {
         std::fs::remove_dir_all(&self.nodes[index].data).expect("the test's folder is writable");
         assert_eq!(self.nodes[index].start().await, "waiting");

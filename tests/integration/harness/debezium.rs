@@ -1,4 +1,4 @@
-//! Kafka, Debezium and MariaDB of a test. The first two come from the folder that `QUORATE_DEBEZIUM` names, which
+//! Kafka, Debezium and MariaDB of a test. The first two come from the directory that `QUORATE_DEBEZIUM` names, which
 //! `tests/peers/run` fills; MariaDB from Debian's package `mariadb-server`.
 
 use std::fs::{self, OpenOptions};
@@ -66,7 +66,8 @@ impl Debezium {
     ) -> Option<Self> {
         let Some(programs) = std::env::var_os("QUORATE_DEBEZIUM").map(PathBuf::from) else {
             say(
-                "SKIPPED: QUORATE_DEBEZIUM names no folder with Kafka and Debezium; run tests/peers/run PATH-TO-QUORATE debezium",
+                "SKIPPED: QUORATE_DEBEZIUM names no folder with Kafka and Debezium; run tests/peers/run PATH-TO-QUORATE \
+                 debezium",
             );
             return None;
         };
@@ -131,9 +132,9 @@ impl Debezium {
         self.home.path().join(name).to_str().expect("plain").to_owned()
     }
 
-    fn java(&self, folder: &str, args: &[&str]) -> Command {
+    fn java(&self, directory: &str, args: &[&str]) -> Command {
         let mut command = Command::new("java");
-        command.args(QUICK).arg("-cp").arg(self.programs.join(folder).join("*")).args(args);
+        command.args(QUICK).arg("-cp").arg(self.programs.join(directory).join("*")).args(args);
         command
     }
 

@@ -5,8 +5,8 @@ mod client;
 mod cluster;
 mod command;
 mod debezium;
+mod directories;
 mod faults;
-mod folders;
 mod http;
 mod load;
 mod messages;
@@ -24,8 +24,8 @@ pub(crate) use client::{Client, KEY, Outcome, check_item, is_allowed, outcome_of
 pub(crate) use cluster::{Cluster, SETTLE_LIMIT};
 pub(crate) use command::{Ran, run, run_at, run_command, run_unread};
 pub(crate) use debezium::{Debezium, MariaDb};
+pub(crate) use directories::{copy_directory, put_back};
 pub(crate) use faults::Fault;
-pub(crate) use folders::{copy_folder, put_back};
 pub(crate) use http::{exchange, exchange_over_tls, http, metric};
 pub(crate) use load::{Load, longest_gap};
 pub(crate) use messages::{

@@ -25,7 +25,7 @@ impl PortBlock {
     /// Takes a free block.
     pub(crate) fn claim() -> Self {
         let locks = std::env::temp_dir().join("quorate-test-ports");
-        fs::create_dir_all(&locks).expect("the folder for port locks can be made");
+        fs::create_dir_all(&locks).expect("the directory for port locks can be made");
         let start = std::process::id() as u16 % BLOCKS; // Truncated on purpose: any spread does.
         for step in 0..BLOCKS {
             let block = (start + step) % BLOCKS;

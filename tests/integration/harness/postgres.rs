@@ -38,10 +38,10 @@ impl Postgres {
             let find = |name| User::from_name(name).expect("the system knows its users");
             find("postgres").or_else(|| find("nobody")).expect("there is somebody else than root")
         });
-        // Not below the build folder: another user may not get there.
+        // Not below the build directory: another user may not get there.
         let home = TempDir::with_prefix("postgres-").expect("there is room for temporary files");
         let password = home.path().join("password");
-        fs::write(&password, PASSWORD).expect("the folder is writable");
+        fs::write(&password, PASSWORD).expect("the directory is writable");
         fs::set_permissions(home.path(), fs::Permissions::from_mode(0o700)).expect("it is ours");
         if let Some(user) = &user {
             for path in [home.path(), &password] {
@@ -188,6 +188,6 @@ impl Drop for Postgres {
 /// The programs of the newest version that is installed.
 fn programs() -> Option<PathBuf> {
     let versions = fs::read_dir("/usr/lib/postgresql").ok()?;
-    let folders = versions.filter_map(|entry| Some(entry.ok()?.path().join("bin")));
-    folders.filter(|folder| folder.join("initdb").exists()).max()
+    let directories = versions.filter_map(|entry| Some(entry.ok()?.path().join("bin")));
+    directories.filter(|directory| directory.join("initdb").exists()).max()
 }

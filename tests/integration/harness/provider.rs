@@ -37,7 +37,7 @@ fn new_key() -> KeyPair {
 }
 
 impl Provider {
-    /// Starts one. With a folder it uses TLS, and puts its authority there as `idp-ca.pem`.
+    /// Starts one. With a directory it uses TLS, and puts its authority there as `idp-ca.pem`.
     pub(crate) async fn start(tls: Option<&Path>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let url = format!("http{}://{}", tls.map_or("", |_| "s"), listener.local_addr().expect("bound"));
@@ -98,12 +98,12 @@ impl Drop for Provider {
     }
 }
 
-fn acceptor(folder: &Path) -> TlsAcceptor {
+fn acceptor(directory: &Path) -> TlsAcceptor {
     let authority = Authority::new();
-    authority.issue(folder, "idp");
-    std::fs::write(folder.join("idp-ca.pem"), authority.pem()).expect("writable");
-    let certificate = CertificateDer::from_pem_file(folder.join("idp.pem")).expect("it was issued");
-    let key = PrivateKeyDer::from_pem_file(folder.join("idp.key")).expect("it was issued");
+    authority.issue(directory, "idp");
+    std::fs::write(directory.join("idp-ca.pem"), authority.pem()).expect("writable");
+    let certificate = CertificateDer::from_pem_file(directory.join("idp.pem")).expect("it was issued");
+    let key = PrivateKeyDer::from_pem_file(directory.join("idp.key")).expect("it was issued");
     let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
     let config = config.with_safe_default_protocol_versions().expect("it has them").with_no_client_auth();
     TlsAcceptor::from(Arc::new(config.with_single_cert(vec![certificate], key).expect("they match")))

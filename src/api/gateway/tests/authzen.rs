@@ -52,23 +52,23 @@ struct GuardedSite {
     site: Site,
     key: String,
     trail: Arc<AuditLog>,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl GuardedSite {
     async fn start(scopes: &[Scope], limit: impl FnOnce(&mut KeyEntry)) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let (key, mut entry) = KeyEntry::generate("asker", scopes);
         limit(&mut entry);
-        let keys = folder.path().join("keys.toml");
+        let keys = directory.path().join("keys.toml");
         std::fs::write(&keys, entry.to_toml()).expect("writable");
         let keyring = Arc::new(Keyring::new(&[KEY], Some(keys)).expect("two keys"));
         let policy = AuditPolicy { reads_sampled: 1, ..AuditPolicy::default() };
-        let options = AuditOptions { required: true, policy, ..AuditOptions::of_file(audit_log(folder.path())) };
-        let trail = Arc::new(AuditLog::open(options).expect("the folder is writable"));
+        let options = AuditOptions { required: true, policy, ..AuditOptions::of_file(audit_log(directory.path())) };
+        let trail = Arc::new(AuditLog::open(options).expect("the directory is writable"));
         let recorder = Recorder::new(Some(Arc::clone(&trail)), Arc::new(TestAdmin));
         let site = Site::guarded(RequireKey::new(keyring, Quotas::default(), recorder)).await;
-        Self { site, key, trail, folder }
+        Self { site, key, trail, directory }
     }
 
     async fn ask(&self, path: &str, query: &Value) -> Answer {
@@ -80,14 +80,14 @@ impl GuardedSite {
     /// The lines of the audit log about the key `asker`.
     async fn recorded(&self) -> Vec<Value> {
         self.trail.flush().await;
-        let text = std::fs::read_to_string(audit_log(self.folder.path())).expect("a file");
+        let text = std::fs::read_to_string(audit_log(self.directory.path())).expect("a file");
         let lines = text.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
         lines.filter(|line| line["key"] == "asker").collect()
     }
 }
 
-fn audit_log(folder: &Path) -> std::path::PathBuf {
-    folder.join("audit.log")
+fn audit_log(directory: &Path) -> std::path::PathBuf {
+    directory.join("audit.log")
 }
 
 #[tokio::test]

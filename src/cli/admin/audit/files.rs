@@ -14,14 +14,14 @@ use super::log_file;
 
 /// How often files are read at most, if they are rotated each time.
 const MAX_READINGS: usize = 3;
-/// The folders that are looked through for trails.
-const MAX_FOLDERS: usize = 10_000;
+/// The directories that are looked through for trails.
+const MAX_DIRECTORIES: usize = 10_000;
 
-fn entries(folder: &Path) -> io::Result<BTreeSet<PathBuf>> {
-    folder.read_dir()?.map(|entry| Ok(entry?.path())).collect()
+fn entries(directory: &Path) -> io::Result<BTreeSet<PathBuf>> {
+    directory.read_dir()?.map(|entry| Ok(entry?.path())).collect()
 }
 
-/// The files, and those directly in the folders, each once and in the order of their names.
+/// The files, and those directly in the directories, each once and in the order of their names.
 pub(super) fn list(given: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
     let mut found = Vec::new();
     for path in given {
@@ -34,7 +34,7 @@ pub(super) fn list(given: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
         let before = found.len();
         found.extend(entries.into_iter().filter(|entry| !entry.is_dir()));
         if found.len() == before {
-            return Err(Failure::usage(format!("{} has no files; name the folders that do", path.display())));
+            return Err(Failure::usage(format!("{} has no files; name the directories that do", path.display())));
         }
     }
     found.sort();
@@ -54,9 +54,9 @@ fn may_be_of_trail(path: &Path) -> bool {
     is_of_trail(path) || is_of_trail(&path.with_extension(""))
 }
 
-/// What lies below the given folders and was not named. Whoever names the folder of all logs takes it for read.
+/// What lies below the given directories and was not named. Whoever names the directory of all logs takes it for read.
 #[derive(Debug, Default)]
-pub(super) struct FoldersBelow {
+pub(super) struct DirectoriesBelow {
     pub(super) trails: Vec<PathBuf>,
     /// Those with other files.
     pub(super) others: Vec<PathBuf>,
@@ -64,68 +64,71 @@ pub(super) struct FoldersBelow {
     pub(super) unread: Vec<String>,
 }
 
-impl FoldersBelow {
+impl DirectoriesBelow {
     pub(super) fn find(given: &[PathBuf]) -> Self {
         let named: BTreeSet<PathBuf> = given.iter().filter_map(|path| path.canonicalize().ok()).collect();
         let is_named = |path: &PathBuf| path.canonicalize().is_ok_and(|path| named.contains(&path));
-        // Links may lead to a folder twice, or in a circle.
+        // Links may lead to a directory twice, or in a circle.
         let mut seen = BTreeSet::new();
         let mut below = Self::default();
-        let mut folders: VecDeque<PathBuf> = given.iter().filter(|path| path.is_dir()).cloned().collect();
-        while let Some(folder) = folders.pop_front() {
-            if !seen.insert(folder.canonicalize().unwrap_or_else(|_| folder.clone())) {
+        let mut directories: VecDeque<PathBuf> = given.iter().filter(|path| path.is_dir()).cloned().collect();
+        while let Some(directory) = directories.pop_front() {
+            if !seen.insert(directory.canonicalize().unwrap_or_else(|_| directory.clone())) {
                 continue;
             }
-            if seen.len() > MAX_FOLDERS {
-                below.unread.push(format!("there are more than {MAX_FOLDERS} folders below; name those with trails"));
+            if seen.len() > MAX_DIRECTORIES {
+                below
+                    .unread
+                    .push(format!("there are more than {MAX_DIRECTORIES} directories below; name those with trails"));
                 break;
             }
-            let (further, files): (Vec<PathBuf>, Vec<PathBuf>) = match entries(&folder) {
+            let (further, files): (Vec<PathBuf>, Vec<PathBuf>) = match entries(&directory) {
                 Ok(entries) => entries.into_iter().partition(|entry| entry.is_dir()),
                 Err(error) => {
-                    below.unread.push(format!("cannot read {}, which may have a trail: {error}", folder.display()));
+                    below.unread.push(format!("cannot read {}, which may have a trail: {error}", directory.display()));
                     continue;
                 }
             };
             // The root of a file system has this one, and only root can read it.
-            folders.extend(further.into_iter().filter(|folder| !folder.ends_with("lost+found")));
-            if !files.is_empty() && !is_named(&folder) && !files.iter().any(is_named) {
+            directories.extend(further.into_iter().filter(|directory| !directory.ends_with("lost+found")));
+            if !files.is_empty() && !is_named(&directory) && !files.iter().any(is_named) {
                 let has_trail = files.iter().any(|path| may_be_of_trail(path));
-                if has_trail { below.trails.push(folder) } else { below.others.push(folder) }
+                if has_trail { below.trails.push(directory) } else { below.others.push(directory) }
             }
         }
         below
     }
 
-    /// What was given, and the trails below it. A folder without files of its own only leads to those.
+    /// What was given, and the trails below it. A directory without files of its own only leads to those.
     pub(super) fn with_trails(&self, given: &[PathBuf]) -> Vec<PathBuf> {
-        let has_only_folders = |path: &&PathBuf| entries(path).is_ok_and(|all| all.iter().all(|entry| entry.is_dir()));
+        let has_only_directories =
+            |path: &&PathBuf| entries(path).is_ok_and(|all| all.iter().all(|entry| entry.is_dir()));
         let leads_to_trail = |path: &&PathBuf| self.trails.iter().any(|trail| trail.starts_with(path));
         given
             .iter()
-            .filter(|path| !(leads_to_trail(path) && has_only_folders(path)))
+            .filter(|path| !(leads_to_trail(path) && has_only_directories(path)))
             .chain(&self.trails)
             .cloned()
             .collect()
     }
 }
 
-/// Names the trails in folders below the given ones.
+/// Names the trails in directories below the given ones.
 pub(super) fn note_unread_trails(given: &[PathBuf]) {
-    for folder in FoldersBelow::find(given).trails {
-        note(format_args!("the trail in {} was not read; name that folder, too", folder.display()));
+    for directory in DirectoriesBelow::find(given).trails {
+        note(format_args!("the trail in {} was not read; name that directory, too", directory.display()));
     }
 }
 
-/// Whether a folder has a file of a trail that is older than those of it in `files`.
-pub(super) fn has_older_trail_file(files: &[PathBuf], folder: &str) -> bool {
+/// Whether a directory has a file of a trail that is older than those of it in `files`.
+pub(super) fn has_older_trail_file(files: &[PathBuf], directory: &str) -> bool {
     let given: BTreeSet<PathBuf> = files.iter().filter_map(|path| path.canonicalize().ok()).collect();
-    let oldest = entries(Path::new(folder)).unwrap_or_default().into_iter().find(|path| may_be_of_trail(path));
+    let oldest = entries(Path::new(directory)).unwrap_or_default().into_iter().find(|path| may_be_of_trail(path));
     oldest.is_some_and(|oldest| oldest.canonicalize().is_ok_and(|oldest| !given.contains(&oldest)))
 }
 
-/// Gives `read` the [`list`] of files; again if a running process has rotated them meanwhile, since lines then seem to be missing
-/// or repeated.
+/// Gives `read` the [`list`] of files; again if a running process has rotated them meanwhile, since lines then seem to be
+/// missing or repeated.
 pub(super) fn between_rotations<T>(given: &[PathBuf], mut read: impl FnMut(&[PathBuf]) -> T) -> Result<T, Failure> {
     let inodes = |files: &[PathBuf]| Vec::from_iter(files.iter().map(|path| path.metadata().ok().map(|it| it.ino())));
     let can_repeat = given.iter().all(|path| is_on_disk(path));
@@ -184,26 +187,26 @@ fn read_with(mut verifier: ChainVerifier, files: &[PathBuf], mut visit: impl FnM
     }
     let mut chains = verifier.finish();
     for finding in chains.findings.iter_mut().filter(|finding| finding.kind == FindingKind::MissingFiles) {
-        if !has_whole_folder(files, folder(&finding.location)) {
+        if !has_whole_directory(files, directory(&finding.location)) {
             finding.kind = FindingKind::NotGiven;
         }
     }
     FileReport { chains, unread }
 }
 
-/// Whether `files` has all files of a folder. If not, older lines may well be in the others.
-fn has_whole_folder(files: &[PathBuf], folder: &str) -> bool {
+/// Whether `files` has all files of a directory. If not, older lines may well be in the others.
+fn has_whole_directory(files: &[PathBuf], directory: &str) -> bool {
     let given: BTreeSet<PathBuf> = files.iter().filter_map(|path| path.canonicalize().ok()).collect();
     let is_given = |path: PathBuf| path.is_dir() || path.canonicalize().is_ok_and(|path| given.contains(&path));
-    Path::new(folder).read_dir().is_ok_and(|entries| entries.flatten().map(|entry| entry.path()).all(is_given))
+    Path::new(directory).read_dir().is_ok_and(|entries| entries.flatten().map(|entry| entry.path()).all(is_given))
 }
 
-/// The folder of the file of a line; `-` for standard input.
-pub(super) fn folder(location: &LineLocation) -> &str {
+/// The directory of the file of a line; `-` for standard input.
+pub(super) fn directory(location: &LineLocation) -> &str {
     match Path::new(&*location.file).parent().and_then(Path::to_str) {
         Some("") if &*location.file != "-" => ".",
         Some("") | None => &location.file,
-        Some(folder) => folder,
+        Some(directory) => directory,
     }
 }
 
@@ -223,12 +226,12 @@ mod tests {
         }
         std::os::unix::fs::symlink(home.path(), at("a/circle")).unwrap();
         let given = [home.path().to_owned()];
-        let below = FoldersBelow::find(&given);
+        let below = DirectoriesBelow::find(&given);
         assert_eq!((below.with_trails(&given), below.others), (vec![at("b"), at("a/changes")], vec![at("c")]));
 
         let (oldest, newest) = (at("a/changes/changes-1.log"), at("a/changes/changes-9.log"));
         assert!(
-            FoldersBelow::find(&[at("a/changes/.."), at("b"), newest.clone()]).trails.is_empty(),
+            DirectoriesBelow::find(&[at("a/changes/.."), at("b"), newest.clone()]).trails.is_empty(),
             "they were named"
         );
         let has_older = |file| has_older_trail_file(&[file], at("a/changes").to_str().unwrap());
@@ -237,12 +240,12 @@ mod tests {
 
     #[test]
     fn files_that_were_rotated_meanwhile_are_read_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let given = [folder.path().to_owned()];
-        let current = folder.path().join("audit.log");
+        let directory = tempfile::tempdir().unwrap();
+        let given = [directory.path().to_owned()];
+        let current = directory.path().join("audit.log");
         fs::write(&current, "").unwrap();
         let rotate = |files: &[PathBuf]| {
-            fs::rename(&current, folder.path().join(format!("audit.log.{}", files.len()))).unwrap();
+            fs::rename(&current, directory.path().join(format!("audit.log.{}", files.len()))).unwrap();
             fs::write(&current, "").unwrap();
         };
         let read = |files: &[PathBuf]| {

@@ -95,7 +95,7 @@ struct Matches {
     of_unknown_store: u64,
     /// For each file, the lines that are not of an audit log.
     foreign: BTreeMap<Arc<str>, u64>,
-    /// For each folder, the time of its oldest line.
+    /// For each directory, the time of its oldest line.
     oldest: BTreeMap<String, Timestamp>,
 }
 
@@ -106,7 +106,7 @@ impl Matches {
         let query = &args.query;
         let time = head.time()?;
         if query.since.is_some() {
-            let oldest = self.oldest.entry(files::folder(location).to_owned()).or_insert(time);
+            let oldest = self.oldest.entry(files::directory(location).to_owned()).or_insert(time);
             *oldest = time.min(*oldest);
         }
         let is_break = text.contains("\"gap\"") || text.contains("\"from_lineage\"");
@@ -181,7 +181,7 @@ impl Matches {
     }
 
     fn add_founding(&mut self, location: &LineLocation, line: &TrailLine) {
-        let last = self.last_change.as_ref().filter(|(last, _)| files::folder(last) == files::folder(location));
+        let last = self.last_change.as_ref().filter(|(last, _)| files::directory(last) == files::directory(location));
         let Some(lost) = LostTime::before(line, last.map(|(_, time)| *time)) else { return };
         if self.foundings.get(&lost.before).is_none_or(|known| known.lost.after < lost.after) {
             self.foundings.insert(lost.before, Founding { index: line.index, lost, location: location.clone() });
@@ -264,13 +264,14 @@ impl Matches {
         }
     }
 
-    /// Says which files begin after `since`. Several processes may share a folder, each with a chain of its own.
+    /// Says which files begin after `since`. Several processes may share a directory, each with a chain of its own.
     fn note_late_beginnings(&self, since: Timestamp, chains: &ChainReport) {
-        let folders = self.oldest.iter().map(|(folder, time)| (folder.as_str(), *time));
+        let directories = self.oldest.iter().map(|(directory, time)| (directory.as_str(), *time));
         let shortened = chains.chains.iter().filter(|chain| chain.first_number > 1);
-        let shortened = shortened.filter_map(|chain| Some((files::folder(&chain.last_location), chain.first_time?)));
-        for (folder, time) in folders.chain(shortened).filter(|(_, time)| *time > since).collect::<BTreeSet<_>>() {
-            note(format_args!("files in {folder} begin at {time}, after --since: what came before is not in them"));
+        let shortened = shortened.filter_map(|chain| Some((files::directory(&chain.last_location), chain.first_time?)));
+        for (directory, time) in directories.chain(shortened).filter(|(_, time)| *time > since).collect::<BTreeSet<_>>()
+        {
+            note(format_args!("files in {directory} begin at {time}, after --since: what came before is not in them"));
         }
     }
 }

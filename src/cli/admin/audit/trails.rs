@@ -32,7 +32,7 @@ struct Gap {
     location: LineLocation,
 }
 
-/// The lines of one folder, or those that the cluster has sent.
+/// The lines of one directory, or those that the cluster has sent.
 pub(super) struct Trail {
     pub(super) name: String,
     hasher: RandomState,
@@ -73,7 +73,8 @@ impl Trail {
         }
     }
 
-    /// Adds the next line. One that the trail has already is from a copy of a file, and says nothing about where the trail ends.
+    /// Adds the next line. One that the trail has already is from a copy of a file, and says nothing about where the trail
+    /// ends.
     pub(super) fn add_line(&mut self, location: &LineLocation, line: TrailLine) {
         let digest = self.hasher.hash_one(line.to_bytes());
         let position = Position { index: line.index, part: line.part };

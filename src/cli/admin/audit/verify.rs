@@ -14,7 +14,7 @@ use quorate_cli_common::output::{Output, counted};
 use quorate_wire::quorate::v1::{ReadTrailRequest, ReadTrailResponse};
 use serde_json::{Value, json};
 
-use super::files::{self, FileReport, FoldersBelow};
+use super::files::{self, DirectoriesBelow, FileReport};
 use super::finding::{Finding, Severity};
 use super::trails::{ClusterEnd, Trail};
 
@@ -63,18 +63,22 @@ async fn read_files(given: &[PathBuf], hasher: &RandomState) -> Result<Contents,
         // A trail whose files were emptied is still one.
         for path in files.iter().filter(|path| files::is_of_trail(path)) {
             let location = LineLocation { file: path.display().to_string().into(), line: 0 };
-            let folder = files::folder(&location);
-            trails.insert(folder.to_owned(), Trail::new(folder, &hasher));
+            let directory = files::directory(&location);
+            trails.insert(directory.to_owned(), Trail::new(directory, &hasher));
         }
         let report = files::read(files, |location, text| {
             if let Some(line) = text.contains(TRAIL_KIND).then(|| TrailLine::parse(text)).flatten() {
-                let folder = files::folder(location);
-                trails.entry(folder.to_owned()).or_insert_with(|| Trail::new(folder, &hasher)).add_line(location, line);
+                let directory = files::directory(location);
+                trails
+                    .entry(directory.to_owned())
+                    .or_insert_with(|| Trail::new(directory, &hasher))
+                    .add_line(location, line);
             }
         });
         let removals = report.chains.notes().filter(|note| note.kind == FindingKind::Retention);
-        let mut shortened: BTreeSet<String> = removals.map(|note| files::folder(&note.location).to_owned()).collect();
-        shortened.extend(trails.keys().filter(|folder| files::has_older_trail_file(files, folder)).cloned());
+        let mut shortened: BTreeSet<String> =
+            removals.map(|note| files::directory(&note.location).to_owned()).collect();
+        shortened.extend(trails.keys().filter(|directory| files::has_older_trail_file(files, directory)).cloned());
         Contents { report, trails: trails.into_values().collect(), shortened }
     };
     super::off_thread(move || files::between_rotations(&given, read)).await
@@ -92,7 +96,7 @@ pub(super) async fn run(args: VerifyArgs, as_json: bool) -> Result<Exit, Failure
         None => None,
     };
     let named = args.files.clone();
-    let below = super::off_thread(move || Ok(FoldersBelow::find(&named))).await?;
+    let below = super::off_thread(move || Ok(DirectoriesBelow::find(&named))).await?;
     let given = below.with_trails(&args.files);
     let mut contents = read_files(&given, &hasher).await?;
     let is_behind = |end: &ClusterEnd| contents.trails.iter().any(|trail| trail.early_end(end).is_some());
@@ -103,8 +107,8 @@ pub(super) async fn run(args: VerifyArgs, as_json: bool) -> Result<Exit, Failure
     let Contents { report: FileReport { chains, mut unread }, trails, shortened } = contents;
     unread.extend(below.unread);
     let mut findings = compare_files(&chains, &trails);
-    findings.extend(below.others.iter().map(|folder| {
-        let text = format!("{} was not read; name that folder, too, if it has audit files", folder.display());
+    findings.extend(below.others.iter().map(|directory| {
+        let text = format!("{} was not read; name that directory, too, if it has audit files", directory.display());
         Finding::new(Severity::Note, "not_read", text)
     }));
     if let Some((cluster, end)) = cluster.zip(end) {
@@ -164,7 +168,7 @@ async fn compare_with_cluster(
 ) -> Result<Vec<Finding>, Failure> {
     if trails.is_empty() {
         return Err(Failure::new("nothing was compared with the cluster: these files have no trail of changes")
-            .hint("name the folder that a node has as audit.changes"));
+            .hint("name the directory that a node has as audit.changes"));
     }
     let indexes = || trails.iter().flat_map(Trail::ranges_and_gaps);
     let mut after = indexes().map(|indexes| indexes.start().saturating_sub(1)).min().unwrap_or(end.index);
@@ -221,7 +225,8 @@ impl Verification {
         {
             let time = last_time.map(|time| format!(" of {time}")).unwrap_or_default();
             output.line(format_args!(
-                "chain {id}: lines {first_number} to {last_number}; the last is {last_location}{time}, with the hash {last_hash}"
+                "chain {id}: lines {first_number} to {last_number}; the last is {last_location}{time}, with the hash \
+                 {last_hash}"
             ))?;
         }
         for trail in &self.trails {

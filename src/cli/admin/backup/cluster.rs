@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_backup::{
     BackupError, BackupWriter, Cluster, ErrorKind, LocationStatus, LogPiece, LogRead, Manifest, Overview, Position,
-    Report, StateInfo, TemporaryFolder,
+    Report, StateInfo, TemporaryDirectory,
 };
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{Connection, ConnectionArgs};
@@ -47,7 +47,7 @@ fn unreadable() -> BackupError {
 }
 
 impl Cluster for Nodes {
-    type Files = (Manifest, FileStream, TemporaryFolder);
+    type Files = (Manifest, FileStream, TemporaryDirectory);
 
     async fn overview(&self) -> Result<Overview, BackupError> {
         let response = self
@@ -120,7 +120,7 @@ impl Cluster for Nodes {
     }
 
     async fn snapshot(&self) -> Result<(StateInfo, Self::Files), BackupError> {
-        let temporary = TemporaryFolder::create()?;
+        let temporary = TemporaryDirectory::create()?;
         let (manifest, _, stream) =
             FileStream::open(&self.files, &BTreeSet::new(), false).await.map_err(backup_error)?;
         Ok((manifest.state.clone(), (manifest, stream, temporary)))

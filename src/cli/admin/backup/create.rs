@@ -28,7 +28,8 @@ In a directory without encryption, files that an earlier \
 backup contains are not copied again. This saves most if both backups are of the same node, since \
 the files of each node differ. An interrupted backup is not listed; the next one reuses the files that it copied.
 
-Every file of the backup is verified in the directory, and fetched again if it is damaged there. A node that cannot confirm its \
+Every file of the backup is verified in the directory, and fetched again if it is damaged there. A node that cannot confirm \
+its \
 state with a quorum, or that has a damaged file, refuses: name several with --endpoint, and the next one is asked.";
 
 /// The number of hashes that fit into one request.
@@ -57,13 +58,13 @@ pub(super) async fn run(args: CreateArgs) -> Result<Exit, Failure> {
     args.connection.note_all_stores("a backup");
     let mut fetched = BackupProgress::default();
     let backup = match &address {
-        Address::Folder(path) if keys.is_empty() && !Archive::is_at(&address) => {
+        Address::Directory(path) if keys.is_empty() && !Archive::is_at(&address) => {
             let repository = Repository::open_or_create(path).map_err(failure)?;
             let mut interrupt = Interrupt::listen()?;
             let created = interrupt.unless_interrupted(create_backup(&args, &repository, &mut fetched)).await;
             created.unwrap_or_else(|| Err(stopped(&fetched, interrupt.exit()).hint(REUSE_HINT)))?
         }
-        Address::Folder(_) | Address::Bucket(_) => {
+        Address::Directory(_) | Address::Bucket(_) => {
             upload::create_backup(&args.connection, args.stale, &address, &keys, &mut fetched).await?
         }
     };
@@ -120,7 +121,7 @@ async fn damaged_objects(
             continue;
         }
         if repository.check(file).is_err() {
-            note(format_args!("{} is damaged in the folder, and is fetched again; test that disk", file.name));
+            note(format_args!("{} is damaged in the directory, and is fetched again; test that disk", file.name));
             damaged.insert(file.clear.blake3);
             continue;
         }
@@ -206,7 +207,7 @@ fn report(connection: &ConnectionArgs, manifest: &Manifest, fetched: &BackupProg
     ))
 }
 
-/// Formats the size of the backup, and how much of it was new to the folder.
+/// Formats the size of the backup, and how much of it was new to the directory.
 fn amounts(files: usize, bytes: u64, new_files: usize, new_bytes: u64) -> String {
     let all = format!("{files} files ({})", DecimalBytes(bytes));
     match new_files {

@@ -18,7 +18,7 @@ use super::cluster::Nodes;
 
 /// Long, since the node reads the data written since its last snapshot before it answers.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3600);
-/// How often the node is asked at most, if files of the backup turn out to be damaged, there or in the folder.
+/// How often the node is asked at most, if files of the backup turn out to be damaged, there or in the directory.
 pub(super) const ATTEMPTS: usize = 3;
 /// Enough for an election. After it, the backup is taken without the ancestry of the cluster.
 const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(5);

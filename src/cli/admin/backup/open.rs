@@ -8,7 +8,7 @@ use futures::future::LocalBoxFuture;
 use quorate::model::Lineage;
 use quorate::node::BackupServer;
 use quorate::raft::{BackupState, Replay};
-use quorate_backup::{BackupError, ErrorKind, Location, Plan, Planner, Target, TemporaryFolder};
+use quorate_backup::{BackupError, ErrorKind, Location, Plan, Planner, Target, TemporaryDirectory};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::{note, progress};
 use quorate_cli_common::past::{BackupChoice, ServedBackup};
@@ -23,7 +23,7 @@ pub struct OpenBackup {
     pub server: BackupServer,
     /// The cluster that it is of.
     pub lineage: Lineage,
-    files: TemporaryFolder,
+    files: TemporaryDirectory,
     /// Keeps others from removing the backup.
     _source: Arc<Source>,
 }
@@ -38,7 +38,7 @@ impl fmt::Debug for OpenBackup {
 struct Loaded {
     plan: Plan,
     state: BackupState,
-    files: TemporaryFolder,
+    files: TemporaryDirectory,
 }
 
 fn unreadable(plan: &Plan, error: impl fmt::Display) -> BackupError {
@@ -48,7 +48,7 @@ fn unreadable(plan: &Plan, error: impl fmt::Display) -> BackupError {
 
 /// Loads a backup without a log, to be read only.
 async fn load_files(source: &Source, plan: Plan) -> Result<Loaded, BackupError> {
-    let files = source.location.temporary_folder()?;
+    let files = source.location.temporary_directory()?;
     let bar = progress(Some(plan.full.bytes()));
     source.location.show(&plan.full, &source.keys, files.path(), &|bytes| bar.inc(bytes)).await?;
     bar.finish_and_clear();
@@ -62,11 +62,11 @@ async fn load(source: &Source, target: Target<'_>, copied: Option<&StoreRef>) ->
         return load_files(source, Planner::new(&source.listing).plan(target)?).await;
     }
     let begin = || {
-        let files = source.location.temporary_folder()?;
+        let files = source.location.temporary_directory()?;
         let full = files.path().join("full");
         std::fs::create_dir(&full).map(|()| (files, full)).map_err(plain)
     };
-    let open = |files: &TemporaryFolder, expected| {
+    let open = |files: &TemporaryDirectory, expected| {
         let mut state =
             Replay::open(&files.path().join("full"), files.path(), expected).map_err(|error| unopened(&error))?;
         if let (Target::Latest | Target::BackupWithLog(_), Some(StoreRef::Ulid(store))) = (target, copied) {
@@ -80,8 +80,8 @@ async fn load(source: &Source, target: Target<'_>, copied: Option<&StoreRef>) ->
 }
 
 impl OpenBackup {
-    /// Opens a state at `address`, and says where it comes from: from a full backup and the log, or else from the history in the
-    /// first backup after it. If a store is to be `copied`, that state of it is the newest one.
+    /// Opens a state at `address`, and says where it comes from: from a full backup and the log, or else from the history in
+    /// the first backup after it. If a store is to be `copied`, that state of it is the newest one.
     pub async fn open(
         address: &Path,
         key_file: Option<&Path>,
@@ -96,8 +96,14 @@ impl OpenBackup {
             }
             Err(error) if error.kind == ErrorKind::NotCovered => {
                 let Some(later) = Planner::new(&source.listing).first_after(target).map_err(failure)? else {
-                    return Err(Failure::new(format!("{} holds no backup from after that state", source.listing.location))
-                        .hint("`quorate backup list` shows the times that it has; for a later one, ask the cluster, without --backup, or make a backup now"));
+                    return Err(Failure::new(format!(
+                        "{} holds no backup from after that state",
+                        source.listing.location
+                    ))
+                    .hint(
+                        "`quorate backup list` shows the times that it has; for a later one, ask the cluster, without \
+                            --backup, or make a backup now",
+                    ));
                 };
                 let loaded = load_files(&source, Plan::of(later)).await.map_err(failure)?;
                 Self::serve(source, loaded, false, target, copied).await

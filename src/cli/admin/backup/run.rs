@@ -52,7 +52,9 @@ fn parse_period(text: &str) -> Result<Duration, &'static str> {
 /// The address of a backup location, the same from whichever directory it is named.
 fn parse_location(given: &Path) -> Result<Address, Failure> {
     Ok(match Address::parse(given).map_err(failure)? {
-        Address::Folder(path) => Address::Folder(std::path::absolute(&path).unwrap_or(path).components().collect()),
+        Address::Directory(path) => {
+            Address::Directory(std::path::absolute(&path).unwrap_or(path).components().collect())
+        }
         bucket @ Address::Bucket(_) => bucket,
     })
 }

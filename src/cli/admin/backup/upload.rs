@@ -1,11 +1,11 @@
-//! Creates a backup in an archive. Each file goes on to it while it arrives, and is also kept in a temporary folder until its
-//! hash and its blocks are verified: once it is encrypted, this process cannot read it any more.
+//! Creates a backup in an archive. Each file goes on to it while it arrives, and is also kept in a temporary directory until
+//! its hash and its blocks are verified: once it is encrypted, this process cannot read it any more.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use quorate_backup::{Address, Archive, BackupWriter, IncomingFile, Manifest, Planner, PublicKeys, TemporaryFolder};
+use quorate_backup::{Address, Archive, BackupWriter, IncomingFile, Manifest, Planner, PublicKeys, TemporaryDirectory};
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::interrupt::Interrupt;
@@ -51,7 +51,7 @@ async fn send_files(
     fetched: &mut BackupProgress,
 ) -> Result<(), Failure> {
     let cluster = connection.open(TIMEOUT)?;
-    let temporary = TemporaryFolder::create().map_err(failure)?;
+    let temporary = TemporaryDirectory::create().map_err(failure)?;
     let archive = Archive::open_or_create(address).await.map_err(failure)?;
     let before = Before::ask(connection, archive.listing().await.map_err(failure)?).await?;
     let Before { listing, overview } = &before;

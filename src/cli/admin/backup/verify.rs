@@ -80,7 +80,7 @@ pub(super) async fn run(args: &VerifyArgs) -> Result<Exit, Failure> {
 
 /// Restores into a temporary directory. That compares the hash chain of each state with the one that the cluster had.
 async fn restore(source: &Source, args: &VerifyArgs) -> Result<Exit, Failure> {
-    let temporary = source.location.temporary_folder().map_err(failure)?;
+    let temporary = source.location.temporary_directory().map_err(failure)?;
     let target = args.at.as_deref().map_or(Target::Latest, Target::BackupWithLog);
     let (plan, Replayed { state, holder, .. }) = source.restore_node(target, &temporary.path().join("node")).await?;
     let (name, index, until) = (&plan.full.name, state.position().index, time_text(plan.until_ms));
@@ -153,35 +153,35 @@ async fn verify(source: &Source, manifest: &Manifest, known: &mut BTreeSet<Diges
         bar.finish_and_clear();
         return Ok(Finding::Hashes(manifest.state.index));
     }
-    let temporary = location.temporary_folder().map_err(failure)?;
-    let folder = temporary.path();
+    let temporary = location.temporary_directory().map_err(failure)?;
+    let directory = temporary.path();
     if let Location::Repository(repository) = location {
         for file in &manifest.files {
             if !known.contains(&file.clear.blake3) {
                 repository.check(file).map_err(failure)?;
-                check_blocks(&repository.object(&file.clear.blake3), file, folder)?;
+                check_blocks(&repository.object(&file.clear.blake3), file, directory)?;
                 known.insert(file.clear.blake3);
             }
             bar.inc(file.clear.bytes);
         }
     }
-    location.show(manifest, keys, folder, &|bytes| bar.inc(bytes)).await.map_err(failure)?;
+    location.show(manifest, keys, directory, &|bytes| bar.inc(bytes)).await.map_err(failure)?;
     if let Location::Archive(_) = location {
-        manifest.files.iter().try_for_each(|file| check_blocks(&folder.join(&file.name), file, folder))?;
+        manifest.files.iter().try_for_each(|file| check_blocks(&directory.join(&file.name), file, directory))?;
     }
     bar.finish_and_clear();
-    inspect(folder, manifest).map(Finding::Records)
+    inspect(directory, manifest).map(Finding::Records)
 }
 
 /// Reads all records of the files in `folder`, and compares their state with the manifest.
-fn inspect(folder: &Path, manifest: &Manifest) -> Result<Inspection, Failure> {
+fn inspect(directory: &Path, manifest: &Manifest) -> Result<Inspection, Failure> {
     let bar = progress(Some(1));
     bar.set_message("reading all records");
     let advance = |read, all| {
         bar.set_length(all);
         bar.set_position(read);
     };
-    let inspected = inspect_backup(folder, &advance).map_err(|error| Failure::new(error.to_string()));
+    let inspected = inspect_backup(directory, &advance).map_err(|error| Failure::new(error.to_string()));
     bar.finish_and_clear();
     let (found, inspection) = inspected?;
     if found != expected(manifest) || inspection.oldest.index() != manifest.state.oldest_index {

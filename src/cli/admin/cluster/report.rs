@@ -30,8 +30,8 @@ Whatever could not be collected is listed in missing.txt. Settings and metrics n
 
 /// Time limit for each call to a node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The folder that the archive unpacks to.
-const FOLDER: &str = "quorate-report";
+/// The directory that the archive unpacks to.
+const DIRECTORY: &str = "quorate-report";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -50,7 +50,7 @@ struct Report {
 
 pub(super) async fn run(connection: &ConnectionArgs, args: ReportArgs) -> Result<Exit, Failure> {
     let now = Timestamp::now();
-    let path = args.file.unwrap_or_else(|| format!("{FOLDER}-{}.tar.gz", now.strftime("%Y%m%dT%H%M%SZ")).into());
+    let path = args.file.unwrap_or_else(|| format!("{DIRECTORY}-{}.tar.gz", now.strftime("%Y%m%dT%H%M%SZ")).into());
     if path.symlink_metadata().is_ok() {
         return Err(Failure::new(format!("{} exists already", path.display())).hint("name a new file"));
     }
@@ -91,7 +91,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: ReportArgs) -> Result
     print_answer(connection.json, document, format_args!("wrote {}", path.display()))
 }
 
-/// The files of one node, in the folder `name`.
+/// The files of one node, in the directory `name`.
 async fn ask_node(name: String, node: Result<Connection, Failure>) -> Report {
     let node = match node {
         Ok(node) => node,
@@ -142,7 +142,7 @@ fn write_archive(path: &Path, files: &[(String, String)], now: Timestamp) -> io:
         header.set_size(text.len() as u64);
         header.set_mode(0o600);
         header.set_mtime(now.as_second().try_into().unwrap_or_default());
-        archive.append_data(&mut header, format!("{FOLDER}/{name}"), text.as_bytes())?;
+        archive.append_data(&mut header, format!("{DIRECTORY}/{name}"), text.as_bytes())?;
     }
     archive.into_inner()?.finish()?.commit(path, Durability::Content)
 }

@@ -38,12 +38,12 @@ enum FormationPlan {
 }
 
 /// Makes all nodes voters of one cluster, and returns the number of its leader.
-pub(super) async fn form(node_layouts: &[NodeLayout], key: &str, folder: &Path) -> Result<u16, Failure> {
+pub(super) async fn form(node_layouts: &[NodeLayout], key: &str, directory: &Path) -> Result<u16, Failure> {
     let mut node_status = Vec::new();
     for node_layout in node_layouts {
         node_status.push(status(node_layout, key).await?);
     }
-    let to_join = match plan(&node_status).map_err(|problem| start_over(&problem, folder))? {
+    let to_join = match plan(&node_status).map_err(|problem| start_over(&problem, directory))? {
         FormationPlan::Found => {
             init_cluster(&node_layouts[0], key).await?;
             (1..node_layouts.len()).collect()
@@ -52,7 +52,7 @@ pub(super) async fn form(node_layouts: &[NodeLayout], key: &str, folder: &Path) 
     };
     let settled: Vec<_> =
         (0..node_layouts.len()).filter(|at| !to_join.contains(at)).map(|at| &node_layouts[at]).collect();
-    let leader = wait_for_leader(&settled, key, folder).await?;
+    let leader = wait_for_leader(&settled, key, directory).await?;
     if let [only] = settled.as_slice() {
         finish_forming(only, key).await?;
     }
@@ -123,7 +123,7 @@ async fn finish_forming(node_layout: &NodeLayout, key: &str) -> Result<(), Failu
     Ok(())
 }
 
-/// Removes the old id of a node that lost its data, for example because its folder was deleted. The node can join only
+/// Removes the old id of a node that lost its data, for example because its directory was deleted. The node can join only
 /// as a new member, and only after the old id is removed.
 async fn remove_lost_member(settled: &NodeLayout, node_layout: &NodeLayout, key: &str) -> Result<(), Failure> {
     let peer = node_layout.peer.to_string();
@@ -160,7 +160,7 @@ async fn join(node_layout: &NodeLayout, peers: &[String], key: &str) -> Result<(
     .hint("start again to continue the join"))
 }
 
-async fn wait_for_leader(node_layouts: &[&NodeLayout], key: &str, folder: &Path) -> Result<u16, Failure> {
+async fn wait_for_leader(node_layouts: &[&NodeLayout], key: &str, directory: &Path) -> Result<u16, Failure> {
     let leader = poll(LEADER_TIMEOUT, || async {
         for node_layout in node_layouts {
             if status(node_layout, key).await?.state() == State::Leader {
@@ -171,14 +171,14 @@ async fn wait_for_leader(node_layouts: &[&NodeLayout], key: &str, folder: &Path)
     });
     match leader.await? {
         Some(leader) => Ok(leader),
-        None => Err(start_over("the nodes could not agree on a leader", folder)),
+        None => Err(start_over("the nodes could not agree on a leader", directory)),
     }
 }
 
-fn start_over(problem: &str, folder: &Path) -> Failure {
-    let folder = folder.display();
-    Failure::new(format!("{problem}; their logs are in {folder}"))
-        .hint(format!("if the data is not needed: quorate dev --fresh --dir {folder}"))
+fn start_over(problem: &str, directory: &Path) -> Failure {
+    let directory = directory.display();
+    Failure::new(format!("{problem}; their logs are in {directory}"))
+        .hint(format!("if the data is not needed: quorate dev --fresh --dir {directory}"))
 }
 
 /// Asks repeatedly until there is an answer; `None` if the time limit passes first.

@@ -1,6 +1,6 @@
-//! The folder of a local cluster: the addresses and files of each node, and the data of earlier starts.
+//! The directory of a local cluster: the addresses and files of each node, and the data of earlier starts.
 //!
-//! `dev.json` marks the folder as created by `quorate dev`, and records its ports. Members know each other by address,
+//! `dev.json` marks the directory as created by `quorate dev`, and records its ports. Members know each other by address,
 //! so the ports cannot change later.
 //! Before any node starts, all ports are checked.
 
@@ -63,7 +63,7 @@ pub(super) struct NodeLayout {
 }
 
 impl Layout {
-    pub(super) fn node_layouts(self, folder: &Path, fronts: OptionalServices) -> impl Iterator<Item = NodeLayout> {
+    pub(super) fn node_layouts(self, directory: &Path, fronts: OptionalServices) -> impl Iterator<Item = NodeLayout> {
         let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         (1..=self.nodes).map(move |number| NodeLayout {
             number,
@@ -71,12 +71,12 @@ impl Layout {
             peer: at(self.base_port + PEER_PORT_OFFSET + number - 1),
             gateway: fronts.gateway.then(|| at(self.base_port + GATEWAY_PORT_OFFSET + number - 1)),
             console: fronts.console.then(|| at(self.base_port + CONSOLE_PORT_OFFSET + number - 1)),
-            data: folder.join(format!("node-{number}")),
-            log: folder.join(format!("node-{number}.log")),
+            data: directory.join(format!("node-{number}")),
+            log: directory.join(format!("node-{number}.log")),
         })
     }
 
-    /// Chooses the layout from the user's flags and the folder's record.
+    /// Chooses the layout from the user's flags and the directory's record.
     fn choose(nodes: Option<u16>, base_port: Option<u16>, recorded: Option<Self>) -> Result<Self, String> {
         let Some(recorded) = recorded else {
             return Ok(Self {
@@ -102,8 +102,8 @@ impl Layout {
     }
 }
 
-/// A folder that is locked for this process.
-pub(super) struct Folder {
+/// A directory that is locked for this process.
+pub(super) struct Directory {
     path: PathBuf,
     layout: Layout,
     fronts: OptionalServices,
@@ -111,13 +111,13 @@ pub(super) struct Folder {
     _lock: File,
 }
 
-impl Folder {
-    /// Opens and locks the folder, and creates it if it does not exist. With `fresh`, ignores the recorded layout, but
-    /// still requires that `quorate dev` created the folder.
+impl Directory {
+    /// Opens and locks the directory, and creates it if it does not exist. With `fresh`, ignores the recorded layout, but
+    /// still requires that `quorate dev` created the directory.
     pub(super) fn open(path: &Path, nodes: Option<u16>, base_port: Option<u16>, fresh: bool) -> Result<Self, Failure> {
         let about = |problem: String| Failure::new(format!("{} {problem}", path.display()));
         let failed =
-            |error: io::Error| about(format!("cannot be used: {error}")).hint("choose another folder with --dir");
+            |error: io::Error| about(format!("cannot be used: {error}")).hint("choose another directory with --dir");
         fs::create_dir_all(path).map_err(failed)?;
         // Make the path absolute: it is passed to child processes and printed in messages.
         let path = std::path::absolute(path).map_err(failed)?;
@@ -126,7 +126,7 @@ impl Folder {
             && let Some(foreign) = foreign_entry(&path).map_err(failed)?
         {
             return Err(about(format!("contains files that `quorate dev` did not create ({foreign})"))
-                .hint("choose an empty or a new folder with --dir"));
+                .hint("choose an empty or a new directory with --dir"));
         }
         let lock = lock(&path).map_err(about)?;
         let layout = Layout::choose(nodes, base_port, recorded.filter(|_| !fresh)).map_err(about)?;
@@ -192,7 +192,7 @@ impl Folder {
         Ok(path)
     }
 
-    /// Records the layout of the folder, atomically.
+    /// Records the layout of the directory, atomically.
     pub(super) fn record(&self) -> Result<(), Failure> {
         let text = serde_json::to_vec(&self.layout).expect("two numbers are always JSON");
         let new = self.path.join(NEW_RECORD);
@@ -201,12 +201,12 @@ impl Folder {
     }
 }
 
-fn read_record(folder: &Path) -> Result<Option<Layout>, String> {
-    match fs::read(folder.join(RECORD)) {
+fn read_record(directory: &Path) -> Result<Option<Layout>, String> {
+    match fs::read(directory.join(RECORD)) {
         Ok(bytes) => match serde_json::from_slice(&bytes) {
             Ok(layout) => Ok(Some(layout)),
             Err(error) => Err(format!(
-                "has a {RECORD} that cannot be read ({error}); remove the folder to start over, or write \
+                "has a {RECORD} that cannot be read ({error}); remove the directory to start over, or write \
                  {{\"nodes\":3,\"base_port\":50051}} into it with its original values"
             )),
         },
@@ -221,9 +221,9 @@ fn is_of_a_node(name: &str) -> bool {
     number.is_some_and(|number| !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// Finds an entry that `quorate dev` did not create, in a folder without a record.
-fn foreign_entry(folder: &Path) -> io::Result<Option<String>> {
-    for entry in fs::read_dir(folder)? {
+/// Finds an entry that `quorate dev` did not create, in a directory without a record.
+fn foreign_entry(directory: &Path) -> io::Result<Option<String>> {
+    for entry in fs::read_dir(directory)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         if ![NEW_RECORD, LOCK].contains(&name.as_str()) {
             return Ok(Some(name));
@@ -232,8 +232,8 @@ fn foreign_entry(folder: &Path) -> io::Result<Option<String>> {
     Ok(None)
 }
 
-fn lock(folder: &Path) -> Result<File, String> {
-    let file = File::create(folder.join(LOCK)).map_err(|error| format!("cannot be written to: {error}"))?;
+fn lock(directory: &Path) -> Result<File, String> {
+    let file = File::create(directory.join(LOCK)).map_err(|error| format!("cannot be written to: {error}"))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
@@ -280,13 +280,14 @@ mod tests {
     use super::*;
 
     fn open(path: &Path, nodes: Option<u16>, base_port: Option<u16>) -> Result<Layout, String> {
-        let folder = Folder::open(path, nodes, base_port, false).map_err(|failure| failure.message().to_owned())?;
-        folder.record().unwrap();
-        Ok(folder.layout())
+        let directory =
+            Directory::open(path, nodes, base_port, false).map_err(|failure| failure.message().to_owned())?;
+        directory.record().unwrap();
+        Ok(directory.layout())
     }
 
     #[test]
-    fn a_folder_is_made_and_found_again_with_its_ports() {
+    fn a_directory_is_made_and_found_again_with_its_ports() {
         let temp = tempfile::tempdir().unwrap();
         let path = temp.path().join("a/b");
         let made = open(&path, None, Some(7000)).unwrap();
@@ -298,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_have_folders_and_ports_of_their_own() {
+    fn nodes_have_directories_and_ports_of_their_own() {
         let layout = Layout { nodes: 2, base_port: 7000 };
         let node_layouts = layout.node_layouts(Path::new("/d"), OptionalServices::default());
         let shown = node_layouts.map(|p| format!("{} {} {} {}", p.number, p.client, p.peer, p.data.display()));
@@ -313,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_of_something_else_is_left_alone() {
+    fn a_directory_of_something_else_is_left_alone() {
         let temp = tempfile::tempdir().unwrap();
         fs::write(temp.path().join("thesis.txt"), "").unwrap();
         assert!(open(temp.path(), None, None).unwrap_err().contains("thesis.txt"));
@@ -328,7 +329,8 @@ mod tests {
         for name in [LOADING, "node-1.log", "node-9.log", "node-x", "node-", "notes.txt"] {
             fs::write(temp.path().join(name), "").unwrap();
         }
-        let fresh = Folder::open(temp.path(), Some(3), Some(7001), true).map_err(|f| f.message().to_owned()).unwrap();
+        let fresh =
+            Directory::open(temp.path(), Some(3), Some(7001), true).map_err(|f| f.message().to_owned()).unwrap();
         assert_eq!(fresh.layout(), Layout { nodes: 3, base_port: 7001 }, "nothing binds it to the ports of before");
         assert!(fresh.clear().unwrap() && !fresh.clear().unwrap());
         let left = fs::read_dir(temp.path()).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -337,7 +339,7 @@ mod tests {
         assert_eq!(left, [RECORD, LOCK, "node-", "node-x", "notes.txt"]);
         let other = tempfile::tempdir().unwrap();
         fs::write(other.path().join("node-1"), "a host of mine").unwrap();
-        let refused = Folder::open(other.path(), None, None, true).map(drop).unwrap_err();
+        let refused = Directory::open(other.path(), None, None, true).map(drop).unwrap_err();
         assert!(refused.message().contains("did not create"), "{}", refused.message());
     }
 
@@ -353,13 +355,13 @@ mod tests {
     fn a_damaged_record_says_what_to_do() {
         let temp = tempfile::tempdir().unwrap();
         fs::write(temp.path().join(RECORD), "{\"nodes\":").unwrap();
-        assert!(open(temp.path(), None, None).unwrap_err().contains("remove the folder"));
+        assert!(open(temp.path(), None, None).unwrap_err().contains("remove the directory"));
     }
 
     #[test]
     fn two_at_once_are_refused() {
         let temp = tempfile::tempdir().unwrap();
-        let first = Folder::open(temp.path(), None, None, false).map_err(|f| f.message().to_owned()).unwrap();
+        let first = Directory::open(temp.path(), None, None, false).map_err(|f| f.message().to_owned()).unwrap();
         assert!(open(temp.path(), None, None).unwrap_err().contains("in use by another"));
         drop(first);
         open(temp.path(), None, None).unwrap();

@@ -11,7 +11,7 @@ mod quickstart;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 
-use layout::{Folder, OptionalServices};
+use layout::{Directory, OptionalServices};
 use process::{NodeExit, NodeProcess};
 use quorate::config::{OpenfgaOverrides, parse_key};
 use quorate_cli_common::failure::{Exit, Failure};
@@ -73,16 +73,16 @@ pub(super) async fn run(args: DevArgs) -> Result<Exit, Failure> {
     let mut stop = StopSignals::watch()?;
     let openfga = args.openfga.clone().validated().map_err(|error| Failure::usage(error.to_string()))?;
     let fronts = OptionalServices { gateway: args.gateway, console: args.console };
-    let folder = Folder::open(&args.dir, args.nodes, args.base_port, args.fresh)?.with_fronts(fronts);
-    layout::check_free(folder.node_layouts())?;
-    if args.fresh && folder.clear()? {
-        print_line(format_args!("Removed the data of an earlier start from {}", folder.path().display()))?;
+    let directory = Directory::open(&args.dir, args.nodes, args.base_port, args.fresh)?.with_fronts(fronts);
+    layout::check_free(directory.node_layouts())?;
+    if args.fresh && directory.clear()? {
+        print_line(format_args!("Removed the data of an earlier start from {}", directory.path().display()))?;
     }
-    folder.record()?;
+    directory.record()?;
 
-    let mut nodes = Nodes::start(&folder, &args.key, &openfga.to_flags())?;
+    let mut nodes = Nodes::start(&directory, &args.key, &openfga.to_flags())?;
     let outcome = tokio::select! {
-        ready = make_ready(&folder, &args, &mut nodes) => ready.map(|()| StartupResult::Ready),
+        ready = make_ready(&directory, &args, &mut nodes) => ready.map(|()| StartupResult::Ready),
         () = stop.recv() => Ok(StartupResult::Interrupted),
     };
     let outcome = match outcome {
@@ -100,17 +100,17 @@ enum StartupResult {
     Interrupted,
 }
 
-async fn make_ready(folder: &Folder, args: &DevArgs, nodes: &mut Nodes) -> Result<(), Failure> {
-    let layout = folder.layout();
+async fn make_ready(directory: &Directory, args: &DevArgs, nodes: &mut Nodes) -> Result<(), Failure> {
+    let layout = directory.layout();
     let nodes_here = counted(layout.nodes.into(), "node", "nodes");
-    print_line(format_args!("Starting {nodes_here}, with all data in {}", folder.path().display()))?;
+    print_line(format_args!("Starting {nodes_here}, with all data in {}", directory.path().display()))?;
     nodes.wait_until_they_listen().await?;
-    let node_layouts: Vec<_> = folder.node_layouts().collect();
+    let node_layouts: Vec<_> = directory.node_layouts().collect();
     let work = async {
-        let leader = formation::form(&node_layouts, &args.key, folder.path()).await?;
+        let leader = formation::form(&node_layouts, &args.key, directory.path()).await?;
         Ok::<_, Failure>((
             leader,
-            quickstart::walk(&node_layouts, &args.key, args.no_example, &folder.loading()).await?,
+            quickstart::walk(&node_layouts, &args.key, args.no_example, &directory.loading()).await?,
         ))
     };
     let (leader, example) = tokio::select! {
@@ -150,11 +150,11 @@ struct Nodes {
 }
 
 impl Nodes {
-    fn start(folder: &Folder, key: &str, flags: &[String]) -> Result<Self, Failure> {
-        let (sender, exits) = mpsc::channel(folder.layout().nodes.into());
-        let key_file = folder.write_key_file(key)?;
+    fn start(directory: &Directory, key: &str, flags: &[String]) -> Result<Self, Failure> {
+        let (sender, exits) = mpsc::channel(directory.layout().nodes.into());
+        let key_file = directory.write_key_file(key)?;
         let mut running = Vec::new();
-        for node_layout in folder.node_layouts() {
+        for node_layout in directory.node_layouts() {
             running.push(NodeProcess::start(node_layout, &key_file, flags, sender.clone())?);
         }
         Ok(Self { running, exits })

@@ -68,7 +68,7 @@ pub(super) async fn walk(
         return Ok(true);
     }
     Err(Failure::new("a check that was given the zookie of a write did not see the write; this must never happen")
-        .hint("please keep the folder and report it"))
+        .hint("please keep the directory and report it"))
 }
 
 /// Compares without white space: a server may return the schema in its own layout.

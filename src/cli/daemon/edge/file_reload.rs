@@ -135,13 +135,13 @@ impl ReloadedFiles {
         keys.chain(rules).chain(certificate).collect()
     }
 
-    /// Keeps in this folder when keys were last used, and the keys of issuers.
-    pub(super) fn keep_in(&self, folder: &Path) {
-        self.keys.iter().for_each(|keys| keys.ring.keep_in(folder));
-        self.rules.iter().for_each(|rules| rules.keep_keys_in(folder));
+    /// Keeps in this directory when keys were last used, and the keys of issuers.
+    pub(super) fn keep_in(&self, directory: &Path) {
+        self.keys.iter().for_each(|keys| keys.ring.keep_in(directory));
+        self.rules.iter().for_each(|rules| rules.keep_keys_in(directory));
     }
 
-    /// Saves when the keys were last used, if the edge has a folder.
+    /// Saves when the keys were last used, if the edge has a directory.
     pub(super) fn save_key_uses(&self) {
         self.keys.iter().for_each(|keys| keys.ring.save_uses());
     }
@@ -198,8 +198,8 @@ mod tests {
 
     #[test]
     fn what_the_rules_ask_beyond_the_queries_is_known() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("rules.toml");
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join("rules.toml");
         let text = r#"
 subject = "user:ann"
 [[rule]]
@@ -220,8 +220,8 @@ permission = "view"
 
     #[test]
     fn a_key_is_good_for_its_scopes_and_its_store() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("keys.toml");
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join("keys.toml");
         let store = |name: &str| name.parse::<StoreRef>().expect("valid");
         let add = |name: &str, scopes: &[Scope], stores: Option<Vec<StoreRef>>| {
             let (key, entry) = KeyEntry::generate(name, scopes);
@@ -239,6 +239,6 @@ permission = "view"
             assert_eq!([&reader, &edge, &bound].map(|key| keys.edges(key).is_ok()), [false, true, expected], "{own:?}");
             assert_eq!(keys.edges("made up").map_err(|error| error.code), Err(ErrorCode::Unauthenticated));
         }
-        assert!(EdgeKeys::load(&folder.path().join("absent"), None).is_err());
+        assert!(EdgeKeys::load(&directory.path().join("absent"), None).is_err());
     }
 }

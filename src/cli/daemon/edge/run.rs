@@ -81,8 +81,9 @@ struct EdgeSettings {
     #[arg(long, env = "QUORATE_EDGE_ADVERTISE", value_name = "URL")]
     advertise: Option<String>,
     /// Directory for a copy of the edge's data, for a faster restart; each edge needs its own
-    #[arg(long, env = "QUORATE_EDGE_FOLDER", value_name = "FOLDER")]
-    folder: Option<PathBuf>,
+    #[arg(long, alias = "folder", env = "QUORATE_EDGE_FOLDER", value_name = "DIR")]
+    #[serde(alias = "folder")]
+    data_dir: Option<PathBuf>,
     /// Rules for gateways: which permission each request to the application needs
     #[arg(long, env = "QUORATE_EDGE_RULES", value_name = "FILE")]
     rules: Option<PathBuf>,
@@ -213,7 +214,7 @@ impl EdgeSettings {
             name: self.name.or(file.name),
             listen: self.listen.or(file.listen),
             advertise: self.advertise.or(file.advertise),
-            folder: self.folder.or(file.folder),
+            data_dir: self.data_dir.or(file.data_dir),
             rules: self.rules.or(file.rules),
             origin: self.origin.or(file.origin),
             gateway_verifies: self.gateway_verifies || file.gateway_verifies,
@@ -308,7 +309,7 @@ impl EdgeSettings {
         };
         let every = time("compare-all-every", self.compare_all_every.as_deref())?;
         Ok(Settings {
-            folder: self.folder,
+            directory: self.directory,
             forwards: !self.local_only,
             compare_one_in: self.compare_one_in.unwrap_or(defaults.compare_one_in),
             compare_all_every: every.unwrap_or(defaults.compare_all_every),
@@ -363,7 +364,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
     let own = args.own.over(file);
     let questions = own.questions()?;
     let files = own.files(&questions, connection)?;
-    own.folder.iter().for_each(|folder| files.keep_in(folder));
+    own.directory.iter().for_each(|directory| files.keep_in(directory));
     let front = own.front(&files)?;
     if own.rules.is_none() && (own.origin.is_some() || own.gateway_verifies) {
         note("gateways are not served: --origin and --gateway-verifies have no effect without --rules");
@@ -386,7 +387,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
     let (nodes, authorization) = connection.endpoints()?;
     let endpoints = ClusterEndpoints { nodes, authorization, store: connection.store_metadata() };
     let audit = own.audit_log()?;
-    let folder = own.folder.clone();
+    let directory = own.directory.clone();
     let settings = Settings { audit: audit.clone(), ..own.settings(questions, endpoints)? };
     let edge = connect(settings).map_err(|error| Failure::new(error.message))?;
     let stop = CancellationToken::new();
@@ -401,7 +402,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
         print_line(format_args!("listening {address}"))?
     }
     if let Some(audit) = &audit {
-        audit.start(folder.as_deref());
+        audit.start(directory.as_deref());
         audit.write_credentials(files.credentials());
     }
     let ready = edge.clone();
@@ -454,8 +455,8 @@ mod tests {
 
     #[test]
     fn flags_come_before_the_file_and_a_wrong_key_is_named() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("edge.toml");
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join("edge.toml");
         let text = "question = [\"document#view\"]\nname = \"file\"\nlisten = \"127.0.0.1:7\"\nlocal_only = true\n";
         // `alone` is the earlier name of `local_only`.
         for text in [text, &text.replace("local_only", "alone")] {
@@ -480,8 +481,8 @@ mod tests {
 
     #[test]
     fn what_is_wrong_with_a_file_is_said_by_line_and_without_its_values() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("edge.toml");
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join("edge.toml");
         for (text, expected) in [
             ("client_key = \"s3cret\"", "line 2: this value must be"),
             ("client_key = [\"s3cret]", "line 2: "),

@@ -94,8 +94,8 @@ mod tests {
 
     #[test]
     fn ids_are_found_by_the_next_run_and_belong_to_one_server() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("ids.json");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("ids.json");
         let mut ids = IdMap::open(&path, "a:1").expect("nothing is there");
         assert_eq!(ids.copy_of("S"), None);
         let copied = CopiedStore { id: "T".to_owned(), models: BTreeMap::from([("M".to_owned(), "N".to_owned())]) };

@@ -1,4 +1,4 @@
-//! Finds the files in a folder that can be validated by themselves.
+//! Finds the files in a directory that can be validated by themselves.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,11 +8,11 @@ use quorate_cli_common::text_file::{self, Disk};
 use quorate_validation::text_format::file_kind::VALIDATION_NAMES;
 use quorate_validation::{FILE_BYTES, OpenfgaFileKind, ValidationProblem, openfga_kind, with_imports};
 
-/// The maximum number of entries in a folder, and the maximum depth of folders.
+/// The maximum number of entries in a directory, and the maximum depth of directories.
 const MAX_ENTRIES: usize = 100_000;
 const MAX_DEPTH: usize = 64;
 
-/// Returns `path`, or, for a folder, all files below it that should be validated, in order.
+/// Returns `path`, or, for a directory, all files below it that should be validated, in order.
 pub(super) fn files(path: &Path) -> Result<Vec<PathBuf>, ValidationProblem> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
@@ -33,7 +33,7 @@ pub(super) fn files(path: &Path) -> Result<Vec<PathBuf>, ValidationProblem> {
     });
     found.retain(|file| !imported.contains(file));
     if found.is_empty() {
-        return Err(ValidationProblem::whole("there are no validation files and no schemas in this folder"));
+        return Err(ValidationProblem::whole("there are no validation files and no schemas in this directory"));
     }
     Ok(found)
 }
@@ -42,12 +42,12 @@ fn ending(path: &Path) -> String {
     path.extension().map(|ending| ending.to_string_lossy().to_ascii_lowercase()).unwrap_or_default()
 }
 
-/// Finds all files with a suitable name. Skips hidden ones, and links to folders.
-fn walk(folder: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), ValidationProblem> {
+/// Finds all files with a suitable name. Skips hidden ones, and links to directories.
+fn walk(directory: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), ValidationProblem> {
     let unreadable = |error: std::io::Error| {
-        ValidationProblem::whole(format!("it cannot be read: {error}")).with_file(folder.to_owned())
+        ValidationProblem::whole(format!("it cannot be read: {error}")).with_file(directory.to_owned())
     };
-    let entries = fs::read_dir(folder).and_then(|entries| entries.take(MAX_ENTRIES).collect::<Result<Vec<_>, _>>());
+    let entries = fs::read_dir(directory).and_then(|entries| entries.take(MAX_ENTRIES).collect::<Result<Vec<_>, _>>());
     let mut entries = entries.map_err(unreadable)?;
     entries.sort_by_key(fs::DirEntry::file_name);
     for entry in entries {
@@ -71,7 +71,7 @@ fn has_validatable_name(path: &Path) -> bool {
     ["yaml", "yml", "zed", "fga"].contains(&ending(path).as_str()) || path.ends_with("fga.mod")
 }
 
-/// Whether a line begins with a top-level name of a validation file: the folder may contain other YAML files. An
+/// Whether a line begins with a top-level name of a validation file: the directory may contain other YAML files. An
 /// unreadable file counts too, so that the error is reported later.
 fn is_validation_file(file: &Path) -> bool {
     let names = |line: &str| line.split_once(':').is_some_and(|(name, _)| VALIDATION_NAMES.contains(&name.trim_end()));
@@ -93,10 +93,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_stands_for_what_can_be_validated_below_it() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn a_directory_stands_for_what_can_be_validated_below_it() {
+        let directory = tempfile::tempdir().expect("a directory");
         let write = |name: &str, text: &str| {
-            let path = folder.path().join(name);
+            let path = directory.path().join(name);
             fs::create_dir_all(path.parent().expect("below")).expect("writable");
             fs::write(path, text).expect("writable");
         };
@@ -116,10 +116,10 @@ mod tests {
         write("fga/store.fga.yaml", "model_file: fga.mod");
         let names = |path: &Path| -> Vec<String> {
             let found = files(path).expect("some").into_iter();
-            found.map(|file| file.strip_prefix(folder.path()).expect("below").display().to_string()).collect()
+            found.map(|file| file.strip_prefix(directory.path()).expect("below").display().to_string()).collect()
         };
         assert_eq!(
-            names(folder.path()),
+            names(directory.path()),
             [
                 "b/tests.yaml",
                 "b/typing.yml",
@@ -130,7 +130,7 @@ mod tests {
                 "root.zed"
             ]
         );
-        assert_eq!(names(&folder.path().join("parts/user.zed")), ["parts/user.zed"]);
-        assert!(files(&folder.path().join("empty")).expect_err("nothing").message.contains("no validation files"));
+        assert_eq!(names(&directory.path().join("parts/user.zed")), ["parts/user.zed"]);
+        assert!(files(&directory.path().join("empty")).expect_err("nothing").message.contains("no validation files"));
     }
 }

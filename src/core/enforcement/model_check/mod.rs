@@ -32,7 +32,7 @@ enum Hazard {
     LaggingNode,
     /// A point stops, and leaves if it may.
     Stop,
-    /// The last point starts later, in the folder of the first or in a copy of it.
+    /// The last point starts later, in the directory of the first or in a copy of it.
     Successor,
     /// A node confirms entries for a point, which may not hold what was revoked.
     PartialScope,
@@ -69,7 +69,7 @@ const CHECKS: Scenario = Scenario {
 const SCOPE: Scenario =
     Scenario { upstreams: &[&[Cluster]], elections: 1, hazards: &[Hazard::PartialScope, Hazard::SlowChecks] };
 const CEILING: Scenario = Scenario { upstreams: &[&[Cluster]], elections: 1, hazards: &[Hazard::Unawaited] };
-const FOLDERS: Scenario =
+const DIRECTORIES: Scenario =
     Scenario { upstreams: &[&[Cluster], &[Cluster]], elections: 1, hazards: &[Hazard::Successor] };
 /// A relay, and a point that moves between it and the cluster.
 const RELAY: Scenario =
@@ -139,7 +139,7 @@ fn counterexample(scenario: Scenario, dropped: Option<Mutant>) -> Option<Vec<Ste
 
 #[test]
 fn no_point_of_a_node_allows_what_was_revoked() {
-    for scenario in [LEADERS, CHECKS, SCOPE, CEILING, FOLDERS] {
+    for scenario in [LEADERS, CHECKS, SCOPE, CEILING, DIRECTORIES] {
         assert_eq!(counterexample(scenario, None), None, "{scenario:?}");
     }
 }
@@ -188,7 +188,7 @@ fn each_rule_that_is_dropped_has_a_counterexample() {
         | Mutant::SilentPointIgnored => CHECKS,
         Mutant::PointSpokenForEarly | Mutant::PointAsksWhoIsBehind => SCOPE,
         Mutant::EdgeWithoutCeiling => CEILING,
-        Mutant::LeaseBeforeStart | Mutant::SuccessorFromACopy => FOLDERS,
+        Mutant::LeaseBeforeStart | Mutant::SuccessorFromACopy => DIRECTORIES,
         Mutant::RelayConfirmsAlone | Mutant::LeaseOutlastsRelay | Mutant::LeasesEndWithRelay => RELAY,
         Mutant::RelayForgetsFollowers => moving_relay(0, &[Hazard::FirstStaysFenced]),
         other => panic!("{other:?} has no scenario"),

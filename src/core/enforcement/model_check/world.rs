@@ -64,9 +64,9 @@ pub(super) enum Step {
     BeginCheck(usize),
     EndCheck(usize),
     Stop(usize),
-    /// The point starts in the folder of the first one, which has ended.
+    /// The point starts in the directory of the first one, which has ended.
     Restart(usize),
-    /// The point starts in a copy of that folder.
+    /// The point starts in a copy of that directory.
     StartCopy(usize),
 }
 
@@ -87,7 +87,7 @@ struct Point {
     registered_at: Option<u64>,
     /// The length of a lease that is on its way to it.
     grant: Option<Duration>,
-    /// Until it has registered in the folder of the first point: whether that is no copy.
+    /// Until it has registered in the directory of the first point: whether that is no copy.
     holds_first_lock: Option<bool>,
     /// What its node knows of it.
     delivery: DeliveryState,

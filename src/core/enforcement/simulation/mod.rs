@@ -185,7 +185,7 @@ fn no_point_answers_from_before_an_enforced_write() {
 #[test]
 fn without_any_one_of_the_rules_one_does() {
     let is_missed = |rule: &Mutant| rule.during(|| (0..400).any(|seed| run(seed).stale > 0));
-    // Here no relay moves, no folder is copied, and only awaited writes count. `model_check` has all rules.
+    // Here no relay moves, no directory is copied, and only awaited writes count. `model_check` has all rules.
     let elsewhere = [Mutant::RelayForgetsFollowers, Mutant::SuccessorFromACopy, Mutant::EdgeWithoutCeiling];
     let rules = Mutant::BARRIER.iter().copied().filter(|rule| !elsewhere.contains(rule));
     let others: Vec<Mutant> = rules.filter(|rule| !is_missed(rule)).collect();

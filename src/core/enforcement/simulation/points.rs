@@ -68,11 +68,11 @@ impl World {
     /// Starts a point's process, with what its disk has.
     pub(super) fn start(&mut self, point: usize) {
         let who = ProcessId { point, instance: self.number() };
-        // Only a process with a folder of its own knows the one before it.
+        // Only a process with a directory of its own knows the one before it.
         let now = self.clock_of_point(point);
-        let has_folder = self.dice.one_in(2);
+        let has_directory = self.dice.one_in(2);
         let process = &mut self.processes[point];
-        process.after = Some(process.instance).filter(|_| has_folder && process.relay.is_alone(now));
+        process.after = Some(process.instance).filter(|_| has_directory && process.relay.is_alone(now));
         process.checks.clear();
         (process.point, process.relay) = (EnforcementPoint::new(), Relay::default());
         process.point.advance(process.index);

@@ -1,7 +1,7 @@
 //! Imports: joins several files to one schema text. A callback loads the files, so that nothing here reads a disk. Only
 //! the text of a path is checked here; the callback must check what the path leads to.
 //!
-//! As in SpiceDB, a path is relative to the file that names it and stays below its folder. A file that is imported
+//! As in SpiceDB, a path is relative to the file that names it and stays below its directory. A file that is imported
 //! several times counts once. Imported text stands before the text that imports it.
 
 use std::collections::BTreeSet;
@@ -40,7 +40,7 @@ impl Imported {
 
 /// Loads `root` and its imports, and joins them to one text. A root without imports stays as it is.
 ///
-/// `load` receives normalized paths, relative to the folder of the root. Its error is a message for a person.
+/// `load` receives normalized paths, relative to the directory of the root. Its error is a message for a person.
 pub fn compile_imports(
     root: &str,
     load: &mut dyn FnMut(&str) -> Result<String, String>,
@@ -193,18 +193,20 @@ impl Merger<'_> {
     }
 }
 
-/// The path of `target`, relative to the folder of the root. `from` is the file that imports it.
+/// The path of `target`, relative to the directory of the root. `from` is the file that imports it.
 fn resolve(from: &str, target: &str) -> Result<String, String> {
     if target.is_empty() || target.starts_with('/') || target.contains(['\\', '\0', ':']) {
-        return Err(format!("import path `{target}` is not allowed: use a path below the folder of this file"));
+        return Err(format!("import path `{target}` is not allowed: use a path below the directory of this file"));
     }
-    let folder = from.rsplit_once('/').map_or("", |(folder, _)| folder);
-    let mut parts: Vec<&str> = folder.split('/').filter(|part| !part.is_empty()).collect();
+    let directory = from.rsplit_once('/').map_or("", |(directory, _)| directory);
+    let mut parts: Vec<&str> = directory.split('/').filter(|part| !part.is_empty()).collect();
     for part in target.split('/') {
         match part {
             "" | "." => {}
             ".." => {
-                return Err(format!("import path `{target}` is not allowed: it must not leave the folder with `..`"));
+                return Err(format!(
+                    "import path `{target}` is not allowed: it must not leave the directory with `..`"
+                ));
             }
             part => parts.push(part),
         }

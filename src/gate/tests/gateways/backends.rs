@@ -87,16 +87,16 @@ impl Backends {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let application = listener.local_addr().expect("it has one");
         tokio::spawn(async move { axum::serve(listener, Router::new().fallback(serve)).await });
-        let folder = TempDir::new().expect("a folder");
+        let directory = TempDir::new().expect("a directory");
         let signer = Signer::generate();
-        let file = folder.path().join("rules.toml");
+        let file = directory.path().join("rules.toml");
         std::fs::write(&file, documented("rules.toml")).expect("writable");
-        std::fs::write(folder.path().join("jwks.json"), signer.keys()).expect("writable");
+        std::fs::write(directory.path().join("jwks.json"), signer.keys()).expect("writable");
         let rules = Arc::new(ReloadableRules::load(&file, Trust::Verify).expect("valid"));
         let gate =
             Arc::new(Gate::with_reloadable_rules(FixedDecider::allowing(&ALLOWED), rules, Duration::from_millis(200)));
         let (decider, deciding) = begin_deciding(kind, Arc::clone(&gate));
-        Self { application, decider, signer, gate, deciding: Mutex::new(Some(deciding)), served, _rules: folder }
+        Self { application, decider, signer, gate, deciding: Mutex::new(Some(deciding)), served, _rules: directory }
     }
 
     /// Replaces the decider by a listener that accepts queries, and answers none while it lives.

@@ -14,7 +14,7 @@ use super::backends::Backends;
 
 /// The longest time for a gateway to start, or to respond.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
-/// The folder of the published configurations.
+/// The directory of the published configurations.
 pub(super) const DOCUMENTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/examples/gateways");
 
 /// The text of a published file.
@@ -36,23 +36,23 @@ impl Kind {
         let text = aimed(&documented(self.files()[0]));
         let file = |name: &str, text: &str| {
             let path = home.join(name);
-            fs::write(&path, text).expect("the folder is writable");
+            fs::write(&path, text).expect("the directory is writable");
             path.display().to_string()
         };
-        let folder = home.display().to_string();
+        let directory = home.display().to_string();
         match self {
             Self::Nginx => {
                 let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
-                    .map(|name| format!("{name}_temp_path {folder}/{name};"));
+                    .map(|name| format!("{name}_temp_path {directory}/{name};"));
                 let http = format!("access_log off; {}\n{text}", paths.concat());
                 // A single process, so that killing it leaves none behind.
-                let alone = format!("daemon off; master_process off; pid {folder}/pid; error_log stderr;");
+                let alone = format!("daemon off; master_process off; pid {directory}/pid; error_log stderr;");
                 let whole = format!("{alone} events {{}}\nhttp {{ {http} }}");
                 vec![
                     "-e".to_owned(),
                     "stderr".to_owned(),
                     "-p".to_owned(),
-                    folder,
+                    directory,
                     "-c".to_owned(),
                     file("nginx.conf", &whole),
                 ]
@@ -71,17 +71,18 @@ impl Kind {
             }
             Self::Haproxy => {
                 file("haproxy.lua", &aimed(&documented("haproxy.lua")));
-                let config = file("haproxy.cfg", &text.replace("/etc/haproxy", &folder));
+                let config = file("haproxy.cfg", &text.replace("/etc/haproxy", &directory));
                 ["-db", "-f", &config].map(str::to_owned).to_vec()
             }
             Self::Httpd => {
                 file("httpd.lua", &aimed(&documented("httpd.lua")));
                 let modules = ["mpm_event", "authz_core", "lua", "proxy", "proxy_http"]
                     .map(|name| format!("LoadModule {name}_module ${{HTTPD_MODULES}}/mod_{name}.so\n"));
-                let files = format!("ServerName gate\nPidFile {folder}/pid\nErrorLog {folder}/log\nMutex posixsem\n");
-                let whole = format!("{files}{}{}", modules.concat(), text.replace("/etc/apache2", &folder));
+                let files =
+                    format!("ServerName gate\nPidFile {directory}/pid\nErrorLog {directory}/log\nMutex posixsem\n");
+                let whole = format!("{files}{}{}", modules.concat(), text.replace("/etc/apache2", &directory));
                 // A single process, so that killing it leaves none behind.
-                ["-X", "-d", &folder, "-f", &file("httpd.conf", &whole)].map(str::to_owned).to_vec()
+                ["-X", "-d", &directory, "-f", &file("httpd.conf", &whole)].map(str::to_owned).to_vec()
             }
         }
     }
@@ -95,7 +96,7 @@ pub(super) struct Gateway {
 
 impl Gateway {
     pub(super) async fn start(kind: Kind, program: &Path, sites: &Backends) -> Self {
-        let home = TempDir::new().expect("a folder");
+        let home = TempDir::new().expect("a directory");
         let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
         let address = free.expect("a free port");
         let mut command = Command::new(program);
@@ -189,8 +190,8 @@ impl Kind {
             Self::Httpd => "httpd-lua",
         };
         let path = std::env::var_os("PATH").unwrap_or_default();
-        let folders = std::env::var_os("QUORATE_GATEWAYS").map(PathBuf::from).into_iter();
-        let folders = folders.chain(std::env::split_paths(&path)).chain([PathBuf::from("/usr/sbin")]);
-        folders.map(|folder| folder.join(name)).find(|program| program.is_file())
+        let directories = std::env::var_os("QUORATE_GATEWAYS").map(PathBuf::from).into_iter();
+        let directories = directories.chain(std::env::split_paths(&path)).chain([PathBuf::from("/usr/sbin")]);
+        directories.map(|directory| directory.join(name)).find(|program| program.is_file())
     }
 }

@@ -25,7 +25,7 @@ pub(super) const STORE: StoreId = StoreId::DEFAULT;
 /// A case: a name for the report, and what it does with an empty store.
 type Case<S> = (&'static str, fn(&S));
 
-/// Runs every case on a store of its own. `make` also returns what must outlive the store, such as its folder.
+/// Runs every case on a store of its own. `make` also returns what must outlive the store, such as its directory.
 pub(super) fn conforms<S: StateStore, G>(make: impl Fn() -> (S, G)) {
     let cases: &[Case<S>] = &[
         ("an empty store answers", views::empty_store),

@@ -19,10 +19,10 @@ use super::options::StoreOptions;
 
 const CHECKPOINT: &str = "checkpoint";
 
-/// A checkpoint's folder, and the list of its files.
+/// A checkpoint's directory, and the list of its files.
 type EarlierCheckpoint<'a> = Option<(&'a Path, &'a [FileEntry])>;
 
-/// Writes a checkpoint of `db` to the folder `into`, which must not exist. The folder is complete and durable when it
+/// Writes a checkpoint of `db` to the directory `into`, which must not exist. The directory is complete and durable when it
 /// appears.
 pub(super) fn create(
     db: &Database,
@@ -31,15 +31,15 @@ pub(super) fn create(
     into: &Path,
 ) -> Result<CheckpointInfo, StoreError> {
     if into.exists() {
-        return Err(StoreError::Engine(format!("{} exists: a checkpoint needs a new folder", into.display())));
+        return Err(StoreError::Engine(format!("{} exists: a checkpoint needs a new directory", into.display())));
     }
     let building = building_path(into)?;
-    durable_files::remove_folder(&building)?;
+    durable_files::remove_directory(&building)?;
     let made = build(db, store, earlier, &building, into);
     if made.is_err() {
         // An unfinished checkpoint wastes disk space, which may be short. If its removal fails now, the next start
         // removes it.
-        let _ = durable_files::remove_folder(&building);
+        let _ = durable_files::remove_directory(&building);
     }
     made
 }
@@ -76,7 +76,7 @@ fn build(
         hashed += entry.bytes;
         entries.push(entry);
     }
-    durable_files::sync_folder(building)?;
+    durable_files::sync_directory(building)?;
     durable_files::rename(building, into)?;
     Ok(CheckpointInfo { revision: retained.applied, oldest: retained.oldest, applied, files: entries, hashed })
 }
@@ -106,7 +106,7 @@ impl<'a> EarlierTables<'a> {
     }
 }
 
-/// Reads a single record of the checkpoint in `from`, without changing the folder.
+/// Reads a single record of the checkpoint in `from`, without changing the directory.
 pub(super) fn peek(store: &StoreOptions, from: &Path, record: MetaRecord) -> Result<Option<Vec<u8>>, StoreError> {
     let found = {
         let checkpoint = open_meta(from, store)?;
@@ -118,17 +118,17 @@ pub(super) fn peek(store: &StoreOptions, from: &Path, record: MetaRecord) -> Res
 
 fn building_path(into: &Path) -> Result<PathBuf, StoreError> {
     let mut name = into.file_name().map(ToOwned::to_owned).ok_or_else(|| {
-        StoreError::Engine(format!("{} is not a valid name for a checkpoint: use a separate folder", into.display()))
+        StoreError::Engine(format!("{} is not a valid name for a checkpoint: use a separate directory", into.display()))
     })?;
     name.push(".building");
     Ok(into.with_file_name(name))
 }
 
 /// Removes the engine's log for humans. Opening a database writes it, even read-only; it is no part of the state.
-fn remove_diagnostics(folder: &Path) -> Result<(), StoreError> {
-    for name in durable_files::names(folder)? {
+fn remove_diagnostics(directory: &Path) -> Result<(), StoreError> {
+    for name in durable_files::names(directory)? {
         if name == "LOG" || name.starts_with("LOG.old.") {
-            let path = folder.join(name);
+            let path = directory.join(name);
             fs::remove_file(&path).map_err(durable_files::failed("remove", &path))?;
         }
     }

@@ -11,7 +11,7 @@ use quorate_core::mutant::Mutant;
 use quorate_runtime::log_info;
 
 use super::super::StoreError;
-use super::data_folder::GenerationId;
+use super::data_directory::GenerationId;
 use super::database::engine;
 use super::instance::DatabaseInstance;
 use super::options::Family;
@@ -20,11 +20,11 @@ use super::{RocksStore, durable_files};
 /// The steps of an install, in order. Tests stop at each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum InstallStep {
-    /// The new generation's folder exists.
-    FolderMade,
-    /// The folder holds every file, durably.
+    /// The new generation's directory exists.
+    DirectoryMade,
+    /// The directory holds every file, durably.
     FilesCopied,
-    /// The folder was opened, and is a database of this format.
+    /// The directory was opened, and is a database of this format.
     Opened,
     /// The pointer's next content is written beside it.
     PointerWritten,
@@ -40,8 +40,8 @@ impl RocksStore {
         let permit = self.writer.take();
         let next = self.next_generation()?;
         let installed = self.install_steps(checkpoint, next, &mut |_| Ok(()));
-        if installed.is_err() && self.folder.current()? != Some(next) {
-            durable_files::remove_folder(&self.folder.generation(next))?;
+        if installed.is_err() && self.directory.current()? != Some(next) {
+            durable_files::remove_directory(&self.directory.generation(next))?;
         }
         installed?;
         permit.replaced(self.generation().applied());
@@ -49,8 +49,8 @@ impl RocksStore {
     }
 
     fn next_generation(&self) -> Result<GenerationId, StoreError> {
-        // Above all generations that have a folder, not only above the live one: views may still read others.
-        let newest = self.folder.generations()?.last().copied();
+        // Above all generations that have a directory, not only above the live one: views may still read others.
+        let newest = self.directory.generations()?.last().copied();
         Ok(newest.max(Some(self.generation().id())).map_or(GenerationId::FIRST, GenerationId::next))
     }
 
@@ -61,19 +61,19 @@ impl RocksStore {
         next: GenerationId,
         reached: &mut dyn FnMut(InstallStep) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let target = self.folder.generation(next);
+        let target = self.directory.generation(next);
         fs::create_dir(&target).map_err(durable_files::failed("create", &target))?;
-        reached(InstallStep::FolderMade)?;
+        reached(InstallStep::DirectoryMade)?;
 
         for name in durable_files::names(checkpoint)? {
             take_file(&checkpoint.join(&name), &target.join(&name))?;
         }
-        durable_files::sync_folder(&target)?;
-        self.folder.sync()?;
+        durable_files::sync_directory(&target)?;
+        self.directory.sync()?;
         reached(InstallStep::FilesCopied)?;
 
         let old = self.generation();
-        let new = DatabaseInstance::open(&self.folder, next, &self.options, &self.cache)?;
+        let new = DatabaseInstance::open(&self.directory, next, &self.options, &self.cache)?;
         if new.applied() < old.applied() {
             let what = format!("it is at revision {}, below the applied {}", new.applied(), old.applied());
             return Err(StoreError::Corrupt { place: "checkpoint", what });
@@ -85,9 +85,9 @@ impl RocksStore {
         }
         reached(InstallStep::Opened)?;
 
-        self.folder.write_pointer(next)?;
+        self.directory.write_pointer(next)?;
         reached(InstallStep::PointerWritten)?;
-        self.folder.swap_pointer()?;
+        self.directory.swap_pointer()?;
         reached(InstallStep::PointerSwapped)?;
 
         log_info!(revision = %new.applied(), "installed a snapshot");

@@ -46,7 +46,7 @@ struct Totals {
 }
 
 /// Reads and verifies the whole checkpoint in `dir`, whose files must be unchanged. Leaves the engine's log for humans
-/// in the folder. `progress` gets the number of records that were read, and the estimated number of all.
+/// in the directory. `progress` gets the number of records that were read, and the estimated number of all.
 pub fn inspect_checkpoint(dir: &Path, progress: &dyn Fn(u64, u64)) -> Result<Inspection, StoreError> {
     let db = open_read_only(dir, &StoreOptions::default(), &Cache::new_lru_cache(CACHE_BYTES))?;
     let retained = read_retained(&db)?;

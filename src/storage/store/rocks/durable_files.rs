@@ -1,4 +1,4 @@
-//! Files and folders whose changes survive a power cut. Knows nothing of their content.
+//! Files and directories whose changes survive a power cut. Knows nothing of their content.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -12,9 +12,9 @@ pub(super) fn failed<'a>(doing: &'a str, path: &'a Path) -> impl FnOnce(io::Erro
     move |e| StoreError::Engine(format!("cannot {doing} {}: {e}", path.display()))
 }
 
-/// Makes the entries of a folder durable.
-pub(super) fn sync_folder(path: &Path) -> Result<(), StoreError> {
-    File::open(path).and_then(|folder| folder.sync_all()).map_err(failed("sync", path))
+/// Makes the entries of a directory durable.
+pub(super) fn sync_directory(path: &Path) -> Result<(), StoreError> {
+    File::open(path).and_then(|directory| directory.sync_all()).map_err(failed("sync", path))
 }
 
 /// Makes a file's content durable.
@@ -22,7 +22,7 @@ pub(super) fn sync_file(path: &Path) -> Result<(), StoreError> {
     File::open(path).and_then(|file| file.sync_all()).map_err(failed("sync", path))
 }
 
-/// Writes a file durably; its name is durable only after the folder is synced.
+/// Writes a file durably; its name is durable only after the directory is synced.
 pub(super) fn write_file(path: &Path, content: &[u8]) -> Result<(), StoreError> {
     let write = || {
         let mut file = File::create(path)?;
@@ -36,13 +36,13 @@ pub(super) fn write_file(path: &Path, content: &[u8]) -> Result<(), StoreError> 
 pub(super) fn rename(from: &Path, to: &Path) -> Result<(), StoreError> {
     fs::rename(from, to).map_err(failed("rename to", to))?;
     match to.parent() {
-        Some(folder) => sync_folder(folder),
+        Some(directory) => sync_directory(directory),
         None => Ok(()),
     }
 }
 
-/// Removes a folder with its content. A missing folder is no error.
-pub(super) fn remove_folder(path: &Path) -> Result<(), StoreError> {
+/// Removes a directory with its content. A missing directory is no error.
+pub(super) fn remove_directory(path: &Path) -> Result<(), StoreError> {
     match fs::remove_dir_all(path) {
         Ok(()) => Ok(()),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -50,13 +50,13 @@ pub(super) fn remove_folder(path: &Path) -> Result<(), StoreError> {
     }
 }
 
-/// The names in a folder, sorted. A name that is not UTF-8 is foreign, and an error.
-pub(super) fn names(folder: &Path) -> Result<Vec<String>, StoreError> {
+/// The names in a directory, sorted. A name that is not UTF-8 is foreign, and an error.
+pub(super) fn names(directory: &Path) -> Result<Vec<String>, StoreError> {
     let mut names = Vec::new();
-    for entry in fs::read_dir(folder).map_err(failed("list", folder))? {
-        let name = entry.map_err(failed("list", folder))?.file_name();
+    for entry in fs::read_dir(directory).map_err(failed("list", directory))? {
+        let name = entry.map_err(failed("list", directory))?.file_name();
         let text = name.into_string().map_err(|name| {
-            StoreError::Engine(format!("{} contains an unexpected file: {name:?}", folder.display()))
+            StoreError::Engine(format!("{} contains an unexpected file: {name:?}", directory.display()))
         })?;
         names.push(text);
     }

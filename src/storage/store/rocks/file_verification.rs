@@ -3,7 +3,7 @@
 //! A hash of a whole file only proves that a copy equals its source. The engine's checksums are as old as the data.
 //!
 //! The binding cannot verify one table file, and a scan of its key range would read all files that overlap it. So the
-//! file is opened as a database of its own: a scratch folder has a link to it, and a manifest that names nothing else.
+//! file is opened as a database of its own: a scratch directory has a link to it, and a manifest that names nothing else.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -17,7 +17,7 @@ use super::database::Database;
 use super::durable_files::{self, failed};
 use super::wal_repair::{BLOCK, HEADER};
 
-/// The number and the name of the table file in the scratch folder.
+/// The number and the name of the table file in the scratch directory.
 const TABLE_NUMBER: u64 = 2;
 const TABLE: &str = "000002.sst";
 const MANIFEST: &str = "MANIFEST-000001";
@@ -47,14 +47,14 @@ pub fn verify_tables(dir: &Path) -> Result<(), StoreError> {
     tables.try_for_each(|name| verify_table(&dir.join(name), name, &scratch_beside(dir)))
 }
 
-/// A scratch folder for the verification of the files in `dir`.
+/// A scratch directory for the verification of the files in `dir`.
 pub(super) fn scratch_beside(dir: &Path) -> PathBuf {
     let mut name = dir.as_os_str().to_owned();
     name.push(".verify");
     name.into()
 }
 
-/// Reads all blocks of the table file at `path`, which errors call `name`. Damage is [`StoreError::Corrupt`]. The folder
+/// Reads all blocks of the table file at `path`, which errors call `name`. Damage is [`StoreError::Corrupt`]. The directory
 /// `scratch` is created and removed.
 pub fn verify_table(path: &Path, name: &str, scratch: &Path) -> Result<(), StoreError> {
     if Mutant::UnverifiedTables.is_on() {
@@ -62,9 +62,9 @@ pub fn verify_table(path: &Path, name: &str, scratch: &Path) -> Result<(), Store
     }
     let path = path.canonicalize().map_err(unread(path))?;
     let bytes = fs::metadata(&path).map_err(unread(&path))?.len();
-    durable_files::remove_folder(scratch)?;
+    durable_files::remove_directory(scratch)?;
     let scanned = lone_database(&path, bytes, scratch).map(|()| scan(scratch));
-    durable_files::remove_folder(scratch)?;
+    durable_files::remove_directory(scratch)?;
     let Err(error) = scanned.map_err(failed("write to", scratch))? else { return Ok(()) };
     let text = error.to_string().replace(&*scratch.join(TABLE).to_string_lossy(), name);
     if error.kind() == ErrorKind::Corruption {
@@ -77,14 +77,14 @@ pub fn verify_table(path: &Path, name: &str, scratch: &Path) -> Result<(), Store
 }
 
 /// Creates a database in `folder` that consists of the table file at `path`.
-fn lone_database(path: &Path, bytes: u64, folder: &Path) -> io::Result<()> {
-    fs::create_dir(folder)?;
-    let table = folder.join(TABLE);
+fn lone_database(path: &Path, bytes: u64, directory: &Path) -> io::Result<()> {
+    fs::create_dir(directory)?;
+    let table = directory.join(TABLE);
     fs::hard_link(path, &table)
         .or_else(|_| std::os::unix::fs::symlink(path, &table))
         .or_else(|_| fs::copy(path, &table).map(drop))?;
-    fs::write(folder.join(MANIFEST), manifest(bytes))?;
-    fs::write(folder.join("CURRENT"), format!("{MANIFEST}\n"))
+    fs::write(directory.join(MANIFEST), manifest(bytes))?;
+    fs::write(directory.join("CURRENT"), format!("{MANIFEST}\n"))
 }
 
 /// The manifest for one table file of this size: a single record of tagged numbers, in the form that LevelDB has already.
@@ -113,13 +113,13 @@ fn checksum(record: &[u8]) -> u32 {
     crc32c::crc32c(record).rotate_right(15).wrapping_add(0xa282_ead8)
 }
 
-fn scan(folder: &Path) -> Result<(), rocksdb::Error> {
+fn scan(directory: &Path) -> Result<(), rocksdb::Error> {
     let mut options = Options::default();
     options.set_log_level(LogLevel::Fatal);
     options.set_max_file_opening_threads(1);
     // Otherwise the iterator jumps over many versions of one key, and over their blocks.
     options.set_max_sequential_skip_in_iterations(u64::MAX);
-    let db = Database::open_for_read_only(&options, folder, false)?;
+    let db = Database::open_for_read_only(&options, directory, false)?;
     let mut reading = ReadOptions::default();
     reading.fill_cache(false);
     reading.set_verify_checksums(true);

@@ -49,7 +49,7 @@ impl FullCompaction {
     /// Fails if the data directory has another state than the compacted one.
     pub fn verify_generation(&self) -> Result<(), StoreError> {
         const MESSAGE: &str = "a snapshot from another node has replaced the state, and files of both may be left";
-        let is_alone = self.store.folder.generations()? == [self.generation.id()];
+        let is_alone = self.store.directory.generations()? == [self.generation.id()];
         if is_alone { Ok(()) } else { Err(StoreError::Engine(MESSAGE.to_owned())) }
     }
 

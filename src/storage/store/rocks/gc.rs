@@ -38,7 +38,7 @@ use rocksdb::{CompactOptions, FlushOptions, WriteBatch};
 use super::super::intents::{self, IntentKind};
 use super::super::{ScanOrder, StorageTier, StoreError, codec, history_hashes, trail};
 use super::compaction::merge_small_files;
-use super::data_folder::GenerationId;
+use super::data_directory::GenerationId;
 use super::database::engine;
 use super::instance::DatabaseInstance;
 use super::keys::{Prefix, TupleNames};

@@ -1,4 +1,4 @@
-//! One open database: its queries, and the life of its folder.
+//! One open database: its queries, and the life of its directory.
 //!
 //! Invariant: `applied` is published only after the batch that reached it is committed, so every batch up to a
 //! published `applied` is complete.
@@ -15,7 +15,7 @@ use rocksdb::{Cache, ColumnFamily};
 
 use super::super::StoreError;
 use super::super::revision_bounds::ReadableRevisions;
-use super::data_folder::{DataFolder, GenerationId};
+use super::data_directory::{DataDirectory, GenerationId};
 use super::database::{Database, engine, handle, read_meta, write_times_unknown_through};
 use super::key_values::ValueCache;
 use super::keys::MetaRecord;
@@ -46,9 +46,9 @@ pub(super) fn read_retained(db: &Database) -> Result<ReadableRevisions, StoreErr
     })
 }
 
-/// An open database in its generation's folder.
+/// An open database in its generation's directory.
 pub(super) struct DatabaseInstance {
-    /// Closed before the folder is released: fields are dropped in order.
+    /// Closed before the directory is released: fields are dropped in order.
     db: Database,
     applied: AtomicU64,
     oldest: AtomicU64,
@@ -73,7 +73,7 @@ pub(super) struct DatabaseInstance {
 
 struct InstanceFiles {
     id: GenerationId,
-    folder: Arc<DataFolder>,
+    directory: Arc<DataDirectory>,
     retired: AtomicBool,
 }
 
@@ -81,7 +81,7 @@ impl Drop for InstanceFiles {
     fn drop(&mut self) {
         if self.retired.load(Ordering::Acquire) {
             // What cannot be removed now is removed when the store is opened next.
-            if let Err(error) = durable_files::remove_folder(&self.folder.generation(self.id)) {
+            if let Err(error) = durable_files::remove_directory(&self.directory.generation(self.id)) {
                 log_warn!(%error, "the files of a replaced generation stay until the next start");
             }
         }
@@ -89,10 +89,14 @@ impl Drop for InstanceFiles {
 }
 
 impl DatabaseInstance {
-    /// Creates the first database of an empty data folder.
-    pub(super) fn create(folder: &Arc<DataFolder>, store: &StoreOptions, cache: &Cache) -> Result<Self, StoreError> {
-        let path = folder.creating();
-        durable_files::remove_folder(&path)?;
+    /// Creates the first database of an empty data directory.
+    pub(super) fn create(
+        directory: &Arc<DataDirectory>,
+        store: &StoreOptions,
+        cache: &Cache,
+    ) -> Result<Self, StoreError> {
+        let path = directory.creating();
+        durable_files::remove_directory(&path)?;
         let db = open_database(&path, store, cache)?;
         let mut batch = rocksdb::WriteBatch::default();
         let meta = handle(&db, Family::Meta);
@@ -103,43 +107,43 @@ impl DatabaseInstance {
         // Flushed to a table file, so that these records survive any damage to the write-ahead log.
         db.flush_cf(meta).map_err(engine)?;
         drop(db);
-        folder.finish_creating()?;
-        Self::open(folder, GenerationId::FIRST, store, cache)
+        directory.finish_creating()?;
+        Self::open(directory, GenerationId::FIRST, store, cache)
     }
 
     /// Opens the database of a generation.
     pub(super) fn open(
-        folder: &Arc<DataFolder>,
+        directory: &Arc<DataDirectory>,
         id: GenerationId,
         store: &StoreOptions,
         cache: &Cache,
     ) -> Result<Self, StoreError> {
-        let path = folder.generation(id);
+        let path = directory.generation(id);
         if !path.join("CURRENT").is_file() {
             let what = format!("{} contains no database", path.display());
-            return Err(StoreError::Corrupt { place: "the data folder", what });
+            return Err(StoreError::Corrupt { place: "the data directory", what });
         }
-        Self::from_database(open_database(&path, store, cache)?, folder, id)
+        Self::from_database(open_database(&path, store, cache)?, directory, id)
     }
 
     /// Opens the files of a checkpoint in `path`, only to read them.
     pub(super) fn read_only(
-        folder: &Arc<DataFolder>,
+        directory: &Arc<DataDirectory>,
         path: &Path,
         store: &StoreOptions,
         cache: &Cache,
     ) -> Result<Self, StoreError> {
-        Self::from_database(open_read_only(path, store, cache)?, folder, GenerationId::FIRST)
+        Self::from_database(open_read_only(path, store, cache)?, directory, GenerationId::FIRST)
     }
 
-    fn from_database(db: Database, folder: &Arc<DataFolder>, id: GenerationId) -> Result<Self, StoreError> {
+    fn from_database(db: Database, directory: &Arc<DataDirectory>, id: GenerationId) -> Result<Self, StoreError> {
         let ReadableRevisions { oldest, applied } = read_retained(&db)?;
         let oldest = AtomicU64::new(oldest.index());
         let applied = AtomicU64::new(applied.index());
         let expirations = AtomicBool::new(read_meta(&db, MetaRecord::Expirations)?.is_some());
         let write_times = AtomicU64::new(write_times_unknown_through(&db)?.unwrap_or(LATEST).index());
         let has_releases = AtomicBool::new(schema_releases::any(&db)?);
-        let files = InstanceFiles { id, folder: Arc::clone(folder), retired: AtomicBool::new(false) };
+        let files = InstanceFiles { id, directory: Arc::clone(directory), retired: AtomicBool::new(false) };
         let pins = Arc::default();
         let schemas = RwLock::default();
         let releases = RwLock::default();

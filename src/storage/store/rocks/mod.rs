@@ -7,7 +7,7 @@ mod checkpoint;
 mod checkpoint_install;
 mod checkpoint_verification;
 mod compaction;
-mod data_folder;
+mod data_directory;
 mod database;
 mod durable_files;
 mod expiration_index;

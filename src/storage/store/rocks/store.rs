@@ -15,19 +15,19 @@ use super::super::{
     FileEntry, Footprint, KeyValueVisitor, KeyValues, MetaKey, ReadView, StateStore, StoreCatalog, StoreError,
 };
 use super::batch::{RocksBatch, meta_record};
-use super::data_folder::{DataFolder, GenerationId};
+use super::data_directory::{DataDirectory, GenerationId};
 use super::database::{engine, read_meta};
 use super::instance::DatabaseInstance;
 use super::options::{Family, StoreOptions};
 use super::view::RocksView;
 use super::{changelog, checkpoint, expiration_index, key_values, store_catalog, write_times};
 
-/// A store in a folder. A committed batch survives a crash of the process at once, and a power cut after
+/// A store in a directory. A committed batch survives a crash of the process at once, and a power cut after
 /// [`RocksStore::sync`] or a little later.
 pub struct RocksStore {
     pub(super) live: RwLock<Arc<DatabaseInstance>>,
     pub(super) writer: WriterSlot,
-    pub(super) folder: Arc<DataFolder>,
+    pub(super) directory: Arc<DataDirectory>,
     pub(super) options: StoreOptions,
     pub(super) cache: Cache,
 }
@@ -37,22 +37,22 @@ impl RocksStore {
     /// interrupted.
     pub fn open(dir: &Path, options: StoreOptions) -> Result<Self, StoreError> {
         let cache = Cache::new_lru_cache(options.block_cache_bytes);
-        let folder = Arc::new(DataFolder::open(dir)?);
-        let generation = match folder.current()? {
-            Some(id) => DatabaseInstance::open(&folder, id, &options, &cache)?,
-            None => first_generation(&folder, &options, &cache)?,
+        let directory = Arc::new(DataDirectory::open(dir)?);
+        let generation = match directory.current()? {
+            Some(id) => DatabaseInstance::open(&directory, id, &options, &cache)?,
+            None => first_generation(&directory, &options, &cache)?,
         };
-        let removed = folder.remove_leftovers(generation.id())?;
+        let removed = directory.remove_leftovers(generation.id())?;
         log_info!(dir = %dir.display(), applied = %generation.applied(), removed, "opened the state");
-        Ok(Self { live: RwLock::new(Arc::new(generation)), writer: WriterSlot::default(), folder, options, cache })
+        Ok(Self { live: RwLock::new(Arc::new(generation)), writer: WriterSlot::default(), directory, options, cache })
     }
 
     /// Opens the checkpoint in `dir`, which gains a lock file and nothing else. Every commit fails.
     pub fn open_checkpoint(dir: &Path, options: StoreOptions) -> Result<Self, StoreError> {
         let cache = Cache::new_lru_cache(options.block_cache_bytes);
-        let folder = Arc::new(DataFolder::open(dir)?);
-        let generation = DatabaseInstance::read_only(&folder, dir, &options, &cache)?;
-        Ok(Self { live: RwLock::new(Arc::new(generation)), writer: WriterSlot::default(), folder, options, cache })
+        let directory = Arc::new(DataDirectory::open(dir)?);
+        let generation = DatabaseInstance::read_only(&directory, dir, &options, &cache)?;
+        Ok(Self { live: RwLock::new(Arc::new(generation)), writer: WriterSlot::default(), directory, options, cache })
     }
 
     /// The live generation. Each operation must read it only once, so that an install in between cannot mix two states.
@@ -70,28 +70,28 @@ impl RocksStore {
     }
 }
 
-/// The database of a folder without a pointer: a new one, or the one that a crash left just before the pointer was
+/// The database of a directory without a pointer: a new one, or the one that a crash left just before the pointer was
 /// written.
 fn first_generation(
-    folder: &Arc<DataFolder>,
+    directory: &Arc<DataDirectory>,
     options: &StoreOptions,
     cache: &Cache,
 ) -> Result<DatabaseInstance, StoreError> {
-    let lost = |what: String| StoreError::Corrupt { place: "the data folder", what };
-    let first = match folder.generations()?.as_slice() {
-        [] => DatabaseInstance::create(folder, options, cache)?,
-        [GenerationId::FIRST] => DatabaseInstance::open(folder, GenerationId::FIRST, options, cache)?,
+    let lost = |what: String| StoreError::Corrupt { place: "the data directory", what };
+    let first = match directory.generations()?.as_slice() {
+        [] => DatabaseInstance::create(directory, options, cache)?,
+        [GenerationId::FIRST] => DatabaseInstance::open(directory, GenerationId::FIRST, options, cache)?,
         [_, ..] => {
             return Err(lost(
-                "CURRENT is missing, but there is data: move the folder away, and join as a new node".into(),
+                "CURRENT is missing, but there is data: move the directory away, and join as a new node".into(),
             ));
         }
     };
     if first.applied() != Revision::ZERO {
         return Err(lost(format!("CURRENT is missing, but the data is at revision {}", first.applied())));
     }
-    folder.write_pointer(first.id())?;
-    folder.swap_pointer()?;
+    directory.write_pointer(first.id())?;
+    directory.swap_pointer()?;
     Ok(first)
 }
 

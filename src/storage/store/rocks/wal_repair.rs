@@ -21,7 +21,7 @@ pub(super) const BLOCK: usize = 32 << 10;
 /// 4 bytes checksum, 2 bytes length, 1 byte type. If less than that is left of a block, the rest stays empty.
 pub(super) const HEADER: usize = 7;
 
-/// Truncates each write-ahead log in the folder of a database at its first hole. The database must not be open.
+/// Truncates each write-ahead log in the directory of a database at its first hole. The database must not be open.
 pub(super) fn end_at_holes(database: &Path) -> Result<(), StoreError> {
     if !database.exists() {
         return Ok(());

@@ -233,8 +233,8 @@ mod tests {
 
     /// Reads `bytes` as a file of this name.
     fn read(name: &str, bytes: &[u8], skip: u64) -> Result<Vec<String>, String> {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join(name);
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join(name);
         std::fs::write(&path, bytes).expect("writable");
         let mut opened =
             open(&path, None, FieldRules::default(), skip).map_err(|failure| failure.message().to_owned())?;
@@ -302,9 +302,9 @@ mod tests {
         let json = b"{\"resource\":\"doc:1\",\n\"relation\":\"viewer\",\"subject\":\"user:a\"}\n\
                      {\"resource\":\"doc:2\",\n\"note\":\"\xfc\"}\n";
         let table = b"resource,relation,subject,note\ndoc:1,viewer,user:a,\ndoc:2,viewer,user:a,\"\n\xfc\"\n";
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         for (name, text) in [("a.json", &json[..]), ("a.csv", &table[..])] {
-            let path = folder.path().join(name);
+            let path = directory.path().join(name);
             std::fs::write(&path, text).expect("writable");
             let records = open(&path, None, FieldRules::default(), 0).expect("readable").records;
             let mut batches = Batches::from_records(records, 10, Duplicates::Drop, 0);

@@ -28,7 +28,8 @@ fn imported_files_stand_before_what_imports_them_each_once() {
         ),
         (
             "sub/team.zed",
-            "use import\nuse expiration\nimport \"deep/er.zed\"\n// team\ndefinition team {\n relation own: user with expiration\n}",
+            "use import\nuse expiration\nimport \"deep/er.zed\"\n// team\ndefinition team {\n relation own: user with \
+             expiration\n}",
         ),
         ("sub/deep/er.zed", "use partial\npartial bits {\n relation bit: user\n}"),
         ("user.zed", "\n\n  definition user {}"),
@@ -50,7 +51,7 @@ fn imported_files_stand_before_what_imports_them_each_once() {
 }
 
 #[test]
-fn paths_that_leave_the_folder_and_circles_are_refused() {
+fn paths_that_leave_the_directory_and_circles_are_refused() {
     let import = |path: &str| format!("use import\nimport \"{path}\"");
     for path in ["../a.zed", "a/../../b.zed", "/etc/passwd", "", "c:\\a.zed", "a\0.zed"] {
         let error = compile(&[("root.zed", &import(path))]).expect_err(path);

@@ -199,11 +199,11 @@ fn schema_block(yaml: &str) -> String {
 #[test]
 #[ignore = "needs SpiceDB's case files: see CONTRIBUTING.md"]
 fn the_conformance_schemas_are_read() {
-    let folder = std::env::var_os("QUORATE_CONFORMANCE_DIR")
-        .expect("QUORATE_CONFORMANCE_DIR names the folder of the case files");
+    let directory = std::env::var_os("QUORATE_CONFORMANCE_DIR")
+        .expect("QUORATE_CONFORMANCE_DIR names the directory of the case files");
     let mut read = 0;
-    for entry in std::fs::read_dir(&folder).expect("the folder is readable") {
-        let path = entry.expect("the folder is readable").path();
+    for entry in std::fs::read_dir(&directory).expect("the directory is readable") {
+        let path = entry.expect("the directory is readable").path();
         if path.extension().is_none_or(|extension| extension != "yaml") {
             continue;
         }

@@ -7,7 +7,7 @@ use rocksdb::IteratorMode;
 use tempfile::TempDir;
 
 use super::super::checkpoint_install::InstallStep;
-use super::super::data_folder::GenerationId;
+use super::super::data_directory::GenerationId;
 use super::super::options::Family;
 use super::super::{RocksStore, inspect_checkpoint, verify_checkpoint};
 use super::{assert_agree_at_the_end, copy_tree, fresh, generations, model, open};
@@ -141,9 +141,9 @@ fn damaged_checkpoints_are_refused() {
 
 #[test]
 fn a_crash_at_any_step_of_an_install_leaves_the_old_state_or_the_new() {
-    use InstallStep::{FilesCopied, FolderMade, HandleSwapped, Opened, PointerSwapped, PointerWritten};
+    use InstallStep::{DirectoryMade, FilesCopied, HandleSwapped, Opened, PointerSwapped, PointerWritten};
     for (stop, expected) in [
-        (FolderMade, 30),
+        (DirectoryMade, 30),
         (FilesCopied, 30),
         (Opened, 30),
         (PointerWritten, 30),
@@ -157,7 +157,7 @@ fn a_crash_at_any_step_of_an_install_leaves_the_old_state_or_the_new() {
             if step == stop { Err(StoreError::Engine("crash".into())) } else { Ok(()) }
         });
         assert!(crash.is_err(), "{stop:?}");
-        // The folder as the next process would find it after a crash, without any cleanup.
+        // The directory as the next process would find it after a crash, without any cleanup.
         let image = tempfile::tempdir().unwrap();
         copy_tree(dir.path(), image.path());
         let found = open(image.path());

@@ -1,4 +1,4 @@
-//! Reopening, killed processes, power cuts, torn logs, and damaged folders.
+//! Reopening, killed processes, power cuts, torn logs, and damaged directories.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -32,7 +32,7 @@ fn what_was_written_is_there_after_reopening() {
 fn a_killed_process_loses_nothing() {
     let (store, dir) = fresh();
     write_sample(&store, 30);
-    // The folder as the next process would find it after a crash: nothing was closed.
+    // The directory as the next process would find it after a crash: nothing was closed.
     let copy = tempfile::tempdir().unwrap();
     copy_tree(dir.path(), copy.path());
     assert_agree(&model(30), &open(copy.path()));

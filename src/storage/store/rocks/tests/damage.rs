@@ -112,11 +112,11 @@ fn records_may_end_anywhere_and_must_match_their_checksums() {
     let dir = tempfile::tempdir().unwrap();
     let store = sample(dir.path());
     store.sync().unwrap();
-    let folder = store.generation().db().path().to_owned();
+    let directory = store.generation().db().path().to_owned();
     let aside = tempfile::tempdir().unwrap();
     let copy = aside.path().join("copy");
     let mut seen = 0;
-    for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+    for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
         let name = path.file_name().unwrap().to_str().unwrap();
         let content = fs::read(&path).unwrap_or_default();
         if !(name.ends_with(".log") || name.starts_with("MANIFEST-")) || content.is_empty() {

@@ -170,7 +170,7 @@ fn a_killed_process_goes_on_with_its_collection() {
     let mut images = 0;
     loop {
         let more = collector.step().unwrap();
-        // The folder as the next process would find it after a crash.
+        // The directory as the next process would find it after a crash.
         let image = tempfile::tempdir().unwrap();
         copy_tree(dir.path(), image.path());
         let found = Arc::new(open(image.path()));

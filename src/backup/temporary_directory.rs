@@ -1,5 +1,5 @@
-//! A folder for the files of a backup while a command works on them. They may be decrypted, so only the user can enter it, and
-//! the next command removes the folders of those that were killed.
+//! A directory for the files of a backup while a command works on them. They may be decrypted, so only the user can enter it,
+//! and the next command removes the directories of those that were killed.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -10,17 +10,17 @@ use crate::BackupError;
 use crate::local_file::failed;
 
 const PREFIX: &str = "quorate-scratch-";
-/// A younger folder may be about to be locked.
+/// A younger directory may be about to be locked.
 const MIN_AGE: Duration = Duration::from_secs(60);
 
-/// A folder that is removed when this is dropped.
-pub struct TemporaryFolder {
+/// A directory that is removed when this is dropped.
+pub struct TemporaryDirectory {
     path: PathBuf,
     /// Shows that its command still runs.
     _lock: File,
 }
 
-impl TemporaryFolder {
+impl TemporaryDirectory {
     /// Creates one in the system's temporary directory.
     pub fn create() -> Result<Self, BackupError> {
         Self::create_in(&std::env::temp_dir()).map_err(|error| error.hint("name a writable directory in TMPDIR"))
@@ -30,7 +30,7 @@ impl TemporaryFolder {
         let path = parent.join(format!("{PREFIX}{:016x}", rand::random::<u64>()));
         fs::DirBuilder::new().mode(0o700).create(&path).map_err(failed("create", &path))?;
         let lock = File::open(&path).map_err(failed("open", &path))?;
-        // Where folders cannot be locked, none counts as abandoned.
+        // Where directories cannot be locked, none counts as abandoned.
         if let (Ok(()), Ok(own)) = (lock.try_lock(), lock.metadata()) {
             remove_abandoned(parent, own.uid());
         }
@@ -42,21 +42,21 @@ impl TemporaryFolder {
     }
 }
 
-impl Drop for TemporaryFolder {
+impl Drop for TemporaryDirectory {
     fn drop(&mut self) {
         // A later command tries again.
         let _ = fs::remove_dir_all(&self.path);
     }
 }
 
-/// Removes the folders of `user` that no command holds, as far as that works.
+/// Removes the directories of `user` that no command holds, as far as that works.
 fn remove_abandoned(parent: &Path, user: u32) {
     let is_old =
         |found: &fs::Metadata| found.modified().is_ok_and(|time| time.elapsed().is_ok_and(|age| age > MIN_AGE));
     for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
         if entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes())
             && entry.metadata().is_ok_and(|found| found.is_dir() && found.uid() == user && is_old(&found))
-            && File::open(entry.path()).is_ok_and(|folder| folder.try_lock().is_ok())
+            && File::open(entry.path()).is_ok_and(|directory| directory.try_lock().is_ok())
         {
             let _ = fs::remove_dir_all(entry.path());
         }
@@ -72,14 +72,14 @@ mod tests {
     #[test]
     fn only_what_a_killed_command_left_is_removed() {
         let home = tempfile::tempdir().unwrap();
-        let held = TemporaryFolder::create_in(home.path()).unwrap();
+        let held = TemporaryDirectory::create_in(home.path()).unwrap();
         let [left, young, foreign] =
             ["quorate-scratch-1", "quorate-scratch-2", "other"].map(|name| home.path().join(name));
         [&left, &young, &foreign].into_iter().try_for_each(fs::create_dir).unwrap();
         for path in [held.path(), &left, &foreign] {
             File::open(path).unwrap().set_modified(SystemTime::now() - 2 * MIN_AGE).unwrap();
         }
-        let own = TemporaryFolder::create_in(home.path()).unwrap().path().to_owned();
+        let own = TemporaryDirectory::create_in(home.path()).unwrap().path().to_owned();
         assert_eq!([held.path(), &young, &foreign, &left, &own].map(Path::exists), [true, true, true, false, false]);
     }
 }

@@ -1,7 +1,7 @@
 //! Stores a node's one current snapshot.
 //!
 //! `snapshot-N/` holds the files and `snapshot-N.meta` their list, the log position and the members. The meta file is
-//! written last, by rename, after everything else is synced: a snapshot exists only with it. Folders without a meta
+//! written last, by rename, after everything else is synced: a snapshot exists only with it. Directories without a meta
 //! file are left over from a crash and are removed at start-up, as are all snapshots but the newest. `incoming/` has
 //! the received part of a snapshot from another node.
 
@@ -23,22 +23,22 @@ use quorate_storage::store::{CheckpointStore, FileEntry, StoreError, await_remov
 use super::build;
 use super::build::BuildStatus;
 use super::files::SnapshotFiles;
-use super::receiver::{IncomingFolder, SnapshotProgress, SnapshotReceiver};
+use super::receiver::{IncomingDirectory, SnapshotProgress, SnapshotReceiver};
 use crate::disk::DamageStatus;
 use crate::formats::SnapshotRecord;
 use crate::openraft_types::{Snapshot, SnapshotMeta, meta_of};
 
 const INCOMING: &str = "incoming";
 
-pub(crate) struct SnapshotFolder {
+pub(crate) struct SnapshotDirectory {
     root: PathBuf,
-    incoming: IncomingFolder,
+    incoming: IncomingDirectory,
     build_status: BuildStatus,
     damage: Arc<DamageStatus>,
-    state: Mutex<FolderState>,
+    state: Mutex<DirectoryState>,
 }
 
-struct FolderState {
+struct DirectoryState {
     current: Option<StoredSnapshot>,
     next: u64,
 }
@@ -59,8 +59,8 @@ struct StoredSnapshot {
     files: SnapshotFiles,
 }
 
-impl SnapshotFolder {
-    /// Opens or creates the folder, and removes what a crash left in it.
+impl SnapshotDirectory {
+    /// Opens or creates the directory, and removes what a crash left in it.
     pub(crate) fn open(root: &Path) -> io::Result<Self> {
         fs::create_dir_all(root)?;
         if let Some(parent) = root.parent() {
@@ -78,15 +78,15 @@ impl SnapshotFolder {
         }
         kept.sort_by_key(|one| (one.meta.last_log_id, one.number));
         let current = kept.pop();
-        let keep = current.as_ref().map(|one| folder_name(one.number));
+        let keep = current.as_ref().map(|one| directory_name(one.number));
         for name in names {
             if name != INCOMING && keep.as_deref() != Some(name.strip_suffix(".meta").unwrap_or(&name)) {
                 remove(&root.join(&name))?;
             }
         }
         let next = current.as_ref().map_or(1, |one| one.number + 1);
-        let incoming = IncomingFolder::new(root.join(INCOMING), Arc::clone(&damage));
-        let state = Mutex::new(FolderState { current, next });
+        let incoming = IncomingDirectory::new(root.join(INCOMING), Arc::clone(&damage));
+        let state = Mutex::new(DirectoryState { current, next });
         Ok(Self { root: root.to_owned(), incoming, build_status: BuildStatus::default(), damage, state })
     }
 
@@ -104,7 +104,7 @@ impl SnapshotFolder {
         state.current.as_ref().map(|kept| RaftSnapshot { meta: kept.meta.clone(), snapshot: kept.files.clone() })
     }
 
-    /// Like [`SnapshotFolder::build`], but refuses if the disk has no room for it.
+    /// Like [`SnapshotDirectory::build`], but refuses if the disk has no room for it.
     pub(crate) fn build_within_disk_space(&self, store: &dyn CheckpointStore) -> io::Result<Snapshot> {
         build::check_disk_space(&self.root, store.footprint().memtables)?;
         self.build(store)
@@ -122,7 +122,7 @@ impl SnapshotFolder {
 
     /// Makes a snapshot even if the current one is as new, and waits until no files of earlier snapshots and backups are left.
     pub(crate) fn replace_all(&self, store: &dyn CheckpointStore) -> io::Result<()> {
-        let first_new = folder_name(self.take_number());
+        let first_new = directory_name(self.take_number());
         self.build_within_disk_space(store)?;
         let leftover = || -> io::Result<Option<PathBuf>> {
             let entries = fs::read_dir(&self.root)?.collect::<io::Result<Vec<_>>>()?;
@@ -144,7 +144,7 @@ impl SnapshotFolder {
 
     fn make(&self, store: &dyn CheckpointStore) -> io::Result<(u64, StateCheckpoint)> {
         let number = self.take_number();
-        let path = self.root.join(folder_name(number));
+        let path = self.root.join(directory_name(number));
         let last = self.current().map(|snapshot| snapshot.snapshot);
         let earlier = last.as_ref().map(|last| (last.path(), last.list()));
         let checkpoint = store.checkpoint_after(earlier, &path).map_err(|error| match self.damage.note(&error) {
@@ -171,7 +171,7 @@ impl SnapshotFolder {
     /// Begins to receive a snapshot from another node, without the part that this node already has: `have` is the
     /// number of bytes of each file, or empty.
     pub(crate) fn receive(&self, files: Vec<FileEntry>, have: Vec<u64>) -> io::Result<SnapshotReceiver> {
-        self.incoming.receive(files, have, self.root.join(folder_name(self.take_number())))
+        self.incoming.receive(files, have, self.root.join(directory_name(self.take_number())))
     }
 
     /// Removes the received data, once it is not needed any more.
@@ -228,19 +228,19 @@ impl SnapshotFolder {
     }
 }
 
-fn folder_name(number: u64) -> String {
+fn directory_name(number: u64) -> String {
     format!("snapshot-{number:08}")
 }
 
 fn meta_name(number: u64) -> String {
-    format!("{}.meta", folder_name(number))
+    format!("{}.meta", directory_name(number))
 }
 
 fn number_of(path: &Path) -> io::Result<u64> {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let number = name.strip_prefix("snapshot-").and_then(|digits| digits.parse().ok());
     number.ok_or_else(|| {
-        io::Error::new(io::ErrorKind::InvalidInput, format!("{} is not a snapshot folder", path.display()))
+        io::Error::new(io::ErrorKind::InvalidInput, format!("{} is not a snapshot directory", path.display()))
     })
 }
 
@@ -252,13 +252,13 @@ fn read_meta(root: &Path, number: &str, damage: &Arc<DamageStatus>) -> io::Resul
     let (record, files): (SnapshotRecord, Vec<FileEntry>) =
         codec::decode(&fs::read(&path)?).map_err(|e| damaged(e.to_string()))?;
     let meta = record.into_meta().map_err(|e| damaged(e.to_string()))?;
-    let files = SnapshotFiles::new(root.join(folder_name(number)), files, Arc::clone(damage));
+    let files = SnapshotFiles::new(root.join(directory_name(number)), files, Arc::clone(damage));
     files.keep();
     Ok(StoredSnapshot { number, meta, files })
 }
 
 fn write_meta(root: &Path, kept: &StoredSnapshot) -> io::Result<()> {
-    let temporary = root.join(format!("{}.tmp", folder_name(kept.number)));
+    let temporary = root.join(format!("{}.tmp", directory_name(kept.number)));
     let bytes = codec::encode(&(SnapshotRecord::from(&kept.meta), kept.files.list()));
     let path = root.join(meta_name(kept.number));
     atomic_file::replace(&path, &temporary, &bytes, Access::Umask, Durability::ContentAndName)

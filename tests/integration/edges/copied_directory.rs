@@ -1,9 +1,9 @@
-//! An edge that starts in a copy of the folder of a running one.
+//! An edge that starts in a copy of the directory of a running one.
 
 use super::process::Edge;
 use super::{QUESTION, TUPLE, enforce};
 use crate::harness::wire::cluster::ListPointsRequest;
-use crate::harness::{Client, Cluster, KEY, Proxy, SETTLE_LIMIT, copy_folder, delete, eventually, touch};
+use crate::harness::{Client, Cluster, KEY, Proxy, SETTLE_LIMIT, copy_directory, delete, eventually, touch};
 
 /// The entries that registered the points.
 async fn registrations(node: &Client) -> Vec<u64> {
@@ -12,13 +12,13 @@ async fn registrations(node: &Client) -> Vec<u64> {
 }
 
 async fn copy_of(edge: &Edge, endpoint: &str) -> Edge {
-    let home = tempfile::tempdir().expect("a folder");
-    copy_folder(edge.home.path(), home.path());
-    Edge::in_folder(home, endpoint, KEY, &[]).await.ready().await
+    let home = tempfile::tempdir().expect("a directory");
+    copy_directory(edge.home.path(), home.path());
+    Edge::in_directory(home, endpoint, KEY, &[]).await.ready().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_go_on_waiting_for_an_edge_whose_folder_was_copied() {
+async fn writes_go_on_waiting_for_an_edge_whose_directory_was_copied() {
     let cluster = Cluster::form(1).await;
     let node = cluster.client(0);
     let address = &cluster.nodes[0].client_address;

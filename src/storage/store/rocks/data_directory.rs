@@ -1,4 +1,4 @@
-//! The data folder. A database lives in a generation folder; a snapshot that is installed becomes the next generation.
+//! The data directory. A database lives in a generation directory; a snapshot that is installed becomes the next generation.
 //!
 //! ```text
 //! LOCK         held by the process that has the store open
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use super::super::StoreError;
-use super::durable_files::{failed, names, remove_folder, rename, sync_folder, write_file};
+use super::durable_files::{failed, names, remove_directory, rename, sync_directory, write_file};
 
 const CURRENT: &str = "CURRENT";
 const NEXT_CURRENT: &str = "CURRENT.next";
@@ -33,27 +33,27 @@ impl GenerationId {
         Self(self.0 + 1)
     }
 
-    fn folder(self) -> String {
+    fn directory(self) -> String {
         format!("{PREFIX}{:06}", self.0)
     }
 
-    fn parse(folder: &str) -> Option<Self> {
-        let digits = folder.strip_prefix(PREFIX)?;
+    fn parse(directory: &str) -> Option<Self> {
+        let digits = directory.strip_prefix(PREFIX)?;
         let id = Self(digits.parse().ok()?);
-        (id.folder() == folder).then_some(id)
+        (id.directory() == directory).then_some(id)
     }
 }
 
-/// A data folder that this process has locked.
+/// A data directory that this process has locked.
 #[derive(Debug)]
-pub(super) struct DataFolder {
+pub(super) struct DataDirectory {
     path: PathBuf,
     /// Held for its lock, which ends when the file is closed.
     _lock: File,
 }
 
-impl DataFolder {
-    /// Locks the folder, and creates it if it is missing.
+impl DataDirectory {
+    /// Locks the directory, and creates it if it is missing.
     pub(super) fn open(path: &Path) -> Result<Self, StoreError> {
         fs::create_dir_all(path).map_err(failed("create", path))?;
         let lock_path = path.join(LOCK);
@@ -61,7 +61,7 @@ impl DataFolder {
         match lock.try_lock() {
             Ok(()) => Ok(Self { path: path.to_owned(), _lock: lock }),
             Err(TryLockError::WouldBlock) => Err(StoreError::Engine(format!(
-                "{} is in use: stop the other process that has it open, or choose another folder",
+                "{} is in use: stop the other process that has it open, or choose another directory",
                 path.display()
             ))),
             Err(TryLockError::Error(e)) => Err(failed("lock", &lock_path)(e)),
@@ -69,10 +69,10 @@ impl DataFolder {
     }
 
     pub(super) fn generation(&self, id: GenerationId) -> PathBuf {
-        self.path.join(id.folder())
+        self.path.join(id.directory())
     }
 
-    /// The folder in which the first database is created.
+    /// The directory in which the first database is created.
     pub(super) fn creating(&self) -> PathBuf {
         self.path.join(CREATING)
     }
@@ -98,7 +98,7 @@ impl DataFolder {
 
     /// Writes the next content of `CURRENT` to a file beside it.
     pub(super) fn write_pointer(&self, id: GenerationId) -> Result<(), StoreError> {
-        write_file(&self.path.join(NEXT_CURRENT), format!("{}\n", id.folder()).as_bytes())
+        write_file(&self.path.join(NEXT_CURRENT), format!("{}\n", id.directory()).as_bytes())
     }
 
     /// Atomically replaces `CURRENT` by the file from [`Self::write_pointer`].
@@ -106,7 +106,7 @@ impl DataFolder {
         rename(&self.path.join(NEXT_CURRENT), &self.path.join(CURRENT))
     }
 
-    /// All generations that have a folder, in order.
+    /// All generations that have a directory, in order.
     pub(super) fn generations(&self) -> Result<Vec<GenerationId>, StoreError> {
         let names = names(&self.path)?;
         let mut found: Vec<GenerationId> = names.iter().filter_map(|name| GenerationId::parse(name)).collect();
@@ -114,16 +114,16 @@ impl DataFolder {
         Ok(found)
     }
 
-    /// Makes the entries of this folder durable.
+    /// Makes the entries of this directory durable.
     pub(super) fn sync(&self) -> Result<(), StoreError> {
-        sync_folder(&self.path)
+        sync_directory(&self.path)
     }
 
     /// Removes every generation except `live`, and returns the number removed.
     pub(super) fn remove_leftovers(&self, live: GenerationId) -> Result<usize, StoreError> {
         let left: Vec<_> = self.generations()?.into_iter().filter(|id| *id != live).collect();
         for id in &left {
-            remove_folder(&self.generation(*id))?;
+            remove_directory(&self.generation(*id))?;
         }
         Ok(left.len())
     }
@@ -143,20 +143,20 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_open_once() {
+    fn a_directory_is_open_once() {
         let dir = tempfile::tempdir().unwrap();
-        let first = DataFolder::open(dir.path()).unwrap();
-        assert!(DataFolder::open(dir.path()).unwrap_err().to_string().contains("in use"));
+        let first = DataDirectory::open(dir.path()).unwrap();
+        assert!(DataDirectory::open(dir.path()).unwrap_err().to_string().contains("in use"));
         drop(first);
-        DataFolder::open(dir.path()).unwrap();
+        DataDirectory::open(dir.path()).unwrap();
     }
 
     #[test]
     fn a_pointer_to_nonsense_is_refused() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = DataFolder::open(dir.path()).unwrap();
-        assert_eq!(folder.current().unwrap(), None);
+        let directory = DataDirectory::open(dir.path()).unwrap();
+        assert_eq!(directory.current().unwrap(), None);
         fs::write(dir.path().join(CURRENT), "../elsewhere\n").unwrap();
-        assert!(matches!(folder.current(), Err(StoreError::Corrupt { place: "CURRENT", .. })));
+        assert!(matches!(directory.current(), Err(StoreError::Corrupt { place: "CURRENT", .. })));
     }
 }
