@@ -40,7 +40,7 @@ pub struct CollectorOptions {
 }
 
 impl CollectorOptions {
-    /// The collector at `endpoint`. One of the authorities in the file `ca` must have signed its certificate; without
+    /// The collector at `endpoint`. One of the CAs in the file `ca` must have signed its certificate; without
     /// the file, one of the system's.
     pub fn new(endpoint: &str, ca: Option<PathBuf>) -> Result<Self, &'static str> {
         // The message omits the value, because it may contain a password.
@@ -49,7 +49,7 @@ impl CollectorOptions {
         let endpoint: Uri = endpoint.parse().map_err(|_| FORM)?;
         let has_host = endpoint.authority().is_some_and(|at| !at.host().is_empty() && !at.as_str().contains('@'));
         match endpoint.scheme_str() {
-            Some("http") if ca.is_some() => Err("begins with http://, so its authorities have no use; use https://"),
+            Some("http") if ca.is_some() => Err("begins with http://, so its CAs have no use; use https://"),
             Some("http" | "https") if has_host && endpoint.path() == "/" => Ok(Self { endpoint, ca }),
             Some(_) | None => Err(FORM),
         }

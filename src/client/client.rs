@@ -111,7 +111,7 @@ impl ClientBuilder {
         Self { timeout: timeout.min(MAX_TIMEOUT), ..self }
     }
 
-    /// The authorities to trust for the certificates of nodes, in PEM, instead of the system's.
+    /// The CAs to trust for the certificates of nodes, in PEM, instead of the system's.
     #[must_use]
     pub fn certificate_authorities(self, pem: impl AsRef<[u8]>) -> Self {
         Self { authorities: Some(Certificate::from_pem(pem)), ..self }

@@ -11,7 +11,7 @@ pub(crate) enum TlsMode {
     Off,
     /// The server must prove its identity as the host.
     Verified {
-        /// Authorities to trust in place of the system's, in PEM.
+        /// CAs to trust in place of the system's, in PEM.
         ca: Option<PathBuf>,
         /// Certificate and key to present.
         client: Option<(PathBuf, PathBuf)>,
@@ -58,7 +58,7 @@ impl TlsOptions {
             None if !is_wanted && is_local => Ok(TlsMode::Off),
             None | Some("verify-full") => Ok(TlsMode::Verified { ca: self.ca, client }),
             Some(other) => Err(AddressError(format!(
-                "sslmode={other} would trust any server; use verify-full, with sslrootcert=FILE for an authority of your \
+                "sslmode={other} would trust any server; use verify-full, with sslrootcert=FILE for a CA of your \
                  own, or disable"
             ))),
         }
@@ -78,5 +78,5 @@ pub(crate) fn decode(text: &str) -> Result<String, AddressError> {
     }
 }
 
-/// How the user of a connector names authorities, for [`quorate_io::client_config`].
+/// How the user of a connector names CAs, for [`quorate_io::client_config`].
 pub(crate) const CA_HINT: &str = "name a file in SSL_CERT_FILE, or with sslrootcert=FILE in the address of a database";

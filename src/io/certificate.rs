@@ -17,11 +17,11 @@ use rustls::{RootCertStore, ServerConfig};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The certificate and the intermediate ones up to its authority, in PEM.
+    /// The certificate and the intermediate ones up to its CA, in PEM.
     pub certificate: PathBuf,
     /// Its private key, in PEM.
     pub key: PathBuf,
-    /// Authorities, in PEM: if given, the other side must present a certificate from one of them.
+    /// CAs, in PEM: if given, the other side must present a certificate from one of them.
     pub ca: Option<PathBuf>,
 }
 
@@ -64,7 +64,7 @@ pub enum TlsFault {
     /// The key is that of another certificate.
     #[error("it does not belong to the certificate")]
     KeyMismatch,
-    /// The TLS library refuses an authority.
+    /// The TLS library refuses a CA.
     #[error("{0}")]
     UnusableAuthority(String),
     /// The TLS library refuses the certificate or its key.
@@ -75,11 +75,11 @@ pub enum TlsFault {
 /// The contents of the files, for a library that parses them itself.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Pem {
-    /// The certificate and its chain to the authority.
+    /// The certificate and its chain to the CA.
     pub certificate: Vec<u8>,
     /// The private key of the certificate.
     pub key: Vec<u8>,
-    /// The authorities.
+    /// The CAs.
     pub ca: Option<Vec<u8>>,
 }
 
@@ -95,13 +95,13 @@ pub struct LoadedCertificate {
     pub pem: Arc<Pem>,
     /// The certificates that are presented; never empty.
     pub chain: Vec<CertificateDer<'static>>,
-    /// The authorities that are trusted for the other side.
+    /// The CAs that are trusted for the other side.
     pub authorities: Option<Vec<CertificateDer<'static>>>,
     /// The configuration for incoming connections.
     pub server_config: Arc<ServerConfig>,
 }
 
-/// The current certificate and trusted authorities.
+/// The current certificate and trusted CAs.
 pub struct Certificate {
     files: TlsFiles,
     protocols: &'static [&'static str],
@@ -141,7 +141,7 @@ impl Certificate {
         self.current.load_full()
     }
 
-    /// The certificate itself, without those of its authorities.
+    /// The certificate itself, without those of its CAs.
     pub fn own(&self) -> CertificateDer<'static> {
         self.current.load().chain[0].clone()
     }

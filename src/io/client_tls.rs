@@ -1,4 +1,4 @@
-//! The TLS configuration of clients: a server is known by an authority, or by the fingerprint of its certificate.
+//! The TLS configuration of clients: a server is known by a CA, or by the fingerprint of its certificate.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,10 +17,10 @@ pub enum ClientTlsError {
     /// A file cannot be read, or its content cannot be used.
     #[error("cannot read {}: {problem}", path.display())]
     Unreadable { path: PathBuf, problem: String },
-    /// Neither the file nor the system has an authority.
-    #[error("there is no authority to trust: install the system's certificates, or {ca_hint}")]
+    /// Neither the file nor the system has a CA.
+    #[error("there is no CA to trust: install the system's certificates, or {ca_hint}")]
     NoAuthority {
-        /// How the user names a file with authorities.
+        /// How the user names a file with CAs.
         ca_hint: &'static str,
     },
 }
@@ -34,7 +34,7 @@ fn builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
     builder.with_safe_default_protocol_versions().expect("ring has the default versions of TLS")
 }
 
-/// TLS to a server whose certificate is signed by an authority in the file `ca`, or else by one that the system trusts.
+/// TLS to a server whose certificate is signed by a CA in the file `ca`, or else by one that the system trusts.
 /// `identity` has the files of the certificate and the key to present; `ca_hint` is for [`ClientTlsError::NoAuthority`].
 pub fn client_config(
     ca: Option<&Path>,
@@ -68,7 +68,7 @@ pub fn fingerprint(certificate: &CertificateDer<'_>) -> String {
     blake3::hash(certificate).to_hex().to_string()
 }
 
-/// TLS to the server whose certificate has this [`fingerprint`], whatever its names, its authority and its expiry are.
+/// TLS to the server whose certificate has this [`fingerprint`], whatever its names, its CA and its expiry are.
 pub fn pinned_client_config(fingerprint: &str) -> ClientConfig {
     let algorithms = ring::default_provider().signature_verification_algorithms;
     let verifier = Arc::new(PinnedCertificate { fingerprint: fingerprint.to_owned(), algorithms });

@@ -40,7 +40,7 @@ pub enum IssuerAddressError {
 }
 
 impl IssuerAddress {
-    /// The address of the issuer that tokens name as `issuer`. `ca` has the authorities for its certificate, in place of the
+    /// The address of the issuer that tokens name as `issuer`. `ca` has the CAs for its certificate, in place of the
     /// system's.
     pub fn new(issuer: &str, ca: Option<PathBuf>) -> Result<Self, IssuerAddressError> {
         if parse_url(issuer, true)?.uri().query().is_some() || issuer.ends_with(DESCRIPTION_PATH) {

@@ -35,7 +35,7 @@ impl Secured {
         fs::write(self.path(name), text).expect("writable");
     }
 
-    /// A node that shows `client.*` to clients and `PEER.*` to nodes, and accepts the authorities of `peers.pem`.
+    /// A node that shows `client.*` to clients and `PEER.*` to nodes, and accepts the CAs of `peers.pem`.
     async fn add(&mut self, peer: &str) {
         let file = |flag: &str, name: String| [flag.to_owned(), self.path(&name).display().to_string()];
         let flags = [
@@ -153,7 +153,7 @@ async fn only_who_can_prove_it_is_let_in_and_certificates_can_be_replaced() {
     let status = cluster.ask(0, "old.pem", &["cluster", "status", "--json"]).await;
     assert_eq!(status.json()["members"].as_array().map(Vec::len), Some(3), "{status:?}");
 
-    // Other certificates, from another authority, while everything runs: nobody who trusts both is ever without an answer.
+    // Other certificates, from another CA, while everything runs: nobody who trusts both is ever without an answer.
     cluster.write("peers.pem", &(old.pem() + &new.pem()));
     cluster.renew("peer").await;
     cluster.assert_works("old.pem", "both").await;

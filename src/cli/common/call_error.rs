@@ -66,7 +66,7 @@ impl From<CallError> for Failure {
 
 pub(crate) const SCHEMA_HINT: &str = "`quorate schema read` shows what the schema allows";
 
-const TLS_HINT: &str = "--ca names the certificate authorities to trust; --certificate and --certificate-key are for \
+const TLS_HINT: &str = "--ca names the CAs to trust; --certificate and --certificate-key are for \
                         nodes that require a client certificate; for a node without TLS, use http://HOST:PORT";
 
 const PORT_HINT: &str = "use the client address of a node, not its address for other nodes, the JSON gateway, the console \

@@ -94,7 +94,7 @@ mod tests {
         };
         for text in ["", "definition user {}", &CERTIFICATE.replace("CERTIFICATE", "PRIVATE KEY")] {
             let trust = TlsArgs::new(Some(file("ca.pem", text)), None, None);
-            let failure = trust.endpoint("https://a:1", true).expect_err("no authority");
+            let failure = trust.endpoint("https://a:1", true).expect_err("no CA");
             assert!(failure.message().ends_with("ca.pem contains no certificate in PEM"), "{failure:?}");
         }
         read_authorities(&file("ca.pem", CERTIFICATE)).expect("a certificate");

@@ -40,7 +40,7 @@ impl ApplicationUrl {
         let (user, password) = login.split_once(':').map_or((login, None), |(user, password)| (user, Some(password)));
         let user = option("user").or(Some(user).filter(|it| !it.is_empty())).unwrap_or(default_user);
         let mut kept = Vec::new();
-        // A certificate is always verified. In Prisma's URL, `sslcert` is that of the authority.
+        // A certificate is always verified. In Prisma's URL, `sslcert` is that of the CA.
         match (option("sslmode"), option("ssl")) {
             (Some("prefer" | "allow"), _) => {}
             (Some("require" | "verify-ca"), _) | (None, Some("true" | "")) => {

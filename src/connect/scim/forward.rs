@@ -1,5 +1,5 @@
 //! Forwards a request to the connector that holds the source, never through a proxy. That connector is known by the
-//! certificate that it has named in the cluster, not by an authority: the certificate is for the public name, which both
+//! certificate that it has named in the cluster, not by a CA: the certificate is for the public name, which both
 //! connectors share.
 
 use std::time::Duration;

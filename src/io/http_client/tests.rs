@@ -79,7 +79,7 @@ fn self_signed() -> (Arc<Certificate>, ClientConfig) {
     let files = TlsFiles { certificate: directory.path().join("c.pem"), key: directory.path().join("c.key"), ca: None };
     std::fs::write(&files.certificate, made.cert.pem()).expect("writable");
     std::fs::write(&files.key, made.signing_key.serialize_pem()).expect("writable");
-    let config = client_config(Some(&files.certificate), None, "").expect("an authority");
+    let config = client_config(Some(&files.certificate), None, "").expect("a CA");
     (Arc::new(Certificate::load(files).expect("good files")), config)
 }
 

@@ -40,7 +40,7 @@ pub struct IssuerEntry {
     pub audience: String,
     /// A file with its public keys, in place of discovery; relative to the key file.
     pub keys: Option<PathBuf>,
-    /// The authorities for its certificate, in place of the system's; relative to the key file.
+    /// The CAs for its certificate, in place of the system's; relative to the key file.
     pub ca: Option<PathBuf>,
     /// The proxy through which its keys are discovered: an address, or `environment`.
     #[serde(skip_serializing_if = "Option::is_none")]

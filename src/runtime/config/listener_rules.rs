@@ -61,7 +61,7 @@ pub(super) struct TlsPaths<'a> {
 }
 
 impl TlsPaths<'_> {
-    /// Checks that the certificate and its key are both set or both missing, and that authorities come only with them.
+    /// Checks that the certificate and its key are both set or both missing, and that CAs come only with them.
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
         let given = |path: &Path| !path.as_os_str().is_empty();
         let missing = match (given(self.certificate), given(self.key), given(self.ca)) {

@@ -41,7 +41,7 @@ impl PeerSection {
         check_addresses("peer", self.listen, &self.advertise)?;
         self.files().validate()?;
         if let Some(TlsFiles { ca: None, .. }) = self.tls() {
-            let problem = "is missing; without authorities, a node cannot verify other nodes";
+            let problem = "is missing; without CAs, a node cannot verify other nodes";
             return Err(invalid("peer.tls_ca", problem));
         }
         check_exposure("peer", "peer.listen", self.listen, self.tls().is_some(), self.plaintext)

@@ -24,8 +24,8 @@ pub enum CertificateProblem {
     NotYetValid,
     #[error("expires soon: renew it")]
     ExpiresSoon,
-    /// Others that trust the same authorities as this node refuse it.
-    #[error("will not be accepted by other nodes that trust the same authorities as this one: {0}")]
+    /// Others that trust the same CAs as this node refuse it.
+    #[error("will not be accepted by other nodes that trust the same CAs as this one: {0}")]
     Unaccepted(String),
 }
 
@@ -37,8 +37,8 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// Whether less than a fifth of the lifetime is left at `now`, and less than a week. Automatic renewal usually begins when a
-    /// half or a third is left.
+    /// Whether less than a fifth of the lifetime is left at `now`, and less than a week. Automatic renewal usually begins when
+    /// a half or a third is left.
     pub fn is_ending(self, now: Duration) -> bool {
         let lifetime = self.not_after.saturating_sub(self.not_before);
         self.not_after.saturating_sub(now) <= (lifetime / 5).min(MAX_EXPIRY_WARNING)
@@ -61,7 +61,7 @@ impl Validity {
 /// The certificates of a listener that expire first; `None` if there is no such certificate, or its expiry is unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CertificateExpiry {
-    /// In the presented chain: the certificate and those between it and its authority.
+    /// In the presented chain: the certificate and those between it and its CA.
     pub own: Option<Validity>,
     /// Among those between, which a short-lived certificate would hide until its last hours.
     pub intermediate: Option<Validity>,
@@ -162,11 +162,11 @@ mod tests {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
         let at = |days: u32| Duration::from_secs(now.as_secs()) + day * days;
         let root_key = key();
-        let root = params(at(900), true).self_signed(&root_key).expect("an authority");
+        let root = params(at(900), true).self_signed(&root_key).expect("a CA");
         let issuer = Issuer::new(params(at(900), true), root_key);
         let between_key = key();
         let until = at(20);
-        let between = params(until, true).signed_by(&between_key, &issuer).expect("an authority below it");
+        let between = params(until, true).signed_by(&between_key, &issuer).expect("a CA below it");
         let leaf = |until| {
             let own = key();
             let issuer =

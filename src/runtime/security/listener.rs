@@ -159,7 +159,7 @@ mod tests {
             let settings = ListenerSettings { name: "test", protocol: Protocol::Http2, limits, tls };
             let mut roots = RootCertStore::empty();
             let certificate = CertificateDer::from_pem_slice(made.cert.pem().as_bytes()).expect("PEM");
-            roots.add(certificate.clone()).expect("an authority");
+            roots.add(certificate.clone()).expect("a CA");
             Self {
                 listener: Listener::new(listener, settings).expect("it has an address"),
                 roots,

@@ -25,7 +25,7 @@ pub enum TlsError {
     /// The content of a file is invalid.
     #[error("{} {problem}", path.display())]
     Malformed { path: PathBuf, problem: String },
-    /// The certificate, key and authorities do not match.
+    /// The certificate, key and CAs do not match.
     #[error("the certificate {} cannot be used: {problem}", certificate.display())]
     Unusable { certificate: PathBuf, problem: String },
 }
@@ -42,13 +42,13 @@ impl TlsError {
             TlsFault::MalformedCertificate(problem) => format!("is not PEM: {problem}"),
             TlsFault::NoKey => "contains no private key in PEM".to_owned(),
             TlsFault::MalformedKey => "is not PEM".to_owned(),
-            TlsFault::UnusableAuthority(problem) => format!("has no usable authority: {problem}"),
+            TlsFault::UnusableAuthority(problem) => format!("has no usable CA: {problem}"),
         };
         Self::Malformed { path, problem }
     }
 }
 
-/// The certificate that a node presents, and the authorities that it trusts, on one kind of connection.
+/// The certificate that a node presents, and the CAs that it trusts, on one kind of connection.
 #[derive(Debug)]
 pub struct Tls {
     pub(super) certificate: Arc<Certificate>,
@@ -77,7 +77,7 @@ impl Tls {
     }
 
     /// The reason why others may refuse the certificate in force. Set `among_nodes` if the others trust the same
-    /// authorities. Otherwise only the validity period is checked, since this node does not know whom they trust.
+    /// CAs. Otherwise only the validity period is checked, since this node does not know whom they trust.
     pub fn problem(&self, among_nodes: bool) -> Option<CertificateProblem> {
         let current = self.certificate.current();
         problem(&current.chain, current.authorities.as_deref().filter(|_| among_nodes), UnixTime::now())
@@ -187,7 +187,7 @@ mod tests {
             let mut params = rcgen::CertificateParams::default();
             params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
             let key = rcgen::KeyPair::generate().expect("a key");
-            let certificate = params.self_signed(&key).expect("an authority");
+            let certificate = params.self_signed(&key).expect("a CA");
             fs::write(directory.0.path().join("ca.pem"), certificate.pem()).expect("writable");
             rcgen::Issuer::new(params, key)
         };

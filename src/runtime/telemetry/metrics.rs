@@ -54,7 +54,7 @@ labels! {
     pub struct RefusalLabels { limit: &'static str }
     /// same, different or dropped.
     pub struct ShadowLabels { outcome: &'static str }
-    /// `listener` is client (the gateway too) or peer; `kind` is own or authority.
+    /// `listener` is client (the gateway too) or peer; `kind` is own or CA.
     pub struct CertificateLabels { listener: &'static str, kind: &'static str }
     /// The issuer's name in the key file.
     pub struct IssuerLabels { issuer: String }

@@ -47,7 +47,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct TraceOptions {
     /// `http://HOST:PORT` or `https://HOST:PORT` of a collector that speaks OTLP over gRPC.
     pub endpoint: String,
-    /// Authorities in PEM, one of which must have signed the collector's certificate; `None` for those of the system.
+    /// CAs in PEM, one of which must have signed the collector's certificate; `None` for those of the system.
     pub ca: Option<PathBuf>,
     /// The fraction to trace of the requests that no client traces already: 0.0 to 1.0.
     pub ratio: f64,
@@ -63,7 +63,7 @@ pub enum TracesError {
     /// The endpoint is invalid, or TLS with it is impossible.
     #[error("traces.endpoint: {0}")]
     Endpoint(#[from] tonic::transport::Error),
-    /// The file of authorities cannot be read.
+    /// The file of CAs cannot be read.
     #[error("traces.ca: cannot read {}: {source}", path.display())]
     Authorities {
         /// The file.

@@ -498,8 +498,8 @@ fn ends_soon(listener: &str, kind: &str, left: Duration) -> String {
     let whose = if listener == "peer" { "other nodes" } else { "clients" };
     let what = match kind {
         "own" => "the certificate",
-        "intermediate" => "an intermediate authority's certificate",
-        _ => "a trusted authority's certificate",
+        "intermediate" => "an intermediate CA's certificate",
+        _ => "a trusted CA's certificate",
     };
     let when = match left.as_secs() {
         0 => "has ended".to_owned(),

@@ -29,7 +29,7 @@ pub(crate) async fn exchange(address: &str, request: &[u8]) -> io::Result<String
 /// The same over TLS, with a server whose certificate is from `authority`.
 pub(crate) async fn exchange_over_tls(address: &str, authority: &Authority, request: &[u8]) -> String {
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes()).expect("PEM")).expect("an authority");
+    roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes()).expect("PEM")).expect("a CA");
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

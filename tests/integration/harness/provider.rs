@@ -37,7 +37,7 @@ fn new_key() -> KeyPair {
 }
 
 impl Provider {
-    /// Starts one. With a directory it uses TLS, and puts its authority there as `idp-ca.pem`.
+    /// Starts one. With a directory it uses TLS, and puts its CA there as `idp-ca.pem`.
     pub(crate) async fn start(tls: Option<&Path>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let url = format!("http{}://{}", tls.map_or("", |_| "s"), listener.local_addr().expect("bound"));

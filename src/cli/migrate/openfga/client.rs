@@ -127,7 +127,7 @@ impl OpenfgaEndpoint {
         let hint = if error.reached_no_server() {
             format!(
                 "is it running, and is this its gRPC address, not the one for HTTP? with TLS write {flag} https://HOST:PORT, \
-                 and {flag}-ca for an authority of your own"
+                 and {flag}-ca for a CA of your own"
             )
         } else if matches!(error.code(), Code::Unauthenticated | Code::PermissionDenied) {
             format!("give the {side}'s preshared key with {flag}-key or {variable}")
@@ -338,7 +338,8 @@ mod tests {
         assert_eq!((text(&[]), text(&[None, time(-1, 0)])), (None, None));
     }
 
-    /// The error of a call to a server that refuses everything with `number`: in the trailers, as OpenFGA does, or in the headers.
+    /// The error of a call to a server that refuses everything with `number`: in the trailers, as OpenFGA does, or in the
+    /// headers.
     async fn refusal(kind: CallKind, number: &'static str, in_trailers: bool) -> CallError {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound").to_string();

@@ -220,9 +220,10 @@ pub(crate) fn problem(endpoint: &str, error: CallError) -> Failure {
     match (reached_no_server, code) {
         (true, _) => failure.hint(
             "is it running, and is this its gRPC address? with TLS write --from https://HOST:PORT, and --from-ca for an \
-             authority of your own",
+             CA of your own",
         ),
-        _ if lacks_store => failure.hint("check --from-store; if that store was deleted, its copy still grants access: delete that, too"),
+        _ if lacks_store => failure.hint("check --from-store; if that store was deleted, its copy still grants access: delete \
+            that, too"),
         (_, Code::Unauthenticated | Code::PermissionDenied) => {
             failure.hint("give the source's preshared key with --from-key or QUORATE_FROM_KEY")
         }
