@@ -96,7 +96,7 @@ pub(crate) type MakeRoutes =
 /// An error that ended the server, or prevented its start.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// The descriptors built into the program are invalid.
+    /// The descriptors built into the binary are invalid.
     #[error("server reflection: {0}")]
     Reflection(#[from] tonic_reflection::server::Error),
     /// The listener of the gateway failed.

@@ -307,7 +307,7 @@ fn read_decoded<T>(path: &Path, decode: impl FnOnce(&[u8]) -> Result<T, String>)
     decode(&fs::read(path).map_err(failed("read", path))?).map_err(|what| BackupError::damaged(path.display(), what))
 }
 
-/// The names in a directory. Skips names that are not valid text, which this program never creates.
+/// The names in a directory. Skips names that are not valid text, which this binary never creates.
 fn names(directory: &Path) -> Result<Vec<String>, BackupError> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).map_err(failed("list", directory))? {

@@ -1,7 +1,7 @@
 //! Converts the messages of a node, in the order of the log, to states that can answer queries. No network and no
 //! clock: the copy on the disk consists of the same messages.
 //!
-//! The edge holds the relations that the node says it sends, and never those that this program believes to need: a
+//! The edge holds the relations that the node says it sends, and never those that this binary believes to need: a
 //! relation that is not sent is *not held*, so that missing data is never taken for an absence of relationships.
 
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ use crate::state::{Relations, Schemas, SentSuspensions, State, to_suspended};
 /// Why messages do not result in a state. Everything from their stream must be discarded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StateBuilderError {
-    /// Another version of the program may understand it.
+    /// Another version of the binary may understand it.
     #[error("the node sent what this version does not understand: {0}")]
     NotUnderstood(String),
     /// A message that is not allowed at this point.

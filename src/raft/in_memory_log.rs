@@ -30,7 +30,7 @@ pub struct InMemoryLog<S> {
 }
 
 impl<S: StateStore> InMemoryLog<S> {
-    /// Opens a log that continues from the state in `store`, at the highest feature level that this program supports.
+    /// Opens a log that continues from the state in `store`, at the highest feature level that this binary supports.
     pub fn open(store: Arc<S>) -> Result<Self, StoreError> {
         let applier = Applier::open(store)?;
         let applied = watch::Sender::new(AppliedMark::of(applier.state()));

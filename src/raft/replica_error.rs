@@ -30,14 +30,14 @@ pub enum ReplicaError {
         /// The expected owner.
         expected: String,
     },
-    /// The data is from a cluster at a level that this program does not support.
+    /// The data is from a cluster at a level that this binary does not support.
     #[error(
         "the data is from a cluster at feature level {level}, but this version only supports {supported}: start the \
          previous version, or a newer one"
     )]
     Level {
         level: FeatureLevel,
-        /// The levels that this program supports.
+        /// The levels that this binary supports.
         supported: SupportedLevels,
     },
     /// The Raft settings do not fit together.

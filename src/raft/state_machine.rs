@@ -122,7 +122,7 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    /// Resumes from the state in `store`, in a program that supports `levels`. The caller checks that these include the
+    /// Resumes from the state in `store`, in a binary that supports `levels`. The caller checks that these include the
     /// level of the state.
     pub(crate) fn open<S: CheckpointStore>(
         store: Arc<S>,

@@ -77,7 +77,7 @@ pub struct ReplicaStatus {
     pub settings: Arc<ClusterSettings>,
     /// Local reads, as it knows them.
     pub local_reads: LocalReadStatus,
-    /// The feature levels that its program supports.
+    /// The feature levels that its binary supports.
     pub supported: SupportedLevels,
     /// What an operator should look at.
     pub warnings: Vec<Warning>,

@@ -15,7 +15,7 @@ use crate::FeatureLevel;
 /// The first byte of every record. Append-only: a new layout gets a new number and, from the first release on, old ones
 /// remain readable. Version 1, which did not record removed members, predates the first release.
 const VERSION: u8 = 2;
-/// The layout of [`VERSION`], for the state of a cluster above the first feature level. Programs without feature levels
+/// The layout of [`VERSION`], for the state of a cluster above the first feature level. Binaries without feature levels
 /// do not know this version, and so refuse a state that they could no longer follow.
 const LEVELLED_VERSION: u8 = 3;
 

@@ -1,10 +1,10 @@
-//! Feature levels: what a whole cluster can rely on, while its nodes run different versions of the program.
+//! Feature levels: what a whole cluster can rely on, while its nodes run different versions of the binary.
 //!
-//! A level is a promise about replicated bytes. If programs below some level would not apply a command, or would apply
+//! A level is a promise about replicated bytes. If binaries below some level would not apply a command, or would apply
 //! it differently, then the command is proposed only once the *state* has that level
 //! ([`CommandBody::level`](super::CommandBody::level)). The state reaches it by a command of its own, when every member
 //! supports it. So no two versions ever apply the same entry with different effects. A level is never lowered: data
-//! written under it may be meaningless to a program below it.
+//! written under it may be meaningless to a binary below it.
 
 use std::fmt;
 
@@ -63,14 +63,14 @@ impl FeatureLevel {
     pub const TRAIL: Self = Self(10);
     /// A suspension can be made so that it shortens none.
     pub const SUSPENSION_EXTENSIONS: Self = Self(10);
-    /// A program that supports this level says how long a node has been silent, and which points are in shadow. Nothing of
+    /// A binary that supports this level says how long a node has been silent, and which points are in shadow. Nothing of
     /// that is replicated, so the cluster need not have the level.
     pub const POINT_REPORTS: Self = Self(10);
     /// A row of a source can give relationships while it is listed as failed, or as waiting for a schema.
     pub const PARTIAL_ROWS: Self = Self(10);
     /// An operator can set the log's time back.
     pub const TIME_REPAIR: Self = Self(10);
-    /// A program that supports this level tells a leader which vote it holds, whatever level its cluster has.
+    /// A binary that supports this level tells a leader which vote it holds, whatever level its cluster has.
     pub const VOTE_REPORTS: Self = Self(10);
     /// A model can be written on the condition that a certain one is the latest.
     pub const MODEL_REPLACEMENTS: Self = Self(10);
@@ -82,7 +82,8 @@ impl FeatureLevel {
     pub const HISTORY_HASHES: Self = Self(11);
     /// Attributes can have any constant as default, permissions can ask `has`, and an unreadable value is marked.
     pub const ATTRIBUTE_DEFAULTS: Self = Self(12);
-    /// Continuous backups say how far they are, a deleted store keeps its restrictions, and a store can be filled before it answers.
+    /// Continuous backups say how far they are, a deleted store keeps its restrictions, and a store can be filled before it
+    /// answers.
     pub const CONTINUOUS_BACKUP: Self = Self(12);
     /// The relationships of each store are counted, and can have a limit.
     pub const STORE_SIZES: Self = Self(12);
@@ -97,7 +98,7 @@ impl FeatureLevel {
     /// A store can be read-only for everybody but a migration.
     pub const READ_ONLY_STORES: Self = Self(13);
 
-    /// The highest level that this program implements.
+    /// The highest level that this binary implements.
     pub const NEWEST: Self = Self(13);
 
     pub fn new(number: u32) -> Self {
@@ -115,7 +116,7 @@ impl fmt::Display for FeatureLevel {
     }
 }
 
-/// The levels that a program can be a member at.
+/// The levels that a binary can be a member at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SupportedLevels {
     pub lowest: FeatureLevel,
@@ -123,19 +124,19 @@ pub struct SupportedLevels {
 }
 
 impl SupportedLevels {
-    /// The levels of a program that announces none: it predates feature levels.
+    /// The levels of a binary that announces none: it predates feature levels.
     pub const UNANNOUNCED: Self = Self { lowest: FeatureLevel::FIRST, highest: FeatureLevel::FIRST };
-    /// The levels that this program implements.
+    /// The levels that this binary implements.
     pub const OURS: Self = Self { lowest: FeatureLevel::FIRST, highest: FeatureLevel::NEWEST };
 
-    /// The levels of this program. Builds with debug assertions lower the highest one to `QUORATE_MAX_FEATURE_LEVEL`,
-    /// so that a test can run a cluster of mixed versions with one program; release builds ignore the variable.
+    /// The levels of this binary. Builds with debug assertions lower the highest one to `QUORATE_MAX_FEATURE_LEVEL`,
+    /// so that a test can run a cluster of mixed versions with one binary; release builds ignore the variable.
     pub fn supported_here() -> Self {
         let highest = if cfg!(debug_assertions) { max_of_test() } else { None };
         Self { highest: highest.unwrap_or(Self::OURS.highest), ..Self::OURS }
     }
 
-    /// Whether a program that supports these can be a member at `level`.
+    /// Whether a binary that supports these can be a member at `level`.
     pub fn include(self, level: FeatureLevel) -> bool {
         (self.lowest..=self.highest).contains(&level)
     }

@@ -1,4 +1,4 @@
-//! The files of the console, built into the program, each with a hash for the browser's cache.
+//! The files of the console, built into the binary, each with a hash for the browser's cache.
 
 use std::sync::LazyLock;
 

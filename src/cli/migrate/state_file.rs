@@ -129,7 +129,7 @@ fn parse(bytes: &[u8], path: &Path) -> Result<MigrationProgress, Failure> {
     let saved: MigrationProgress = serde_json::from_slice(bytes)
         .map_err(|error| Failure::usage(format!("{path} is not the state file of a migration: {error}")))?;
     if saved.format != FORMAT {
-        return Err(Failure::usage(format!("{path} was written by another version of this program")));
+        return Err(Failure::usage(format!("{path} was written by another version of Quorate")));
     }
     Ok(saved)
 }

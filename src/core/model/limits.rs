@@ -195,7 +195,7 @@ pub const POINT_NAME_BYTES: usize = 63;
 pub const POINTS: usize = 2_000;
 /// Largest size of all texts together that an enforcement point is registered with, in bytes.
 pub const POINT_BYTES: usize = 16 << 10;
-/// Longest version of an enforcement point's program, in bytes.
+/// Longest version of an enforcement point's binary, in bytes.
 pub const POINT_VERSION_BYTES: usize = 64;
 /// Types with a mode of their own, in all stores together.
 pub const POINT_MODES: usize = 10_000;

@@ -143,7 +143,7 @@ impl EnforcementPoints {
         self.known_nodes.lock().update(&members, &retired, self.now());
     }
 
-    /// Whether a node is known to run a program that cannot answer [`PointRequest::Silence`] and later requests.
+    /// Whether a node is known to run a binary that cannot answer [`PointRequest::Silence`] and later requests.
     pub(super) fn lacks_reports(&self, node_id: NodeId) -> bool {
         self.peers.supports(node_id, FeatureLevel::POINT_REPORTS) == Some(false)
     }

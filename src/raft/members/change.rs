@@ -101,7 +101,7 @@ pub enum MemberChangeError {
         "the outcome of the change is unknown ({0}); see `quorate cluster status`, and repeat the request, which is safe"
     )]
     Unknown(String),
-    /// A member, or a joining node, runs a program that does not support the level.
+    /// A member, or a joining node, runs a binary that does not support the level.
     #[error(
         "nothing was changed: node {node_id} runs a version that supports feature levels {supported}, but not {level}; \
          start another version on it"

@@ -38,7 +38,7 @@ pub(crate) struct JoinRequest {
     pub(crate) address: NodeAddress,
     /// Whether it wants a vote.
     pub(crate) voter: bool,
-    /// The feature levels that its program supports.
+    /// The feature levels that its binary supports.
     pub(crate) levels: SupportedLevels,
 }
 

@@ -1,7 +1,7 @@
 //! Raising the feature level; on the leader.
 //!
-//! The level is raised only if every member, including learners, has reported since the request that its program
-//! supports the new level: a member that is down may come back with another program. The command names those members,
+//! The level is raised only if every member, including learners, has reported since the request that its binary
+//! supports the new level: a member that is down may come back with another binary. The command names those members,
 //! and apply refuses it if another node is a member by then. A joining node is checked by a leader that has applied its
 //! whole log, under the same lock.
 

@@ -8,7 +8,7 @@ use quorate_wire::quorate::peer::Announcement as Message;
 /// What a node announces about itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Announcement {
-    /// The feature levels that its program supports.
+    /// The feature levels that its binary supports.
     pub levels: SupportedLevels,
     /// Its locality, as its operator set it.
     pub locality: Locality,

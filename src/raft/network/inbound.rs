@@ -209,7 +209,7 @@ impl PeerServer {
         Ok(reply(replica, &own_vote))
     }
 
-    /// Refuses a snapshot that this program cannot continue from, before it replaces anything.
+    /// Refuses a snapshot that this binary cannot continue from, before it replaces anything.
     async fn verify_snapshot(&self, replica: &Arc<Replica>, files: &SnapshotFiles) -> Result<(), Status> {
         let verifier = Arc::clone(&replica.snapshots);
         let directory = files.clone();
@@ -352,7 +352,7 @@ async fn vote_request(replica: &Replica, envelope: &Envelope) -> Result<VoteRequ
     Ok(request)
 }
 
-/// Refuses a node whose program does not support the cluster's level, as far as this node has applied.
+/// Refuses a node whose binary does not support the cluster's level, as far as this node has applied.
 fn check_level(replica: &Replica, levels: SupportedLevels) -> Result<(), String> {
     let level = replica.settings().level;
     if levels.include(level) {

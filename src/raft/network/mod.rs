@@ -3,7 +3,7 @@
 //! `outbound` (openraft's network) and `inbound` (the service that answers). `announcement` is what a node says about
 //! itself, `acknowledgements` detects lost logs, `foreign_calls` other clusters, `routes` reach members that have moved, and
 //! `snapshot_sender` and `snapshot_delegation` send snapshots, at the pace of `snapshot_pacer`. `append_pipeline` sends the log
-//! within `append_limits`, and `append_order` keeps it in order at the receiver. `foreign_servers` finds other programs at
+//! within `append_limits`, and `append_order` keeps it in order at the receiver. `foreign_servers` finds other binaries at
 //! members' addresses, and `introduction` empty nodes. `commit_demand` knows which nodes wait for commit indexes.
 
 mod acknowledgements;

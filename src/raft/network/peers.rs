@@ -169,7 +169,7 @@ impl Peers {
         self.heard.lock().clone()
     }
 
-    /// Whether the program of a member supports `level`; `None` if it has not answered yet.
+    /// Whether the binary of a member supports `level`; `None` if it has not answered yet.
     pub(crate) fn supports(&self, node_id: NodeId, level: FeatureLevel) -> Option<bool> {
         self.heard.lock().get(&node_id).map(|(_, announced)| announced.levels.highest >= level)
     }

@@ -41,7 +41,7 @@ pub enum SurvivorError {
     Io(#[from] io::Error),
     #[error("node {node_id} has applied nothing of its cluster's log: choose another node, or restore a backup")]
     Empty { node_id: NodeId },
-    /// Its log needs another version of this program.
+    /// Its log needs another version of this binary.
     #[error("{0}")]
     Level(String),
     /// The node was removed while the cluster still existed.

@@ -179,7 +179,7 @@ impl Snapshots {
         self.directory.arrival()
     }
 
-    /// Whether this program can continue from the state in `folder`.
+    /// Whether this binary can continue from the state in `folder`.
     pub(crate) fn fits(&self, directory: &Path) -> Result<(), ReplicaError> {
         let settings = match self.checkpoints.peek(directory, MetaKey::Settings)? {
             Some(record) => ClusterSettings::decode(&record)?,

@@ -272,7 +272,7 @@ mod tests {
         cut.write(b"firstsec").unwrap();
         drop(cut);
 
-        // The program may have been restarted in between.
+        // The binary may have been restarted in between.
         let incoming = IncomingDirectory::new(at("incoming"), Arc::default());
         let have = incoming.have(&files, None).unwrap();
         assert_eq!(have, [5, 0, 3, 0]);

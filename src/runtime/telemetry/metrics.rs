@@ -196,7 +196,7 @@ metrics! {
         process_files: Gauge, "process_open_files";
         /// Processor time of the process, user and system.
         process_time: SecondsGauge, "process_cpu" in Seconds;
-        /// 1, with the version of the program.
+        /// 1, with the version of the binary.
         build: Family<BuildLabels, Gauge> = build_info(), "build_info";
     }
     groups {

@@ -62,14 +62,14 @@ pub enum ApplyError {
          directory away, and join as a new node with an empty one"
     )]
     Gap { index: u64, last: u64 },
-    /// Later entries may have a meaning that this program does not know.
+    /// Later entries may have a meaning that this binary does not know.
     #[error(
         "the cluster is at feature level {level}, but this version only supports {supported}: start the previous version, \
          or a newer one"
     )]
     Level {
         level: FeatureLevel,
-        /// The levels that this program supports.
+        /// The levels that this binary supports.
         supported: SupportedLevels,
     },
 }

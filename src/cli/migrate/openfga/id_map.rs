@@ -50,7 +50,7 @@ impl IdMap {
                 .map_err(|error| Failure::usage(format!("{shown} does not hold the ids of a migration: {error}")))?,
         };
         if saved.format != FORMAT {
-            return Err(Failure::usage(format!("{shown} was written by another version of this program")));
+            return Err(Failure::usage(format!("{shown} was written by another version of Quorate")));
         }
         if saved.server != server {
             return Err(Failure::usage(format!("{shown} has the ids that {} gave, not {server}", saved.server))
