@@ -43,14 +43,14 @@ fn ahead_of_test() -> Option<u64> {
     std::fs::read_to_string(FILE.as_ref()?).ok()?.parse().ok()
 }
 
-/// The time of day, with and without a jump that is doubted, as on a node. `cluster_time` is that of the edge's state, and
+/// The time of day, with and without a jump that is distrusted, as on a node. `cluster_time` is that of the edge's state, and
 /// shows whether a jump ahead is a correction.
 pub(crate) fn time_bounds(cluster_time: TimestampMs) -> TimeBounds {
     with_guard(|guard, reading| TimeBounds::between(guard.observe_beside(reading, cluster_time), reading.wall))
 }
 
-/// The jump that is doubted, negative for one back; 0 for none.
-pub(crate) fn doubted_jump_ms() -> i64 {
+/// The jump that is distrusted, negative for one back; 0 for none.
+pub(crate) fn distrusted_jump_ms() -> i64 {
     with_guard(|guard, reading| {
         guard.observe(reading);
         guard.jump(reading).map_or(0, |jump| jump.ahead_ms)

@@ -73,7 +73,7 @@ impl LeaseSession {
         self.next_renewal = now + if is_late { every / 3 } else { every };
         let confirmed = shared.confirmed();
         let number = shared.point.load().renew(clock::now());
-        self.send(Request::Renew(RenewLease { number, confirmed, clock_jump_ms: clock::doubted_jump_ms() }));
+        self.send(Request::Renew(RenewLease { number, confirmed, clock_jump_ms: clock::distrusted_jump_ms() }));
     }
 
     /// Notes that the node renewed the lease.

@@ -3,7 +3,7 @@
 //! All clocks may jump at once if they follow the same server, and a cluster of one has only one clock. The monotonic
 //! clock of a leader knows better how much time has passed. So a time that is ahead of the monotonic clock by more than
 //! the grace period is trusted only after the lead has lasted that long: until then the clocks can be corrected, and
-//! nothing is lost. That period is longer than the hour for which `node_clock` doubts a jump; and neither an operator nor a
+//! nothing is lost. That period is longer than the hour for which `node_clock` distrusts a jump; and neither an operator nor a
 //! restart shortens it, since it counts from the time in the log.
 
 use std::time::Duration;
@@ -17,19 +17,19 @@ pub(crate) struct ClockTrust {
     /// A correct time, and when it was read, since the process began.
     known: Option<(Duration, TimestampMs)>,
     /// The time since which the clocks are too far ahead.
-    doubted_since: Option<Duration>,
+    distrusted_since: Option<Duration>,
 }
 
 impl ClockTrust {
     /// Starts from the cluster's time at the start of the process, `begun`, if there is one.
     pub(crate) fn new(grace: Duration, begun: TimestampMs) -> Self {
         let known = (begun.0 > 0).then_some((Duration::ZERO, begun));
-        Self { grace, known, doubted_since: None }
+        Self { grace, known, distrusted_since: None }
     }
 
     /// Whether the clocks are too far ahead to be trusted.
-    pub(crate) fn doubts(&self) -> bool {
-        self.doubted_since.is_some()
+    pub(crate) fn distrusts(&self) -> bool {
+        self.distrusted_since.is_some()
     }
 
     /// Returns the time up to which expired tuples may be removed. The process has run for `elapsed`, and a majority
@@ -39,18 +39,18 @@ impl ClockTrust {
         let expected = self.known.map(|(at, time)| time.0.saturating_add(millis(elapsed.saturating_sub(at))));
         let believed = match expected {
             Some(expected) if confirmed.0 > expected.saturating_add(grace) => {
-                let since = *self.doubted_since.get_or_insert(elapsed);
+                let since = *self.distrusted_since.get_or_insert(elapsed);
                 if elapsed.saturating_sub(since) < self.grace { Some(expected) } else { None }
             }
             // A time that is slightly ahead is used, but not stored as known: small steps could add up to any error.
             Some(expected) if confirmed.0 >= expected => {
-                self.doubted_since = None;
+                self.distrusted_since = None;
                 Some(confirmed.0)
             }
             Some(_) | None => None,
         };
         let believed = believed.unwrap_or_else(|| {
-            (self.known, self.doubted_since) = (Some((elapsed, confirmed)), None);
+            (self.known, self.distrusted_since) = (Some((elapsed, confirmed)), None);
             confirmed.0
         });
         TimestampMs(believed.saturating_sub(grace))

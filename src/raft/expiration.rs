@@ -134,7 +134,7 @@ impl ExpirationTask {
         });
         let mut ticks = tokio::time::interval(search_interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut doubted = false;
+        let mut distrusted = false;
         let mut cursor = ExpirationCursor::default();
         loop {
             ticks.tick().await;
@@ -147,14 +147,15 @@ impl ExpirationTask {
             let Some(confirmed) = self.proposer.clock().confirmed() else { continue };
             let until = trust.until(begun.age(), confirmed);
             let until = if Mutant::RemoveEarly.is_on() { confirmed } else { until };
-            if trust.doubts() && !doubted {
+            if trust.distrusts() && !distrusted {
                 log_warn!(
                     milliseconds = confirmed.0,
-                    "the wall clocks are further ahead of the log than the grace period, after a jump or a time without writes: \
+                    "the wall clocks are further ahead of the log than the grace period, after a jump or a time without \
+                     writes: \
                      relationships that have expired since are kept for one more grace period"
                 );
             }
-            doubted = trust.doubts();
+            distrusted = trust.distrusts();
             cursor.restart_search();
             if let Err(error) = self.work(&mut cursor, until, confirmed).await {
                 log_error!(%error, "expired relationships cannot be searched");

@@ -3,9 +3,9 @@
 //! all clocks make the jump.
 //!
 //! A jump is followed once it has lasted an hour, an operator confirms it, or it turns out to be a correction: it ends at the
-//! time that most other voters trust. A doubt about a jump ahead is kept in a file, or a restart would take it for downtime.
-//! A node that was down during the jump takes the doubt over from a member that saw it, unless that was a *startup step*: NTP
-//! sets most clocks in the first minutes after a boot, and the nodes that start later have the right time.
+//! time that most other voters trust. The distrust about a jump ahead is kept in a file, or a restart would take it for
+//! downtime. A node that was down during the jump takes the distrust over from a member that saw it, unless that was a *startup
+//! step*: NTP sets most clocks in the first minutes after a boot, and the nodes that start later have the right time.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ use crate::leader::LeaderWatch;
 use crate::network::Peers;
 use crate::state_machine::AppliedTables;
 
-/// The file in the data directory that exists while a jump ahead is doubted.
+/// The file in the data directory that exists while a jump ahead is distrusted.
 const JUMP_FILE: &str = "clock-jump";
 /// An empty file beside it, if that jump was a startup step.
 const STARTUP_STEP_FILE: &str = "clock-jump.startup";
@@ -58,7 +58,7 @@ impl SavedJump {
     }
 }
 
-/// The time that a node trusts, and the jump that it doubts.
+/// The time that a node trusts, and the jump that it distrusts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct ClockReport {
     pub(crate) time: TimestampMs,
@@ -75,7 +75,7 @@ impl ClockReport {
     }
 }
 
-/// The clock of a node. As a [`WallClock`], it shows the earlier of the two times while it doubts a jump.
+/// The clock of a node. As a [`WallClock`], it shows the earlier of the two times while it distrusts a jump.
 pub(crate) struct NodeClock {
     wall: Arc<dyn WallClock>,
     begun: BootInstant,
@@ -83,22 +83,22 @@ pub(crate) struct NodeClock {
     file: PathBuf,
     /// Whether the process still believes its first reading only because it knew no other.
     is_unverified: AtomicBool,
-    /// Whether it has taken over a doubt, from the last process or a member, that was about no startup step.
-    has_inherited_doubt: AtomicBool,
+    /// Whether it has taken over distrust, from the last process or a member, that was about no startup step.
+    has_inherited_distrust: AtomicBool,
 }
 
 impl NodeClock {
-    /// Trusts `wall` as it is, unless the last process on `dir` doubted it.
+    /// Trusts `wall` as it is, unless the last process on `dir` distrusted it.
     pub(crate) fn open(wall: Arc<dyn WallClock>, dir: &Path) -> Self {
         let file = dir.join(JUMP_FILE);
         let saved: Option<SavedJump> = std::fs::read(&file).ok().and_then(|bytes| codec::decode(&bytes).ok());
         let begun = BootInstant::now();
         let reading = ClockReading { elapsed: Duration::ZERO, wall: wall.now() };
         let jump = saved.and_then(|saved| saved.at(reading.wall));
-        let guard = jump.map_or(ClockGuard::new(reading), |jump| ClockGuard::doubting(reading, jump));
+        let guard = jump.map_or(ClockGuard::new(reading), |jump| ClockGuard::distrusting(reading, jump));
         let is_unverified = AtomicBool::new(jump.is_none());
-        let has_inherited_doubt = AtomicBool::new(jump.is_some() && !dir.join(STARTUP_STEP_FILE).exists());
-        Self { wall, begun, guard: Mutex::new(guard), file, is_unverified, has_inherited_doubt }
+        let has_inherited_distrust = AtomicBool::new(jump.is_some() && !dir.join(STARTUP_STEP_FILE).exists());
+        Self { wall, begun, guard: Mutex::new(guard), file, is_unverified, has_inherited_distrust }
     }
 
     /// What the machine's clock shows, trusted or not.
@@ -106,7 +106,7 @@ impl NodeClock {
         self.wall.now()
     }
 
-    /// The jump that is doubted now.
+    /// The jump that is distrusted now.
     pub(crate) fn jump(&self) -> Option<ClockJump> {
         self.observe().jump
     }
@@ -115,7 +115,7 @@ impl NodeClock {
         self.with_guard(|guard, reading| ClockReport { time: guard.observe(reading), jump: guard.jump(reading) })
     }
 
-    /// What this node tells the others. It leaves a startup step out, so that no version adopts that doubt.
+    /// What this node tells the others. It leaves a startup step out, so that no version adopts that distrust.
     pub(crate) fn report(&self) -> ClockReport {
         let ClockReport { time, jump } = self.observe();
         ClockReport { time, jump: jump.filter(|jump| !self.is_startup_step(*jump)) }
@@ -124,12 +124,12 @@ impl NodeClock {
     fn is_startup_step(&self, jump: ClockJump) -> bool {
         (1..=MAX_STARTUP_STEP_MS).contains(&jump.ahead_ms)
             && self.begun.age().saturating_sub(jump.lasted) < STARTUP_PERIOD
-            && !self.has_inherited_doubt.load(Ordering::Relaxed)
+            && !self.has_inherited_distrust.load(Ordering::Relaxed)
     }
 
     /// Takes over another member's doubt, if that is about a jump ahead to the time of this wall clock, and from before this
-    /// process began. Only once, or two nodes could keep each other doubting.
-    pub(crate) fn adopt_doubt(&self, ClockReport { time, jump }: ClockReport) {
+    /// process began. Only once, or two nodes could keep each other distrusting.
+    pub(crate) fn adopt_distrust(&self, ClockReport { time, jump }: ClockReport) {
         let Some(jump) = jump.filter(|jump| jump.ahead_ms > 0) else { return };
         self.with_guard(|guard, reading| {
             guard.observe(reading);
@@ -138,13 +138,13 @@ impl NodeClock {
                 && ClockGuard::agree(reading.wall, TimestampMs(time.0.saturating_add_signed(jump.ahead_ms)))
                 && self.is_unverified.swap(false, Ordering::Relaxed)
             {
-                self.has_inherited_doubt.store(true, Ordering::Relaxed);
-                *guard = ClockGuard::doubting(reading, jump);
+                self.has_inherited_distrust.store(true, Ordering::Relaxed);
+                *guard = ClockGuard::distrusting(reading, jump);
             }
         });
     }
 
-    /// Trusts the wall clock if it shows about `time`. Returns whether that ended a doubt.
+    /// Trusts the wall clock if it shows about `time`. Returns whether that ended distrust.
     pub(crate) fn follow_to(&self, time: TimestampMs) -> bool {
         self.with_guard(|guard, reading| {
             guard.observe(reading);
@@ -215,7 +215,7 @@ fn jump_warning(jump: ClockJump, wall: TimestampMs) -> Warning {
          quorate cluster confirm-time",
         jump.ahead_ms.unsigned_abs() / 1000,
         wall.to_rfc3339(),
-        ClockGuard::DOUBT_PERIOD.saturating_sub(jump.lasted).as_secs().div_ceil(60)
+        ClockGuard::DISTRUST_PERIOD.saturating_sub(jump.lasted).as_secs().div_ceil(60)
     ))
 }
 
@@ -229,7 +229,7 @@ pub(crate) struct ClockMonitor {
 }
 
 impl ClockMonitor {
-    /// The warning that this node doubts a jump of its clock, or else that the log's time is ahead of that clock.
+    /// The warning that this node distrusts a jump of its clock, or else that the log's time is ahead of that clock.
     pub(crate) fn time_warning(&self) -> Option<Warning> {
         let clock = &self.clock;
         if let Some(jump) = clock.jump() {
@@ -270,7 +270,8 @@ impl ClockMonitor {
             if saved.is_none_or(|saved: i64| saved.abs_diff(ahead_ms) > ClockGuard::TOLERANCE_MS / 2) {
                 saved = Some(ahead_ms);
                 if let Err(error) = blocking::run_blocking(move || clock.save(jump)).await {
-                    log_warn!(%error, file = JUMP_FILE, "cannot record whether the clock is doubted; a restart may forget it");
+                    log_warn!(%error, file = JUMP_FILE, "cannot record whether the clock is distrusted; a restart may forget \
+                        it");
                 }
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
@@ -313,7 +314,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_doubt_outlasts_the_process_and_downtime_is_none() {
+    async fn a_distrust_outlasts_the_process_and_downtime_is_none() {
         let dir = tempfile::tempdir().unwrap();
         let dial = Arc::new(Dial(AtomicU64::new(NOW)));
         let start_at = |wall| {
@@ -321,7 +322,7 @@ mod tests {
             NodeClock::open(Arc::clone(&dial) as _, dir.path())
         };
         let shows = |clock: &NodeClock, time| ClockGuard::agree(clock.now(), TimestampMs(time));
-        assert!(shows(&start_at(LATER), LATER), "nothing was doubted");
+        assert!(shows(&start_at(LATER), LATER), "nothing was distrusted");
         let clock = start_at(NOW);
         dial.0.store(LATER, Ordering::Relaxed);
         assert!(shows(&clock, NOW));
@@ -350,7 +351,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_startup_step_is_doubted_and_not_passed_on() {
+    async fn a_startup_step_is_distrusted_and_not_passed_on() {
         const HOUR: u64 = 3_600_000;
         for (after, step, is_passed_on) in
             [(Duration::ZERO, HOUR, false), (STARTUP_PERIOD, HOUR, true), (Duration::ZERO, LATER, true)]
@@ -371,12 +372,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_node_that_was_down_during_a_jump_adopts_the_doubt() {
+    async fn only_a_node_that_was_down_during_a_jump_adopts_the_distrust() {
         let dir = tempfile::tempdir().unwrap();
         let start_at = |wall| NodeClock::open(Arc::new(Dial(AtomicU64::new(wall))), dir.path());
         let jump = ClockJump { ahead_ms: i64::try_from(LATER - NOW).unwrap(), lasted: Duration::from_secs(5) };
         let time_after_report = |clock: &NodeClock| {
-            clock.adopt_doubt(ClockReport { time: TimestampMs(NOW), jump: Some(jump) });
+            clock.adopt_distrust(ClockReport { time: TimestampMs(NOW), jump: Some(jump) });
             clock.now().0
         };
         let clock = start_at(LATER);

@@ -40,7 +40,7 @@ impl PeerClocks {
         self.own.get().map(|clock| clock.report()).unwrap_or_default()
     }
 
-    /// `announcement` with the time of this node, and the jump that it doubts.
+    /// `announcement` with the time of this node, and the jump that it distrusts.
     pub(crate) fn announce(&self, announcement: Announcement) -> Announcement {
         let ClockReport { time, jump } = self.report();
         Announcement {
@@ -51,10 +51,11 @@ impl PeerClocks {
         }
     }
 
-    /// Passes on a jump that another member doubts. Comes before the message is acted on, so no answer has the doubted time.
+    /// Passes on a jump that another member distrusts. Comes before the message is acted on, so no answer has the distrusted
+    /// time.
     pub(crate) fn note_jump(&self, announcement: Option<&Announcement>) {
         if let Some(own) = self.own.get() {
-            own.adopt_doubt(report_of(announcement));
+            own.adopt_distrust(report_of(announcement));
         }
     }
 
@@ -70,7 +71,7 @@ impl PeerClocks {
         }
     }
 
-    /// The recently reported times of the others; of one that doubts a jump, the earlier of its two.
+    /// The recently reported times of the others; of one that distrusts a jump, the earlier of its two.
     pub(crate) fn heard(&self) -> BTreeMap<NodeId, TimestampMs> {
         let now = monotonic();
         let heard = self.heard.lock();
@@ -109,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_member_in_doubt_the_earlier_time_counts() {
+    fn of_a_member_in_distrust_the_earlier_time_counts() {
         let clocks = PeerClocks::default();
         for (node_id, clock_jump_ms) in [(1, 300), (2, -300), (3, i64::MIN)] {
             let reported = Announcement { clock_ms: 500, clock_jump_ms, ..Announcement::default() };

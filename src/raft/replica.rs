@@ -344,7 +344,7 @@ impl Replica {
         &self.read_index
     }
 
-    /// This node's wall clock, without the jumps that it doubts.
+    /// This node's wall clock, without the jumps that it distrusts.
     pub fn clock(&self) -> Arc<dyn WallClock> {
         Arc::clone(&self.clock_monitor.clock) as _
     }

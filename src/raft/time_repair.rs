@@ -36,7 +36,7 @@ const PAGE: usize = 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClockQuery {
     pub(crate) time: TimestampMs,
-    /// Whether the member then stops doubting its clock.
+    /// Whether the member then stops distrusting its clock.
     pub(crate) confirm: bool,
 }
 
@@ -47,7 +47,7 @@ pub enum ClockAnswer {
     Differs,
     /// It shows the time.
     Agrees,
-    /// It shows the time, and the member has stopped doubting it.
+    /// It shows the time, and the member has stopped distrusting it.
     Confirmed,
 }
 
@@ -128,7 +128,7 @@ pub struct TimeRepair {
 }
 
 impl TimeRepair {
-    /// Makes every member whose wall clock agrees with this node's stop doubting it.
+    /// Makes every member whose wall clock agrees with this node's stop distrusting it.
     pub fn confirm_time(&self) -> BoxFuture<'_, ClockSurvey> {
         Box::pin(self.survey_clocks(ClockQuery { time: self.clock.wall(), confirm: true }))
     }
@@ -142,7 +142,7 @@ impl TimeRepair {
             if dry_run || !plan.is_needed {
                 return Ok(plan);
             }
-            // First, since a leader that doubts the corrected clocks would write the wrong time again.
+            // First, since a leader that distrusts the corrected clocks would write the wrong time again.
             let to = self.confirm_time().await.time;
             if !ClockGuard::agree(to, plan.to) && to < plan.to {
                 let message = "nothing was changed: the clock of this node jumped back meanwhile; try again";

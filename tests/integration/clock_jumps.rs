@@ -21,7 +21,7 @@ definition document {
 }";
 const TWO_HOURS_MS: u64 = 2 * 3_600_000;
 const THREE_YEARS_MS: u64 = 3 * 365 * 86_400_000;
-/// Who may view while a jump of years is doubted: ann's grant may have ended, and bob's ban may not.
+/// Who may view while a jump of years is distrusted: ann's grant may have ended, and bob's ban may not.
 const NOBODY: [&str; 0] = [];
 
 /// The clocks of a cluster: a file for each, with the milliseconds by which it is ahead.
@@ -158,7 +158,7 @@ async fn clocks_that_jump_and_come_back_leave_nothing_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn while_a_jump_is_doubted_only_what_both_times_allow_is_allowed() {
+async fn while_a_jump_is_distrusted_only_what_both_times_allow_is_allowed() {
     let (cluster, clocks) = form(1, None).await;
     cluster.client(0).write([touch("document:plan#viewer@user:tom")]).await.unwrap();
     clocks.set([0], 2 * 3_600_000);
@@ -179,7 +179,7 @@ async fn while_a_jump_is_doubted_only_what_both_times_allow_is_allowed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_that_were_down_during_a_jump_adopt_the_doubt_of_one_that_saw_it() {
+async fn nodes_that_were_down_during_a_jump_adopt_the_distrust_of_one_that_saw_it() {
     let (mut cluster, clocks) = form(3, None).await;
     for node in [1, 2] {
         cluster.nodes[node].kill();
@@ -196,7 +196,7 @@ async fn nodes_that_were_down_during_a_jump_adopt_the_doubt_of_one_that_saw_it()
     assert_eq!(viewers(&cluster, 1).await, ["ann"]);
 }
 
-/// Waits until `node` doubts a jump of its clock.
+/// Waits until `node` distrusts a jump of its clock.
 async fn doubts(cluster: &Cluster, node: usize) {
     eventually("a doubt", SETTLE_LIMIT, async || {
         let codes = cluster.status(node).await.warning_codes;
@@ -285,7 +285,7 @@ async fn a_step_after_the_boot_of_one_node_sets_no_other_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_edge_follows_a_clock_that_agrees_with_a_cluster_without_doubts() {
+async fn an_edge_follows_a_clock_that_agrees_with_a_cluster_without_distrusts() {
     let (cluster, clocks) = form(3, None).await;
     let (address, flags) = (&cluster.nodes[0].client_address, ["--client-key", "asks"]);
     let home = Edge::follow(address, KEY, &flags).await.stop().await;
@@ -293,7 +293,7 @@ async fn an_edge_follows_a_clock_that_agrees_with_a_cluster_without_doubts() {
     std::os::unix::fs::symlink(clocks.file(3), home.path().join("clock")).unwrap();
     clocks.set([3], TWO_HOURS_MS);
     let edge = Edge::in_directory(home, address, KEY, &flags).await.ready().await;
-    // Whether ann and bob may view, and the doubted jump in hours, as a node says that the edge is not connected to.
+    // Whether ann and bob may view, and the distrusted jump in hours, as a node says that the edge is not connected to.
     let settles_at = async |expected: (bool, bool, Option<i64>)| {
         eventually(&format!("the edge is at {expected:?}"), SETTLE_LIMIT, async || {
             let shown = done(&cluster, "edge status --json").await.out;

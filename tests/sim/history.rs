@@ -132,7 +132,7 @@ struct Doubt {
     period: Range<u64>,
 }
 
-/// A clock that was never further off than this has made no step that a node doubts.
+/// A clock that was never further off than this has made no step that a node distrusts.
 const FAR_OFF_MS: u64 = 10_000;
 /// The two clocks of a node advance in different steps of the simulation.
 const STEP_ERROR_MS: u64 = 50;
@@ -182,7 +182,7 @@ impl WallClocks {
             let slow = to * 1000_u64.saturating_sub(doubt.rate) / 1000 + STEP_ERROR_MS;
             let fast = to * doubt.rate.saturating_sub(1000) / 1000 + STEP_ERROR_MS;
             let earliest = (EPOCH + from - slow).saturating_add_signed(offs().fold(0, i64::min));
-            // A node that starts far off may adopt the doubt of another that is, about a jump of any size.
+            // A node that starts far off may adopt the distrust of another that is, about a jump of any size.
             let may_adopt = self.doubts.iter().any(|other| other.node != node && other.period.end == u64::MAX);
             let latest = (EPOCH + to + fast).saturating_add_signed(offs().fold(0, i64::max));
             return (if may_adopt { 0 } else { earliest }, latest);

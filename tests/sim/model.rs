@@ -239,7 +239,7 @@ impl Model {
         self.with_log_time(index, seen, self.clocks.range(seen.node, seen.begun.ms, seen.ended.ms))
     }
 
-    /// The same for a check, which allows only what it would allow with and without a jump that its node doubts. Only grants
+    /// The same for a check, which allows only what it would allow with and without a jump that its node distrusts. Only grants
     /// expire here.
     pub fn times_of_check(&self, index: u64, seen: &Seen) -> [TimestampMs; 2] {
         self.with_log_time(index, seen, self.clocks.range_of_grants(seen.node, seen.begun.ms, seen.ended.ms))

@@ -209,7 +209,7 @@ impl Node {
         self.net.observe(|observer| observer.clocks.returned(self.id, now));
     }
 
-    /// The status of its replica, by its own clock: the node goes on from each reading if it doubts the next.
+    /// The status of its replica, by its own clock: the node goes on from each reading if it distrusts the next.
     pub fn status(&self) -> Option<ReplicaStatus> {
         let _clock = self.running.as_ref()?.runtime.enter();
         Some(self.replica()?.status())

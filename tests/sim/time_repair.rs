@@ -68,7 +68,7 @@ impl World {
             while replica.time_repair().repair_time(false, monotonic() + Duration::from_secs(5)).await.is_err() {
                 tokio::time::sleep(PAUSE).await;
             }
-            // Without a wrong time in the log, no repair has ended the doubt about the jump back.
+            // Without a wrong time in the log, no repair has ended the distrust about the jump back.
             replica.time_repair().confirm_time().await;
         });
         if !self.until(TIMEOUT_MS, &mut None, |_| repaired.is_finished()) {

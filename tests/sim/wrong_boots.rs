@@ -1,6 +1,6 @@
 //! All machines lose their power, some boot with a wrong clock, and NTP corrects that before they reach each other. Some runs
 //! try this at their end. A suspension must last until its end, a new one must be accepted, and a node whose clock was always
-//! right doubts nothing.
+//! right distrusts nothing.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The time of day, guarded against jumps of the wall clock. Reads no clock: callers pass the readings.
 //!
 //! All wall clocks jump at once if they follow the same wrong server, so no majority can tell. The monotonic clock of a
-//! process knows better how much time has passed. While the two disagree, the jump is *doubted*, and the time goes on from
+//! process knows better how much time has passed. While the two disagree, the jump is *distrusted*, and the time goes on from
 //! where it was, at the pace of the monotonic clock. The first reading of a process is believed: downtime is no jump.
 
 use std::time::Duration;
@@ -32,7 +32,7 @@ fn signed(millis: u128) -> i64 {
     i64::try_from(millis).unwrap_or(i64::MAX).min(i64::MAX / 8)
 }
 
-/// A jump of the wall clock that is doubted.
+/// A jump of the wall clock that is distrusted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClockJump {
     /// How far the wall clock is ahead of the trusted time; negative if it jumped back.
@@ -67,30 +67,30 @@ impl Offset {
 pub struct ClockGuard {
     /// What a jump is measured against.
     trusted: Offset,
-    /// The offset of the last reading that was used, with the small steps since `trusted`. A doubt goes on from it.
+    /// The offset of the last reading that was used, with the small steps since `trusted`. The distrust goes on from it.
     accepted_ms: i64,
-    doubted: Option<Offset>,
+    distrusted: Option<Offset>,
 }
 
 impl ClockGuard {
     /// A smaller step of the wall clock is no jump, and times that differ by less agree.
     pub const TOLERANCE_MS: u64 = 60_000;
     /// A jump that has lasted this long is followed.
-    pub const DOUBT_PERIOD: Duration = Duration::from_secs(3600);
+    pub const DISTRUST_PERIOD: Duration = Duration::from_secs(3600);
     /// Readings of clocks that nobody sets differ by so much. They leave the guard as it is, so threads can share it.
     const JITTER_MS: u64 = 3;
 
     /// Trusts the wall clock as it is.
     pub fn new(reading: ClockReading) -> Self {
-        Self { trusted: Offset::of(reading), accepted_ms: reading.offset_ms(), doubted: None }
+        Self { trusted: Offset::of(reading), accepted_ms: reading.offset_ms(), distrusted: None }
     }
 
-    /// Goes on doubting a `jump` that an earlier process found.
-    pub fn doubting(reading: ClockReading, jump: ClockJump) -> Self {
+    /// Goes on distrusting a `jump` that an earlier process found.
+    pub fn distrusting(reading: ClockReading, jump: ClockJump) -> Self {
         let now = Offset::of(reading);
         let trusted = Offset { millis: now.millis.saturating_sub(jump.ahead_ms).min(i64::MAX / 4), ..now };
-        let doubted = Some(Offset { since_ms: now.since_ms - signed(jump.lasted.as_millis()), ..now });
-        Self { trusted, accepted_ms: trusted.millis, doubted }
+        let distrusted = Some(Offset { since_ms: now.since_ms - signed(jump.lasted.as_millis()), ..now });
+        Self { trusted, accepted_ms: trusted.millis, distrusted }
     }
 
     /// Whether two times are the same, as far as clocks can be expected to be.
@@ -102,19 +102,19 @@ impl ClockGuard {
     pub fn observe(&mut self, reading: ClockReading) -> TimestampMs {
         // A small step is used, but becomes the trusted offset only once in a period: many could add up to any error.
         let standing = if self.trusted.matches(reading) {
-            self.doubted = None;
+            self.distrusted = None;
             if self.accepted_ms.abs_diff(reading.offset_ms()) > Self::JITTER_MS {
                 self.accepted_ms = reading.offset_ms();
             }
             self.trusted
         } else {
-            let doubted = self.doubted.filter(|doubted| doubted.matches(reading));
-            *self.doubted.insert(doubted.unwrap_or(Offset::of(reading)))
+            let distrusted = self.distrusted.filter(|distrusted| distrusted.matches(reading));
+            *self.distrusted.insert(distrusted.unwrap_or(Offset::of(reading)))
         };
-        if standing.age(reading) >= Self::DOUBT_PERIOD {
+        if standing.age(reading) >= Self::DISTRUST_PERIOD {
             *self = Self::new(reading);
         }
-        if self.doubted.is_some() { self.expected(reading) } else { reading.wall }
+        if self.distrusted.is_some() { self.expected(reading) } else { reading.wall }
     }
 
     /// Like [`Self::observe`], but follows a jump ahead that the cluster's time shows to be a correction: the wall clock now
@@ -131,10 +131,10 @@ impl ClockGuard {
         time
     }
 
-    /// The jump that is doubted, after `reading` was observed.
+    /// The jump that is distrusted, after `reading` was observed.
     pub fn jump(&self, reading: ClockReading) -> Option<ClockJump> {
         let ahead_ms = reading.offset_ms().saturating_sub(self.accepted_ms);
-        self.doubted.map(|doubted| ClockJump { ahead_ms, lasted: doubted.age(reading) })
+        self.distrusted.map(|distrusted| ClockJump { ahead_ms, lasted: distrusted.age(reading) })
     }
 
     fn expected(&self, reading: ClockReading) -> TimestampMs {
@@ -198,9 +198,9 @@ mod tests {
     }
 
     #[test]
-    fn another_process_goes_on_doubting() {
+    fn another_process_goes_on_distrusting() {
         let jump = ClockJump { ahead_ms: 1_000_000, lasted: Duration::from_secs(3000) };
-        let mut guard = ClockGuard::doubting(reading(0, 6000), jump);
+        let mut guard = ClockGuard::distrusting(reading(0, 6000), jump);
         assert_eq!(guard.observe(reading(0, 6000)), TimestampMs(5_000_000));
         assert_eq!(guard.jump(reading(0, 6000)), Some(jump));
         assert_eq!(guard.observe(reading(600, 6600)), TimestampMs(6_600_000));

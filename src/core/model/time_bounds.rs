@@ -1,4 +1,4 @@
-//! The time of an answer, which is not one moment while a jump of the clock is doubted.
+//! The time of an answer, which is not one moment while a jump of the clock is distrusted.
 
 use super::TimestampMs;
 

@@ -25,7 +25,7 @@ pub(super) struct DownstreamEdge {
     pub(super) max_staleness: Option<Duration>,
     /// Whether it is in shadow by itself.
     pub(super) is_shadow: bool,
-    /// The jump of its clock that it doubts; 0 for none.
+    /// The jump of its clock that it distrusts; 0 for none.
     pub(super) clock_jump_ms: i64,
 }
 

@@ -102,17 +102,17 @@ impl Elections {
         let mut told = None;
         let mut measured = 0;
         let mut members = Vec::new();
-        let mut doubted = false;
+        let mut distrusted = false;
         loop {
             if members != leader.members() {
                 (members, measured) = (leader.members(), 0);
             }
             self.measure().await;
             let wrong_clock = self.peers.wrong_clock();
-            if let Some(wrong) = wrong_clock.filter(|_| !doubted) {
+            if let Some(wrong) = wrong_clock.filter(|_| !distrusted) {
                 log_warn!("{wrong}");
             }
-            doubted = wrong_clock.is_some();
+            distrusted = wrong_clock.is_some();
             let found = self.too_far();
             measured += 1;
             if measured >= INITIAL_MEASUREMENTS && found.as_ref().map(|found| found.voters.len()) != told {

@@ -42,7 +42,7 @@ struct LocalPoint {
     /// Whether that connection has ended.
     is_gone: bool,
     is_shadow: bool,
-    /// The jump of its clock that it doubts; 0 for none.
+    /// The jump of its clock that it distrusts; 0 for none.
     clock_jump_ms: i64,
 }
 
@@ -69,7 +69,7 @@ impl LocalPoints {
         self.points.lock().iter().filter(|(_, known)| known.is_shadow).map(|(instance, _)| *instance).collect()
     }
 
-    /// The points that doubt a jump of their clock, each with that jump.
+    /// The points that distrust a jump of their clock, each with that jump.
     pub(super) fn clock_jumps(&self) -> Vec<(u64, i64)> {
         let points = self.points.lock();
         points.iter().map(|(instance, known)| (*instance, known.clock_jump_ms)).filter(|(_, jump)| *jump != 0).collect()
@@ -203,7 +203,7 @@ impl PointConnection {
         }
     }
 
-    /// Records the jump of its clock that the point doubts; 0 for none.
+    /// Records the jump of its clock that the point distrusts; 0 for none.
     pub fn record_clock_jump(&self, clock_jump_ms: i64) {
         if let Some(known) = self.points.here.points.lock().get_mut(&self.instance) {
             known.clock_jump_ms = clock_jump_ms;

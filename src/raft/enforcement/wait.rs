@@ -109,7 +109,7 @@ impl EnforcementPoints {
         self.ask_others(nodes, &PointRequest::Shadows).await.into_iter().chain(self.here.shadows()).collect()
     }
 
-    /// The same for the points that doubt a jump of their clock, each with that jump in milliseconds.
+    /// The same for the points that distrust a jump of their clock, each with that jump in milliseconds.
     pub async fn clock_jumps(&self, nodes: &BTreeSet<NodeId>) -> BTreeMap<u64, i64> {
         self.ask_others(nodes, &PointRequest::ClockJumps).await.into_iter().chain(self.here.clock_jumps()).collect()
     }

@@ -58,7 +58,7 @@ pub(crate) struct LeaseDependencies {
     pub(crate) settings: watch::Receiver<Arc<ClusterSettings>>,
     /// Knows whether a file of this node is damaged.
     pub(crate) snapshots: Arc<SnapshotDirectory>,
-    /// The machine's time of day as it is: a jump that the node doubts may be the end of a freeze.
+    /// The machine's time of day as it is: a jump that the node distrusts may be the end of a freeze.
     pub(crate) time_of_day: Arc<dyn WallClock>,
 }
 

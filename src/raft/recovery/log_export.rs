@@ -52,8 +52,8 @@ pub struct LogPiece {
     /// The entries; see the module's documentation.
     pub records: Vec<u8>,
     pub end: HistoryPosition,
-    /// All writes that were acknowledged before this time are at or before `end`. It is the log's time there, and not this node's
-    /// clock, which may be wrong. The reports of a backup advance it every few seconds.
+    /// All writes that were acknowledged before this time are at or before `end`. It is the log's time there, and not this
+    /// node's clock, which may be wrong. The reports of a backup advance it every few seconds.
     pub until: TimestampMs,
     /// Whether more is committed already.
     pub has_more: bool,
@@ -78,7 +78,7 @@ pub struct BackupOverview {
     pub lineage: Lineage,
     /// The restores and recoveries that led to the cluster.
     pub foundings: Vec<Founding>,
-    /// The node's time, without jumps that it doubts.
+    /// The node's time, without jumps that it distrusts.
     pub now: TimestampMs,
     pub places: BackupTable,
     pub full_backups: BTreeMap<String, FullBackup>,

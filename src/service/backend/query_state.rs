@@ -70,7 +70,7 @@ impl Backend {
     }
 
     /// The sources that are silent now, for an answer from the state at `revision`. None for a call that is declared to be
-    /// about the past. While a jump of the clock is doubted, the later time counts.
+    /// about the past. While a jump of the clock is distrusted, the later time counts.
     pub(super) fn silent_sources(&self, call: Call, revision: Revision) -> Result<SilentSources, Error> {
         let views = self.views()?;
         Ok(match views.silence_limits(call.store) {

@@ -66,7 +66,7 @@ pub(crate) enum SchemaChoice {
 
 impl ReadContext {
     /// What `expand` gives for the present time. A tree cannot show that a relationship may have expired, and its reader may
-    /// take it for a grant or for a ban; so while a jump of the clock is doubted, both times must give the same.
+    /// take it for a grant or for a ban; so while a jump of the clock is distrusted, both times must give the same.
     pub(crate) fn certain_tree<T: PartialEq>(
         &self,
         expand: impl Fn(TimestampMs) -> Result<T, Error>,

@@ -87,7 +87,7 @@ pub enum PointEvent {
         fresh: Option<(Revision, Duration)>,
         /// The greatest age of a state that the point may answer from, if it is known.
         ceiling: Option<Duration>,
-        /// The time, unless this node doubts a jump of its clock.
+        /// The time, unless this node distrusts a jump of its clock.
         clock: Option<TimestampMs>,
     },
     /// The registration has ended.
@@ -133,7 +133,7 @@ pub enum PointMessage {
         number: u64,
         /// See [`PointMessage::Confirm`].
         confirmed: u64,
-        /// The jump of its clock that it doubts; 0 for none.
+        /// The jump of its clock that it distrusts; 0 for none.
         clock_jump_ms: i64,
     },
     /// It no longer answers from any state before this index.

@@ -62,7 +62,7 @@ pub(super) async fn confirm(connection: &ConnectionArgs) -> Result<Exit, Failure
     let time = text_of(answer.time);
     let mut lines = vec![format!("it is {time}")];
     if answer.confirmed.is_empty() {
-        lines.push("no node doubted that".to_owned());
+        lines.push("no node distrusted that".to_owned());
     }
     for (nodes, what) in [
         (&answer.confirmed, "follows its clock now"),

@@ -76,13 +76,13 @@ fn state(point: &PointStatus) -> &'static str {
 fn status(point: &PointStatus) -> String {
     let state = state(point);
     let shadow = if point.shadow && state != "shadow" { ", shadow" } else { "" };
-    let doubt = match point.clock_jump_ms {
+    let distrust = match point.clock_jump_ms {
         0 => String::new(),
-        jump => format!(", doubts a clock jump of {:+}s", jump / 1000),
+        jump => format!(", distrusts a clock jump of {:+}s", jump / 1000),
     };
     match state {
-        "unawaited" => format!("unawaited {:?}{shadow}{doubt}", Duration::from_millis(point.max_staleness_ms)),
-        other => format!("{other}{shadow}{doubt}"),
+        "unawaited" => format!("unawaited {:?}{shadow}{distrust}", Duration::from_millis(point.max_staleness_ms)),
+        other => format!("{other}{shadow}{distrust}"),
     }
 }
 
@@ -150,8 +150,8 @@ mod tests {
         let expected = [("enforcing", Some(2)), ("silent", Some(2)), ("fenced", None), ("unawaited", Some(2))];
         assert_eq!(shown, expected);
         assert_eq!([&point, &unawaited].map(status), ["enforcing", "unawaited 60s"]);
-        let doubting = PointStatus { clock_jump_ms: -7_200_000, ..point.clone() };
-        assert_eq!(status(&doubting), "enforcing, doubts a clock jump of -7200s");
+        let distrusting = PointStatus { clock_jump_ms: -7_200_000, ..point.clone() };
+        assert_eq!(status(&distrusting), "enforcing, distrusts a clock jump of -7200s");
         let in_shadow = [point, unawaited].map(|point| status(&PointStatus { shadow: true, ..point }));
         assert_eq!(in_shadow, ["shadow", "unawaited 60s, shadow"]);
         assert_eq!(parse_instance("9f2c0a1b00c0ffee"), Ok(0x9f2c_0a1b_00c0_ffee));

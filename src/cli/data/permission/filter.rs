@@ -35,7 +35,8 @@ Examples:
 Prints a condition over the id and the columns that is true for exactly the objects that a check allows. SQL is followed by \
 its parameters, one on each line. With --json, a plan has the shape of a Cerbos query plan.
 
-A column's description is a list of words, separated by colons: one of the types text, integer, double, boolean, uuid, uuid-hex, \
+A column's description is a list of words, separated by colons: one of the types text, integer, double, boolean, uuid, \
+uuid-hex, \
 uuid-bytes, timestamp (without a zone, in UTC) and timestamptz, or a usual name such as varchar or bigint; not-null; if the \
 cluster spells the value unlike the table, trim, lower and prefix=TEXT; and for a flag such as Y and N, true=Y:false=N.";
 
@@ -179,9 +180,9 @@ pub(super) async fn run(connection: &ConnectionArgs, args: FilterArgs) -> Result
     output.flush()?;
     match &answer.missing_required_context[..] {
         _ if connection.json || !answer.incomplete => {}
-        [] => {
-            note("rows may be left out: a caveat fails, the node doubts its clock, or a rollout divides the resources")
-        }
+        [] => note(
+            "rows may be left out: a caveat fails, the node distrusts its clock, or a rollout divides the resources",
+        ),
         names => {
             note(format_args!("rows that depend on {} are left out; give values with --context", names.join(", ")))
         }
