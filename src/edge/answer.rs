@@ -67,7 +67,7 @@ impl From<CheckError> for NoAnswer {
             | CheckError::WildcardResource { .. }
             | CheckError::WildcardSubject { .. }
             | CheckError::SuspendedLater { .. }
-            | CheckError::GivenUp
+            | CheckError::Abandoned
             | CheckError::CycleThroughExclusion { .. }
             | CheckError::Caveat(_)
             | CheckError::UnknownCaveat { .. }

@@ -13,7 +13,7 @@ pub(crate) enum Attempt {
     /// The command was committed and applied.
     Applied(Applied),
     /// The attempt ended, and must not be repeated.
-    GivenUp(ProposeError),
+    Abandoned(ProposeError),
     /// The command certainly entered no log, and another node, or this one later, may accept it.
     Rejected(Rejection),
     /// The command was committed and applied, but a holder of a read lease may lack it. The node that got the request waits for
@@ -34,7 +34,7 @@ impl Serialize for Attempt {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let wire: AttemptWire<&Applied, &ProposeError, &Rejection> = match self {
             Self::Applied(applied) => AttemptWire::Ended(Ok(applied)),
-            Self::GivenUp(error) => AttemptWire::Ended(Err(error)),
+            Self::Abandoned(error) => AttemptWire::Ended(Err(error)),
             Self::Rejected(rejection) => AttemptWire::Rejected(rejection),
             Self::Unstable(applied) => AttemptWire::Unstable(applied),
         };
@@ -46,7 +46,7 @@ impl From<AttemptWire<Applied, ProposeError, Rejection>> for Attempt {
     fn from(wire: AttemptWire<Applied, ProposeError, Rejection>) -> Self {
         match wire {
             AttemptWire::Ended(Ok(applied)) => Self::Applied(applied),
-            AttemptWire::Ended(Err(error)) => Self::GivenUp(error),
+            AttemptWire::Ended(Err(error)) => Self::Abandoned(error),
             AttemptWire::Rejected(rejection) => Self::Rejected(rejection),
             AttemptWire::Unstable(applied) => Self::Unstable(applied),
         }

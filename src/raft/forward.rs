@@ -105,7 +105,7 @@ impl LeaderQueue {
         while let Some(slot) = self.waiting.front() {
             let mut content = slot.lock();
             if let Some(late) = content.take_if(|waiting| waiting.deadline <= now) {
-                let _ = late.answer.send(Attempt::GivenUp(not_sent()));
+                let _ = late.answer.send(Attempt::Abandoned(not_sent()));
             }
             let more = content.as_ref().map_or(0, |waiting| waiting.bytes);
             if taken.len() == MAX_PROPOSALS_PER_MESSAGE || (!taken.is_empty() && bytes + more > MAX_BYTES) {
@@ -160,14 +160,14 @@ impl Forwarder {
             if withdraw.now() {
                 return Ok(Attempt::Rejected(Rejection::NotLeader { leader: None }));
             }
-            let late = || Attempt::GivenUp(unknown(&leader.1, "another node leads now"));
+            let late = || Attempt::Abandoned(unknown(&leader.1, "another node leads now"));
             tokio::time::timeout(DEPOSED_ANSWER_TIMEOUT, answered).await.unwrap_or_else(|_| Ok(late()))
         };
         match tokio::time::timeout_at(deadline.into(), attempt).await {
             Ok(Ok(attempt)) => attempt,
-            Ok(Err(_)) => Attempt::GivenUp(ProposeError::Unknown("this node is stopping".into())),
-            Err(_) if withdraw.now() => Attempt::GivenUp(not_sent()),
-            Err(_) => Attempt::GivenUp(unknown(&leader.1, "no reply before the deadline")),
+            Ok(Err(_)) => Attempt::Abandoned(ProposeError::Unknown("this node is stopping".into())),
+            Err(_) if withdraw.now() => Attempt::Abandoned(not_sent()),
+            Err(_) => Attempt::Abandoned(unknown(&leader.1, "no reply before the deadline")),
         }
     }
 
@@ -239,7 +239,7 @@ impl Forwarder {
                 let mut attempts = attempts.map(Vec::into_iter);
                 for one in message {
                     let answered = attempts.as_mut().and_then(Iterator::next);
-                    let unread = || Attempt::GivenUp(unknown(&leader.1, "its answer cannot be read"));
+                    let unread = || Attempt::Abandoned(unknown(&leader.1, "its answer cannot be read"));
                     let _ = one.answer.send(answered.unwrap_or_else(unread));
                 }
             }
@@ -265,7 +265,7 @@ impl Forwarder {
         let left = one.deadline.saturating_duration_since(monotonic());
         let call = self.peers.call(Rpc::Propose, &leader.1, leader.0, MessageKind::Propose, payload, left);
         let attempt = match call.instrument(one.span).await {
-            Ok(reply) => codec::decode(&reply).unwrap_or_else(|error| Attempt::GivenUp(unknown(&leader.1, error))),
+            Ok(reply) => codec::decode(&reply).unwrap_or_else(|error| Attempt::Abandoned(unknown(&leader.1, error))),
             Err(error) => failed(&error),
         };
         let _ = one.answer.send(attempt);
@@ -281,8 +281,8 @@ fn messages_for(round_trip: Duration) -> usize {
 /// The result of the attempts in a message that failed with this error.
 fn failed(error: &CallError) -> Attempt {
     match error {
-        CallError::Lost { address, reason } => Attempt::GivenUp(unknown(address, reason)),
-        CallError::Removed { .. } => Attempt::GivenUp(removed()),
+        CallError::Lost { address, reason } => Attempt::Abandoned(unknown(address, reason)),
+        CallError::Removed { .. } => Attempt::Abandoned(removed()),
         CallError::NotSent { .. }
         | CallError::NobodyListens { .. }
         | CallError::Refused { .. }

@@ -72,7 +72,7 @@ impl WatermarkTask {
             Ok(Attempt::Applied(_) | Attempt::Unstable(_)) => {
                 log_info!(%oldest, "history below this revision is no longer readable")
             }
-            Ok(Attempt::GivenUp(error)) => log_info!(%error, %oldest, "old history was not removed"),
+            Ok(Attempt::Abandoned(error)) => log_info!(%error, %oldest, "old history was not removed"),
             Ok(Attempt::Rejected(_)) => log_debug!(%oldest, "old history was not removed: the leader changed"),
             Err(_) => log_info!(%oldest, "old history was not removed: no majority confirmed it in time"),
         }

@@ -150,13 +150,13 @@ impl Proposer {
         }
         let permit = match self.permit() {
             Ok(permit) => permit,
-            Err(QueueFull::Full) => return Attempt::GivenUp(ProposeError::Overloaded),
+            Err(QueueFull::Full) => return Attempt::Abandoned(ProposeError::Overloaded),
             Err(QueueFull::Paused) => return self.pause_rejection().await,
         };
         let backlog = Arc::clone(&self.backlog);
         let proposed = monotonic();
         if backlog.has_backlog(self.in_flight(), proposed) {
-            return Attempt::GivenUp(ProposeError::Overloaded);
+            return Attempt::Abandoned(ProposeError::Overloaded);
         }
         let mut reserved = None;
         if let Some(tuples) = bulk_tuples(&body) {
@@ -215,7 +215,7 @@ impl Proposer {
             }
             // The command was appended here, and then another leader's log replaced it; or the node stopped. It may
             // still commit.
-            Err(error) => Attempt::GivenUp(ProposeError::Unknown(error.to_string())),
+            Err(error) => Attempt::Abandoned(ProposeError::Unknown(error.to_string())),
         }
     }
 
@@ -250,7 +250,7 @@ impl Proposer {
         }
         let level = self.settings.borrow().level;
         let why = || format!("it needs feature level {needed}, but the cluster is at {level}");
-        (needed > level).then(|| Attempt::GivenUp(ProposeError::NotProposed(why())))
+        (needed > level).then(|| Attempt::Abandoned(ProposeError::NotProposed(why())))
     }
 
     /// The time, as far as the cluster agrees.
@@ -292,22 +292,22 @@ impl Proposer {
     async fn attempt(&self, op_id: u128, body: &Arc<CommandBody>, bytes: usize, deadline: Instant) -> Attempt {
         let Some((leader, address)) = self.leader.wait(deadline).await else {
             const NOBODY: &str = "no leader was elected in time; is a majority of the nodes up?";
-            return Attempt::GivenUp(ProposeError::NotProposed(NOBODY.into()));
+            return Attempt::Abandoned(ProposeError::NotProposed(NOBODY.into()));
         };
         let left = deadline.saturating_duration_since(monotonic());
         if leader == self.peers.node_id() {
             let proposal = self.propose_for_client(op_id, Arc::clone(body));
             let late = || ProposeError::Unknown("no majority confirmed it before the deadline".into());
-            return tokio::time::timeout(left, proposal).await.unwrap_or_else(|_| Attempt::GivenUp(late()));
+            return tokio::time::timeout(left, proposal).await.unwrap_or_else(|_| Attempt::Abandoned(late()));
         }
         let _permit = match self.permit() {
             Ok(permit) => permit,
-            Err(QueueFull::Full) => return Attempt::GivenUp(ProposeError::Overloaded),
+            Err(QueueFull::Full) => return Attempt::Abandoned(ProposeError::Overloaded),
             Err(QueueFull::Paused) => return Attempt::Rejected(Rejection::NotLeader { leader: None }),
         };
         let begun = monotonic();
         if self.backlog.has_backlog(self.in_flight(), begun) {
-            return Attempt::GivenUp(ProposeError::Overloaded);
+            return Attempt::Abandoned(ProposeError::Overloaded);
         }
         // The client may read here next.
         self.peers.commit_demand().note_request();
@@ -353,7 +353,7 @@ impl Proposer {
                 Attempt::Unstable(applied) => {
                     return self.await_holders(applied.revision, deadline).await.map(|()| applied);
                 }
-                Attempt::GivenUp(error) => return Err(error),
+                Attempt::Abandoned(error) => return Err(error),
                 Attempt::Rejected(rejection) if monotonic() + RETRY_PAUSE >= deadline => {
                     let what = match rejection {
                         Rejection::NotLeader { .. } => "the leader changed and none could be reached in time".into(),

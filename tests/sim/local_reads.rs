@@ -295,7 +295,7 @@ impl World {
                 ChangeReadLeases::SetRegions { .. } => "switches of local reads",
                 ChangeReadLeases::Register { .. } => "holders registered",
                 ChangeReadLeases::Release { .. } => "leases released",
-                ChangeReadLeases::GiveUp { .. } => "holders given up",
+                ChangeReadLeases::Fence { .. } => "holders given up",
             };
             self.net.count(what, 1);
         }

@@ -47,7 +47,7 @@ struct PointLease {
     renewed: Option<Duration>,
     confirmed: u64,
     /// Whether it is being fenced.
-    given_up: bool,
+    fenced: bool,
 }
 
 impl LeaseTable {
@@ -64,7 +64,7 @@ impl LeaseTable {
         self.points = registered
             .into_iter()
             .map(|PointRegistration { instance, at, lease: _ }| {
-                let fresh = PointLease { at, renewed: just_renewed, confirmed: 0, given_up: false };
+                let fresh = PointLease { at, renewed: just_renewed, confirmed: 0, fenced: false };
                 (instance, before.get(&instance).copied().filter(|known| known.at == at).unwrap_or(fresh))
             })
             .collect();
@@ -85,7 +85,7 @@ impl LeaseTable {
         if asked.is_none_or(|asked| asked < arrived) {
             return false;
         }
-        let Some(known) = self.registered(instance, at).filter(|known| !known.given_up) else { return false };
+        let Some(known) = self.registered(instance, at).filter(|known| !known.fenced) else { return false };
         known.renewed = known.renewed.max(Some(arrived));
         true
     }
@@ -112,16 +112,16 @@ impl LeaseTable {
     }
 
     /// Stops granting renewals for this registration in this term, since the entry that fences it is on its way.
-    pub fn give_up(&mut self, instance: u64, at: u64) {
+    pub fn fence(&mut self, instance: u64, at: u64) {
         if let Some(known) = self.registered(instance, at) {
-            known.given_up = true;
+            known.fenced = true;
         }
     }
 
-    /// Undoes [`LeaseTable::give_up`], once it is certain that the fencing entry entered no log.
+    /// Undoes [`LeaseTable::fence`], once it is certain that the fencing entry entered no log.
     pub fn keep(&mut self, instance: u64, at: u64) {
         if let Some(known) = self.registered(instance, at) {
-            known.given_up = false;
+            known.fenced = false;
         }
     }
 
@@ -203,16 +203,16 @@ mod tests {
         assert!(!leases.grant(1, 5, at(10), None), "no majority said so");
         assert!(!leases.grant(1, 5, at(10), Some(at(9))), "it said so before");
         assert!(!leases.grant(2, 5, at(10), Some(at(10))), "nobody knows it");
-        leases.give_up(1, 5);
+        leases.fence(1, 5);
         assert!(!leases.grant(1, 5, at(10), Some(at(10))));
         leases.keep(1, 5);
         assert!(leases.grant(1, 5, at(10), Some(at(10))));
-        leases.give_up(1, 5);
+        leases.fence(1, 5);
         leases.follow(2, [], at(20));
         assert!(!leases.grant(1, 5, at(20), Some(at(20))));
         leases.follow(2, [point(1, 9)], at(30));
         assert!(!leases.grant(1, 5, at(30), Some(at(30))), "it does not know that it was given up");
-        leases.give_up(1, 5);
+        leases.fence(1, 5);
         assert!(leases.grant(1, 9, at(30), Some(at(30))), "it was registered again");
     }
 
@@ -221,7 +221,7 @@ mod tests {
         let mut leases = LeaseTable::default();
         let one = point(1, 5);
         leases.follow(2, [one], at(0));
-        leases.give_up(1, 5);
+        leases.fence(1, 5);
         assert_eq!(leases.readiness(one, 6, at(9000)), PointReadiness::Silent);
         leases.follow(4, [one], at(9000));
         assert_eq!((leases.term(), leases.readiness(one, 6, at(9000))), (4, PointReadiness::MayAllow(at(3090))));

@@ -75,7 +75,7 @@ impl Meter {
         }
         // The cancel token is also checked at the first read, since one request may consist of many small checks.
         if self.reads.is_multiple_of(READS_PER_CANCEL_CHECK) && !self.budget.cancel_token.waits() {
-            return Err(CheckError::GivenUp);
+            return Err(CheckError::Abandoned);
         }
         self.reads += 1;
         Ok(())

@@ -62,7 +62,7 @@ pub enum CheckError {
         "the evaluation stopped because its deadline passed or its caller disconnected; try again with a longer \
              deadline"
     )]
-    GivenUp,
+    Abandoned,
     /// A subject has the permission only if it does not have it: relationships form a cycle through an exclusion.
     #[error(
         "`{resource}#{permission}` depends on its own exclusion; remove the relationship that closes the cycle, or the \
@@ -120,7 +120,7 @@ impl From<CheckError> for Error {
             CheckError::StepsExceeded { max_steps } | CheckError::CaveatStepsExceeded { max_steps } => {
                 Self::new(ErrorCode::DepthExceeded, message).with("maximum_steps_allowed", max_steps)
             }
-            CheckError::GivenUp => Self::new(ErrorCode::DeadlineExceeded, message),
+            CheckError::Abandoned => Self::new(ErrorCode::DeadlineExceeded, message),
             CheckError::CycleThroughExclusion { resource, permission } => {
                 Self::new(ErrorCode::DepthExceeded, message).with("resource", resource).with("permission", permission)
             }
@@ -211,7 +211,7 @@ mod tests {
         assert_eq!(code(CheckError::DepthExceeded { max_depth: 1 }), ErrorCode::DepthExceeded);
         assert_eq!(code(CheckError::StepsExceeded { max_steps: 1 }), ErrorCode::DepthExceeded);
         assert_eq!(code(CheckError::CaveatStepsExceeded { max_steps: 1 }), ErrorCode::DepthExceeded);
-        assert_eq!(code(CheckError::GivenUp), ErrorCode::DeadlineExceeded);
+        assert_eq!(code(CheckError::Abandoned), ErrorCode::DeadlineExceeded);
         let cycle = CheckError::CycleThroughExclusion { resource: resource.clone(), permission: relation.clone() };
         assert_eq!(code(cycle), ErrorCode::DepthExceeded);
         assert_eq!(code(CheckError::UnknownCaveat { name: "gone".into() }), ErrorCode::Internal);

@@ -298,7 +298,7 @@ impl<'a> Expansion<'a> {
 
     fn part(&mut self) -> Result<(), ExpandError> {
         if self.parts.is_multiple_of(PARTS_PER_CANCEL_CHECK) && !self.cancel_token.waits() {
-            return Err(CheckError::GivenUp.into());
+            return Err(CheckError::Abandoned.into());
         }
         self.parts += 1;
         if self.parts > MAX_PARTS { Err(ExpandError::TooLarge { max_parts: MAX_PARTS }) } else { Ok(()) }

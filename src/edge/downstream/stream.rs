@@ -359,7 +359,7 @@ impl ConfirmationReceiver {
     /// Handles a message; returns the response, if there is one.
     fn handle(&mut self, message: Option<FollowerMessage>) -> Result<Option<Message>, Status> {
         const ODD: &str = "a message of an edge is empty, of a newer version, or out of order";
-        const GIVEN_UP: &str = "the upper edge was registered again, or did not hear from this one for too long";
+        const FENCED: &str = "the upper edge was registered again, or did not hear from this one for too long";
         let shared = Arc::clone(&self.shared);
         let point = self.shared.point.load_full();
         let now = clock::now();
@@ -375,7 +375,7 @@ impl ConfirmationReceiver {
                 let granted = registry.grant(&point, instance, at, renew.number, &shared, now);
                 if granted.is_none() && !registry.relay.is_registered(instance, at) {
                     self.registered = None;
-                    return Ok(Some(Message::Fenced(Fenced { reason: GIVEN_UP.to_owned(), discard: false })));
+                    return Ok(Some(Message::Fenced(Fenced { reason: FENCED.to_owned(), discard: false })));
                 }
                 Ok(granted.map(Message::Granted))
             }

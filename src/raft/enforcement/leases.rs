@@ -113,7 +113,7 @@ impl EnforcementPoints {
                 match leader_leases.leases.grant(instance, registered_at.index(), arrived, asked) {
                     true => RenewalResult::Granted,
                     false if asked.is_some() && !leader_leases.table.is_registered(instance, registered_at) => {
-                        RenewalResult::GivenUp
+                        RenewalResult::Fenced
                     }
                     false => RenewalResult::NotNow,
                 }
@@ -152,7 +152,7 @@ impl EnforcementPoints {
             for (point, readiness) in awaited {
                 match readiness {
                     PointReadiness::MayAllow(longest) => next = next.min(longest),
-                    PointReadiness::Silent => silent.push(self.give_up(store, point)),
+                    PointReadiness::Silent => silent.push(self.fence(store, point)),
                     PointReadiness::Decides => {}
                 }
             }
@@ -171,20 +171,20 @@ impl EnforcementPoints {
     }
 
     /// Fences a silent point by a log entry.
-    async fn give_up(
+    async fn fence(
         &self,
         store: StoreId,
         PointRegistration { instance, at, .. }: PointRegistration,
     ) -> Result<(), Rejection> {
         let term = self.as_leader(|leader_leases, _| {
-            leader_leases.leases.give_up(instance, at);
+            leader_leases.leases.fence(instance, at);
             leader_leases.leases.term()
         })?;
-        let change = PointChange::GiveUp { instance, registered_at: Revision::new(at), term };
+        let change = PointChange::Fence { instance, registered_at: Revision::new(at), term };
         let body = ChangePoints { store, change }.into();
         match self.proposer.propose(body, monotonic() + FENCING_TIMEOUT).await {
             Ok(applied) if applied.outcome.refusal().is_none() => {
-                METRICS.points.given_up.inc();
+                METRICS.points.fenced.inc();
                 log_warn!(instance, %store, "an enforcement point did not renew its lease and was fenced");
                 // The next access to the table picks up what was applied.
                 let _ = self.has_applied(applied.revision, monotonic() + APPLY_TIMEOUT).await;
@@ -203,12 +203,12 @@ impl EnforcementPoints {
     async fn end(&self, store: StoreId, instance: u64) -> LeaseRemainder {
         let readiness = self.as_leader(|leader_leases, now| {
             let (point, _) = leader_leases.table.registered().find(|(point, _)| point.instance == instance)?;
-            leader_leases.leases.give_up(point.instance, point.at);
+            leader_leases.leases.fence(point.instance, point.at);
             Some((point, leader_leases.leases.readiness(point, u64::MAX, now)))
         })?;
         match readiness {
             Some((_, PointReadiness::MayAllow(left))) => Ok(left),
-            Some((point, PointReadiness::Silent)) => self.give_up(store, point).await.map(|()| Duration::ZERO),
+            Some((point, PointReadiness::Silent)) => self.fence(store, point).await.map(|()| Duration::ZERO),
             Some((_, PointReadiness::Decides)) | None => Ok(Duration::ZERO),
         }
     }
@@ -338,7 +338,7 @@ pub(super) async fn fence_silent_points(points: Weak<EnforcementPoints>) {
             silent.map(|(point, record)| (record.store, point)).collect::<Vec<_>>()
         });
         for (store, point) in silent.unwrap_or_default() {
-            if points.give_up(store, point).await.is_err() {
+            if points.fence(store, point).await.is_err() {
                 break;
             }
         }

@@ -66,7 +66,7 @@ pub enum RenewalResult {
     /// The lease is granted, and counts from when the renewal was sent.
     Granted,
     /// The point is no longer registered.
-    GivenUp,
+    Fenced,
     /// The lease could not be granted now; a later renewal may succeed.
     NotNow,
 }

@@ -196,7 +196,7 @@ async fn a_deposed_leader_that_is_frozen_is_not_awaited_until_the_deadline() {
     let body = Arc::new(CommandBody::AdmitNode(NodeAddress::default()));
     let deposed = tokio::time::sleep(Duration::from_secs(2));
     let attempt = forwarder.forward((LEADER, "a:1".to_owned()), 1, &body, 1, deadline, deposed).await;
-    assert!(matches!(&attempt, Attempt::GivenUp(ProposeError::Unknown(_))), "{attempt:?}");
+    assert!(matches!(&attempt, Attempt::Abandoned(ProposeError::Unknown(_))), "{attempt:?}");
     let took = monotonic() - begun;
     assert!((DEPOSED_ANSWER_TIMEOUT..deadline - begun - DEPOSED_ANSWER_TIMEOUT).contains(&took), "{took:?}");
     assert!(arrived.try_recv().is_ok(), "it was sent");
@@ -217,9 +217,9 @@ async fn what_was_not_sent_in_time_was_not_proposed_and_what_was_sent_may_have_b
     }
     let mut ended = join_all(proposed).await;
     let last = ended.pop().unwrap().unwrap();
-    assert_eq!(last, Attempt::GivenUp(not_sent()));
+    assert_eq!(last, Attempt::Abandoned(not_sent()));
     for attempt in ended {
-        assert!(matches!(attempt.unwrap(), Attempt::GivenUp(ProposeError::Unknown(_))));
+        assert!(matches!(attempt.unwrap(), Attempt::Abandoned(ProposeError::Unknown(_))));
     }
     got.into_iter().for_each(Got::apply);
     while !forwarder.lanes.lock().is_empty() {
@@ -249,7 +249,7 @@ async fn the_failure_of_a_message_is_that_of_each_in_it() {
         under_way.into_iter().for_each(Got::apply);
         for proposed in proposed.into_iter().skip(MAX_MESSAGES_IN_FLIGHT) {
             let became = match proposed.await.unwrap() {
-                Attempt::GivenUp(ProposeError::Unknown(_)) => "unknown",
+                Attempt::Abandoned(ProposeError::Unknown(_)) => "unknown",
                 Attempt::Rejected(Rejection::NotLeader { leader: None }) => "again",
                 _ => "else",
             };

@@ -44,7 +44,7 @@ pub(super) fn messages(golden: &mut Golden) {
         golden.record(name, &Attempt::Applied(applied));
     }
     let attempts = vec![
-        Attempt::GivenUp(ProposeError::Unknown("lost".into())),
+        Attempt::Abandoned(ProposeError::Unknown("lost".into())),
         Attempt::Rejected(Rejection::NotConfirmed("no quorum".into())),
     ];
     golden.record("proposed_many", &attempts);
@@ -148,7 +148,7 @@ pub(super) fn proposal_messages(golden: &mut Golden) {
         ProposeError::Overloaded,
         ProposeError::TooLarge { bytes: 9, limit: 8 },
     ];
-    golden.message("propose_errors", &errors.map(Attempt::GivenUp));
+    golden.message("propose_errors", &errors.map(Attempt::Abandoned));
     let limit = 8;
     let source = SourceName::new("crm").unwrap();
     let relation = TypeRelation { object_type: TypeName::new("document").unwrap(), relation: key().relation };
@@ -226,7 +226,7 @@ pub(super) fn point_messages(golden: &mut Golden) {
         PointRequest::Applied { at, timeout },
     ];
     golden.message("point_requests", &requests);
-    let renewed = vec![RenewalResult::Granted, RenewalResult::GivenUp, RenewalResult::NotNow];
+    let renewed = vec![RenewalResult::Granted, RenewalResult::Abandoned, RenewalResult::NotNow];
     golden.message::<RenewalResults>("renew_reply", &Ok(renewed));
     golden.message::<MissingPoints>("await_reply", &Ok(vec![7]));
     golden.message("confirm_reply", &Confirmations { points: vec![(7, 9)], complete: true });

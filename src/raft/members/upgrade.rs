@@ -51,8 +51,8 @@ impl MemberChanges {
                     Err(RaiseRefusal::MembersChanged) => Err(MemberChangeError::Busy),
                 }
             }
-            Attempt::GivenUp(ProposeError::Unknown(why)) => Err(MemberChangeError::Unknown(why)),
-            Attempt::GivenUp(
+            Attempt::Abandoned(ProposeError::Unknown(why)) => Err(MemberChangeError::Unknown(why)),
+            Attempt::Abandoned(
                 ProposeError::NotProposed(_) | ProposeError::Overloaded | ProposeError::TooLarge { .. },
             ) => Err(MemberChangeError::Busy),
             Attempt::Rejected(Rejection::NotLeader { leader }) => Err(MemberChangeError::NotLeader { leader }),

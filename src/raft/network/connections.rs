@@ -108,7 +108,7 @@ impl ConnectionPool {
         line.asked();
         let outcome = tokio::select! {
             outcome = call => outcome,
-            () = line.given_up() => {
+            () = line.abandoned() => {
                 return Err(CallError::Lost { address, reason: "the connection was interrupted".into() });
             }
         };
@@ -119,7 +119,7 @@ impl ConnectionPool {
             && line.lane() == TrafficClass::Control
             && let Some(log) = self.0.lock().lines.remove(&(TrafficClass::Log, address))
         {
-            log.give_up();
+            log.abandon();
         }
         outcome
     }
@@ -409,7 +409,7 @@ pub(super) struct PeerConnection {
     stream: Arc<Mutex<StreamState>>,
     /// Where replies are received: with Raft's threads, whoever sends the first message.
     runtime: tokio::runtime::Handle,
-    given_up: CancellationToken,
+    abandoned: CancellationToken,
 }
 
 /// How long a node that did not know streams gets single calls instead: it runs an older version, and will be upgraded.
@@ -454,7 +454,16 @@ impl PeerConnection {
         let state = Arc::new(Mutex::new(state));
         let stream = Arc::default();
         let runtime = tokio::runtime::Handle::current();
-        Self { lane, opened: monotonic(), channel, sockets, state, stream, runtime, given_up: CancellationToken::new() }
+        Self {
+            lane,
+            opened: monotonic(),
+            channel,
+            sockets,
+            state,
+            stream,
+            runtime,
+            abandoned: CancellationToken::new(),
+        }
     }
 
     /// Sends `envelope` over the stream, and waits for the outcome. Returns the envelope if it must be a call.
@@ -491,7 +500,7 @@ impl PeerConnection {
         let pending = stream.send(first.clone()).map_err(|envelope| *envelope)?;
         match client(self).exchange(requests).await {
             Ok(response) => {
-                self.runtime.spawn(stream.receive(response.into_inner(), self.given_up.clone()));
+                self.runtime.spawn(stream.receive(response.into_inner(), self.abandoned.clone()));
                 *self.stream.lock() = StreamState::Open(Arc::new(stream));
                 drop(opening);
                 Ok(pending.await)
@@ -538,13 +547,13 @@ impl PeerConnection {
     }
 
     /// Abandons the connection, and ends its pending calls.
-    pub(super) fn give_up(&self) {
-        self.given_up.cancel();
+    pub(super) fn abandon(&self) {
+        self.abandoned.cancel();
     }
 
     /// Returns once the connection is abandoned.
-    pub(super) fn given_up(&self) -> WaitForCancellationFuture<'_> {
-        self.given_up.cancelled()
+    pub(super) fn abandoned(&self) -> WaitForCancellationFuture<'_> {
+        self.abandoned.cancelled()
     }
 }
 

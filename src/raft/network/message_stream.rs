@@ -95,15 +95,15 @@ impl MessageStream {
         state.keeps_order && !state.is_closed
     }
 
-    /// Hands `replies` to those who wait for them, until the stream ends or `given_up` is cancelled.
-    pub fn receive<S>(&self, replies: S, given_up: CancellationToken) -> impl Future<Output = ()> + Send + use<S>
+    /// Hands `replies` to those who wait for them, until the stream ends or `abandoned` is cancelled.
+    pub fn receive<S>(&self, replies: S, abandoned: CancellationToken) -> impl Future<Output = ()> + Send + use<S>
     where
         S: Stream<Item = Result<StreamReply, Status>> + Send,
     {
         let receiver = Receiver(Arc::clone(&self.0));
         async move {
             let mut replies = pin!(replies);
-            let mut given_up = pin!(given_up.cancelled());
+            let mut abandoned = pin!(abandoned.cancelled());
             let reason = loop {
                 tokio::select! {
                     biased;
@@ -112,7 +112,7 @@ impl MessageStream {
                         Some(Err(status)) => break status.message().to_owned(),
                         None => break "the other node has ended the stream".to_owned(),
                     },
-                    () = &mut given_up => break "the connection was interrupted".to_owned(),
+                    () = &mut abandoned => break "the connection was interrupted".to_owned(),
                 }
             };
             receiver.0.end(&reason);

@@ -48,8 +48,8 @@ pub(super) struct GrantorState {
 }
 
 impl GrantorState {
-    /// The answer to a holder. One that falls behind again within [`RELAPSE`] is told that it is fenced, so that it releases its
-    /// lease and serves its probation: otherwise it would delay writes each time.
+    /// The answer to a holder. One that falls behind again within [`RELAPSE`] is told that it is fenced, so that it releases
+    /// its lease and serves its probation: otherwise it would delay writes each time.
     fn answer(&mut self, instance: u64, decision: Result<u64, LeaseRefusal>, now: Duration) -> RenewalAnswer {
         self.recoveries
             .retain(|instance, at| self.table.holders.contains_key(instance) && at.is_none_or(|at| now < at + RELAPSE));
@@ -209,7 +209,7 @@ impl ReadLeases {
     async fn fence_silent(self: &Arc<Self>) {
         loop {
             let found = self.as_leader(|state, now| {
-                let silent = state.leases.give_up_silent(now);
+                let silent = state.leases.fence_silent(now);
                 let with_node =
                     |holder: HolderRegistration| Some((holder, state.table.holders.get(&holder.instance)?.node_id));
                 let silent: Vec<_> = silent.into_iter().filter_map(with_node).collect();
@@ -236,10 +236,10 @@ impl ReadLeases {
         node_id: NodeId,
         term: u64,
     ) {
-        let body = CommandBody::from(ChangeReadLeases::GiveUp { instance, registered_at: Revision::new(at), term });
+        let body = CommandBody::from(ChangeReadLeases::Fence { instance, registered_at: Revision::new(at), term });
         let proposed = timeout(FENCING_TIMEOUT, self.node.proposer.propose_here(rand::random(), body)).await;
         if matches!(proposed, Ok(Attempt::Applied(applied)) if applied.outcome.refusal().is_none()) {
-            METRICS.local_reads.given_up.inc();
+            METRICS.local_reads.fenced.inc();
             log_warn!(
                 member = node_id.0,
                 "a holder of a read lease was silent or behind; writes no longer wait for it"

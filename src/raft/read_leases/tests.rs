@@ -462,7 +462,7 @@ fn a_new_leader_grants_nothing_to_a_holder_that_the_last_one_has_fenced() {
         let first = cluster.node(1);
         let (instance, holder) = first.read_leases().table().holders.clone().pop_first().unwrap();
         let term = first.leader.leads_in().unwrap();
-        let fence = ChangeReadLeases::GiveUp { instance, registered_at: holder.registered_at, term };
+        let fence = ChangeReadLeases::Fence { instance, registered_at: holder.registered_at, term };
         // The voters store the fence, and no leader learns that, so that nobody applies it.
         cluster.net.hold_replies(|message| is(message, MessageKind::Append));
         first.proposer().propose(fence.into(), monotonic() + ms(50)).await.unwrap_err();

@@ -254,7 +254,7 @@ metrics! {
         /// Enforcement points connected to the node.
         pub connected: Gauge, "points";
         /// Enforcement points that the node fenced as the leader, because they did not renew their lease.
-        pub given_up: Counter, "points_given_up";
+        pub fenced: Counter, "points_given_up";
         /// Writes that waited for enforcement points, by whether all points used them before the deadline.
         pub awaited: Family<EnforcementLabels, Counter>, "awaited_writes";
         /// Time for which writes waited for enforcement points.
@@ -270,7 +270,7 @@ metrics! {
         /// Time for which fully consistent reads waited for the holders of read leases.
         pub read_wait: Histogram = latency(), "stable_read_wait" in Seconds;
         /// Holders of read leases that the node stopped waiting for as the leader, as they were silent or behind.
-        pub given_up: Counter, "read_leases_given_up";
+        pub fenced: Counter, "read_leases_given_up";
         /// 1 while the node is in a region with local reads, and does not lead.
         pub lease_expected: Gauge, "read_lease_expected";
         /// 1 while the node has a read lease that it can use.

@@ -147,7 +147,7 @@ impl PointSession {
     }
 
     fn renewed(&mut self, number: u64, renewed: RenewalResult) -> Option<PointEvent> {
-        const GIVEN_UP: &str = "the enforcement point did not renew its lease in time, or was removed; register it \
+        const FENCED: &str = "the enforcement point did not renew its lease in time, or was removed; register it \
                                 again";
         match renewed {
             RenewalResult::Granted => {
@@ -157,10 +157,10 @@ impl PointSession {
                 let clock = views.map(|views| views.time_bounds()).filter(|now| now.is_exact()).map(|now| now.earliest);
                 Some(PointEvent::Granted { number, fresh: self.fresh(), ceiling, clock })
             }
-            RenewalResult::GivenUp => {
+            RenewalResult::Abandoned => {
                 self.is_refused = true;
                 self.connected.send_replace(None);
-                Some(PointEvent::Fenced { reason: GIVEN_UP.to_owned(), discard: false })
+                Some(PointEvent::Fenced { reason: FENCED.to_owned(), discard: false })
             }
             RenewalResult::NotNow => None,
         }
@@ -306,7 +306,7 @@ fn registered(
     register: &RegisterPoint,
     max_staleness: Option<Duration>,
 ) -> Option<Revision> {
-    let known = table.get(register.instance).filter(|known| known.given_up_at.is_none())?;
+    let known = table.get(register.instance).filter(|known| known.fenced_at.is_none())?;
     let is_same = (known.store, &known.key, &known.questions) == (store, &register.key, &register.questions)
         && table.max_staleness(register.instance) == max_staleness;
     is_same.then_some(known.registered_at)
@@ -323,7 +323,8 @@ fn refused(refusal: PointRefusal) -> Error {
     match refusal {
         PointRefusal::TooMany { limit } => {
             let message = format!(
-                "the limit of {limit} enforcement points is reached; stop some, and remove those that are gone with `quorate edge remove`"
+                "the limit of {limit} enforcement points is reached; stop some, and remove those that are gone with `quorate \
+                 edge remove`"
             );
             Error::new(ErrorCode::ResourceExhausted, message)
         }

@@ -1,7 +1,7 @@
 //! The lines of one change. Values of caveats and transaction metadata never appear.
 //!
-//! Invariant: lines depend on the record and the changelog only, since the trails of nodes are compared. So a later version must
-//! word the same record in the same way, and cut it into the same parts.
+//! Invariant: lines depend on the record and the changelog only, since the trails of nodes are compared. So a later version
+//! must word the same record in the same way, and cut it into the same parts.
 
 use std::collections::BTreeMap;
 
@@ -272,7 +272,7 @@ fn describe_points(change: &PointChange) -> Option<Value> {
             json!({ "action": "mode", "type": resource_type.as_str(), "mode": mode, "share": share })
         }
         PointChange::Forget { instance, .. } => json!({ "action": "remove", "point": format!("{instance:016x}") }),
-        PointChange::Register(_) | PointChange::RegisterUnawaited { .. } | PointChange::GiveUp { .. } => return None,
+        PointChange::Register(_) | PointChange::RegisterUnawaited { .. } | PointChange::Fence { .. } => return None,
     })
 }
 

@@ -35,7 +35,7 @@ pub struct PointRecord {
     /// The entry that registered it: it answers from no earlier state.
     pub registered_at: Revision,
     /// The entry that fenced it: no write waits for it any more.
-    pub given_up_at: Option<Revision>,
+    pub fenced_at: Option<Revision>,
 }
 
 /// The enforcement points, by the instance number that their processes chose.
@@ -82,7 +82,7 @@ impl PointTable {
 
     /// Whether the point is registered, and by this entry.
     pub fn is_registered(&self, instance: u64, at: Revision) -> bool {
-        self.get(instance).is_some_and(|point| point.given_up_at.is_none() && point.registered_at == at)
+        self.get(instance).is_some_and(|point| point.fenced_at.is_none() && point.registered_at == at)
     }
 
     /// All points that writes wait for.
@@ -92,7 +92,7 @@ impl PointTable {
 
     /// All points that may still allow something, according to the log.
     pub fn registered(&self) -> impl Iterator<Item = (PointRegistration, &PointRecord)> {
-        let registered = self.by_instance.iter().filter(|(_, point)| point.given_up_at.is_none());
+        let registered = self.by_instance.iter().filter(|(_, point)| point.fenced_at.is_none());
         registered.map(|(instance, point)| {
             let lease = Duration::from_millis(point.lease_ms.into());
             (PointRegistration { instance: *instance, at: point.registered_at.index(), lease }, &**point)
@@ -129,8 +129,8 @@ impl PointTable {
         if self.by_instance.len() < limits::POINTS {
             return Ok(());
         }
-        let given_up = self.by_instance.iter().filter_map(|(instance, point)| Some((point.given_up_at?, *instance)));
-        let Some((_, oldest)) = given_up.min() else {
+        let fenced = self.by_instance.iter().filter_map(|(instance, point)| Some((point.fenced_at?, *instance)));
+        let Some((_, oldest)) = fenced.min() else {
             return Err(Refusal::TooManyPoints { limit: limits::POINTS as u64 });
         };
         self.by_instance.remove(&oldest);
@@ -157,13 +157,13 @@ pub(super) fn change<B: StateBatch>(
                 Err(refusal) => return Ok(Outcome::Refused(refusal)),
             }
         }
-        PointChange::GiveUp { term, .. } if *term != context.term => return Ok(Outcome::Refused(Refusal::TermPassed)),
-        PointChange::GiveUp { instance, registered_at, .. } => {
+        PointChange::Fence { term, .. } if *term != context.term => return Ok(Outcome::Refused(Refusal::TermPassed)),
+        PointChange::Fence { instance, registered_at, .. } => {
             let known = table.registration(*store, *instance, *registered_at);
-            let known = known.filter(|point| point.given_up_at.is_none());
+            let known = known.filter(|point| point.fenced_at.is_none());
             if let Some(known) = known {
-                let given_up = PointRecord { given_up_at: Some(context.at), ..PointRecord::clone(known) };
-                Arc::make_mut(table).by_instance.insert(*instance, Arc::new(given_up));
+                let fenced = PointRecord { fenced_at: Some(context.at), ..PointRecord::clone(known) };
+                Arc::make_mut(table).by_instance.insert(*instance, Arc::new(fenced));
             }
             Outcome::Done
         }
@@ -216,7 +216,7 @@ fn begin(
     register: &RegisterPoint,
     max_staleness_ms: Option<u64>,
 ) -> Result<Revision, Refusal> {
-    if let Some(known) = table.get(register.instance).filter(|point| point.given_up_at.is_none()) {
+    if let Some(known) = table.get(register.instance).filter(|point| point.fenced_at.is_none()) {
         let is_same = known.store == store && known.key == register.key;
         let registered_at = known.registered_at;
         // A point that registered below the level with unawaited points reports its maximum staleness as soon as it
@@ -242,7 +242,7 @@ fn begin(
         lease_ms: register.lease_ms,
         key: register.key.clone(),
         registered_at: at,
-        given_up_at: None,
+        fenced_at: None,
     };
     next.by_instance.insert(register.instance, Arc::new(point));
     match max_staleness_ms {

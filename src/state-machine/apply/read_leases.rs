@@ -87,7 +87,7 @@ pub(super) fn change<B: StateBatch>(
         ChangeReadLeases::Release { instance } => {
             next.holders.remove(&instance);
         }
-        ChangeReadLeases::GiveUp { instance, registered_at, term } => {
+        ChangeReadLeases::Fence { instance, registered_at, term } => {
             if term != context.term {
                 return Ok(Outcome::Refused(Refusal::TermPassed));
             }

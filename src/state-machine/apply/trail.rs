@@ -202,7 +202,7 @@ fn action(context: CommandContext<'_>, command: &AppliedCommand<'_>) -> Option<T
             PointChange::Forget { .. }
             | PointChange::Register(_)
             | PointChange::RegisterUnawaited { .. }
-            | PointChange::GiveUp { .. } => None,
+            | PointChange::Fence { .. } => None,
         },
         // Holders come and go by themselves.
         CommandBody::ChangeReadLeases(change) => {

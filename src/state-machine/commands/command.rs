@@ -311,11 +311,11 @@ impl CommandBody {
     pub fn awaits_holders(&self) -> bool {
         !matches!(
             self.change(),
-            Self::ChangePoints(ChangePoints { change: PointChange::GiveUp { .. }, .. })
+            Self::ChangePoints(ChangePoints { change: PointChange::Fence { .. }, .. })
                 | Self::ChangeReadLeases(
                     ChangeReadLeases::Register { .. }
                         | ChangeReadLeases::Release { .. }
-                        | ChangeReadLeases::GiveUp { .. }
+                        | ChangeReadLeases::Fence { .. }
                 )
         )
     }

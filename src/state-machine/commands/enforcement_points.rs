@@ -19,7 +19,7 @@ pub enum PointChange {
     Register(RegisterPoint),
     /// Fences a point that was silent for longer than its lease: it can allow nothing, and no write waits for it, until
     /// it is registered again.
-    GiveUp {
+    Fence {
         /// The instance number of the point.
         instance: u64,
         /// The entry that registered it. The point may have registered again since, by another entry.
@@ -53,9 +53,7 @@ impl PointChange {
     /// The level that the state must have before this may be proposed.
     pub(crate) fn level(&self) -> FeatureLevel {
         match self {
-            Self::Register(_) | Self::GiveUp { .. } | Self::Forget { .. } | Self::SetMode { .. } => {
-                FeatureLevel::POINTS
-            }
+            Self::Register(_) | Self::Fence { .. } | Self::Forget { .. } | Self::SetMode { .. } => FeatureLevel::POINTS,
             Self::RegisterUnawaited { .. } => FeatureLevel::UNAWAITED_POINTS,
         }
     }

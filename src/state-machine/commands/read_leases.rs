@@ -27,7 +27,7 @@ pub enum ChangeReadLeases {
         instance: u64,
     },
     /// Fences a holder whose lease was waited out.
-    GiveUp {
+    Fence {
         /// The holder.
         instance: u64,
         registered_at: Revision,

@@ -127,11 +127,11 @@ impl LeaseGrantor {
     }
 
     /// The holders whose leases have certainly ended. They get no other in this term, and are to be fenced in the log.
-    pub fn give_up_silent(&mut self, now: Duration) -> Vec<HolderRegistration> {
+    pub fn fence_silent(&mut self, now: Duration) -> Vec<HolderRegistration> {
         let silent: Vec<_> =
             self.holders.iter().copied().filter(|holder| self.patience(*holder, now).is_zero()).collect();
         for holder in &silent {
-            self.leases.give_up(holder.instance, holder.at);
+            self.leases.fence(holder.instance, holder.at);
         }
         silent
     }

@@ -29,7 +29,7 @@ const NODES: usize = 3;
 struct Counts {
     stale: usize,
     enforced: usize,
-    given_up: usize,
+    fenced: usize,
 }
 
 struct World {
@@ -117,7 +117,7 @@ impl World {
         match event {
             Event::ToPoint(who, what) => self.at_point(who, what),
             Event::ToNode(node, who, what) => self.at_node(node, who, what),
-            Event::GiveUp(point, term) => self.give_up(point, term),
+            Event::Fence(point, term) => self.fence(point, term),
             Event::Restart(point) => self.start(point),
             Event::Write => {
                 let index = self.append();
@@ -171,15 +171,15 @@ const SEEDS: usize = 40;
 #[test]
 fn no_point_answers_from_before_an_enforced_write() {
     let mut enforced = 0;
-    let mut given_up = 0;
+    let mut fenced = 0;
     let seeds = std::env::var("QUORATE_BARRIER_SEEDS").map_or(SEEDS, |count| count.parse().expect("a number"));
     for seed in 0..seeds as u64 {
         let counts = run(seed);
         assert_eq!(counts.stale, 0, "seed {seed}");
         enforced += counts.enforced;
-        given_up += counts.given_up;
+        fenced += counts.fenced;
     }
-    assert!(enforced > 10 * seeds && given_up > seeds / 4, "{enforced} writes enforced, {given_up} points given up");
+    assert!(enforced > 10 * seeds && fenced > seeds / 4, "{enforced} writes enforced, {fenced} points given up");
 }
 
 #[test]
@@ -234,7 +234,7 @@ pub(super) enum Event {
     ToPoint(ProcessId, ToPoint),
     ToNode(usize, ProcessId, ToNode),
     /// The leader of this term found the point silent: the entry that fences it enters the log.
-    GiveUp(PointRegistration, u64),
+    Fence(PointRegistration, u64),
     Restart(usize),
     Write,
     Elect,

@@ -130,19 +130,19 @@ impl World {
             self.counts.enforced += 1;
         }
         for (point, _) in awaited.into_iter().filter(|(_, readiness)| *readiness == PointReadiness::Silent) {
-            self.nodes[node].leases.give_up(point.instance, point.at);
-            self.send(Event::GiveUp(point, term));
+            self.nodes[node].leases.fence(point.instance, point.at);
+            self.send(Event::Fence(point, term));
         }
     }
 
     /// Adds the entry that fences a point to the leader's log. It is valid in the term in which the point was found
     /// silent, and for the registration that the point had then.
-    pub(super) fn give_up(&mut self, point: PointRegistration, term: u64) {
+    pub(super) fn fence(&mut self, point: PointRegistration, term: u64) {
         let is_valid = term == self.term || Mutant::PointGivenUpLate.is_on();
         if is_valid && self.log.registered.get(&point.instance) == Some(&point) {
             self.log.registered.remove(&point.instance);
             self.append();
-            self.counts.given_up += 1;
+            self.counts.fenced += 1;
         }
     }
 }

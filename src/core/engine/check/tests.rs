@@ -471,7 +471,7 @@ fn a_check_ends_when_nobody_waits() {
     bench.budget = Budget::on_behalf_of(cancel_token.clone());
     assert_eq!(bench.decide("group:big#member@user:tom").unwrap(), "denied");
     cancel_token.leave();
-    assert!(matches!(bench.decide("group:big#member@user:tom"), Err(CheckError::GivenUp)));
+    assert!(matches!(bench.decide("group:big#member@user:tom"), Err(CheckError::Abandoned)));
     bench.budget = Budget::on_behalf_of(CancelToken::until(std::time::Instant::now()));
-    assert!(matches!(bench.decide("group:big#member@user:tom"), Err(CheckError::GivenUp)));
+    assert!(matches!(bench.decide("group:big#member@user:tom"), Err(CheckError::Abandoned)));
 }

@@ -36,7 +36,8 @@ const MAX_TESTS: usize = 256;
 /// The sizes at which an evaluation changes its method.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::engine) struct Thresholds {
-    /// A condition with so many values is not shortened. Its columns also cover rows whose relationships are still on their way.
+    /// A condition with so many values is not shortened. Its columns also cover rows whose relationships are still on their
+    /// way.
     pub(in crate::engine) short: usize,
     /// The objects that a search may pass in the first round.
     pub(in crate::engine) first_round: usize,
@@ -90,7 +91,7 @@ impl<'a> OpenEvaluation<'a> {
             columns,
             fixed,
             search,
-            index: ColumnIndex { relations: BTreeMap::new(), given_up: 0 },
+            index: ColumnIndex { relations: BTreeMap::new(), abandoned: 0 },
             thresholds,
             bound: 0,
             shortest: None,
@@ -141,7 +142,7 @@ impl<'a> OpenEvaluation<'a> {
         let fixed = if Mutant::FilterOnlyAssumesFixedValues.is_on() { RowCondition::Constant(true) } else { fixed };
         self.bound = self.thresholds.first_round;
         loop {
-            (self.parts, self.index.given_up, self.shortest) = (0, 0, None);
+            (self.parts, self.index.abandoned, self.shortest) = (0, 0, None);
             self.known.clear();
             self.savings.clear();
             match self.junction((true, fixed.clone()), vec![(Part::Member(wanted), false)], wanted, None) {
@@ -149,7 +150,7 @@ impl<'a> OpenEvaluation<'a> {
                 Ok(_) | Err(FilterError::TooManyValues { .. }) => {}
                 Err(error) => return Err(error),
             }
-            if self.index.given_up == 0 || self.bound >= last {
+            if self.index.abandoned == 0 || self.bound >= last {
                 return Ok(None);
             }
             self.bound = last.min(8 * self.bound);
@@ -198,8 +199,8 @@ impl<'a> OpenEvaluation<'a> {
             return Ok(condition);
         }
         match unless_too_long(self.ids_instead(&condition, operand, at, within))? {
-            // A row whose relationships are not written yet would pass these ids, and get its grant from another column. The ids
-            // of the whole permission select what a check allows.
+            // A row whose relationships are not written yet would pass these ids, and get its grant from another column. The
+            // ids of the whole permission select what a check allows.
             Some(ids) if self.nesting > 0 && ids.only_ids().is_none() && ids != RowCondition::Constant(false) => {
                 Ok(condition)
             }
@@ -219,7 +220,7 @@ impl<'a> OpenEvaluation<'a> {
         at: MemberId,
         within: Within<'_>,
     ) -> Result<RowCondition, FilterError> {
-        let (most, given_up) = (self.worth_passing(Some(condition)), self.index.given_up);
+        let (most, abandoned) = (self.worth_passing(Some(condition)), self.index.abandoned);
         if within.is_some_and(|within| within.len() <= most) {
             return self.ids(operand, at, within, None);
         }
@@ -232,7 +233,7 @@ impl<'a> OpenEvaluation<'a> {
                 return Ok(RowCondition::join(!negated, [others, ids]));
             }
         }
-        if self.index.given_up > given_up {
+        if self.index.abandoned > abandoned {
             return Err(FilterError::TooManyValues { column: None });
         }
         let bound = std::mem::replace(&mut self.bound, most);
@@ -413,7 +414,7 @@ impl<'a> OpenEvaluation<'a> {
                     let ids = self.ids(operand, at, within, None)?;
                     return Ok(RowCondition::join(true, [ids, RowCondition::among(Column::Id, checked.clone())]));
                 }
-                (None, None) => return Err(self.give_up()),
+                (None, None) => return Err(self.abandon()),
             },
         };
         self.test(column, (part, negated), target, usual, parents)
@@ -444,14 +445,14 @@ impl<'a> OpenEvaluation<'a> {
                     }
                 }
             }
-            (None, None) => return Err(self.give_up()),
+            (None, None) => return Err(self.abandon()),
         }
         Ok(parents.into_iter().collect())
     }
 
     /// Ends a search that would pass more objects than this round allows.
-    fn give_up(&mut self) -> FilterError {
-        self.index.given_up += 1;
+    fn abandon(&mut self) -> FilterError {
+        self.index.abandoned += 1;
         FilterError::TooManyValues { column: None }
     }
 
@@ -536,7 +537,7 @@ impl<'a> OpenEvaluation<'a> {
                 self.test(Column::Id, (part, negated), at, usual, kept)
             }
             Some(found) => self.test(Column::Id, (part, negated), at, usual, found),
-            None => Err(self.give_up()),
+            None => Err(self.abandon()),
         };
         let definition = &self.plan.member(at).object_type;
         let could_be_added = |name: &&RelationName| {

@@ -41,7 +41,7 @@ pub(super) struct ColumnIndex {
     /// The columns that mean exactly their relationships, each with its relation and the type of its subjects.
     pub(super) relations: BTreeMap<RelationName, (MemberId, TypeName)>,
     /// How often a search was given up because it found too much.
-    pub(super) given_up: usize,
+    pub(super) abandoned: usize,
 }
 
 impl ColumnIndex {
@@ -86,7 +86,7 @@ impl ColumnIndex {
             }
             RowCondition::Constant(true) | RowCondition::Test(_) => return Ok(None),
         }
-        self.given_up += usize::from(found.len() > most);
+        self.abandoned += usize::from(found.len() > most);
         Ok((found.len() <= most).then_some(found))
     }
 

@@ -116,7 +116,7 @@ pub(super) fn filter_with(
     let is_whole = evaluation.undecided().is_none()
         || match evaluation.possible(wanted) {
             Ok(possible) => possible.as_ref() == Some(&condition),
-            Err(error @ FilterError::Lookup(LookupError::Check(CheckError::GivenUp))) => return Err(error),
+            Err(error @ FilterError::Lookup(LookupError::Check(CheckError::Abandoned))) => return Err(error),
             Err(_) => false,
         };
     let left_out = evaluation.undecided().filter(|_| !is_whole).cloned();

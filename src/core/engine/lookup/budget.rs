@@ -116,7 +116,7 @@ impl LookupMeter {
             return Err(LookupError::ReadsExceeded { max_reads: self.bounds.max_reads });
         }
         if !self.budget.cancel_token.waits() {
-            return Err(CheckError::GivenUp.into());
+            return Err(CheckError::Abandoned.into());
         }
         Ok(())
     }

@@ -355,7 +355,7 @@ fn a_lookup_ends_when_nobody_waits_and_loses_nothing_that_it_found() {
         let resources = resource_lookup(&bench, "group#member@user:tom", &bench.check_context, 0, 0, bounds)
             .unwrap()
             .next_batch(plan, view, &turn, usize::MAX);
-        assert!(matches!(resources, Err(LookupError::Check(CheckError::GivenUp))));
+        assert!(matches!(resources, Err(LookupError::Check(CheckError::Abandoned))));
         let query = SubjectQuery {
             resource: object("group:g1"),
             permission: relation_name("member"),
@@ -364,7 +364,7 @@ fn a_lookup_ends_when_nobody_waits_and_loses_nothing_that_it_found() {
         };
         let mut lookup = SubjectLookup::new(plan, query, bench.check_context.clone(), bounds).unwrap();
         let subjects = lookup.next_batch(plan, view, &turn).and_then(|_| lookup.next_batch(plan, view, &turn));
-        assert!(matches!(subjects, Err(LookupError::Check(CheckError::GivenUp))));
+        assert!(matches!(subjects, Err(LookupError::Check(CheckError::Abandoned))));
     }
 }
 

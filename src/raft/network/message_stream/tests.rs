@@ -117,15 +117,15 @@ async fn when_a_stream_breaks_what_was_handed_over_may_have_been_done_and_the_re
         let handed_over = accept(&stream, b"1");
         let queued = accept(&stream, b"2");
         assert!(queue.next().await.is_some());
-        let given_up = CancellationToken::new();
+        let abandoned = CancellationToken::new();
         let replies = match ends {
             "broken" => stream::iter([Err(Status::invalid_argument("cut"))]).boxed(),
             "ended" => stream::empty().boxed(),
             _ => stream::pending().boxed(),
         };
-        let receiving = tokio::spawn(stream.receive(replies, given_up.clone()));
+        let receiving = tokio::spawn(stream.receive(replies, abandoned.clone()));
         if ends == "given up" {
-            given_up.cancel();
+            abandoned.cancel();
         }
         receiving.await.unwrap();
         assert!(matches!(handed_over.await, Err(CallError::Lost { .. })), "{ends}");

@@ -12,8 +12,8 @@ fn register(instance: u64, node_id: u64) -> CommandBody {
     ChangeReadLeases::Register { instance, node_id: NodeId(node_id), process: 9 }.into()
 }
 
-fn give_up(instance: u64, registered_at: u64, term: u64) -> CommandBody {
-    ChangeReadLeases::GiveUp { instance, registered_at: Revision::new(registered_at), term }.into()
+fn fence(instance: u64, registered_at: u64, term: u64) -> CommandBody {
+    ChangeReadLeases::Fence { instance, registered_at: Revision::new(registered_at), term }.into()
 }
 
 /// Three members at `level`, of which the last two are far away.
@@ -36,9 +36,9 @@ fn a_holder_outlasts_its_region_its_membership_and_the_setting() {
         (members(13, &[1, 2]), Outcome::Done, &[20, 30]),
         (entry(14, register(31, 3)), refused(Refusal::MembersChanged), &[20, 30]),
         (entry(15, regions(&[])), Outcome::Done, &[20, 30]),
-        (entry(16, give_up(30, 11, 7)), refused(Refusal::TermPassed), &[20, 30]),
-        (entry(17, give_up(30, 9, 1)), Outcome::Done, &[20, 30]),
-        (entry(18, give_up(30, 11, 1)), Outcome::Done, &[20]),
+        (entry(16, fence(30, 11, 7)), refused(Refusal::TermPassed), &[20, 30]),
+        (entry(17, fence(30, 9, 1)), Outcome::Done, &[20, 30]),
+        (entry(18, fence(30, 11, 1)), Outcome::Done, &[20]),
         (entry(19, ChangeReadLeases::Release { instance: 20 }.into()), Outcome::Done, &[]),
     ];
     let memory = Arc::new(MemoryStore::new());
