@@ -83,10 +83,10 @@ impl DecompressedBody {
             return Ok(Some(whole.freeze()));
         }
         let message = s2::decompress(&whole[HEAD_BYTES..], max_bytes).map_err(|error| {
-            let told = format!("the message cannot be decompressed with {S2}: {error}");
+            let message = format!("the message cannot be decompressed with {S2}: {error}");
             match error {
-                S2Error::TooLarge { .. } => Status::resource_exhausted(told),
-                S2Error::Damaged(_) => Status::internal(told),
+                S2Error::TooLarge { .. } => Status::resource_exhausted(message),
+                S2Error::Damaged(_) => Status::internal(message),
             }
         })?;
         let mut plain = BytesMut::with_capacity(HEAD_BYTES + message.len());

@@ -46,8 +46,8 @@ impl Tokens {
     pub fn load(rules: &Rules, trust: Trust) -> Result<Self, MappingError> {
         let settings = rules.jwt().clone();
         let wrong = |line: Option<usize>, message: String| {
-            let place = line.map(|line| (line, 1));
-            MappingError { file: rules.file().to_owned(), place, message }
+            let position = line.map(|line| (line, 1));
+            MappingError { file: rules.file().to_owned(), position, message }
         };
         let source = match (trust, &settings.keys) {
             (Trust::Gateway, _) => Source::Gateway,

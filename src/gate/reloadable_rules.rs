@@ -104,7 +104,7 @@ fn read(file: &Path, trust: Trust) -> Result<LoadedRules, MappingError> {
     let name = file.to_string_lossy();
     let text = text_encoding::from_file(file).map_err(|error| MappingError {
         file: name.clone().into_owned(),
-        place: None,
+        position: None,
         message: format!("the file cannot be read: {error}"),
     })?;
     let rules = Arc::new(Rules::read(&name, &text)?);
@@ -134,7 +134,7 @@ mod tests {
         let first = Arc::clone(&book.current());
         write(&file, "[[rule]]\npath = 7\n");
         let wrong = book.reload().expect_err("a path is no number");
-        assert_eq!(wrong.place.map(|(line, _)| line), Some(2), "{wrong}");
+        assert_eq!(wrong.position.map(|(line, _)| line), Some(2), "{wrong}");
         fs::remove_file(&file).expect("it is there");
         book.reload().expect_err("it is gone");
         write(&file, &rules("/b"));

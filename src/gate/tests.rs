@@ -226,7 +226,7 @@ async fn a_token_says_who_asks() {
     // A token that the gateway verified is trusted; without keys, no other token is.
     assert!(matches!(decide(rules(""), Trust::Gateway, &token).await, GateDecision::Allowed(_)));
     let refused = Gate::new(FixedDecider::default(), rules(""), Trust::Verify, DECISION_TIMEOUT).expect_err("no keys");
-    assert_eq!(refused.place, Some((2, 1)), "{refused}");
+    assert_eq!(refused.position, Some((2, 1)), "{refused}");
     let address = rules("[jwt]\nkeys = \"https://id.example/jwks\"");
     let refused =
         Gate::new(FixedDecider::default(), address, Trust::Verify, DECISION_TIMEOUT).expect_err("nobody fetches keys");
@@ -263,10 +263,10 @@ fn what_is_wrong_with_a_file_is_said_by_line_and_column() {
         ),
         (rule(&format!("é = 1 # {test}")), "6:1: ", ""),
     ];
-    for (text, place, message) in cases {
+    for (text, position, message) in cases {
         let error: MappingError = Rules::read("map.toml", &text).expect_err(&text);
         let shown = error.to_string();
-        assert!(shown.starts_with(&format!("map.toml:{place}")) && shown.contains(message), "{text}\n→ {shown}");
+        assert!(shown.starts_with(&format!("map.toml:{position}")) && shown.contains(message), "{text}\n→ {shown}");
     }
     let fine = rule(&format!("[actions]\nGET = \"view\"\n{test}expect = \"order:1#view@user:x\""));
     let rules = Rules::read("map.toml", &fine).expect("all is well");
@@ -326,7 +326,7 @@ expect = "order:1#view@user:r-16"
 fn a_file_that_names_trusted_headers_reads_no_others_for_who_asks() {
     const RULE: &str = "[[rule]]\npath = \"/a\"\nresource = \"site:main\"\npermission = \"view\"\n";
     let trusted = "trusted_headers = [\"X-User\"]\n";
-    for (top, rule, place) in [
+    for (top, rule, position) in [
         ("subject = \"user:{header:x-service}\"\n", "", "2:11: "),
         ("", "subject = \"service:{header:x-service}\"\n", "6:11: "),
         ("subject = \"user:a\"\n", "context = { address = \"{header:x-real-ip}\" }\n", "7:23: "),
@@ -335,14 +335,14 @@ fn a_file_that_names_trusted_headers_reads_no_others_for_who_asks() {
     ] {
         let text = format!("{trusted}{top}{RULE}{rule}");
         let error = Rules::read("map.toml", &text).expect_err(&text).to_string();
-        assert!(error.starts_with(&format!("map.toml:{place}")), "{text}\n→ {error}");
+        assert!(error.starts_with(&format!("map.toml:{position}")), "{text}\n→ {error}");
         assert!(error.contains("`trusted_headers`") || error.contains("`audience`"), "{error}");
         // The same file without the key works, and each such line is named.
         let old = Rules::read("map.toml", &text.replace(trusted, "\n")).expect("valid as before");
         let lines: Vec<_> = old.warnings().iter().map(|warning| (warning.line, warning.kind)).collect();
         let kind =
             if error.contains("audience") { RuleWarningKind::NoAudience } else { RuleWarningKind::UntrustedHeader };
-        let line = place.split(':').next().and_then(|line| line.parse().ok()).expect("a line");
+        let line = position.split(':').next().and_then(|line| line.parse().ok()).expect("a line");
         let is_used = !rule.contains("[jwt]");
         assert_eq!(lines, if is_used { vec![(line, kind)] } else { Vec::new() }, "{text}");
     }

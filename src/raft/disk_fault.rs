@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn a_fault_of_the_disk_is_known_by_its_type_behind_other_errors() {
-        let corrupt = || StoreError::Corrupt { place: "a record", what: "too short".into() };
+        let corrupt = || StoreError::Corrupt { location: "a record", what: "too short".into() };
         assert_eq!(ReplicaError::Snapshots(io::Error::other(corrupt())).disk_fault(), Some(DiskFault::Damaged));
         for (error, fault) in [
             (io::Error::other(corrupt()), Some(DiskFault::Damaged)),

@@ -18,8 +18,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// The graphs of `store`, of at most `bytes`, and the notification that a graph must be filled.
 pub(crate) fn graphs_of(store: &dyn StateStore, bytes: usize) -> (Arc<Graphs>, Arc<Notify>) {
     let wanted = Arc::new(Notify::new());
-    let told = Arc::clone(&wanted);
-    (Graphs::follow(store, bytes, Box::new(move || told.notify_one())), wanted)
+    let wanted_by_task = Arc::clone(&wanted);
+    (Graphs::follow(store, bytes, Box::new(move || wanted_by_task.notify_one())), wanted)
 }
 
 /// Fills all requested graphs, that of the default store first, since it is used most. Runs until `stopping` is

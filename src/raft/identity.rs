@@ -47,7 +47,7 @@ pub(crate) fn check(log: &LogStore, state: &impl StateStore, expected: NodeIdent
         None => None,
         Some(bytes) => Some(
             codec::decode(&bytes)
-                .map_err(|error| StoreError::Corrupt { place: "identity", what: error.to_string() })?,
+                .map_err(|error| StoreError::Corrupt { location: "identity", what: error.to_string() })?,
         ),
     };
     if found != Some(lineage) {

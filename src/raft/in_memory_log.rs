@@ -43,7 +43,7 @@ impl<S: StateStore> InMemoryLog<S> {
             // Refused if the store already has that level.
             let raise = CommandBody::RaiseLevel(RaiseLevel { to, members: BTreeSet::new() });
             log.append(raise)
-                .map_err(|error| StoreError::Corrupt { place: "feature level", what: error.to_string() })?;
+                .map_err(|error| StoreError::Corrupt { location: "feature level", what: error.to_string() })?;
         }
         Ok(log)
     }

@@ -412,7 +412,7 @@ pub(crate) fn named_tuples(body: &CommandBody) -> Option<usize> {
         CommandBody::AdmitNode(_)
         | CommandBody::ChangeCounter(_)
         | CommandBody::SetFloors(_)
-        | CommandBody::PlaceNode { .. }
+        | CommandBody::SetLocality { .. }
         | CommandBody::SetHomeRegion { .. }
         | CommandBody::RepairTime(_)
         | CommandBody::AnnounceMemberChange

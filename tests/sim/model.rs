@@ -331,7 +331,7 @@ impl State {
             | CommandBody::AdmitNode(_)
             | CommandBody::AdvanceWatermark { .. }
             | CommandBody::SetFloors(_)
-            | CommandBody::PlaceNode { .. }
+            | CommandBody::SetLocality { .. }
             | CommandBody::SetHomeRegion { .. }
             | CommandBody::RepairTime(_)
             | CommandBody::DeleteObject(_)

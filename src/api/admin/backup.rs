@@ -139,7 +139,7 @@ fn to_lineage(text: &str) -> Result<Lineage, Error> {
 }
 
 fn to_place(text: String) -> Result<String, Error> {
-    let limit = limits::BACKUP_PLACE_BYTES;
+    let limit = limits::BACKUP_LOCATION_BYTES;
     if (1..=limit).contains(&text.len()) && !text.contains(char::is_control) {
         return Ok(text);
     }

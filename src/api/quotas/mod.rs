@@ -102,13 +102,13 @@ impl RequestPermit {
 
 #[derive(Debug)]
 struct OpenWatch {
-    _place: Claim,
+    _slot: Claim,
 }
 
 impl OpenWatch {
     fn new(permit: Claim) -> Self {
         METRICS.watches.inc();
-        Self { _place: permit }
+        Self { _slot: permit }
     }
 }
 
@@ -166,9 +166,8 @@ impl Quotas {
         }
         let (mut of_key, mut of_node, mut watch) = ([None, None], None, None);
         if matches!(kind, CallKind::Watch | CallKind::Follow) {
-            let place =
-                self.watches.try_claim(&client, 1).ok_or_else(|| too_many_watches(self.max_watches, &client))?;
-            watch = Some(OpenWatch::new(place));
+            let slot = self.watches.try_claim(&client, 1).ok_or_else(|| too_many_watches(self.max_watches, &client))?;
+            watch = Some(OpenWatch::new(slot));
         } else {
             of_key = holder.usage.permit_as(is_change).map_err(|exceeded| refused(exceeded, key, &client))?;
             if let Some(requests) = self.requests.as_ref().filter(|_| counts_for_node) {

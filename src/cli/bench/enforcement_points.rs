@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_cli_common::failure::Failure;
 use quorate_wire::quorate::v1::edge_service_client::EdgeServiceClient;
 use quorate_wire::quorate::v1::follow_request::Message as Word;
-use quorate_wire::quorate::v1::follow_response::Message as Told;
+use quorate_wire::quorate::v1::follow_response::Message;
 use quorate_wire::quorate::v1::{
     ConfirmIndex, FollowRequest, FollowScope, HeldState, LeavePoints, PointQuestion, RegisterPoint, RenewLease,
 };
@@ -107,7 +107,7 @@ impl SimulatedPoint {
         send(&words, Word::Scope(FollowScope { questions: vec![question], held: self.held, knows_suspensions: false }))
             .await?;
         let request = self.metadata.stream(ReceiverStream::new(receiver));
-        let mut told = EdgeServiceClient::new(connection).follow(request).await?.into_inner();
+        let mut messages = EdgeServiceClient::new(connection).follow(request).await?.into_inner();
         let register = RegisterPoint {
             name: "bench".to_owned(),
             instance: rand::random(),
@@ -120,7 +120,7 @@ impl SimulatedPoint {
         let mut renewals = interval(RENEWALS);
         loop {
             let message = tokio::select! {
-                message = told.message() => message?,
+                message = messages.message() => message?,
                 _ = renewals.tick(), if is_registered => {
                     number += 1;
                     send(&words, Word::Renew(RenewLease { number, confirmed: index, clock_jump_ms: 0 })).await?;
@@ -130,31 +130,31 @@ impl SimulatedPoint {
             };
             let message = message.ok_or_else(|| Status::unavailable("the node ended the stream"))?;
             match message.message {
-                Some(Told::Loaded(loaded)) => {
+                Some(Message::Loaded(loaded)) => {
                     index = loaded.index;
                     send(&words, Word::Register(register.clone())).await?;
                 }
-                Some(Told::Registered(_)) => {
+                Some(Message::Registered(_)) => {
                     is_registered = true;
                     renewals.reset_immediately();
                 }
-                Some(Told::Granted(granted)) if granted.number == 1 => {
+                Some(Message::Granted(granted)) if granted.number == 1 => {
                     // Nobody waits for the first lease of a point that had to register again.
                     let _ = self.ready.try_send(());
                 }
-                Some(Told::Changes(changes)) => index = changes.index,
-                Some(Told::Progress(progress)) => {
+                Some(Message::Changes(changes)) => index = changes.index,
+                Some(Message::Progress(progress)) => {
                     index = progress.index;
                     send(&words, Word::Confirm(ConfirmIndex { confirmed: index })).await?;
                 }
-                Some(Told::Fenced(_)) => send(&words, Word::Register(register.clone())).await?,
+                Some(Message::Fenced(_)) => send(&words, Word::Register(register.clone())).await?,
                 Some(_) | None => {}
             }
         }
         send(&words, Word::Leave(LeavePoints {})).await?;
         // The node ends the stream when it has heard everything.
         drop(words);
-        while told.message().await?.is_some() {}
+        while messages.message().await?.is_some() {}
         Err(Status::cancelled("it has left"))
     }
 }

@@ -203,7 +203,7 @@ struct ProgressState {
     at: Option<Instant>,
     rows: usize,
     /// Progress since the last line about it.
-    unsaid: Option<String>,
+    unreported: Option<String>,
 }
 
 /// The time after which the same message is shown again.
@@ -241,11 +241,11 @@ impl ProgressDisplay {
                 return;
             }
             if last.at.is_some_and(|at| at.elapsed() < LOG_EVERY) {
-                last.unsaid = Some(text);
+                last.unreported = Some(text);
                 return;
             }
             last.at = Some(Instant::now());
-            last.unsaid = None;
+            last.unreported = None;
         }
         // Repeated messages, such as those of retries, are shown only occasionally.
         last.logged_at.retain(|_, at| at.elapsed() < REPEAT_AFTER);
@@ -264,7 +264,7 @@ impl ProgressDisplay {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
         }
-        if let Some(text) = self.last.lock().unsaid.take() {
+        if let Some(text) = self.last.lock().unreported.take() {
             note(text);
         }
     }

@@ -307,12 +307,12 @@ impl ChangeStream {
         let token = token.to_owned();
         let object_type = object_type.to_owned();
         tokio::spawn(async move {
-            let told = async {
+            let reporting = async {
                 if let Err(error) = forward_changes(&source, &token, &object_type, &sender).await {
                     let _ = sender.send(Err(error)).await; // Nobody listens any more.
                 }
             };
-            ended.run_until_cancelled(told).await;
+            ended.run_until_cancelled(reporting).await;
         });
         Self { messages, _ends: guard }
     }

@@ -280,13 +280,13 @@ impl<C: ConnectorApi> Session<'_, '_, C> {
     /// Removes rows that were not sent again. If somebody must confirm it, waits for that.
     async fn sweep(&mut self, stop: &CancellationToken) -> Result<(), ConnectorError> {
         let mut cursor = Vec::new();
-        let mut was_told = false;
+        let mut was_reported = false;
         while !stop.is_cancelled() {
             match self.lease.sweep(0, false, &mut cursor).await? {
                 SweepResult::Done => return Ok(()),
                 SweepResult::More => {}
                 SweepResult::Asks(asks) => {
-                    let is_first = !std::mem::replace(&mut was_told, true);
+                    let is_first = !std::mem::replace(&mut was_reported, true);
                     if is_first {
                         (self.listener)(ConnectorEvent::Asks {
                             source: self.job.mapping.source().to_owned(),

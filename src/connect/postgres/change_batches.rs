@@ -198,11 +198,11 @@ impl BatchBuilder {
         let sent: Vec<&String> = columns.iter().filter(|column| column.is_key).map(|column| &column.name).collect();
         let key: Option<Vec<usize>> =
             wanted.iter().map(|part| columns.iter().position(|column| column.name == *part)).collect();
-        let is_said = wanted.iter().all(|part| sent.contains(&part));
+        let is_complete = wanted.iter().all(|part| sent.contains(&part));
         match key {
             // The identity may have more columns than the key. If it has none, since an index was dropped, the server takes no
             // updates and deletions, and insertions have all columns.
-            Some(key) if !key.is_empty() && (*identity == b'f' || sent.is_empty() || is_said) => {
+            Some(key) if !key.is_empty() && (*identity == b'f' || sent.is_empty() || is_complete) => {
                 Ok(Some(Table { name: name.clone(), bound: Arc::new(bound), key }))
             }
             _ => Err(PostgresError::Altered(format!("the key of {name} was altered"))),

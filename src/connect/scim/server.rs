@@ -254,7 +254,7 @@ impl<C: ConnectorApi + RevocationApi> Server<C> {
             let detail = "the token is missing or wrong; enter a line of the connector's token_file at the provider";
             return to_http(ScimError::new(StatusCode::UNAUTHORIZED, detail).into());
         }
-        let _place = self.permits.acquire().await;
+        let _permit = self.permits.acquire().await;
         let request = match tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, MAX_BODY_BYTES)).await {
             Ok(Ok(body)) => read(&head, body),
             Ok(Err(_)) => Err(ScimError::new(

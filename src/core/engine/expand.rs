@@ -311,7 +311,7 @@ fn has_expired(qualifiers: &Qualifiers, now: TimestampMs) -> bool {
 
 fn subject(row: SubjectRow<'_>) -> Result<SubjectRef, ExpandError> {
     SubjectRef::kept(row.subject_type, row.subject_id, row.subject_relation.unwrap_or_default())
-        .map_err(|error| ExpandError::Store(StoreError::Corrupt { place: "tuples", what: error.to_string() }))
+        .map_err(|error| ExpandError::Store(StoreError::Corrupt { location: "tuples", what: error.to_string() }))
 }
 
 #[cfg(test)]

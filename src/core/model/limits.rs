@@ -91,13 +91,13 @@ pub const ZOOKIE_BYTES: usize = 1024;
 /// The most zookies in one value with commas.
 pub const ZOOKIES_PER_REQUEST: usize = 1000;
 /// The places that a cluster is continuously backed up to.
-pub const BACKUP_PLACES: usize = 8;
+pub const BACKUP_LOCATIONS: usize = 8;
 /// The address of such a place, in bytes.
-pub const BACKUP_PLACE_BYTES: usize = 1_024;
+pub const BACKUP_LOCATION_BYTES: usize = 1_024;
 /// Largest message of the public API, in bytes.
 pub const MESSAGE_BYTES: usize = 16 << 20;
 /// Longest name of a region or of a zone, in bytes.
-pub const PLACE_NAME_BYTES: usize = 63;
+pub const LOCALITY_NAME_BYTES: usize = 63;
 /// Longest name of a store, in bytes.
 pub const STORE_NAME_BYTES: usize = 63;
 /// Stores that there may be at the same time, beside the default one.

@@ -357,7 +357,7 @@ fn check_idempotency_key(text: &str) -> Result<(), NameError> {
 fn check_locality_name(text: &str) -> Result<(), NameError> {
     const RULE: &str = "a region or a zone is 1 to 63 characters of a-z, A-Z, 0-9 and . _ -";
     let allowed = |b: u8| b.is_ascii_alphanumeric() || b"._-".contains(&b);
-    let fits = (1..=limits::PLACE_NAME_BYTES).contains(&text.len());
+    let fits = (1..=limits::LOCALITY_NAME_BYTES).contains(&text.len());
     if fits && text.bytes().all(allowed) { Ok(()) } else { Err(NameError::new("place", text, RULE)) }
 }
 

@@ -9,10 +9,10 @@ pub enum StoreError {
     #[error("storage engine: {0}")]
     Engine(String),
     /// A record does not decode: the disk is corrupt, or a codec has a bug. The node stops.
-    #[error("the state is damaged: {place}: {what}")]
+    #[error("the state is damaged: {location}: {what}")]
     Corrupt {
         /// Which keyspace.
-        place: &'static str,
+        location: &'static str,
         what: String,
     },
     /// The data is not in memory, and the disk was not to be read: see [`StorageTier::Memory`](super::StorageTier::Memory).

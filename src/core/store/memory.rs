@@ -68,7 +68,7 @@ impl MemoryStore {
         let applied = read(&self.state()).applied;
         if next.applied < applied {
             let what = format!("it is at revision {}, below the applied {applied}", next.applied);
-            return Err(StoreError::Corrupt { place: "checkpoint", what });
+            return Err(StoreError::Corrupt { location: "checkpoint", what });
         }
         let applied = next.applied;
         *write(&self.live) = Arc::new(RwLock::new(next.indexed()));

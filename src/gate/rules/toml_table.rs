@@ -239,7 +239,7 @@ pub struct MappingError {
     /// The path of the file, as it was given.
     pub file: String,
     /// The line and the character, counted from 1; `None` if the file could not be read.
-    pub place: Option<(usize, usize)>,
+    pub position: Option<(usize, usize)>,
     /// What is wrong, and what to do about it.
     pub message: String,
 }
@@ -247,7 +247,7 @@ pub struct MappingError {
 impl fmt::Display for MappingError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:", self.file)?;
-        if let Some((line, column)) = self.place {
+        if let Some((line, column)) = self.position {
             write!(f, "{line}:{column}:")?;
         }
         write!(f, " {}", self.message)
@@ -269,7 +269,7 @@ impl SpannedError {
     }
 
     pub(super) fn in_file(self, file: &str, text: &str) -> MappingError {
-        MappingError { file: file.to_owned(), place: Some(line_and_column(text, self.at)), message: self.message }
+        MappingError { file: file.to_owned(), position: Some(line_and_column(text, self.at)), message: self.message }
     }
 }
 

@@ -156,7 +156,7 @@ pub(super) async fn watch_space(
             } else {
                 log_info!("the disk with the data directory has room again");
             }
-            tasks::spawn(tell_members(Arc::clone(&peers)));
+            tasks::spawn(notify_members(Arc::clone(&peers)));
         }
         tokio::time::sleep(pause).await;
         if matches!(tokio::time::timeout(MAX_INTERVAL, applied.changed()).await, Ok(Err(_))) {
@@ -166,7 +166,7 @@ pub(super) async fn watch_space(
 }
 
 /// Sends each member a message, for the announcement on it: followers otherwise hear little of each other.
-async fn tell_members(peers: Arc<Peers>) {
+async fn notify_members(peers: Arc<Peers>) {
     let others = peers.others();
     join_all(others.iter().map(|(id, address)| peers.ask_status(address, *id, NEWS_TIMEOUT))).await;
 }

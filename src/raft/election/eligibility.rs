@@ -99,7 +99,7 @@ impl Elections {
     /// not lead, and that its clock is wrong.
     pub(crate) async fn measure_round_trips(self: Arc<Self>) {
         let mut leader = self.leader.clone();
-        let mut told = None;
+        let mut reported = None;
         let mut measured = 0;
         let mut members = Vec::new();
         let mut distrusted = false;
@@ -115,8 +115,8 @@ impl Elections {
             distrusted = wrong_clock.is_some();
             let found = self.too_far();
             measured += 1;
-            if measured >= INITIAL_MEASUREMENTS && found.as_ref().map(|found| found.voters.len()) != told {
-                told = found.as_ref().map(|found| found.voters.len());
+            if measured >= INITIAL_MEASUREMENTS && found.as_ref().map(|found| found.voters.len()) != reported {
+                reported = found.as_ref().map(|found| found.voters.len());
                 match found {
                     Some(found) => log_warn!("{found}"),
                     None => log_info!("all voters answer fast enough for a leader here"),

@@ -86,7 +86,7 @@ impl Elections {
     /// Checks whether the leader's process has ended, and then starts the succession, for as long as the replica lives.
     pub(crate) async fn watch_leader_exit(self: Arc<Self>) {
         let mut leader = self.leader.clone();
-        let mut told = None;
+        let mut reported = None;
         loop {
             let Some((id, address, vote)) = leader.followed() else {
                 if leader.changed().await { continue } else { return }
@@ -95,7 +95,7 @@ impl Elections {
                 () = ended(&self.peers, id, &address.peer) => {}
                 lives = leader.changed() => if lives { continue } else { return },
             }
-            if told.replace(vote) != Some(vote) {
+            if reported.replace(vote) != Some(vote) {
                 log_warn!(leader = id.0, address = address.peer, "the leader's process has ended");
                 EventKind::ElectionCause.note(format!("the process of the leader, node {}, has ended", id.0));
             }

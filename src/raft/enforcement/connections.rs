@@ -49,8 +49,8 @@ struct LocalPoint {
 impl LocalPoint {
     /// The index of the state by which it decides.
     fn decides_by(&self) -> u64 {
-        let told = self.account.lock();
-        if self.is_scoped { told.decides_by() } else { told.confirmed() }
+        let account = self.account.lock();
+        if self.is_scoped { account.decides_by() } else { account.confirmed() }
     }
 }
 
@@ -193,11 +193,11 @@ impl PointConnection {
     /// Records that the point no longer answers from any state before `index`.
     pub fn confirm(&self, index: u64) {
         let index = self.at_most(index);
-        let mut told = self.account.lock();
+        let mut account = self.account.lock();
         // Each renewal repeats what was confirmed before.
-        let is_more = index > told.confirmed();
-        told.confirm(index);
-        drop(told);
+        let is_more = index > account.confirmed();
+        account.confirm(index);
+        drop(account);
         if is_more {
             self.points.here.moved();
         }

@@ -28,7 +28,7 @@ pub(super) struct SyncPosition {
 const RECORD_BYTES: usize = 24;
 /// The number of slots. When all are used, a new record replaces the oldest. The file is never truncated: it would be
 /// empty until the new record had reached the disk.
-const PLACES: usize = 170;
+const SLOTS: usize = 170;
 
 impl SyncPosition {
     fn encode(self) -> [u8; RECORD_BYTES] {
@@ -78,7 +78,7 @@ impl SyncFile {
     pub(super) fn note(&mut self, synced: SyncPosition) -> io::Result<()> {
         // One record for each write number: so the highest number marks the last record.
         if synced.sequence != self.last.sequence {
-            self.slot = (self.slot + 1) % PLACES;
+            self.slot = (self.slot + 1) % SLOTS;
         }
         self.file.write_all_at(&synced.encode(), (self.slot * RECORD_BYTES) as u64)?;
         // Truncated entries must not be taken for lost ones when others follow. And without any record, damage by a
@@ -108,7 +108,7 @@ mod tests {
             mark.note(synced).unwrap();
             assert_eq!(read(), Some(synced));
             let before = std::mem::replace(&mut bytes, fs::metadata(&path).unwrap().len());
-            let max_count = (PLACES * RECORD_BYTES) as u64;
+            let max_count = (SLOTS * RECORD_BYTES) as u64;
             assert!((before..=max_count).contains(&bytes), "{before} bytes, then {bytes}");
         }
         let corrected = SyncPosition { sequence: 399, end: 3 };

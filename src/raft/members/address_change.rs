@@ -30,7 +30,7 @@ impl MemberChanges {
     /// Keeps the cluster informed that this node is reached at `address`, for as long as the replica lives.
     pub(crate) async fn keep_address(self: Arc<Self>, address: NodeAddress) {
         let mut leader = self.leader.clone();
-        let mut told = None;
+        let mut reported = None;
         loop {
             let mut fence = self.fencing.fence();
             if self.is_known_elsewhere(&address) && !*self.peers.removed().borrow() && fence.borrow().is_none() {
@@ -39,17 +39,17 @@ impl MemberChanges {
                         log_info!(client = %address.client, peer = %address.peer, "the cluster knows the new \
                                                                                         address")
                     }
-                    Err(why) if told.as_ref() == Some(&why) => {}
+                    Err(why) if reported.as_ref() == Some(&why) => {}
                     Err(why) => {
                         log_warn!(%why, peer = %address.peer, "the cluster does not know this node's new address \
                                                                     yet");
-                        told = Some(why);
+                        reported = Some(why);
                     }
                 }
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
-            told = None;
+            reported = None;
             let lives = tokio::select! {
                 lives = leader.changed() => lives,
                 changed = fence.changed() => changed.is_ok(),

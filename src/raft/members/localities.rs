@@ -33,9 +33,9 @@ impl LocalityTask {
         let mut announcement_changes = self.peers.announcement_changes();
         let mut settings = self.tables.settings.clone();
         loop {
-            let unsaid = self.misplaced();
-            for (node_id, locality) in &unsaid {
-                self.place_member(*node_id, locality.clone()).await;
+            let unrecorded = self.misplaced();
+            for (node_id, locality) in &unrecorded {
+                self.record_locality(*node_id, locality.clone()).await;
             }
             let wait_again = async {
                 tokio::select! {
@@ -45,7 +45,7 @@ impl LocalityTask {
                     more = settings.changed() => more.is_ok(),
                 }
             };
-            let limit = if unsaid.is_empty() { None } else { Some(CHECK_INTERVAL) };
+            let limit = if unrecorded.is_empty() { None } else { Some(CHECK_INTERVAL) };
             let more = match limit {
                 None => wait_again.await,
                 Some(limit) => tokio::time::timeout(limit, wait_again).await.unwrap_or(true),
@@ -75,8 +75,8 @@ impl LocalityTask {
         announced.filter(|(id, announced)| replicated(&settings, *id) != *announced).collect()
     }
 
-    async fn place_member(&self, node_id: NodeId, locality: Locality) {
-        let body = CommandBody::PlaceNode { node_id, locality };
+    async fn record_locality(&self, node_id: NodeId, locality: Locality) {
+        let body = CommandBody::SetLocality { node_id, locality };
         match tokio::time::timeout(PROPOSAL_TIMEOUT, self.proposer.propose_here(rand::random(), body)).await {
             Ok(Attempt::Applied(Applied { outcome: Outcome::Done, .. })) => {
                 log_info!(member = node_id.0, "the region and zone of this member were replicated");

@@ -176,10 +176,10 @@ impl MemberChanges {
     /// Retries until it succeeds: a new leader may have no lease yet, and no later event would trigger another attempt.
     pub(crate) async fn finish_joint_changes(self: Arc<Self>) {
         let mut leader = self.leader.clone();
-        let mut told = None;
+        let mut reported = None;
         loop {
             if !leader.leads_joint_membership() {
-                told = None;
+                reported = None;
                 if !leader.changed().await {
                     return;
                 }
@@ -188,10 +188,10 @@ impl MemberChanges {
             // Whoever holds the lock finishes the change.
             if let Ok(_turn) = self.turn.try_lock()
                 && let Err(error) = self.settled_membership().await
-                && told.as_ref() != Some(&error)
+                && reported.as_ref() != Some(&error)
             {
                 log_info!(%error, "an interrupted change of the members is not finished yet");
-                told = Some(error);
+                reported = Some(error);
             }
             if tokio::time::timeout(SETTLE_EVERY, leader.changed()).await == Ok(false) {
                 return;
@@ -256,9 +256,12 @@ impl MemberChanges {
                 // openraft's metrics show the membership a moment later, and the next change must be checked against
                 // the new membership.
                 let at = Some(last.log_id);
-                let told = move |metrics: &RaftMetrics<TypeConfig>| *metrics.membership_config.log_id() >= at;
-                let _ =
-                    self.raft.wait(Some(election_timeout(&self.raft))).metrics(told, "a change to the members").await;
+                let reported = move |metrics: &RaftMetrics<TypeConfig>| *metrics.membership_config.log_id() >= at;
+                let _ = self
+                    .raft
+                    .wait(Some(election_timeout(&self.raft)))
+                    .metrics(reported, "a change to the members")
+                    .await;
                 Ok(last.log_id.index)
             }
             // An entry is already in the log, and the next leader may have it.

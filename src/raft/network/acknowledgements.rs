@@ -42,7 +42,7 @@ struct LastAcknowledgement {
     vote: Vote,
     log_id: LogId,
     is_synced: bool,
-    told: bool,
+    reported: bool,
 }
 
 /// The error for a node that no longer has acknowledged entries.
@@ -85,7 +85,7 @@ impl Acknowledgements {
             .get(&node_id)
             .is_some_and(|mark| mark.vote == vote && (mark.log_id, mark.is_synced) >= (log_id, is_synced));
         if !is_known {
-            by_node.insert(node_id, LastAcknowledgement { vote, log_id, is_synced, told: false });
+            by_node.insert(node_id, LastAcknowledgement { vote, log_id, is_synced, reported: false });
         }
     }
 
@@ -132,7 +132,7 @@ impl Acknowledgements {
             return Err(AcknowledgedConflict::Overtaking { node_id, missing: missing.index });
         }
         let lost = LogLost { node_id, acknowledged: mark.log_id.index, missing: missing.index };
-        if !std::mem::replace(&mut mark.told, true) {
+        if !std::mem::replace(&mut mark.reported, true) {
             self.loss.notify_one();
             if mark.is_synced {
                 log_error!(target_node = node_id.0, "{lost}");

@@ -22,7 +22,7 @@ use crate::leader::LeaderWatch;
 /// For how long after a wait this node still needs each commit index at once, so that the next read need not ask for it.
 const LINGER: Duration = Duration::from_secs(2);
 /// Time limit for the message that tells the leader of a wait.
-const TELL_TIMEOUT: Duration = Duration::from_secs(1);
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// This node's need for commit indexes, and what the other nodes have announced of theirs.
 #[derive(Debug, Default)]
@@ -101,7 +101,7 @@ pub(crate) async fn announce_demand(peers: Arc<Peers>, leader: LeaderWatch) {
         peers.commit_demand().begun.notified().await;
         if let Some((id, address)) = leader.current().filter(|(id, _)| *id != peers.node_id()) {
             // After a failure, the reply to the next append tells the leader.
-            let _ = peers.ask_status(&address.peer, id, TELL_TIMEOUT).await;
+            let _ = peers.ask_status(&address.peer, id, NOTIFY_TIMEOUT).await;
         }
     }
 }

@@ -133,14 +133,14 @@ impl Snapshots {
         let to = asked.to;
         let start_transfer = self.start_transfer(asked);
         let mut outcome = start_transfer.clone();
-        let told = tokio::time::timeout(PROGRESS_INTERVAL, outcome.wait_for(Option::is_some)).await;
-        let told = match told {
+        let ended = tokio::time::timeout(PROGRESS_INTERVAL, outcome.wait_for(Option::is_some)).await;
+        let ended = match ended {
             Err(_) => return None,
-            Ok(Ok(told)) => told.clone(),
+            Ok(Ok(ended)) => ended.clone(),
             Ok(Err(_)) => Some(Err(DelegationError::Interrupted("this node is stopping".to_owned()))),
         };
         self.delegations.end(to, &start_transfer);
-        told
+        ended
     }
 
     fn start_transfer(self: &Arc<Self>, asked: Delegation) -> watch::Receiver<DelegationResult> {
@@ -254,7 +254,7 @@ mod tests {
         let transport = Answers(move |_, address: String, envelope: quorate_wire::quorate::peer::Envelope| {
             // Each says with its reply where it is.
             let announcement = Some(announced("south").to_message());
-            let told = match envelope.to {
+            let ended = match envelope.to {
                 3 => Some(Err(DelegationError::Unable("it has not applied as much".to_owned()))),
                 _ => match noted.lock().iter().filter(|asked| **asked == 4).count() {
                     1 => Some(Err(DelegationError::Interrupted("the receiver was started anew".to_owned()))),
@@ -263,7 +263,7 @@ mod tests {
                 },
             };
             noted.lock().push(envelope.to);
-            let reply = Reply { payload: codec::encode::<DelegationResult>(&told), announcement, ..Reply::default() };
+            let reply = Reply { payload: codec::encode::<DelegationResult>(&ended), announcement, ..Reply::default() };
             let unknown = CallError::NotSent { address, reason: String::new() };
             std::future::ready(if envelope.to == 6 { Err(unknown) } else { Ok(reply) }).boxed()
         });

@@ -172,8 +172,8 @@ impl ReadLeases {
     /// Tells all members what the end of the last holder has made stable. Others learn that from the log, but not one whose log
     /// is stalled, and its clients' writes wait.
     async fn announce_last(self: Arc<Self>) {
-        let told = LeaseMessage::Stable(self.stable());
-        join_all(self.other_members().map(|member| self.call::<bool>(member, told))).await;
+        let notification = LeaseMessage::Stable(self.stable());
+        join_all(self.other_members().map(|member| self.call::<bool>(member, notification))).await;
     }
 
     fn other_members(&self) -> impl Iterator<Item = NodeId> {
@@ -184,8 +184,8 @@ impl ReadLeases {
     /// The leader's work for the current members. Ends only with the state machine.
     async fn lead_holders(self: &Arc<Self>) {
         let announcing = join_all(self.other_members().map(|member| {
-            let tell = move |index| async move { self.call(member, LeaseMessage::Stable(index)).await == Some(true) };
-            keep_informed(self.node.stable.announced(), |index| *index, tell)
+            let notify = move |index| async move { self.call(member, LeaseMessage::Stable(index)).await == Some(true) };
+            keep_informed(self.node.stable.announced(), |index| *index, notify)
         }));
         tokio::select! {
             biased;

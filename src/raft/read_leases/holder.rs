@@ -235,7 +235,7 @@ impl ReadLeases {
         let mut leader = self.node.leader.clone();
         loop {
             let to = leader.current().map(|(id, _)| id);
-            let tell = move |applied| async move {
+            let notify = move |applied| async move {
                 let Some(to) = to else { return false };
                 self.call(to, LeaseMessage::Applied { instance, applied }).await == Some(true)
             };
@@ -243,7 +243,7 @@ impl ReadLeases {
             let lives = tokio::select! {
                 biased;
                 lives = leader.changed() => lives,
-                () = keep_informed(self.node.applied.clone(), |mark| mark.revision, tell) => false,
+                () = keep_informed(self.node.applied.clone(), |mark| mark.revision, notify) => false,
             };
             if !lives {
                 return;

@@ -28,17 +28,17 @@ const REPEAT_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) async fn keep_informed<T, F: Future<Output = bool>>(
     mut source: watch::Receiver<T>,
     index_of: fn(&T) -> Revision,
-    tell: impl Fn(Revision) -> F,
+    notify: impl Fn(Revision) -> F,
 ) {
     let mut calls = FuturesUnordered::new();
-    let mut told = None;
+    let mut notified = None;
     let mut spacing = MIN_SPACING;
     let mut last_sent = monotonic();
     let mut paused_until = last_sent;
     loop {
         let newest = index_of(&source.borrow_and_update());
-        let is_told = told == Some(newest);
-        let pause = match (is_told, calls.is_empty()) {
+        let is_notified = notified == Some(newest);
+        let pause = match (is_notified, calls.is_empty()) {
             (true, _) => REPEAT_INTERVAL,
             (false, false) => spacing,
             (false, true) => Duration::ZERO,
@@ -47,9 +47,9 @@ pub(super) async fn keep_informed<T, F: Future<Output = bool>>(
         let has_room = calls.len() < MAX_IN_FLIGHT;
         let now = monotonic();
         if has_room && now >= due {
-            let call = tell(newest);
+            let call = notify(newest);
             calls.push(async move { (call.await, now) });
-            (told, last_sent) = (Some(newest), now);
+            (notified, last_sent) = (Some(newest), now);
             continue;
         }
         tokio::select! {
@@ -58,10 +58,10 @@ pub(super) async fn keep_informed<T, F: Future<Output = bool>>(
                 if took_note {
                     spacing = (monotonic().duration_since(sent) / PER_ROUND_TRIP).clamp(MIN_SPACING, MAX_SPACING);
                 } else {
-                    (told, paused_until) = (None, monotonic() + RETRY_PAUSE);
+                    (notified, paused_until) = (None, monotonic() + RETRY_PAUSE);
                 }
             }
-            changed = source.changed(), if is_told => {
+            changed = source.changed(), if is_notified => {
                 if changed.is_err() {
                     return;
                 }

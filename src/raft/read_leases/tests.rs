@@ -327,7 +327,7 @@ fn a_holder_that_is_removed_stops_or_is_damaged_releases_its_lease() {
                         .snapshots
                         .directory
                         .damage()
-                        .note(&StoreError::Corrupt { place: "test", what: "a block".into() });
+                        .note(&StoreError::Corrupt { location: "test", what: "a block".into() });
                     sleep(ms(400)).await;
                 }
             }

@@ -48,7 +48,7 @@ pub struct BackupInfo {
 
 impl BackupInfo {
     pub(super) fn of(applied: Option<&[u8]>, identity: Option<&[u8]>) -> Result<(Self, AppliedState), StoreError> {
-        let corrupt = |what: String| StoreError::Corrupt { place: "backup", what };
+        let corrupt = |what: String| StoreError::Corrupt { location: "backup", what };
         let missing = || corrupt("it does not name the state that it contains".to_owned());
         let damaged = |error: codec::CodecError| corrupt(error.to_string());
         let applied: AppliedState = codec::decode(applied.ok_or_else(missing)?).map_err(damaged)?;
@@ -61,7 +61,7 @@ impl BackupInfo {
 
     pub(super) fn expect_equal(self, expected: Self) -> Result<(), StoreError> {
         let what = || format!("it contains {self:?}, but its list says {expected:?}");
-        if self == expected { Ok(()) } else { Err(StoreError::Corrupt { place: "backup", what: what() }) }
+        if self == expected { Ok(()) } else { Err(StoreError::Corrupt { location: "backup", what: what() }) }
     }
 }
 
@@ -109,7 +109,7 @@ pub fn inspect_backup(dir: &Path, progress: &dyn Fn(u64, u64)) -> Result<(Backup
     let (backed_up, _) = BackupInfo::of(inspection.applied.as_deref(), inspection.identity.as_deref())?;
     if backed_up.revision != inspection.revision {
         let what = format!("its log ends at {}, but its data at {}", backed_up.revision, inspection.revision);
-        return Err(StoreError::Corrupt { place: "backup", what }.into());
+        return Err(StoreError::Corrupt { location: "backup", what }.into());
     }
     Ok((backed_up, inspection))
 }

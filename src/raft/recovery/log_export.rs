@@ -148,7 +148,7 @@ impl LogExport {
             None => Ok(true),
             Some(Refusal::PointTaken) => Ok(false),
             Some(_) => {
-                let limit = limits::BACKUP_PLACES;
+                let limit = limits::BACKUP_LOCATIONS;
                 let message =
                     format!("the cluster is backed up to {limit} locations already; see `quorate backup forget`");
                 Err(Error::new(ErrorCode::WrongState, message).with_effect(Effect::None))

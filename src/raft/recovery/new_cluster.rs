@@ -116,7 +116,7 @@ pub struct PreviousCluster {
 /// The clusters that the one in `store` was restored from, the oldest first.
 pub fn previous_clusters(store: &dyn StateStore) -> Result<Vec<PreviousCluster>, StoreError> {
     let Some(record) = store.meta(MetaKey::Cluster)? else { return Ok(Vec::new()) };
-    codec::decode(&record).map_err(|error| StoreError::Corrupt { place: "forebears", what: error.to_string() })
+    codec::decode(&record).map_err(|error| StoreError::Corrupt { location: "forebears", what: error.to_string() })
 }
 
 /// The record of a cluster that continues `last`, whose own previous clusters are `before`.

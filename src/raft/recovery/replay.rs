@@ -57,7 +57,7 @@ pub struct Replay {
 }
 
 fn damaged(what: String) -> RestoreError {
-    StoreError::Corrupt { place: "the log of the backup", what }.into()
+    StoreError::Corrupt { location: "the log of the backup", what }.into()
 }
 
 impl Replay {

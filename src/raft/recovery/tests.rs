@@ -103,7 +103,7 @@ async fn the_regions_with_local_reads_stay_and_the_holders_do_not() {
     let far = LocalityName::new("far").unwrap();
     let bodies = [
         RaiseLevel { to: FeatureLevel::LOCAL_READS, members: [1, 2, 3].map(NodeId).into() }.into(),
-        CommandBody::PlaceNode { node_id: NodeId(2), locality: Locality { region: Some(far.clone()), zone: None } },
+        CommandBody::SetLocality { node_id: NodeId(2), locality: Locality { region: Some(far.clone()), zone: None } },
         ChangeReadLeases::SetRegions { regions: [far.clone()].into() }.into(),
         ChangeReadLeases::Register { instance: 7, node_id: NodeId(2), process: 8 }.into(),
     ];

@@ -40,6 +40,6 @@ impl TimeGap {
                 codec::decode::<Self>(record).map(|gap| Some(gap).filter(|gap| gap.after < time && time < gap.before));
             if matches!(found, Ok(None)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        found.map_err(|error| StoreError::Corrupt { place: "times of restores", what: error.to_string() })
+        found.map_err(|error| StoreError::Corrupt { location: "times of restores", what: error.to_string() })
     }
 }

@@ -65,13 +65,13 @@ impl BuildStatus {
     pub(crate) fn failed(&self, error: &io::Error) {
         METRICS.snapshot_failing.set(1);
         let why = error.to_string();
-        let (told, mut backoff) = match &*self.0.borrow() {
+        let (reported, mut backoff) = match &*self.0.borrow() {
             None => (false, BACKOFF),
             Some(before) => (before.why == why, before.backoff),
         };
         let again = monotonic() + backoff.next_pause();
         let failed = BuildFailure { why, backoff, again };
-        if !told {
+        if !reported {
             log_warn!("{failed}");
         }
         self.0.send_replace(Some(failed));
@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn damage_is_told_from_want_of_room() {
-        let damaged = StoreError::Corrupt { place: "checkpoint", what: String::new() };
+        let damaged = StoreError::Corrupt { location: "checkpoint", what: String::new() };
         assert!(is_damage(&io::Error::other(damaged)));
         for passing in [io::Error::other(StoreError::Engine(String::new())), io::ErrorKind::StorageFull.into()] {
             assert!(!is_damage(&passing), "{passing}");

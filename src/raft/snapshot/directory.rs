@@ -156,7 +156,7 @@ impl SnapshotDirectory {
         let state = match &checkpoint.applied {
             None => AppliedState::default(),
             Some(record) => codec::decode(record).map_err(|e| {
-                io::Error::other(StoreError::Corrupt { place: "applied state of a checkpoint", what: e.to_string() })
+                io::Error::other(StoreError::Corrupt { location: "applied state of a checkpoint", what: e.to_string() })
             })?,
         };
         Ok((number, StateCheckpoint { state, oldest: checkpoint.oldest, files }))

@@ -113,12 +113,12 @@ impl IncomingDirectory {
         let turn = self.turn.fetch_add(1, Ordering::AcqRel) + 1;
         let bytes = have.iter().sum();
         let total = files.iter().map(|file| file.bytes).sum();
-        let told = ProgressPublisher {
+        let publisher = ProgressPublisher {
             arrival: Arc::clone(&self.arrival),
             now: SnapshotProgress { from: NodeId::NONE, bytes, total },
         };
-        told.publish_progress();
-        Ok(SnapshotReceiver { incoming: self.clone(), turn, into, files, have, open: None, next: 0, told })
+        publisher.publish_progress();
+        Ok(SnapshotReceiver { incoming: self.clone(), turn, into, files, have, open: None, next: 0, publisher })
     }
 
     /// Removes all received data.
@@ -158,13 +158,13 @@ pub(crate) struct SnapshotReceiver {
     open: Option<(File, u64)>,
     /// The position of the next file.
     next: usize,
-    told: ProgressPublisher,
+    publisher: ProgressPublisher,
 }
 
 impl SnapshotReceiver {
     pub(crate) fn sent_by(mut self, node_id: NodeId) -> Self {
-        self.told.now.from = node_id;
-        self.told.publish_progress();
+        self.publisher.now.from = node_id;
+        self.publisher.publish_progress();
         self
     }
 
@@ -173,8 +173,8 @@ impl SnapshotReceiver {
         if self.incoming.turn.load(Ordering::Acquire) != self.turn {
             return Err(io::Error::other("this transfer of a snapshot was replaced by another one"));
         }
-        self.told.now.bytes += chunk.len() as u64;
-        self.told.publish_progress();
+        self.publisher.now.bytes += chunk.len() as u64;
+        self.publisher.publish_progress();
         while !chunk.is_empty() {
             if self.open.is_none() {
                 self.open = Some(self.open_next()?);

@@ -193,7 +193,7 @@ fn describe_command(command: &CommandBody) -> Option<(TrailEvent, Value)> {
         CommandBody::RaiseLevel(raise) => {
             (Cluster, json!({ "action": "upgrade", "feature_level": raise.to.number(), "members": raise.members }))
         }
-        CommandBody::PlaceNode { node_id, locality } => {
+        CommandBody::SetLocality { node_id, locality } => {
             let [region, zone] =
                 [&locality.region, &locality.zone].map(|locality_name| locality_name.as_ref().map(text));
             (Members, json!({ "action": "place", "node_id": node_id, "region": region, "zone": zone }))

@@ -100,8 +100,8 @@ impl TrailReader {
     }
 
     /// Goes back to the entry `after`, the last that the trail shares with the state, and returns the line that says so. The
-    /// trail's changes from there to `lost_through` are of a history that the cluster has lost. `None` if the state has no other
-    /// changes there, and so is only behind.
+    /// trail's changes from there to `lost_through` are of a history that the cluster has lost. `None` if the state has no
+    /// other changes there, and so is only behind.
     pub fn rewind(&mut self, after: Revision, lost_through: u64) -> Result<Option<TrailLine>, StoreError> {
         let after = after.max(self.foundings.last().map_or(Revision::ZERO, |founding| founding.through));
         let newest = TrailHead::read(&*self.state)?.unwrap_or_default().newest;
@@ -171,7 +171,7 @@ impl TrailReader {
         for (at, record) in records.into_iter().take_while(|(at, _)| *at <= through) {
             let updates = updates.remove(&at);
             if record.is_in_changelog && updates.is_none() {
-                return Err(StoreError::Corrupt { place: "trail", what: format!("the changelog lacks entry {at}") });
+                return Err(StoreError::Corrupt { location: "trail", what: format!("the changelog lacks entry {at}") });
             }
             if !(Mutant::TrailSkipsEntry.is_on() && at.index().is_multiple_of(50)) {
                 lines::push_change(&mut read, lineage, at, record, &updates.unwrap_or_default());

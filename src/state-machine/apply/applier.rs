@@ -389,7 +389,7 @@ impl<S: StateStore> Applier<S> {
                 let members = self.members();
                 cluster_settings::raise(batch, &mut self.settings, &members, raise)
             }
-            CommandBody::PlaceNode { node_id, locality } => {
+            CommandBody::SetLocality { node_id, locality } => {
                 let members = self.members();
                 cluster_settings::set_locality(batch, &mut self.settings, &members, *node_id, locality)
             }
@@ -447,7 +447,7 @@ pub fn stored_revision(store: &dyn StateStore) -> Result<Revision, StoreError> {
 
 fn read_state<S: StateStore + ?Sized>(store: &S) -> Result<AppliedState, StoreError> {
     let Some(record) = store.meta(MetaKey::Applied)? else { return Ok(AppliedState::default()) };
-    codec::decode(&record).map_err(|e| StoreError::Corrupt { place: "applied state", what: e.to_string() })
+    codec::decode(&record).map_err(|e| StoreError::Corrupt { location: "applied state", what: e.to_string() })
 }
 
 /// Whether an entry needs the committed state of the previous entry.
@@ -467,7 +467,7 @@ fn scans(entry: &Entry) -> bool {
         | CommandBody::AdvanceWatermark { .. }
         | CommandBody::SetFloors(_)
         | CommandBody::RaiseLevel(_)
-        | CommandBody::PlaceNode { .. }
+        | CommandBody::SetLocality { .. }
         | CommandBody::SetHomeRegion { .. }
         | CommandBody::RepairTime(_)
         | CommandBody::AnnounceMemberChange

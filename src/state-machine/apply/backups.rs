@@ -31,7 +31,7 @@ pub type BackupTable = BTreeMap<String, BackupRecord>;
 
 fn decode<T: DeserializeOwned>(record: Option<Vec<u8>>) -> Result<BTreeMap<String, T>, StoreError> {
     let table = record.as_deref().map(codec::decode).transpose();
-    Ok(table.map_err(|error| StoreError::Corrupt { place: "backups", what: error.to_string() })?.unwrap_or_default())
+    Ok(table.map_err(|error| StoreError::Corrupt { location: "backups", what: error.to_string() })?.unwrap_or_default())
 }
 
 pub fn read_backups(state: &dyn KeyValues) -> Result<BackupTable, StoreError> {
@@ -67,8 +67,8 @@ pub(super) fn change<B: StateBatch>(
             }) {
                 return Ok(Outcome::Refused(Refusal::PointTaken));
             }
-            if last.is_none() && table.len() >= limits::BACKUP_PLACES {
-                return Ok(Outcome::Refused(Refusal::TooManyPoints { limit: limits::BACKUP_PLACES as u64 }));
+            if last.is_none() && table.len() >= limits::BACKUP_LOCATIONS {
+                return Ok(Outcome::Refused(Refusal::TooManyPoints { limit: limits::BACKUP_LOCATIONS as u64 }));
             }
             let record = BackupRecord {
                 process: (!is_last).then_some(*process),

@@ -43,7 +43,7 @@ impl ClusterSettings {
 
     /// Decodes a record of [`MetaKey::Settings`].
     pub fn decode(record: &[u8]) -> Result<Self, StoreError> {
-        codec::decode(record).map_err(|e| StoreError::Corrupt { place: "cluster settings", what: e.to_string() })
+        codec::decode(record).map_err(|e| StoreError::Corrupt { location: "cluster settings", what: e.to_string() })
     }
 }
 

@@ -53,6 +53,7 @@ impl DeletedStore {
             };
             if read.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        read.map(|()| deleted).map_err(|error| StoreError::Corrupt { place: "deleted stores", what: error.to_string() })
+        read.map(|()| deleted)
+            .map_err(|error| StoreError::Corrupt { location: "deleted stores", what: error.to_string() })
     }
 }

@@ -100,7 +100,8 @@ impl PointTable {
     }
 
     pub(crate) fn read<S: StateStore>(store: &S) -> Result<Self, StoreError> {
-        let corrupt = |e: codec::CodecError| StoreError::Corrupt { place: "enforcement points", what: e.to_string() };
+        let corrupt =
+            |e: codec::CodecError| StoreError::Corrupt { location: "enforcement points", what: e.to_string() };
         let Some(record) = store.meta(MetaKey::Points)? else { return Ok(Self::default()) };
         let mut table: Self = codec::decode_large(&record).map_err(corrupt)?;
         if let Some(record) = store.meta(MetaKey::UnawaitedPoints)? {

@@ -26,7 +26,7 @@ impl FloorTable {
     pub fn read<S: StateStore>(store: &S) -> Result<Self, StoreError> {
         let Some(record) = store.meta(MetaKey::Floors)? else { return Ok(Self::default()) };
         let by_store =
-            codec::decode(&record).map_err(|e| StoreError::Corrupt { place: "floors", what: e.to_string() })?;
+            codec::decode(&record).map_err(|e| StoreError::Corrupt { location: "floors", what: e.to_string() })?;
         Ok(Self { by_store, none: Arc::default() })
     }
 }

@@ -54,7 +54,7 @@ pub(super) fn began<B: StateBatch>(batch: &mut B) -> Result<Option<TimestampMs>,
 }
 
 fn decode_beginning(record: &[u8]) -> Result<(Revision, TimestampMs), StoreError> {
-    codec::decode(record).map_err(|e| StoreError::Corrupt { place: "times of writes", what: e.to_string() })
+    codec::decode(record).map_err(|e| StoreError::Corrupt { location: "times of writes", what: e.to_string() })
 }
 
 /// Notes the time of a command that changes answers, and is in no changelog.

@@ -71,6 +71,6 @@ pub fn recall(record: &RequestRecord, request: &KeyedRequest, at: Revision) -> R
         return Ok(Applied::first(at, Outcome::Refused(Refusal::KeyReused)));
     }
     let outcome = codec::decode(&record.outcome)
-        .map_err(|error| StoreError::Corrupt { place: "requests", what: error.to_string() })?;
+        .map_err(|error| StoreError::Corrupt { location: "requests", what: error.to_string() })?;
     Ok(Applied { revision: record.at, outcome, repeated: true })
 }

@@ -187,7 +187,7 @@ pub struct UndoIntent {
 }
 
 fn decode(bytes: &[u8]) -> Result<IntentRecord, StoreError> {
-    codec::decode(bytes).map_err(|error| StoreError::Corrupt { place: "intents", what: error.to_string() })
+    codec::decode(bytes).map_err(|error| StoreError::Corrupt { location: "intents", what: error.to_string() })
 }
 
 impl IntentSearch<'_> {

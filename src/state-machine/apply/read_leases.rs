@@ -53,7 +53,7 @@ impl HolderTable {
 
     pub fn read<S: StateStore>(store: &S) -> Result<Self, StoreError> {
         let Some(record) = store.meta(MetaKey::ReadLeases)? else { return Ok(Self::default()) };
-        codec::decode(&record).map_err(|error| StoreError::Corrupt { place: "read leases", what: error.to_string() })
+        codec::decode(&record).map_err(|error| StoreError::Corrupt { location: "read leases", what: error.to_string() })
     }
 
     pub fn write<B: StateBatch>(&self, batch: &mut B) -> Result<(), StoreError> {

@@ -26,7 +26,7 @@ pub struct MigrationTarget {
 impl MigrationTarget {
     fn decode(record: Option<Vec<u8>>) -> Result<Option<Self>, StoreError> {
         let target = record.as_deref().map(codec::decode).transpose();
-        target.map_err(|error| StoreError::Corrupt { place: "read-only stores", what: error.to_string() })
+        target.map_err(|error| StoreError::Corrupt { location: "read-only stores", what: error.to_string() })
     }
 
     /// The record of `store`; `None` if the store was never read-only.

@@ -22,7 +22,7 @@ const RESTORED: &[u8] = b"C";
 const DELETED: u8 = b'c';
 
 fn decode<T: DeserializeOwned>(record: &[u8]) -> Result<T, StoreError> {
-    codec::decode(record).map_err(|error| StoreError::Corrupt { place: "restored stores", what: error.to_string() })
+    codec::decode(record).map_err(|error| StoreError::Corrupt { location: "restored stores", what: error.to_string() })
 }
 
 /// A store that was filled from a backup. Its states before `completed_at` are partial.

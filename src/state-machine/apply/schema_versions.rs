@@ -102,7 +102,7 @@ pub(super) fn change<S: StateStore>(
             let schema =
                 kept.map(|kept_at| store.view(id, store.applied())?.metadata().kept_schema(kept_at)).transpose()?;
             let missing =
-                || StoreError::Corrupt { place: "schema releases", what: "a text that is named is gone".into() };
+                || StoreError::Corrupt { location: "schema releases", what: "a text that is named is gone".into() };
             let schema = schema.flatten().ok_or_else(missing)?;
             let language = store.view(id, store.applied())?.metadata().schema()?.map(|in_force| in_force.language);
             enforce(batch, context, id, language, &schema)?;

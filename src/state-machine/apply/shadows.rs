@@ -35,8 +35,8 @@ impl ShadowTable {
 
     pub(crate) fn read<S: StateStore>(store: &S) -> Result<Self, StoreError> {
         let Some(record) = store.meta(MetaKey::Shadows)? else { return Ok(Self::default()) };
-        let by_store =
-            codec::decode_large(&record).map_err(|e| StoreError::Corrupt { place: "shadows", what: e.to_string() })?;
+        let by_store = codec::decode_large(&record)
+            .map_err(|e| StoreError::Corrupt { location: "shadows", what: e.to_string() })?;
         Ok(Self { by_store })
     }
 

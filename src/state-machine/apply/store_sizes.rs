@@ -1,7 +1,7 @@
 //! The number of relationships in each store, and its limit: a record in the store's key-value table, under the key `N`.
 //!
-//! Apply must not scan a store. So for one that is older than [`FeatureLevel::STORE_SIZES`](crate::FeatureLevel::STORE_SIZES), it
-//! counts the changes since, and the leader adds what was there before.
+//! Apply must not scan a store. So for one that is older than [`FeatureLevel::STORE_SIZES`](crate::FeatureLevel::STORE_SIZES),
+//! it counts the changes since, and the leader adds what was there before.
 
 use quorate_core::model::StoreId;
 use quorate_storage::store::{KeyValues, StateBatch, StoreError};
@@ -25,7 +25,9 @@ pub struct StoreSize {
 impl StoreSize {
     fn decode(record: Option<Vec<u8>>) -> Result<Self, StoreError> {
         let size = record.as_deref().map(codec::decode).transpose();
-        Ok(size.map_err(|error| StoreError::Corrupt { place: "sizes", what: error.to_string() })?.unwrap_or_default())
+        Ok(size
+            .map_err(|error| StoreError::Corrupt { location: "sizes", what: error.to_string() })?
+            .unwrap_or_default())
     }
 
     pub fn read(state: &dyn KeyValues, store: StoreId) -> Result<Self, StoreError> {

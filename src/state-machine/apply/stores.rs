@@ -1,8 +1,8 @@
 //! Adding, altering and deleting stores. Their content is not deleted here: each node removes it on its own when no readable
 //! state shows it any more.
 //!
-//! These commands read the committed state, and no later entry is applied in the same batch. So the record of a store, read from
-//! there, is right for every entry.
+//! These commands read the committed state, and no later entry is applied in the same batch. So the record of a store, read
+//! from there, is right for every entry.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ struct StoreCounters {
 impl StoreCounters {
     fn read<S: StateStore>(store: &S) -> Result<Self, StoreError> {
         let Some(record) = store.meta(MetaKey::Stores)? else { return Ok(Self { last: StoreId::DEFAULT, stores: 0 }) };
-        codec::decode(&record).map_err(|e| StoreError::Corrupt { place: "count of stores", what: e.to_string() })
+        codec::decode(&record).map_err(|e| StoreError::Corrupt { location: "count of stores", what: e.to_string() })
     }
 
     fn write<B: StateBatch>(self, batch: &mut B) -> Result<(), StoreError> {

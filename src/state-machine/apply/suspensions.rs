@@ -42,7 +42,7 @@ pub fn read<S: StateStore>(store: &S) -> Result<SuspensionHistory, StoreError> {
         };
         if read.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
-    read.map_err(|error| StoreError::Corrupt { place: "suspensions", what: error.to_string() })?;
+    read.map_err(|error| StoreError::Corrupt { location: "suspensions", what: error.to_string() })?;
     Ok(history)
 }
 

@@ -446,7 +446,7 @@ fn keyed(mut body: CommandBody, number: u8) -> CommandBody {
         | CommandBody::AdvanceWatermark { .. }
         | CommandBody::SetFloors(_)
         | CommandBody::RaiseLevel(_)
-        | CommandBody::PlaceNode { .. }
+        | CommandBody::SetLocality { .. }
         | CommandBody::SetHomeRegion { .. }
         | CommandBody::RepairTime(_)
         | CommandBody::AnnounceMemberChange

@@ -221,7 +221,7 @@ fn action(context: CommandContext<'_>, command: &AppliedCommand<'_>) -> Option<T
         CommandBody::ChangeCounter(_)
         | CommandBody::SetFloors(_)
         | CommandBody::RaiseLevel(_)
-        | CommandBody::PlaceNode { .. }
+        | CommandBody::SetLocality { .. }
         | CommandBody::SetHomeRegion { .. }
         | CommandBody::RepairTime(_)
         | CommandBody::CreateStore(_)

@@ -51,19 +51,19 @@ pub(super) fn write<S: StateStore>(
         return Ok(Outcome::Refused(refusal));
     }
     let mut changed = Vec::with_capacity(write.updates.len());
-    let mut told = DeleteEvents::at(context.level);
+    let mut events = DeleteEvents::at(context.level);
     if write.replaces_values() {
         let view = before(store, write.store)?;
         let tuples = view.tuples();
         for update in write.updates.iter().filter(|update| update.kind.replaces()) {
             for other in other_values(&*tuples, &update.tuple.key)? {
-                changed.extend(apply_update(batch, write.store, context, &other, &mut told)?);
+                changed.extend(apply_update(batch, write.store, context, &other, &mut events)?);
             }
         }
     }
     let mut idle = IdleUpdates::default();
     for update in &write.updates {
-        match apply_update(batch, write.store, context, update, &mut told)? {
+        match apply_update(batch, write.store, context, update, &mut events)? {
             Some(change) => changed.push(change),
             None if update.kind == UpdateKind::Delete => idle.deletions.push(&update.tuple.key),
             None => idle.touches.push(&update.tuple.key),
@@ -100,7 +100,7 @@ fn apply_update<B: StateBatch>(
     store: StoreId,
     context @ CommandContext { at, .. }: CommandContext<'_>,
     update: &TupleUpdate,
-    told: &mut DeleteEvents,
+    events: &mut DeleteEvents,
 ) -> Result<Option<TupleUpdate>, StoreError> {
     let current = batch.lookup(store, &update.tuple.key)?;
     match update.kind {
@@ -116,7 +116,7 @@ fn apply_update<B: StateBatch>(
             let Some(current) = current else { return Ok(None) };
             batch.put_unreported(store, at, &update.tuple.key, None, None)?;
             context.grow(-1);
-            Ok(Some(told.deletion(update.tuple.key.clone(), current, &update.tuple.qualifiers)))
+            Ok(Some(events.deletion(update.tuple.key.clone(), current, &update.tuple.qualifiers)))
         }
     }
 }
@@ -240,8 +240,8 @@ fn remove<B: StateBatch>(
     if tuples.is_empty() {
         return Ok(None);
     }
-    let mut told = DeleteEvents::at(context.level);
-    let updates = tuples.into_iter().map(|tuple| told.deletion(tuple.key, tuple.qualifiers, &Qualifiers::default()));
+    let mut events = DeleteEvents::at(context.level);
+    let updates = tuples.into_iter().map(|tuple| events.deletion(tuple.key, tuple.qualifiers, &Qualifiers::default()));
     let change = context.change(updates.collect(), metadata_json.to_owned());
     batch.put_change(store, context.at, &change)?;
     context.grow(-i64::try_from(change.updates.len()).expect("they fit into memory"));
@@ -257,13 +257,13 @@ pub(super) fn remove_expired<B: StateBatch>(
     remove: &RemoveExpired,
 ) -> Result<Outcome, StoreError> {
     let mut updates = Vec::with_capacity(remove.keys.len());
-    let mut told = DeleteEvents::at(context.level);
+    let mut events = DeleteEvents::at(context.level);
     let is_over = |it: &Qualifiers| if Mutant::RemoveReplaced.is_on() { true } else { it.expired(remove.until) };
     for key in &remove.keys {
         let Some(qualifiers) = batch.lookup(remove.store, key)?.filter(is_over) else { continue };
         batch.delete(remove.store, context.at, key)?;
         context.grow(-1);
-        updates.push(told.deletion(key.clone(), qualifiers, &Qualifiers::default()));
+        updates.push(events.deletion(key.clone(), qualifiers, &Qualifiers::default()));
     }
     let count = updates.len() as u64;
     if Mutant::RemoveUntold.is_on() {
@@ -343,7 +343,7 @@ mod tests {
 
     use super::*;
 
-    fn deletion(told: &mut DeleteEvents, context_bytes: usize) -> Qualifiers {
+    fn deletion(events: &mut DeleteEvents, context_bytes: usize) -> Qualifiers {
         let key = TupleKey {
             resource: ObjectRef::new("document", "plan").unwrap(),
             relation: RelationName::new("viewer").unwrap(),
@@ -351,16 +351,16 @@ mod tests {
         };
         let caveat = CaveatUse { name: "on_call".into(), context_json: "x".repeat(context_bytes) };
         let qualifiers = Qualifiers { caveat: Some(caveat), expires_at: Some(TimestampMs(7)) };
-        told.deletion(key, qualifiers, &Qualifiers::default()).tuple.qualifiers
+        events.deletion(key, qualifiers, &Qualifiers::default()).tuple.qualifiers
     }
 
     #[test]
     fn a_deletion_is_told_whole_as_long_as_a_message_can_hold_it() {
-        let mut told = DeleteEvents::at(FeatureLevel::EXPIRATION);
+        let mut events = DeleteEvents::at(FeatureLevel::EXPIRATION);
         for (context_bytes, has_caveat) in [(10, true), (limits::IMPORT_ENTRY_BYTES / 2, true), (10, true)] {
-            assert_eq!(deletion(&mut told, context_bytes).caveat.is_some(), has_caveat);
+            assert_eq!(deletion(&mut events, context_bytes).caveat.is_some(), has_caveat);
         }
-        let cut = deletion(&mut told, limits::IMPORT_ENTRY_BYTES / 2);
+        let cut = deletion(&mut events, limits::IMPORT_ENTRY_BYTES / 2);
         assert_eq!(cut, Qualifiers { caveat: None, expires_at: Some(TimestampMs(7)) });
         assert_eq!(deletion(&mut DeleteEvents::at(FeatureLevel::LOCALITIES), 10), Qualifiers::default());
     }

@@ -25,7 +25,7 @@ impl CommandBody {
             self.change(),
             Self::AdvanceWatermark { .. }
                 | Self::AdmitNode(_)
-                | Self::PlaceNode { .. }
+                | Self::SetLocality { .. }
                 | Self::AnnounceMemberChange
                 | Self::ChangePoints(_)
                 | Self::ChangeReadLeases(_)

@@ -51,7 +51,7 @@ impl fmt::Display for Command {
             CommandBody::AdvanceWatermark { .. } => "advance the watermark",
             CommandBody::SetFloors(_) => "set floors",
             CommandBody::RaiseLevel(_) => "raise the feature level",
-            CommandBody::PlaceNode { .. } => "place node",
+            CommandBody::SetLocality { .. } => "place node",
             CommandBody::SetHomeRegion { .. } => "set the home region",
             CommandBody::RepairTime(_) => "repair the log's time",
             CommandBody::AnnounceMemberChange => "announce a change to the members",
@@ -101,7 +101,7 @@ pub enum CommandBody {
     /// Raise the feature level. Allowed at every level, since it is proposed only when all members support the new one.
     RaiseLevel(RaiseLevel),
     /// Replace the locality of a member.
-    PlaceNode { node_id: NodeId, locality: Locality },
+    SetLocality { node_id: NodeId, locality: Locality },
     /// Replace the home region.
     SetHomeRegion {
         /// The region where the leader should be; `None` for anywhere.
@@ -210,7 +210,7 @@ impl CommandBody {
             Self::AdmitNode(_)
             | Self::AdvanceWatermark { .. }
             | Self::RaiseLevel(_)
-            | Self::PlaceNode { .. }
+            | Self::SetLocality { .. }
             | Self::SetHomeRegion { .. }
             | Self::RepairTime(_)
             | Self::AnnounceMemberChange
@@ -240,7 +240,7 @@ impl CommandBody {
             | Self::AdvanceWatermark { .. }
             | Self::SetFloors(_)
             | Self::RaiseLevel(_)
-            | Self::PlaceNode { .. }
+            | Self::SetLocality { .. }
             | Self::SetHomeRegion { .. }
             | Self::RepairTime(_)
             | Self::AnnounceMemberChange
@@ -275,7 +275,7 @@ impl CommandBody {
             | Self::AdvanceWatermark { .. }
             | Self::SetFloors(_)
             | Self::RaiseLevel(_) => FeatureLevel::FIRST,
-            Self::PlaceNode { .. } | Self::SetHomeRegion { .. } => FeatureLevel::LOCALITIES,
+            Self::SetLocality { .. } | Self::SetHomeRegion { .. } => FeatureLevel::LOCALITIES,
             Self::RemoveExpired(_) => FeatureLevel::EXPIRATION,
             Self::DeleteStep(_) => FeatureLevel::DELETION_IN_STEPS,
             Self::DeleteObject(_) => FeatureLevel::OBJECT_DELETION,

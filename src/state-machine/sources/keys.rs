@@ -87,7 +87,7 @@ fn visit(
     after: Option<&str>,
     visit: &mut dyn FnMut(&str, &[u8]) -> Flow,
 ) -> Result<(), StoreError> {
-    let corrupt = || StoreError::Corrupt { place: "sources", what: "a key that is not text".into() };
+    let corrupt = || StoreError::Corrupt { location: "sources", what: "a key that is not text".into() };
     let from = after.map_or_else(|| beginning(kind, number), |after| numbered(kind, number, &format!("{after}\0")));
     let until = beginning(kind, number + 1);
     let mut result = Ok(());
@@ -105,7 +105,8 @@ fn visit(
 }
 
 fn to_row(text: &str) -> Result<RowName, StoreError> {
-    RowName::kept(text).ok_or_else(|| StoreError::Corrupt { place: "sources", what: "a key that is no row's".into() })
+    RowName::kept(text)
+        .ok_or_else(|| StoreError::Corrupt { location: "sources", what: "a key that is no row's".into() })
 }
 
 /// Visits the rows of a source in order, after `after` if it is given.
@@ -143,7 +144,7 @@ pub(super) fn deleted_before(
         if wrong || found.len() >= max_count { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
     if wrong {
-        return Err(StoreError::Corrupt { place: "sources", what: "a key that is no deleted row's".into() });
+        return Err(StoreError::Corrupt { location: "sources", what: "a key that is no deleted row's".into() });
     }
     Ok(found)
 }

@@ -344,7 +344,7 @@ fn is_unsent(record: &[u8], round: u64) -> Result<bool, StoreError> {
 }
 
 fn corrupt(record: &[u8]) -> StoreError {
-    StoreError::Corrupt { place: "rows", what: format!("a record of {} bytes", record.len()) }
+    StoreError::Corrupt { location: "rows", what: format!("a record of {} bytes", record.len()) }
 }
 
 /// Returns the names of at most `max_count` rows that are not applied.

@@ -190,7 +190,7 @@ impl SourceState {
 
     /// Decodes the result of [`SourceState::encode`].
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
-        codec::decode(bytes).map_err(|error| StoreError::Corrupt { place: "sources", what: error.to_string() })
+        codec::decode(bytes).map_err(|error| StoreError::Corrupt { location: "sources", what: error.to_string() })
     }
 
     /// Whether no older state of this row can arrive any more, so that its version need not be kept.
@@ -224,7 +224,7 @@ pub fn sources(key_values: &dyn KeyValues, store: StoreId) -> Result<Vec<(Source
         found.push((key[1..].to_vec(), value.to_vec()));
         ControlFlow::Continue(())
     })?;
-    let corrupt = |what: String| StoreError::Corrupt { place: "sources", what };
+    let corrupt = |what: String| StoreError::Corrupt { location: "sources", what };
     let read = |(name, value): (Vec<u8>, Vec<u8>)| {
         let name = std::str::from_utf8(&name).map_err(|error| corrupt(error.to_string()))?;
         let name = SourceName::new(name).map_err(|error| corrupt(error.to_string()))?;

@@ -52,7 +52,7 @@ pub struct Founding {
 }
 
 fn corrupt(error: &codec::CodecError) -> StoreError {
-    StoreError::Corrupt { place: "trail", what: error.to_string() }
+    StoreError::Corrupt { location: "trail", what: error.to_string() }
 }
 
 impl TrailHead {

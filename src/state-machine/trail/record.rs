@@ -101,7 +101,7 @@ impl TrailRecord {
         through: Revision,
         limit: usize,
     ) -> Result<Vec<(Revision, Self)>, StoreError> {
-        let corrupt = |error: codec::CodecError| StoreError::Corrupt { place: "trail", what: error.to_string() };
+        let corrupt = |error: codec::CodecError| StoreError::Corrupt { location: "trail", what: error.to_string() };
         let mut records = Vec::new();
         trail::visit(key_values, after, through, |at, record| {
             if records.len() >= limit {

@@ -52,7 +52,7 @@ pub(super) fn decode_write_record(bytes: &[u8]) -> Result<Option<WriteRecord>, S
     let Some((&RECORDED_FORMAT, body)) = bytes.split_first() else { return Ok(None) };
     match bincode::serde::decode_from_slice(body, config()) {
         Ok((record, _)) => Ok(Some(record)),
-        Err(e) => Err(StoreError::Corrupt { place: CHANGELOG, what: format!("does not decode: {e}") }),
+        Err(e) => Err(StoreError::Corrupt { location: CHANGELOG, what: format!("does not decode: {e}") }),
     }
 }
 
@@ -89,7 +89,7 @@ pub(super) fn decode<T: DeserializeOwned>(keyspace: &'static str, bytes: &[u8]) 
 }
 
 fn decode_as<T: DeserializeOwned>(known: u8, keyspace: &'static str, bytes: &[u8]) -> Result<T, StoreError> {
-    let corrupt = |what: String| StoreError::Corrupt { place: keyspace, what };
+    let corrupt = |what: String| StoreError::Corrupt { location: keyspace, what };
     let (&format, body) = bytes.split_first().ok_or_else(|| corrupt("an empty value".into()))?;
     if format != known {
         return Err(corrupt(format!("format {format}, known is {known}")));

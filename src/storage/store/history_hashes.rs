@@ -29,7 +29,7 @@ pub fn put<B: StateBatch>(batch: &mut B, at: Revision, chain: &[u8; 32]) -> Resu
 pub fn get(key_values: &dyn KeyValues, at: Revision) -> Result<u64, StoreError> {
     let Some(value) = key_values.stored_value(TABLE, &key(at))? else { return Ok(0) };
     let corrupt =
-        |_| StoreError::Corrupt { place: "history hashes", what: format!("a value of {} bytes", value.len()) };
+        |_| StoreError::Corrupt { location: "history hashes", what: format!("a value of {} bytes", value.len()) };
     value.as_slice().try_into().map(u64::from_be_bytes).map_err(corrupt)
 }
 

@@ -46,7 +46,7 @@ impl IntentKind {
 }
 
 fn corrupt(bytes: &[u8]) -> StoreError {
-    StoreError::Corrupt { place: "intents", what: format!("a key or a number of {} bytes", bytes.len()) }
+    StoreError::Corrupt { location: "intents", what: format!("a key or a number of {} bytes", bytes.len()) }
 }
 
 /// Records that the writes after `at` leave intents.

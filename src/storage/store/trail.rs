@@ -65,7 +65,7 @@ pub fn visit(
     }
     let mut visited = Ok(());
     key_values.kept(TABLE, &after(from), &after(through), &mut |key, record| {
-        let corrupt = || StoreError::Corrupt { place: "trail", what: format!("a key of {} bytes", key.len()) };
+        let corrupt = || StoreError::Corrupt { location: "trail", what: format!("a key of {} bytes", key.len()) };
         let index = key.get(1..).and_then(|index| <[u8; 8]>::try_from(index).ok()).ok_or_else(corrupt);
         index.and_then(|index| each(Revision::new(u64::from_be_bytes(index)), record)).unwrap_or_else(|error| {
             visited = Err(error);

@@ -142,14 +142,14 @@ fn compare(sandbox: &Sandbox<'_>, test: &Test, list: &LookupTest) -> Option<Vali
         Ok(Ok(found)) => {
             let expected: BTreeSet<&str> = expected.iter().map(String::as_str).collect();
             let found: BTreeSet<&str> = found.iter().map(String::as_str).collect();
-            let told = |names: BTreeSet<&str>| match names.len() {
+            let listed = |names: BTreeSet<&str>| match names.len() {
                 0 => "nothing".to_owned(),
                 _ => names.into_iter().collect::<Vec<_>>().join(", "),
             };
             if expected == found {
                 return None;
             }
-            complain(format!("expected {}, found {}", told(expected), told(found)))
+            complain(format!("expected {}, found {}", listed(expected), listed(found)))
         }
     }
 }

@@ -197,7 +197,7 @@ impl Trail {
         let text = format!(
             "{}: the change at index {index} differs from that in {}{more}",
             line.location,
-            other.place_of(theirs)
+            other.position_of(theirs)
         );
         Some(Finding::at(Severity::Fault, "different_change", &line.location, text))
     }
@@ -294,7 +294,7 @@ impl Trail {
     }
 
     /// The lines of the cluster are in no file.
-    fn place_of(&self, line: &LineDigest) -> String {
+    fn position_of(&self, line: &LineDigest) -> String {
         if line.location.line == 0 { self.name.clone() } else { line.location.to_string() }
     }
 }

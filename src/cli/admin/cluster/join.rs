@@ -74,7 +74,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: JoinArgs) -> Result<E
     // snapshot first.
     let until = Instant::now() + connection.timeout_or(NO_TIME_LIMIT);
     let mut waits = "no progress was reported".to_owned();
-    let mut told = Instant::now();
+    let mut reported_at = Instant::now();
     loop {
         let message = arriving(async { stream.message().await.map_err(CallError::in_stream) });
         let next = tokio::time::timeout_at(until.into(), message).await;
@@ -89,9 +89,9 @@ pub(super) async fn run(connection: &ConnectionArgs, args: JoinArgs) -> Result<E
             Stage::CatchingUp => {
                 waits = waits_for(&step);
                 bar.set_message(waits.clone());
-                if bar.is_hidden() && told.elapsed() >= PROGRESS_INTERVAL {
+                if bar.is_hidden() && reported_at.elapsed() >= PROGRESS_INTERVAL {
                     note(&waits);
-                    told = Instant::now();
+                    reported_at = Instant::now();
                 }
             }
             Stage::Voter | Stage::Learner => {

@@ -1,6 +1,7 @@
 //! `quorate store restore`: copies one store from a backup into the running cluster, as a new store.
 //!
-//! Invariant: the copy answers no check before it has all records of the original, its floors, and the suspensions of then and of today.
+//! Invariant: the copy answers no check before it has all records of the original, its floors, and the suspensions of then and
+//! of today.
 
 use std::path::PathBuf;
 
@@ -26,7 +27,8 @@ Examples:
   quorate store restore acme --from s3://bucket/quorate --at 2026-12-01T11:59:00Z
   quorate store restore acme --from /backup/quorate --at 2026-12-01T11:59:00Z --as acme-then
 
-The state comes from a continuous backup, or from the first backup after that time. It becomes a new store with a new id, which \
+The state comes from a continuous backup, or from the first backup after that time. It becomes a new store with a new id, \
+which \
 answers only when it is complete. Whoever was suspended then, or is suspended today, is suspended in it. All other revocations \
 since that time are undone in it. The key needs the scopes `admin`, `read` and `suspend`, and TMPDIR room \
 for the whole backup.";
@@ -203,7 +205,8 @@ fn report_deleted_copy(DeletedStoreCopy { id, name, suspensions, subjects }: &De
     let copy = format!("{name} ({id}), a deleted copy of this store, had {count}");
     if subjects.is_empty() {
         note(format_args!(
-            "warning: {copy} that the new store may lack. History no longer has the subjects: look them up in the audit log, or \
+            "warning: {copy} that the new store may lack. History no longer has the subjects: look them up in the audit log, \
+             or \
              restore {id} from a backup, and suspend them again"
         ));
     } else {
@@ -287,7 +290,8 @@ async fn fill(
             let what = format!("the last suspensions in that store are unknown: {why}");
             if !args.without_later_suspensions {
                 return Err(Failure::new(format!("nothing was restored: {what}")).hint(
-                    "if history still has the deletion, make a backup into that place, and repeat the command; or add --without-later-suspensions",
+                    "if history still has the deletion, make a backup to that location, and repeat the command; or add \
+                     --without-later-suspensions",
                 ));
             }
             note(format_args!("warning: {what}"));

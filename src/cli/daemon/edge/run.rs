@@ -406,7 +406,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
         audit.write_credentials(files.credentials());
     }
     let ready = edge.clone();
-    let told = stop.clone();
+    let on_signal = stop.clone();
     tokio::spawn(async move {
         tokio::select! {
             () = ready.ready() => {
@@ -414,7 +414,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
                 // Ignore errors: nobody may be reading the output.
                 let _ = if is_json { print_line(json!({ "ready": index })) } else { print_line(format_args!("ready {index}")) };
             }
-            () = told.cancelled() => {}
+            () = on_signal.cancelled() => {}
         }
     });
     tokio::spawn(report_refusals(edge.clone(), stop.clone()));

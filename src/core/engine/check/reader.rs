@@ -351,7 +351,7 @@ fn intern(objects: &mut ObjectInterner, row: SubjectRow<'_>) -> Result<ObjectIx,
     }
     objects
         .intern_text(row.subject_id)
-        .map_err(|error| CheckError::Store(StoreError::Corrupt { place: "tuples", what: error.to_string() }))
+        .map_err(|error| CheckError::Store(StoreError::Corrupt { location: "tuples", what: error.to_string() }))
 }
 
 /// The index of the first waiting node that a tuple without a caveat grants to the subject, as far as reading from the

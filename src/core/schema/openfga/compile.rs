@@ -86,7 +86,7 @@ impl Model {
         ModelError::of(&self.files, span.file, |text| {
             let stands = text.get(span.start..span.end).unwrap_or_default();
             // JSON escapes line breaks and quotation marks, so the error can only point to the whole expression.
-            let within = if is_json(text) { 0 } else { place_in(stands, &condition.expression.value, error.offset) };
+            let within = if is_json(text) { 0 } else { offset_in(stands, &condition.expression.value, error.offset) };
             let why = &error.message;
             let message = format!("the expression of condition `{}` is not valid: {why}", condition.name);
             SchemaError::parse(text, span.start + within, message).with_source(text, span.end, stands)
@@ -95,7 +95,7 @@ impl Model {
 }
 
 /// Maps byte `offset` of `expression` to the text that it was made from, whose lines may end with comments and blanks.
-fn place_in(text: &str, expression: &str, offset: Option<usize>) -> usize {
+fn offset_in(text: &str, expression: &str, offset: Option<usize>) -> usize {
     let Some(before) = offset.and_then(|offset| expression.get(..offset)) else { return 0 };
     let (lines, column) = match before.rfind('\n') {
         Some(end) => (before.matches('\n').count(), before.len() - end - 1),

@@ -34,7 +34,7 @@ pub fn parse(text: &str) -> Result<Schema, SchemaError> {
     }
     let mut first: Option<(Range<usize>, SchemaViolation)> = None;
     let mut report = |fault: SchemaViolation| {
-        let span = compiler.place_of(&fault);
+        let span = compiler.span_of(&fault);
         if first.as_ref().is_none_or(|(earliest, _)| span.start < earliest.start) {
             first = Some((span, fault));
         }
@@ -62,7 +62,7 @@ pub fn parse_without_validation(text: &str) -> Result<Schema, SchemaError> {
 pub fn warnings(text: &str, schema: &Schema) -> Vec<SchemaWarning> {
     // A schema keeps no positions, so the text is compiled again.
     let Ok((compiler, _)) = compile(text) else { return Vec::new() };
-    let doubtful = doubtful_parts(schema).into_iter().map(|fault| (compiler.place_of(&fault).start, fault.message));
+    let doubtful = doubtful_parts(schema).into_iter().map(|fault| (compiler.span_of(&fault).start, fault.message));
     let mut found: Vec<(usize, String)> = doubtful.collect();
     // The permission of a partial has one place, however many definitions use it.
     let mut seen = BTreeSet::new();
@@ -84,7 +84,7 @@ pub fn warnings(text: &str, schema: &Schema) -> Vec<SchemaWarning> {
 /// Where each of `parts` begins in `text`, a valid schema. Each part costs a pass over the text.
 pub fn positions(text: &str, parts: &[SchemaPart<'_>]) -> Vec<Position> {
     let Some(Ok((compiler, _))) = (!parts.is_empty()).then(|| compile(text)) else { return Vec::new() };
-    parts.iter().map(|part| position(text, compiler.place_of_part(*part).start)).collect()
+    parts.iter().map(|part| position(text, compiler.span_of_part(*part).start)).collect()
 }
 
 /// Reads each of `claims` as an implication about `schema`, which was read from `text`. An error has its position in the claim.
@@ -301,11 +301,11 @@ impl Compiler<'_> {
             ])
     }
 
-    fn place_of(&self, fault: &SchemaViolation) -> Range<usize> {
-        self.place_of_part(SchemaPart { definition: &fault.definition, member: &fault.member, leaf: fault.part })
+    fn span_of(&self, fault: &SchemaViolation) -> Range<usize> {
+        self.span_of_part(SchemaPart { definition: &fault.definition, member: &fault.member, leaf: fault.part })
     }
 
-    fn place_of_part(&self, SchemaPart { definition, member, leaf }: SchemaPart<'_>) -> Range<usize> {
+    fn span_of_part(&self, SchemaPart { definition, member, leaf }: SchemaPart<'_>) -> Range<usize> {
         let spans = self.spans.get(definition).and_then(|members| members.get(member));
         let Some(SourcePositions { whole, parts, mixed: _ }) = spans else { return 0..0 };
         match leaf.and_then(|part| parts.get(part)) {

@@ -25,8 +25,8 @@ pub struct SourceTable {
 impl SourceTable {
     pub(crate) fn read(store: &(impl StateStore + ?Sized)) -> Result<Self, StoreError> {
         let Some(record) = store.meta(MetaKey::Sources)? else { return Ok(Self::default()) };
-        let by_store: BTreeMap<StoreId, RelationOwners> =
-            codec::decode_large(&record).map_err(|e| StoreError::Corrupt { place: "owners", what: e.to_string() })?;
+        let by_store: BTreeMap<StoreId, RelationOwners> = codec::decode_large(&record)
+            .map_err(|e| StoreError::Corrupt { location: "owners", what: e.to_string() })?;
         Ok(Self { by_store: Arc::new(by_store), silences: Arc::new(silence::read(store)?) })
     }
 

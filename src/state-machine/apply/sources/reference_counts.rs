@@ -166,7 +166,7 @@ impl ReferenceCounts {
         context: CommandContext<'_>,
     ) -> Result<Vec<TupleUpdate>, StoreError> {
         let mut updates = Vec::with_capacity(self.touched.len());
-        let mut told = DeleteEvents::at(context.level);
+        let mut events = DeleteEvents::at(context.level);
         let mut sorted: Vec<_> = self.touched.into_iter().collect();
         sorted.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         for (key, touched) in sorted {
@@ -187,7 +187,7 @@ impl ReferenceCounts {
                 (None, Some(current)) => {
                     batch.delete(store, context.at, &key)?;
                     context.grow(-1);
-                    updates.push(told.deletion(key, current, &Qualifiers::default()));
+                    updates.push(events.deletion(key, current, &Qualifiers::default()));
                 }
                 // The relationship is unchanged, or it is not the source's own and is left for a reconcile to remove.
                 (Some(_), _) | (None, None) => {}
@@ -206,14 +206,14 @@ pub(super) fn remove_strays<B: StateBatch>(
     keys: &[TupleKey],
 ) -> Result<Vec<TupleUpdate>, StoreError> {
     let mut updates = Vec::new();
-    let mut told = DeleteEvents::at(context.level);
+    let mut events = DeleteEvents::at(context.level);
     for key in keys {
         let since = state.owned(key.resource.object_type.as_str(), key.relation.as_str()).map(|owned| owned.since);
         let found = batch.lookup_written(store, key)?;
         let Some((_, qualifiers)) = found.filter(|(at, _)| since.is_some_and(|since| *at < since)) else { continue };
         batch.delete(store, context.at, key)?;
         context.grow(-1);
-        updates.push(told.deletion(key.clone(), qualifiers, &Qualifiers::default()));
+        updates.push(events.deletion(key.clone(), qualifiers, &Qualifiers::default()));
     }
     Ok(updates)
 }
@@ -239,5 +239,6 @@ fn decode(record: &[u8]) -> Result<Vec<(Qualifiers, u64)>, StoreError> {
         }
         (*format == FORMAT).then_some(given)
     };
-    read().ok_or_else(|| StoreError::Corrupt { place: "owners", what: format!("a record of {} bytes", record.len()) })
+    read()
+        .ok_or_else(|| StoreError::Corrupt { location: "owners", what: format!("a record of {} bytes", record.len()) })
 }

@@ -36,7 +36,7 @@ pub(super) fn read(store: &(impl StateStore + ?Sized)) -> Result<SilenceTable, S
     })?;
     let table = records.into_iter().map(|record| record.map(|(store, limits)| (store, Arc::from(limits))));
     let table = table.collect::<Result<SilenceTable, _>>();
-    table.map_err(|error| StoreError::Corrupt { place: "maximum silences", what: error.to_string() })
+    table.map_err(|error| StoreError::Corrupt { location: "maximum silences", what: error.to_string() })
 }
 
 /// Changes the limits of a store, and writes them if that made a difference.

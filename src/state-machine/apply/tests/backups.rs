@@ -23,8 +23,9 @@ fn another_process_takes_over_only_from_the_last_report_or_after_an_end() {
     assert!(is_taken(report("a", 8, 4, None, false)) && !is_taken(report("a", 7, 0, Some(9), false)));
     assert!(is_taken(report("a", 8, 0, None, true)) && is_taken(report("a", 7, 0, None, false)));
     assert_eq!(read_backups(&*store).unwrap()["a"].progress.unwrap().through, Revision::new(3));
-    let others = (0..limits::BACKUP_PLACES).filter(|number| is_taken(report(&number.to_string(), 7, 0, None, false)));
-    assert_eq!(others.count(), limits::BACKUP_PLACES - 1);
+    let others =
+        (0..limits::BACKUP_LOCATIONS).filter(|number| is_taken(report(&number.to_string(), 7, 0, None, false)));
+    assert_eq!(others.count(), limits::BACKUP_LOCATIONS - 1);
     let full = FullBackup { taken: TimestampMs(5), interval_ms: 6 };
     let record = |place: &str| ChangeBackups::RecordFull { place: place.to_owned(), full }.into();
     assert!(!is_taken(record("a")), "below its level");

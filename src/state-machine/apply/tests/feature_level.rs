@@ -21,7 +21,7 @@ fn at(region: &str) -> Locality {
 }
 
 pub(super) fn set_locality(node_id: u64, region: &str) -> CommandBody {
-    CommandBody::PlaceNode { node_id: NodeId(node_id), locality: at(region) }
+    CommandBody::SetLocality { node_id: NodeId(node_id), locality: at(region) }
 }
 
 pub(super) fn members(index: u64, ids: &[u64]) -> Entry {
@@ -49,7 +49,7 @@ fn what_a_level_brings_is_refused_below_it_and_a_level_is_never_lowered() {
         entry(10, set_locality(2, "south")),
         entry(11, home(Some("north"))),
         members(12, &[1, 4]),
-        entry(13, CommandBody::PlaceNode { node_id: NodeId(4), locality: Locality::default() }),
+        entry(13, CommandBody::SetLocality { node_id: NodeId(4), locality: Locality::default() }),
     ];
     let done = || Outcome::Done;
     let expected = [done(), BELOW, BELOW, OTHERS, done(), ABOVE, ABOVE, done(), OTHERS, done(), done(), done(), done()];

@@ -267,7 +267,7 @@ impl StateBatch for RocksBatch<'_> {
         let own = self.request_order.iter().find(|(at, ..)| *at >= from).cloned();
         let Some((_, store, key)) = own.into_iter().chain(stored).min() else { return Ok(None) };
         let missing =
-            || StoreError::Corrupt { place: "requests", what: "one that has a place in the order is gone".into() };
+            || StoreError::Corrupt { location: "requests", what: "one that has a place in the order is gone".into() };
         let record = self.request(store, &key)?.ok_or_else(missing)?;
         Ok(Some((store, key, record)))
     }

@@ -137,7 +137,7 @@ fn remove_diagnostics(directory: &Path) -> Result<(), StoreError> {
 
 /// Verifies that `dir` holds exactly `files`. The list comes from another node, so its names are not trusted.
 pub fn verify_checkpoint(dir: &Path, files: &[FileEntry]) -> Result<(), StoreError> {
-    let corrupt = |what: String| StoreError::Corrupt { place: CHECKPOINT, what };
+    let corrupt = |what: String| StoreError::Corrupt { location: CHECKPOINT, what };
     let mut listed = BTreeSet::new();
     for file in files {
         if !file.has_plain_name() {

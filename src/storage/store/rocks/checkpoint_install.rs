@@ -76,7 +76,7 @@ impl RocksStore {
         let new = DatabaseInstance::open(&self.directory, next, &self.options, &self.cache)?;
         if new.applied() < old.applied() {
             let what = format!("it is at revision {}, below the applied {}", new.applied(), old.applied());
-            return Err(StoreError::Corrupt { place: "checkpoint", what });
+            return Err(StoreError::Corrupt { location: "checkpoint", what });
         }
         if Mutant::SnapshotWithoutKeys.is_on() {
             for family in [Family::Requests, Family::RequestOrder] {

@@ -54,7 +54,7 @@ pub fn inspect_checkpoint(dir: &Path, progress: &dyn Fn(u64, u64)) -> Result<Ins
     let totals = tuples(&scan, ScanOrder::ByResource)?;
     if totals != tuples(&scan, ScanOrder::BySubject)? {
         let what = "the relationships by resource and by subject are not the same".to_owned();
-        return Err(StoreError::Corrupt { place: "tuples", what });
+        return Err(StoreError::Corrupt { location: "tuples", what });
     }
     let mut schemas = 0;
     scan.walk(Family::Schemas, &mut |key, value| {
@@ -94,7 +94,7 @@ pub fn inspect_checkpoint(dir: &Path, progress: &dyn Fn(u64, u64)) -> Result<Ins
     })?;
     if requests != tuple_keys {
         let what = format!("{requests} are remembered, and {tuple_keys} have a place in their order");
-        return Err(StoreError::Corrupt { place: "requests", what });
+        return Err(StoreError::Corrupt { location: "requests", what });
     }
     Ok(Inspection {
         revision: retained.applied,

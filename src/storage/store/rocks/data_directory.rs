@@ -92,7 +92,9 @@ impl DataDirectory {
         };
         match GenerationId::parse(text.trim_end()) {
             Some(id) => Ok(Some(id)),
-            None => Err(StoreError::Corrupt { place: "CURRENT", what: format!("{} names {text:?}", path.display()) }),
+            None => {
+                Err(StoreError::Corrupt { location: "CURRENT", what: format!("{} names {text:?}", path.display()) })
+            }
         }
     }
 
@@ -157,6 +159,6 @@ mod tests {
         let directory = DataDirectory::open(dir.path()).unwrap();
         assert_eq!(directory.current().unwrap(), None);
         fs::write(dir.path().join(CURRENT), "../elsewhere\n").unwrap();
-        assert!(matches!(directory.current(), Err(StoreError::Corrupt { place: "CURRENT", .. })));
+        assert!(matches!(directory.current(), Err(StoreError::Corrupt { location: "CURRENT", .. })));
     }
 }

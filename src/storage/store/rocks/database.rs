@@ -14,7 +14,7 @@ pub(super) type Database = DBWithThreadMode<SingleThreaded>;
 /// Converts an error of the engine.
 pub(super) fn engine(error: rocksdb::Error) -> StoreError {
     match error.kind() {
-        ErrorKind::Corruption => StoreError::Corrupt { place: "the database files", what: error.into_string() },
+        ErrorKind::Corruption => StoreError::Corrupt { location: "the database files", what: error.into_string() },
         // Only reads from memory are ever incomplete: see `StorageTier::Memory`.
         ErrorKind::Incomplete => StoreError::NotInMemory,
         _ => StoreError::Engine(error.into_string()),

@@ -55,7 +55,7 @@ fn entry_of(ExpiringTuple { expires_at, store, key, written_at }: &ExpiringTuple
 pub(super) fn decode_entry(entry: &[u8]) -> Result<ExpiringTuple, StoreError> {
     let parts = entry.split_first().and_then(|(_, rest)| rest.split_first_chunk::<MILLIS_BYTES>());
     let Some((millis, version)) = parts else {
-        return Err(StoreError::Corrupt { place: "expirations", what: format!("a key of {} bytes", entry.len()) });
+        return Err(StoreError::Corrupt { location: "expirations", what: format!("a key of {} bytes", entry.len()) });
     };
     let expires_at = TimestampMs(u64::from_be_bytes(*millis));
     let (key, written_at) = keys::decode_tuple_key(ORDER, version)?;

@@ -29,7 +29,7 @@ const READAHEAD_BYTES: usize = 1 << 20;
 const EIO: i32 = 5;
 
 fn damaged(name: &str, what: impl std::fmt::Display) -> StoreError {
-    StoreError::Corrupt { place: "a file", what: format!("{name}: {what}") }
+    StoreError::Corrupt { location: "a file", what: format!("{name}: {what}") }
 }
 
 /// Converts an error of reading the file at `path`. One that is missing or unreadable is damaged.

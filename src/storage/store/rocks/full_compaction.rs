@@ -36,7 +36,7 @@ impl FullCompaction {
     pub fn run(&self) -> Result<(), StoreError> {
         let db = self.generation.db();
         let families = Family::ALL.map(|family| self.generation.handle(family));
-        let missing = || StoreError::Corrupt { place: "meta", what: "the format is missing".to_owned() };
+        let missing = || StoreError::Corrupt { location: "meta", what: "the format is missing".to_owned() };
         let format = read_meta(db, MetaRecord::Format)?.ok_or_else(missing)?;
         let touch = || db.put_cf(self.generation.handle(Family::Meta), MetaRecord::Format.key(), &format);
         rewrite_files(db, &families, &touch)?;

@@ -31,7 +31,7 @@ const FORMAT: u32 = 1;
 
 /// Returns the readable revisions of a database. Refuses a database that a later version wrote.
 pub(super) fn read_retained(db: &Database) -> Result<ReadableRevisions, StoreError> {
-    let missing = |what: &str| StoreError::Corrupt { place: "meta", what: format!("{what} is missing") };
+    let missing = |what: &str| StoreError::Corrupt { location: "meta", what: format!("{what} is missing") };
     let format = read_meta(db, MetaRecord::Format)?.ok_or_else(|| missing("the format"))?;
     let format = values::decode_format(&format)?;
     if format != FORMAT {
@@ -121,7 +121,7 @@ impl DatabaseInstance {
         let path = directory.generation(id);
         if !path.join("CURRENT").is_file() {
             let what = format!("{} contains no database", path.display());
-            return Err(StoreError::Corrupt { place: "the data directory", what });
+            return Err(StoreError::Corrupt { location: "the data directory", what });
         }
         Self::from_database(open_database(&path, store, cache)?, directory, id)
     }
@@ -289,7 +289,7 @@ fn open_database(path: &Path, store: &StoreOptions, cache: &Cache) -> Result<Dat
 fn unopened(error: rocksdb::Error) -> StoreError {
     match engine(error) {
         StoreError::Engine(what) if what.contains("No such file") => {
-            StoreError::Corrupt { place: "the database files", what }
+            StoreError::Corrupt { location: "the database files", what }
         }
         other => other,
     }

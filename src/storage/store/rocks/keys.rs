@@ -145,7 +145,7 @@ pub(super) fn keyspace(order: ScanOrder) -> &'static str {
 }
 
 fn corrupt(order: ScanOrder, what: String) -> StoreError {
-    StoreError::Corrupt { place: keyspace(order), what }
+    StoreError::Corrupt { location: keyspace(order), what }
 }
 
 /// The beginning of a key, grown name by name.
@@ -242,7 +242,7 @@ pub(super) fn relation_of(order: ScanOrder, tuple: &[u8]) -> Option<&[u8]> {
 pub(super) fn store_of(key: &[u8]) -> Result<StoreId, StoreError> {
     match key.split_first_chunk::<STORE_BYTES>() {
         Some((store, _)) => Ok(StoreId::new(u32::from_be_bytes(*store))),
-        None => Err(StoreError::Corrupt { place: "a key", what: "it ends before its store does".into() }),
+        None => Err(StoreError::Corrupt { location: "a key", what: "it ends before its store does".into() }),
     }
 }
 
@@ -340,7 +340,7 @@ pub(super) fn decode_request_order_key(bytes: &[u8]) -> Result<(Revision, StoreI
         let key = IdempotencyKey::new(std::str::from_utf8(key).ok()?).ok()?;
         Some((Revision::new(u64::from_be_bytes(*index)), StoreId::new(u32::from_be_bytes(*store)), key))
     };
-    let corrupt = || StoreError::Corrupt { place: "request order", what: format!("a key of {} bytes", bytes.len()) };
+    let corrupt = || StoreError::Corrupt { location: "request order", what: format!("a key of {} bytes", bytes.len()) };
     parse().ok_or_else(corrupt)
 }
 
@@ -355,7 +355,7 @@ fn decode_plain(keyspace: &'static str, key: &[u8]) -> Result<(StoreId, u64), St
     match parts {
         Some((store, Ok(index))) => Ok((StoreId::new(u32::from_be_bytes(*store)), u64::from_be_bytes(index))),
         Some((_, Err(_))) | None => {
-            Err(StoreError::Corrupt { place: keyspace, what: format!("a key of {} bytes", key.len()) })
+            Err(StoreError::Corrupt { location: keyspace, what: format!("a key of {} bytes", key.len()) })
         }
     }
 }

@@ -35,7 +35,7 @@ pub(super) fn check(key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         Some(&BY_ID) if is_whole => values::decode_revision(value).map(drop),
         Some(&ASSERTIONS) if is_whole => Ok(()),
         Some(&(BY_ID | ASSERTIONS)) => {
-            Err(StoreError::Corrupt { place: "models", what: format!("a key of {} bytes", key.len()) })
+            Err(StoreError::Corrupt { location: "models", what: format!("a key of {} bytes", key.len()) })
         }
         Some(_) | None => Ok(()),
     }

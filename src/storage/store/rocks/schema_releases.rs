@@ -21,7 +21,7 @@ use super::values::{self, SchemaValue};
 
 const RECORDS: u8 = 0x44;
 const TEXTS: u8 = 0x45;
-const PLACE: &str = "schema releases";
+const LOCATION: &str = "schema releases";
 
 /// The schema releases of a store, and the revision that wrote them.
 pub(super) type DatedReleases = (Revision, Arc<SchemaReleases>);
@@ -51,7 +51,7 @@ fn split(key: &[u8]) -> Result<(bool, StoreId, Revision), StoreError> {
             _ => None,
         }
     };
-    parse().ok_or_else(|| StoreError::Corrupt { place: PLACE, what: format!("a key of {} bytes", key.len()) })
+    parse().ok_or_else(|| StoreError::Corrupt { location: LOCATION, what: format!("a key of {} bytes", key.len()) })
 }
 
 /// Validates a single record, if it belongs to schema releases.

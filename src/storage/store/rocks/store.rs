@@ -77,7 +77,7 @@ fn first_generation(
     options: &StoreOptions,
     cache: &Cache,
 ) -> Result<DatabaseInstance, StoreError> {
-    let lost = |what: String| StoreError::Corrupt { place: "the data directory", what };
+    let lost = |what: String| StoreError::Corrupt { location: "the data directory", what };
     let first = match directory.generations()?.as_slice() {
         [] => DatabaseInstance::create(directory, options, cache)?,
         [GenerationId::FIRST] => DatabaseInstance::open(directory, GenerationId::FIRST, options, cache)?,

@@ -39,7 +39,7 @@ const DATA: [Family; 5] =
     [Family::TuplesByResource, Family::TuplesBySubject, Family::Schemas, Family::Counters, Family::Changelog];
 
 fn corrupt(what: impl Into<String>) -> StoreError {
-    StoreError::Corrupt { place: "stores", what: what.into() }
+    StoreError::Corrupt { location: "stores", what: what.into() }
 }
 
 fn key(kind: u8, rest: &[u8]) -> Vec<u8> {

@@ -54,7 +54,7 @@ pub(super) fn schema_format(language: Language) -> u8 {
 }
 
 fn corrupt(keyspace: &'static str, what: impl Into<String>) -> StoreError {
-    StoreError::Corrupt { place: keyspace, what: what.into() }
+    StoreError::Corrupt { location: keyspace, what: what.into() }
 }
 
 /// The value of a version: live with `Some`, a tombstone with `None`; and when it was written, if it keeps that. A tombstone
@@ -195,20 +195,20 @@ pub(super) fn is_model(value: &[u8]) -> bool {
 
 /// Decodes the result of [`encode_schema`].
 pub(super) fn decode_schema(value: &[u8]) -> Result<SchemaValue<'_>, StoreError> {
-    const PLACE: &str = "schemas";
-    let (format, mut text) = value.split_first().ok_or_else(|| corrupt(PLACE, "an empty value"))?;
+    const LOCATION: &str = "schemas";
+    let (format, mut text) = value.split_first().ok_or_else(|| corrupt(LOCATION, "an empty value"))?;
     let brought_by = match format & WRITTEN_EARLIER {
         0 => None,
-        _ => Some(Revision::new(u64::from_be_bytes(take_array(PLACE, &mut text)?))),
+        _ => Some(Revision::new(u64::from_be_bytes(take_array(LOCATION, &mut text)?))),
     };
     let format = format & !WRITTEN_EARLIER;
     let language = Language::ALL.into_iter().find(|language| schema_format(*language) == format);
-    let language = language.ok_or_else(|| corrupt(PLACE, format!("format {format}, of no known language")))?;
+    let language = language.ok_or_else(|| corrupt(LOCATION, format!("format {format}, of no known language")))?;
     let model = match language {
         Language::Spicedb => None,
-        Language::Openfga => Some(ModelUlid::from_bytes(take_array(PLACE, &mut text)?)),
+        Language::Openfga => Some(ModelUlid::from_bytes(take_array(LOCATION, &mut text)?)),
     };
-    let text = std::str::from_utf8(text).map_err(|_| corrupt(PLACE, "text that is not UTF-8"))?;
+    let text = std::str::from_utf8(text).map_err(|_| corrupt(LOCATION, "text that is not UTF-8"))?;
     Ok(SchemaValue { language, model, brought_by, text })
 }
 
@@ -220,16 +220,16 @@ pub(super) fn encode_request(record: &RequestRecord) -> Vec<u8> {
 
 /// Decodes the result of [`encode_request`].
 pub(super) fn decode_request(value: &[u8]) -> Result<RequestRecord, StoreError> {
-    const PLACE: &str = "requests";
+    const LOCATION: &str = "requests";
     let mut rest = value;
-    let [format] = take_array(PLACE, &mut rest)?;
+    let [format] = take_array(LOCATION, &mut rest)?;
     if format != REQUEST_FORMAT {
-        return Err(corrupt(PLACE, format!("format {format}, known is {REQUEST_FORMAT}")));
+        return Err(corrupt(LOCATION, format!("format {format}, known is {REQUEST_FORMAT}")));
     }
     Ok(RequestRecord {
-        at: Revision::new(u64::from_be_bytes(take_array(PLACE, &mut rest)?)),
-        time: TimestampMs(u64::from_be_bytes(take_array(PLACE, &mut rest)?)),
-        digest: take_array(PLACE, &mut rest)?,
+        at: Revision::new(u64::from_be_bytes(take_array(LOCATION, &mut rest)?)),
+        time: TimestampMs(u64::from_be_bytes(take_array(LOCATION, &mut rest)?)),
+        digest: take_array(LOCATION, &mut rest)?,
         outcome: rest.to_vec(),
     })
 }

@@ -35,7 +35,7 @@ use super::{key_values, values};
 const LAST_REMOVED: &[u8] = &[0];
 /// The first byte of the keys under which the key-value table has the records of writes.
 const RECORDS: u8 = 1;
-const PLACE: &str = "records of writes";
+const LOCATION: &str = "records of writes";
 
 /// Begins to keep times, at a state from which nothing up to `oldest` can be read.
 pub(super) fn keep(generation: &DatabaseInstance, batch: &mut WriteBatch, oldest: Revision) {
@@ -87,13 +87,13 @@ pub(super) fn of_write(
     Ok(kept(generation, store, at)?.map(|(_, record)| record))
 }
 
-fn place_of(store: StoreId, at: Revision) -> Vec<u8> {
+fn key_of(store: StoreId, at: Revision) -> Vec<u8> {
     key_values::disk_key(store, &[&[RECORDS][..], &at.index().to_be_bytes()].concat())
 }
 
 /// The record in the key-value table, after the number of its versions.
 fn kept(generation: &DatabaseInstance, store: StoreId, at: Revision) -> Result<Option<(u64, WriteRecord)>, StoreError> {
-    key_values::get(generation, &place_of(store, at))?.map(|value| codec::decode(PLACE, &value)).transpose()
+    key_values::get(generation, &key_of(store, at))?.map(|value| codec::decode(LOCATION, &value)).transpose()
 }
 
 /// Keeps the record of the write at `at` in the key-value table, until so many of its versions are removed.
@@ -105,7 +105,7 @@ pub(super) fn keep_record(
     versions: u64,
     record: &WriteRecord,
 ) -> Result<(), StoreError> {
-    key_values::put(generation, batch, &place_of(store, at), Some(&codec::encode(PLACE, &(versions, record))?));
+    key_values::put(generation, batch, &key_of(store, at), Some(&codec::encode(LOCATION, &(versions, record))?));
     Ok(())
 }
 
@@ -122,7 +122,7 @@ pub(super) fn release(
             Some((versions, record)) if versions > count => {
                 keep_record(generation, batch, store, at, versions - count, &record)?;
             }
-            Some(_) => key_values::put(generation, batch, &place_of(store, at), None),
+            Some(_) => key_values::put(generation, batch, &key_of(store, at), None),
             None => {}
         }
     }

@@ -54,7 +54,7 @@ pub(super) async fn run(connection: &ConnectionArgs, mut args: ReplacePodsArgs) 
     let patience = connection.timeout_or(PATIENCE);
     let mut replaced = Vec::new();
     let mut since = Instant::now();
-    let mut told = String::new();
+    let mut reported = String::new();
     let mut pending = None;
     loop {
         let why = match advance(&kubernetes, &mut args, &mut pending).await {
@@ -67,7 +67,7 @@ pub(super) async fn run(connection: &ConnectionArgs, mut args: ReplacePodsArgs) 
                 note(format_args!("replacing {name}"));
                 replaced.push(name);
                 since = Instant::now();
-                told.clear();
+                reported.clear();
                 continue;
             }
             Ok(Step::Wait(why)) | Err(ApiError::Transient(why)) => why,
@@ -77,9 +77,9 @@ pub(super) async fn run(connection: &ConnectionArgs, mut args: ReplacePodsArgs) 
             let hint = "see the logs of the pods. Correct the template or roll it back, then run this command again";
             return Err(Failure::new(format!("no further pod is replaced: {why}")).hint(hint));
         }
-        if why != told {
+        if why != reported {
             note(format_args!("waiting: {why}"));
-            told = why;
+            reported = why;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
