@@ -83,10 +83,10 @@ impl DecompressedBody {
             return Ok(Some(whole.freeze()));
         }
         let message = s2::decompress(&whole[HEAD_BYTES..], max_bytes).map_err(|error| {
-            let message = format!("the message cannot be decompressed with {S2}: {error}");
+            let problem = format!("the message cannot be decompressed with {S2}: {error}");
             match error {
-                S2Error::TooLarge { .. } => Status::resource_exhausted(message),
-                S2Error::Damaged(_) => Status::internal(message),
+                S2Error::TooLarge { .. } => Status::resource_exhausted(problem),
+                S2Error::Damaged(_) => Status::internal(problem),
             }
         })?;
         let mut plain = BytesMut::with_capacity(HEAD_BYTES + message.len());

@@ -23,7 +23,7 @@ pub enum NoAnswer {
     /// The edge does not hold all relationships that the answer depends on.
     #[error(
         "the edge does not have the data for this query; ask a node, or add the permission to the edge's \
-             --question"
+             --permission"
     )]
     NotHeld,
     /// The query requires a newer state than the edge has.

@@ -1,7 +1,7 @@
 //! A large file through `quorate relationship import`, held against answers that follow from how the file was made.
 //!
 //! The world: groups form a tree of arity 4, every member of a group is a member of its parent; user `u` is a direct member
-//! of one group; directories have an owner each; documents lie in a directory, and each is shared with one group or one user.
+//! of one group; folders have an owner each; documents lie in a folder, and each is shared with one group or one user.
 //! What the right answer to a check is, is arithmetic on these numbers, not a graph search.
 
 use std::fmt::Write as _;
@@ -38,7 +38,7 @@ const IMPORT_LIMIT: Duration = Duration::from_secs(1800);
 struct World {
     users: u64,
     groups: u64,
-    directories: u64,
+    folders: u64,
     documents: u64,
 }
 
@@ -46,17 +46,17 @@ impl World {
     fn of_size(size: u64) -> Self {
         let users = size / 10;
         let groups = size / 50;
-        let directories = size / 100;
-        // Users and directories take a line each, groups one but for the root, documents two.
-        let mut world = Self { users, groups, directories, documents: 0 };
-        let rest = size - (users + groups - 1 + directories);
+        let folders = size / 100;
+        // Users and folders take a line each, groups one but for the root, documents two.
+        let mut world = Self { users, groups, folders, documents: 0 };
+        let rest = size - (users + groups - 1 + folders);
         world.documents = rest / 2;
-        world.directories += rest % 2;
+        world.folders += rest % 2;
         world
     }
 
     fn size(&self) -> u64 {
-        self.users + self.groups - 1 + self.directories + 2 * self.documents
+        self.users + self.groups - 1 + self.folders + 2 * self.documents
     }
 
     /// Spreads `n` over `0..bound`.
@@ -68,12 +68,12 @@ impl World {
         Self::spread(user, self.groups)
     }
 
-    fn owner_of(&self, directory: u64) -> u64 {
-        Self::spread(directory + 7, self.users)
+    fn owner_of(&self, folder: u64) -> u64 {
+        Self::spread(folder + 7, self.users)
     }
 
     fn folder_of(&self, document: u64) -> u64 {
-        Self::spread(document + 13, self.directories)
+        Self::spread(document + 13, self.folders)
     }
 
     /// Every third document is shared with a user, the others with a group.
@@ -100,8 +100,8 @@ impl World {
                 line(format_args!("group:g{parent}#member@group:g{group}#member"));
             }
         }
-        for directory in 0..self.directories {
-            line(format_args!("folder:f{directory}#owner@user:u{}", self.owner_of(directory)));
+        for folder in 0..self.folders {
+            line(format_args!("folder:f{folder}#owner@user:u{}", self.owner_of(folder)));
         }
         for document in 0..self.documents {
             line(format_args!("document:d{document}#folder@folder:f{}", self.folder_of(document)));

@@ -155,7 +155,7 @@ impl Search {
         for edge in self.servers.iter().filter(|server| server.is_edge) {
             while let Err(error) = edge.client.check(Protocol::Authzed, "none", &Freshness::Any).await {
                 if Instant::now() >= deadline {
-                    let hint = format!("start it with `quorate edge run --store {store} --question doc#viewer`");
+                    let hint = format!("start it with `quorate edge run --store {store} --permission doc#viewer`");
                     return Err(Failure::from(error).at(format_args!("the edge {}", edge.name)).hint(hint));
                 }
                 tokio::time::sleep(PAUSE).await;
@@ -217,7 +217,8 @@ impl Search {
             return Some(Ok(()));
         }
         steps.push(format!(
-            "{} ALLOWED a check over {protocol} with {freshness}, sent {delay:.1?} after the acknowledgement; its answer has the \
+            "{} ALLOWED a check over {protocol} with {freshness}, sent {delay:.1?} after the acknowledgement; its answer has \
+             the \
              zookie {}",
             server.name, answer.zookie
         ));
@@ -307,7 +308,8 @@ pub(super) async fn run(args: &BenchArgs) -> Result<Exit, Failure> {
         }
         Err(error) if error.outcome_unknown() || error.code() == tonic::Code::AlreadyExists => {
             return Err(Failure::from(error).hint(format!(
-                "the test needs a new store: name another with --store; or, if a test left it behind, run `quorate store delete \
+                "the test needs a new store: name another with --store; or, if a test left it behind, run `quorate store \
+                 delete \
                  {name}`"
             )));
         }

@@ -47,9 +47,9 @@ impl WritePlan {
         let mut output = Output::new();
         if as_json {
             let changes: Vec<_> = changes.iter().map(ChangeLine::to_json).collect();
-            let as_json = |found: &[SchemaObstacle]| found.iter().map(obstacle_json).collect::<Vec<_>>();
+            let listed = |found: &[SchemaObstacle]| found.iter().map(obstacle_json).collect::<Vec<_>>();
             output.json(&json!({
-                "changes": changes, "obstacles": as_json(&obstacles), "without_effect": as_json(&without_effect),
+                "changes": changes, "obstacles": listed(&obstacles), "without_effect": listed(&without_effect),
                 "incomplete": incomplete, "zookie": zookie, "comparison": comparison::json(compared),
             }))?;
             return output.flush();

@@ -81,7 +81,7 @@ fn needed(schemas: &Schemas, questions: &[Question], strict: bool) -> Result<Rel
         Some((definition, relation)) => {
             let message = format!(
                 "this edge does not have {definition}#{relation}, which the permissions need; add them to its \
-                 --question, or follow a node"
+                 --permission, or follow a node"
             );
             Err(refused(ErrorCode::WrongState, message))
         }

@@ -18,9 +18,9 @@ use super::failure;
 const EXAMPLES: &str = "\
 Examples:
   quorate backup run --to s3://bucket/quorate --encrypt-to age1...
-  quorate backup run --to /backup/quorate --keep 30d --base-every 7d
+  quorate backup run --to /backup/quorate --keep 30d --full-every 7d
 
-Runs until it is stopped. It writes a full backup every --base-every, and the log every three seconds, so that `quorate \
+Runs until it is stopped. It writes a full backup every --full-every, and the log every three seconds, so that `quorate \
 restore` can do point-in-time recovery. While the backup location is reachable, the RPO is ten seconds. Start it on two \
 machines: one process is active, and the other is a standby. Name several nodes with --endpoint. The key needs the scope \
 `admin`, and TMPDIR needs room for the largest file of a node.";
@@ -40,8 +40,8 @@ pub(super) struct RunArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_period, default_value = "7d")]
     keep: Duration,
     /// Time between two full backups; a restore applies at most this much of the log
-    #[arg(long, value_name = "TIME", value_parser = parse_period, default_value = "1d")]
-    base_every: Duration,
+    #[arg(long, alias = "base-every", value_name = "TIME", value_parser = parse_period, default_value = "1d")]
+    full_every: Duration,
 }
 
 fn parse_period(text: &str) -> Result<Duration, &'static str> {
@@ -68,7 +68,7 @@ pub(super) async fn run(args: RunArgs) -> Result<Exit, Failure> {
     let Some(archive) = interrupt.unless_interrupted(Archive::open_or_create(&address)).await else {
         return Ok(Exit::Done);
     };
-    let schedule = Schedule { keep: args.keep, full_every: args.base_every };
+    let schedule = Schedule { keep: args.keep, full_every: args.full_every };
     run_continuously(&nodes, &archive.map_err(failure)?, &keys, schedule, interrupt.asked()).await.map_err(failure)?;
     Ok(Exit::Done)
 }

@@ -154,7 +154,7 @@ impl ReloadedFiles {
             tracing::warn!(
                 target: LOG_TARGET,
                 asked,
-                "the rules need permissions that no --question names; nodes answer them, unless \
+                "the rules need permissions that no --permission names; nodes answer them, unless \
                                    --local-only is set"
             );
         }

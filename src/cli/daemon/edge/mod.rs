@@ -69,7 +69,7 @@ relations, and no others.";
 #[command(after_help = EXAMPLES)]
 pub(super) struct ScopeArgs {
     /// Permission to answer: TYPE#PERMISSION, or TYPE for all of a type
-    #[arg(required = true, value_name = "QUESTION")]
+    #[arg(required = true, value_name = "PERMISSION")]
     questions: Vec<Question>,
 }
 

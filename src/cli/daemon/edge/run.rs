@@ -26,11 +26,11 @@ use super::file_reload::{EdgeKeys, ReloadedFiles};
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate edge run --question document#view
-  quorate edge run --question order --rules gateway.toml --folder /var/lib/quorate-edge
+  quorate edge run --permission document#view
+  quorate edge run --permission order --rules gateway.toml --data-dir /var/lib/quorate-edge
   quorate edge run --config /etc/quorate-edge.toml --endpoint https://node-1:50051,https://node-2:50051
-  quorate edge run --question document --key-file keys.toml
-  quorate edge run --question payment --audit-file ./audit.log --audit-types payment
+  quorate edge run --permission document --key-file keys.toml
+  quorate edge run --permission payment --audit-file ./audit.log --audit-types payment
 
 The edge needs a key with the scope `edge`, and `read` to forward queries to a node.
 It prints `listening ADDR`, and `ready INDEX` once it can answer.
@@ -68,8 +68,9 @@ pub(super) struct RunArgs {
 #[serde(default, deny_unknown_fields)]
 struct EdgeSettings {
     /// Permission that the edge answers: TYPE#PERMISSION, or TYPE for all of a type; repeat the flag for several
-    #[arg(long, env = "QUORATE_EDGE_QUESTIONS", value_name = "QUESTION", value_delimiter = ',')]
-    question: Vec<String>,
+    #[arg(long, alias = "question", env = "QUORATE_EDGE_QUESTIONS", value_name = "PERMISSION", value_delimiter = ',')]
+    #[serde(alias = "question")]
+    permission: Vec<String>,
     /// Name of the edge, for `quorate edge status` [default: the name of the machine]
     #[arg(long, env = "QUORATE_EDGE_NAME", value_name = "NAME")]
     name: Option<String>,
@@ -210,7 +211,7 @@ impl EdgeSettings {
             if own.is_empty() { file } else { own }
         }
         Self {
-            question: list(self.question, file.question),
+            permission: list(self.permission, file.permission),
             name: self.name.or(file.name),
             listen: self.listen.or(file.listen),
             advertise: self.advertise.or(file.advertise),
@@ -245,12 +246,12 @@ impl EdgeSettings {
     }
 
     fn questions(&self) -> Result<Vec<Question>, Failure> {
-        if self.question.is_empty() {
+        if self.permission.is_empty() {
             return Err(Failure::usage(
-                "name at least one permission that the edge answers, such as --question document#view",
+                "name at least one permission that the edge answers, such as --permission document#view",
             ));
         }
-        self.question
+        self.permission
             .iter()
             .map(|text| text.trim().parse::<Question>().map_err(|error| Failure::usage(format!("{text}: {error}"))))
             .collect()
@@ -309,7 +310,7 @@ impl EdgeSettings {
         };
         let every = time("compare-all-every", self.compare_all_every.as_deref())?;
         Ok(Settings {
-            directory: self.directory,
+            folder: self.data_dir,
             forwards: !self.local_only,
             compare_one_in: self.compare_one_in.unwrap_or(defaults.compare_one_in),
             compare_all_every: every.unwrap_or(defaults.compare_all_every),
@@ -364,7 +365,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
     let own = args.own.over(file);
     let questions = own.questions()?;
     let files = own.files(&questions, connection)?;
-    own.directory.iter().for_each(|directory| files.keep_in(directory));
+    own.data_dir.iter().for_each(|directory| files.keep_in(directory));
     let front = own.front(&files)?;
     if own.rules.is_none() && (own.origin.is_some() || own.gateway_verifies) {
         note("gateways are not served: --origin and --gateway-verifies have no effect without --rules");
@@ -387,7 +388,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: RunArgs) -> Result<Ex
     let (nodes, authorization) = connection.endpoints()?;
     let endpoints = ClusterEndpoints { nodes, authorization, store: connection.store_metadata() };
     let audit = own.audit_log()?;
-    let directory = own.directory.clone();
+    let directory = own.data_dir.clone();
     let settings = Settings { audit: audit.clone(), ..own.settings(questions, endpoints)? };
     let edge = connect(settings).map_err(|error| Failure::new(error.message))?;
     let stop = CancellationToken::new();
@@ -466,11 +467,12 @@ mod tests {
             let port = own.listen.map(|at| at.port());
             assert_eq!((own.name.as_deref(), port, own.local_only), (Some("flag"), Some(7), true), "{text}");
         }
-        let flags = EdgeSettings { alone: true, question: vec!["document#view".to_owned()], ..EdgeSettings::default() };
+        let flags =
+            EdgeSettings { alone: true, permission: vec!["document#view".to_owned()], ..EdgeSettings::default() };
         let own = flags.over(EdgeSettings::default());
         assert!(own.local_only, "the earlier flag and variable work");
         assert_eq!(own.questions().expect("valid").len(), 1);
-        let of_model = EdgeSettings { question: vec!["Document#can-view".to_owned()], ..EdgeSettings::default() };
+        let of_model = EdgeSettings { permission: vec!["Document#can-view".to_owned()], ..EdgeSettings::default() };
         assert_eq!(of_model.questions().expect("its store may have such names").len(), 1);
         assert!(EdgeSettings::default().questions().is_err());
         fs::write(&file, "questions = []\n").expect("writable");
