@@ -1,9 +1,8 @@
-//! The directory of an edge: a copy of its state, the process that uses the directory, and the age of the copy. Also when the
-//! copy is written, and when a new process may answer from it.
+//! The data directory of an edge: a copy of its state for a fast restart, the age of that copy, and the process that uses it.
 //!
-//! A copy gives no access: a process that reads it has no lease yet. It may answer from a recent copy only if no write
-//! waits for the edge. A copy consists of the messages of a node and a hash, and only its owner can read it. A copy
-//! that is damaged, of another version or for other questions is ignored.
+//! A copy alone grants nothing, since a restarted edge has no lease yet. Only an edge for which no write waits
+//! (`max_staleness`) may answer from a recent copy. The copy consists of a node's messages and a hash, and only its owner can
+//! read it. A copy that is damaged, of another version or for other permissions is ignored.
 
 use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{BufReader, BufWriter, Read, Write};

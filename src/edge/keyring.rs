@@ -1,4 +1,4 @@
-//! The rights of keys to ask an edge, and to follow it.
+//! The API keys of an edge: which may send queries, and which may replicate from it.
 
 use std::fmt::Debug;
 

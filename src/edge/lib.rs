@@ -1,5 +1,5 @@
-//! Decisions beside the application: holds a part of the relationships in memory, follows the cluster by one stream,
-//! and answers for as long as its lease lasts. Must not know the server's crate.
+//! An edge answers checks next to the application. It holds the relationships of chosen permissions in memory, receives changes
+//! on one stream, and answers only while it holds a lease. A [`Question`] is one of these permissions, such as `document#view`.
 //!
 //! A Rust service links this crate and gets answers without the network:
 //!

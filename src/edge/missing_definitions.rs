@@ -1,8 +1,8 @@
-//! An edge some of whose questions the schema cannot answer, because it lacks their type or permission.
+//! Keeps an edge running while the schema lacks the type or permission of some of its questions.
 //!
-//! A node refuses such a question of an edge that begins, but not of one that continues, since a schema can lose what it
-//! had. So the edge loads what its other questions need, and continues from there with all of them: as soon as the
-//! schema has what is lacking, the node sends that, too.
+//! Example: an edge serves `document#view` and `order#view`, and the schema has no `order` yet. A node refuses a new edge that
+//! names a missing permission, but not an edge that resumes. So the edge first loads `document#view`, and then resumes with
+//! both. When the schema gains `order`, the node sends those relationships too.
 
 use quorate_core::model::RelationName;
 use quorate_core::schema::Question;

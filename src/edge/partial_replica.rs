@@ -1,5 +1,5 @@
-//! The state of an edge without the edge: for programs that need the relationships behind some queries, one state
-//! after the other, but do not decide by them. Converts messages to states.
+//! A local copy of the relationships behind some permissions, without a lease: for programs that need each state in order, such
+//! as outputs, but decide no access.
 
 use quorate_convert::Zookie;
 use quorate_core::engine::Plan;

@@ -1,6 +1,9 @@
-//! Converts requests of other protocols to queries about access, and the answers back: AuthZEN, Envoy's `ext_authz`,
-//! and the forward-auth of nginx, Caddy and Traefik. Must not know where decisions come from: a node and an edge both
-//! serve this, each by its own [`Decide`].
+//! Converts requests of other protocols to authorization queries, and the answers back: AuthZEN, Envoy's `ext_authz`, and the
+//! forward-auth of nginx, Caddy and Traefik.
+//!
+//! Example: nginx asks whether `GET /orders/7` with Alice's token may pass. The `rules` make that the check
+//! `order:7#view@user:alice`, and an allow becomes HTTP 200. This crate does not evaluate checks: a node and an edge each
+//! implement [`Decide`].
 
 pub mod authzen;
 mod check_messages;

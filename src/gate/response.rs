@@ -1,8 +1,8 @@
-//! What a decision becomes: the headers that a gateway adds to a request that passes, or the response to a client whose
-//! request does not. The detailed reasons are only for operators: they name headers, claims and rules.
+//! The HTTP form of a decision: the headers that a gateway adds to an allowed request, or the response to a denied one.
+//! Detailed reasons are only for operators, since they name headers, claims and rules.
 //!
-//! Invariant: all of these headers are always set, and never empty. If one were missing, a gateway would let the
-//! client's own header pass; and some gateways drop empty ones.
+//! Invariant: all of these headers are always set, and never empty. If one were missing, a gateway would forward the client's
+//! own header; and some gateways drop empty headers.
 
 use http::{HeaderName, HeaderValue, StatusCode};
 
@@ -71,6 +71,7 @@ pub(crate) fn grant(decision: GateDecision, original: &OriginalRequest<'_>) -> R
         }
     };
     let path = original.target.split('?').next().unwrap_or_default();
-    tracing::debug!(target: LOG_TARGET, code = refused.code.as_u16(), method = original.method, path, why, "a request does not pass");
+    tracing::debug!(target: LOG_TARGET, code = refused.code.as_u16(), method = original.method, path, why, "a request does \
+        not pass");
     Err(refused)
 }

@@ -1,5 +1,5 @@
-//! The ceiling of an enforcement point. A lease only says that awaited writes wait for the point; the ceiling bounds
-//! how long it may lack any other write.
+//! The maximum staleness (*ceiling*) of an enforcement point. A lease only makes awaited writes wait for the point. The ceiling
+//! limits how long the point may lack any other write.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! The node's side, between a point and the leader: what the point was told of the log, and so by which state it
-//! decides.
+//! The node's side, between an enforcement point and the leader: which entries were sent to the point, and so from which index
+//! the point answers.
 //!
-//! Most writes change nothing that a point holds. It decides the same with and without them, so it need not confirm
-//! them: the node that reads the log for it confirms them in its place, also when the point is silent or has ended.
+//! Example: an edge holds only `document#view`, and index 41 changes an invoice. The edge answers the same with and without
+//! that entry, so the node confirms index 41 on its behalf, even if the edge is silent or has stopped.
 
 use crate::mutant::Mutant;
 

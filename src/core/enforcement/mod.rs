@@ -2,8 +2,11 @@
 //! may be answered. Both sides as state machines without clock, disk and network, so that a simulation and a model
 //! checker run what the product runs.
 //!
-//! The promise: once a write was answered as *enforced*, no point allows anything that the state of the write does not
-//! allow.
+//! An *enforcement point* (or point) is a process that answers checks from its own copy of the data, such as an edge. Example:
+//! a revocation commits at index 40. One edge confirms that index; another is cut off, so the write waits until the lease of
+//! that edge has expired. Only then is the write answered as *enforced*.
+//!
+//! The guarantee: from then on, no point allows anything that the state of the write denies.
 //!
 //! - An [`EnforcementPoint`] allows something only under a lease, and confirms the oldest state that its answers can still be
 //!   from.
@@ -13,11 +16,11 @@
 //!   write waits until each point decides by the write's index, or can hold no lease any more.
 //! - A [`Relay`] stands between the two: a point that serves downstream points.
 //!
-//! Messages decide about live points, a clock only about silent ones.
+//! Only the wait for a silent point depends on a clock.
 //! [`Mutant::BARRIER`](crate::mutant::Mutant::BARRIER) lists the rules that the guarantee depends on.
 //! Clocks may differ by [`DRIFT_PERCENT`] in speed, and in nothing else.
 //!
-//! `read_leases` uses the same table for another promise: linearizable reads that ask no leader.
+//! `read_leases` uses the same table for another guarantee: linearizable reads without a call to the leader.
 
 mod ceiling;
 mod delivery;

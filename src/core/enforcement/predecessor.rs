@@ -1,5 +1,5 @@
-//! The process that used a point's directory before. Writes need not wait for one that has ended, but a directory can be
-//! copied, and then its earlier user still runs.
+//! The process that used an enforcement point's directory before the current one. Writes need not wait for a predecessor that
+//! has stopped. But a directory may be a copy, and then the predecessor may still run.
 
 use crate::mutant::Mutant;
 

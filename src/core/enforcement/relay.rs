@@ -1,8 +1,9 @@
-//! A point that serves downstream points: it acts as their leader, and towards the leader it speaks for all of them.
+//! An enforcement point that serves downstream points, such as the edge of a data centre with an edge on each gateway below it.
+//! The relay grants their leases, and confirms indexes to the leader for all of them.
 //!
-//! Invariants: it confirms an index only when each of them did, or can allow nothing without it; and no lease that it
-//! grants outlasts its own. So a leader that fences it has waited for all of them. That holds for leases of an earlier
-//! registration, too: the relay may return to the leader that gave it the lease which it passed on.
+//! Invariants: a relay confirms an index only when each downstream point has confirmed it or has no lease; and no lease that a
+//! relay grants outlasts its own. So a leader that fences the relay has waited for all its points. This also covers the leases
+//! of an earlier registration, since the relay may return to the leader that granted its earlier lease.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

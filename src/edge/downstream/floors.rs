@@ -1,5 +1,5 @@
-//! The floors for an edge that follows this one. One of an earlier build skips messages about suspensions, and would let
-//! the suspended in: while anybody is suspended, it gets the floor `fully_consistent` for every type, as from a node.
+//! The minimum consistency levels (floors) for a downstream edge. An old edge ignores suspensions, and would allow suspended
+//! subjects. So while any subject is suspended, such an edge gets the floor `fully_consistent` for every type, as from a node.
 
 use std::collections::BTreeSet;
 

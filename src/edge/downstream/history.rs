@@ -1,5 +1,5 @@
-//! Whether the state of a follower is part of the cluster's history. This edge knows the hashes of only some indexes, and none
-//! beyond its own; for the others, it offers the state to its own source.
+//! Checks that the state of a downstream edge is part of the cluster's history, by its hash. For an index whose hash this edge
+//! does not know, the edge asks its own upstream.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The connection to an edge that follows this one: messages in both directions.
 //!
-//! The messages are complete, like those of a node: a state with everything that the questions need, and every change
-//! to it, in order.
+//! The messages are complete, like those of a node: a state with everything that the requested permissions need, and every
+//! change to it, in order.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The front for gateways and AuthZEN: converts their queries for `handlers`, and the results back.
+//! The decider for gateways and AuthZEN: converts their queries for `handlers`, and the results back.
 
 use std::sync::Arc;
 

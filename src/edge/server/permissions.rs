@@ -1,5 +1,5 @@
-//! The gRPC front: the read-only part of `authzed.api.v1.PermissionsService`. Converts requests for `handlers`, and the results
-//! back.
+//! The gRPC service: the read-only part of `authzed.api.v1.PermissionsService`. Converts requests for `handlers`, and the
+//! results back.
 
 use std::sync::Arc;
 

@@ -67,7 +67,7 @@ struct QueryTemplate {
     freshness: Freshness,
     zookie: Option<Template>,
     context: Vec<(String, Template)>,
-    /// What says who asks or fills the context, though a client may send it; each with the offset of the text.
+    /// The templates for the subject and the caveat context, though a client may send it; each with the offset of the text.
     untrusted: Vec<(usize, HeaderName)>,
 }
 

@@ -1,6 +1,6 @@
-//! Whether a change of a tuple gives access or takes it, under every version of the schema that counts for an undo.
+//! Classifies a change of a tuple as granting or revoking, under every version of the schema that an undo must consider.
 //!
-//! Invariant: whatever stays unknown counts as both, so a change that may give access is never taken for one that does not.
+//! Example: with `view = viewer - banned`, deleting a `banned` tuple grants. A change whose effect is unknown counts as both.
 
 use std::cell::RefCell;
 use std::cmp::Ordering;

@@ -1,7 +1,8 @@
-//! What is computed from one relationship under one version of the schema.
+//! Finds the permissions that depend on one relationship, under one version of the schema.
 //!
-//! The schema's dependency graph says which relations and permissions the relationship can reach, and the stored
-//! relationships say on which objects. Where those are too many to read, it reaches any object, so no dependent is missed.
+//! Example: `folder:a#viewer@user:tom` influences `view` on that folder and on the documents in it. The schema's dependency
+//! graph gives the permissions, and the stored relationships give the objects. If there are too many relationships to read,
+//! every object counts as influenced.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;

@@ -1,7 +1,8 @@
-//! What has happened since the writes that an undo takes back, and which of it counts.
+//! Finds the writes after those of an undo, and which of them the undo must respect.
 //!
-//! A later write counts until it is taken back itself. Then neither it nor its undo counts, with all that they asked for in
-//! vain; so undoing writes newest first gives the state before them. The cluster's removal of what expired never counts.
+//! Example: write A deletes a grant, write B deletes the grant again, and B is undone. An undo of A may now restore the grant:
+//! neither B nor its undo counts any more, including their updates that changed nothing. So undoing writes newest first
+//! restores the state before them. The cluster's removal of expired relationships never counts.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

@@ -1,4 +1,4 @@
-//! The log of relationships: those that match a filter, each with the write that gave it.
+//! Lists the relationships that match a filter, each with the write that created it.
 
 use futures::future::BoxFuture;
 use quorate_consistency::{RaisedFloor, Zookie};

@@ -1,4 +1,8 @@
-//! The history of a store: who wrote what and why, and taking a write back.
+//! The history of a store: who wrote which relationships and why, and the undo of a write.
+//!
+//! Example: a script deleted the ban of `user:eve` at index 40. `deletions` finds that write and its author, and `undo`
+//! restores the ban. Had the script deleted a grant instead, `new_access` would first check that restoring the grant admits
+//! nobody new.
 
 mod deletions;
 mod effects;

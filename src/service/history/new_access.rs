@@ -1,12 +1,14 @@
-//! Finds the changes of an undo that would let in somebody who was kept out both before the write and before the undo.
+//! Finds the changes of an undo that would admit a subject who was denied both before the write and before the undo.
 //!
-//! That takes two things at one permission of one object, for one subject: a change of the undo that gives access, and a
-//! *difference* from the state before the write that gives access too, such as a ban that stays deleted, or a later grant.
-//! Only where both meet are the three states asked, at every time to come and for each outcome of the caveats. Invariant:
-//! what is not shown to be safe within the bounds is not done.
+//! Example: Tom was a viewer of `document:plan`, and banned. A write deleted his grant, and a later write lifted the ban.
+//! Restoring the grant would give Tom access that he never had.
 //!
-//! A later version of the schema is a difference too. It gets a second comparison, in which the state before the write is
-//! asked under the schema of its time.
+//! So new access needs two things at one permission, object and subject: a change of the undo that grants, and a *difference*
+//! from the state before the write that grants too. Only where both meet are the three states (`states`) evaluated, for every
+//! future time and each outcome of the caveats. A change that is not proved safe within the limits is not made.
+//!
+//! A later version of the schema is a difference too. For it, a second comparison evaluates the state before the write under
+//! the schema of that time.
 
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};

@@ -1,4 +1,4 @@
-//! The trail of changes as the cluster has it, to compare the files of a node with.
+//! Reads the cluster's change log (the *trail*), for comparison with the files that a node has written.
 
 use futures::future::BoxFuture;
 use quorate_audit::{TrailEvent, TrailLine};

@@ -1,7 +1,7 @@
-//! Takes a write back, part by part: planned from history, and applied only if none of its relationships has changed since.
+//! Undoes a write in parts. Each part is planned from history, and applied only if its relationships are still unchanged.
 //!
-//! 1. An undo lets nobody in who was kept out both before the write and before the undo, nor against a later revocation.
-//! 2. What the write gave is taken, or named as remaining.
+//! 1. An undo admits nobody who was denied both before the write and before the undo, and overrides no later revocation.
+//! 2. Every grant of the write is revoked, or reported as remaining.
 //!
 //! Both hold after every part, so an undo may be interrupted anywhere.
 

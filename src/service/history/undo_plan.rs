@@ -1,7 +1,8 @@
-//! Plans one part of an undo, on the latest state: what becomes of each relationship, and the command that does it.
+//! Plans one part of an undo against the latest state: the outcome for each relationship, and the command that applies it.
 //!
-//! A change that gives no access is always made: a thief may touch his grant again. One that gives access is made unless a
-//! later write has spoken against it, or it would let in somebody new.
+//! Example: a write added a grant for `eve` and deleted a grant for `tom`. The undo always deletes the grant for `eve`, even if
+//! she has rewritten it since. The undo restores the grant for `tom` only if no later write has deleted that grant again, and
+//! only if the grant admits nobody new (`new_access`).
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, HashMap, HashSet};

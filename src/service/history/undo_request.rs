@@ -1,4 +1,4 @@
-//! What an undo is asked, and what it answers.
+//! The request and the response of an undo.
 
 use quorate_consistency::Zookie;
 use quorate_core::model::{Revision, SourceName, Tuple, TupleKey, WriteRecord};

@@ -1,7 +1,10 @@
 //! Read leases: when a node may answer a linearizable read from its own state, and when a write may be answered. Both sides
 //! as state machines without clock, disk and network, so that a model checker runs what the product runs.
 //!
-//! An index is *stable* when every process that may hold a lease has applied it. The promise: a read under a lease sees every
+//! Example: a node in a distant region holds a lease. Each write waits until that node has applied it, so the node can read
+//! locally.
+//!
+//! An index is *stable* when every process that may hold a lease has applied it. The guarantee: a read under a lease sees every
 //! index that was stable when it began. So nothing may be shown as done before it is stable, by a write or by a read.
 //!
 //! - A holder is registered in the log before it gets a lease, and stays registered until it has dropped the lease, or until a

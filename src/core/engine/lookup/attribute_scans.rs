@@ -1,6 +1,7 @@
-//! Where the walks go at a call: to the holders of certain values, by the index that all relationships have.
+//! Finds candidates for a caveat call, by scanning the index for objects with certain attribute values.
 //!
-//! What they find is a candidate and nothing more. A check decides, which also sees whether a second value stands there.
+//! Example: for `same_team(team, subject.team)` and a subject in the team `red`, the scan returns the objects whose `team` is
+//! `red`. A check then decides each candidate, and also notices if an object has a second value.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! The limits of one lookup, as a whole and for one batch. Exceeding them is an error, never a shorter list; so is work
-//! that nobody waits for.
+//! The limits of a lookup, in total and for one batch. A lookup that exceeds a limit or is cancelled fails, and never returns
+//! a shorter list.
 
 use std::time::Instant;
 

@@ -1,7 +1,8 @@
-//! The value of a part of a permission on *all* objects of a type, also on those that the cluster has never heard of.
+//! Evaluates a part of a permission for *all* objects of a type, including objects without any relationship.
 //!
-//! All objects without relationships have the same value, the *usual* one. A walk from the subject finds every object whose
-//! value can be another, and a check decides each. Unlike the walk of a list, it also follows what takes access away.
+//! Example: "not banned" holds for Tom on every document, except those that ban him. True is the *usual* value, and these
+//! documents are the *exceptions*. A walk from the subject finds every possible exception, and a check decides each. Unlike the
+//! walk of a lookup, this walk also follows exclusions.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -1,7 +1,10 @@
 //! Lookups: on which objects does a subject have a permission, and which subjects have one on an object?
 //!
-//! Both walk the tuples for candidates ([`resource_walk`] from the subject, [`subject_walk`] from the resource) and
-//! check those that the walk itself does not decide. A lookup returns its results in batches, so that the caller
+//! Example: with `view = viewer - banned`, a lookup for `user:tom` finds the documents that name Tom as a viewer. These are
+//! *candidates*; a check of each removes those that ban him.
+//!
+//! Both kinds of lookup walk the tuples for candidates ([`resource_walk`] from the subject, [`subject_walk`] from the resource)
+//! and check those that the walk itself does not decide. A lookup returns its results in batches, so that the caller
 //! decides when to continue; between batches it keeps nothing but what it has seen.
 
 mod attribute_scans;

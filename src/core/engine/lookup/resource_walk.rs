@@ -1,7 +1,7 @@
-//! The walk from a subject to the objects on which it may have the wanted member.
+//! The walk from a subject to the objects on which it may have the requested relation or permission.
 //!
-//! Breadth first, and in the order of plan and store only: over one view, with one `walked_at`, two walks find the same
-//! candidates in the same order, on every node. Cursors depend on that.
+//! The walk is breadth first and deterministic: with the same view and `walked_at`, every node finds the same candidates in the
+//! same order. Cursors depend on that.
 //!
 //! Where neither a relation nor an index leads to the objects for which a call holds, the candidates are all objects of the
 //! type that are the resource of a relationship. No other object of the type is known.

@@ -1,4 +1,4 @@
-//! Scans that continue where they stopped, a piece of rows at a time.
+//! Resumable scans, which read a bounded number of rows at a time.
 
 use std::ops::ControlFlow;
 

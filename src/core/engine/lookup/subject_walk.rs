@@ -1,4 +1,4 @@
-//! The walk from a member of an object to the subjects that may have it.
+//! The walk from a relation or permission of an object to the subjects that may have it.
 //!
 //! If wildcards can take part, the walk also follows the right sides of exclusions: the wildcard may not stand for a
 //! subject found there. If none can, it only follows what grants.
@@ -6,7 +6,8 @@
 //! A call counts as a wildcard: the walk finds the subjects for which it can have another result than for a subject that
 //! no tuple names, and those are the holders of the attributes that it reads.
 //!
-//! What it does not follow is the [`Residual`]: whoever has that too needs no check of the way on which the walk came.
+//! The [`Residual`] is the part of the permission that the walk has not followed. For `viewer & member`, a walk along `viewer`
+//! leaves only `member` to check.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
