@@ -18,8 +18,8 @@ const STACK_BYTES: usize = 4 << 20;
 /// For what still runs when the command is done.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// With these, the allocators of our code and of RocksDB keep little freed memory. By default, they keep enough during an import
-/// to get a small node killed.
+/// With these, the allocators of our code and of RocksDB keep little freed memory. By default, they keep enough during an
+/// import to get a small node killed.
 const FRUGAL_ALLOCATORS: [(&str, &str); 2] = [("MIMALLOC_PURGE_DELAY", "10"), ("MALLOC_ARENA_MAX", "2")];
 
 /// Allocators read their settings before `main`, so the program begins again, in the same process, with those that are missing.
@@ -36,7 +36,7 @@ fn restart_with_frugal_allocators() {
 }
 
 fn main() -> ExitCode {
-    if quorate::config::is_memory_scarce() {
+    if quorate_runtime::config::is_memory_scarce() {
         restart_with_frugal_allocators();
     }
     let invocation = match Invocation::parse(std::env::args_os()) {

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate::engine::Plan;
-use quorate::model::{ObjectRef, Qualifiers, RelationName, Revision, StoreId, SubjectRef, Tuple, TupleKey};
-use quorate::schema::spicedb;
-use quorate::store::{ReadView, RocksStore, StateBatch, StateStore, StoreOptions};
+use quorate_core::engine::Plan;
+use quorate_core::model::{ObjectRef, Qualifiers, RelationName, Revision, StoreId, SubjectRef, Tuple, TupleKey};
+use quorate_core::schema::spicedb;
+use quorate_storage::store::{ReadView, RocksStore, StateBatch, StateStore, StoreOptions};
 
 /// Documents with direct viewers, and viewers of each: together most of the data.
 pub(crate) const DOCUMENTS: u64 = 20_000;

@@ -3,11 +3,11 @@
 use std::hint::black_box;
 
 use criterion::{BenchmarkId, Criterion};
-use quorate::caveat::CaveatContext;
-use quorate::engine::{
+use quorate_core::caveat::CaveatContext;
+use quorate_core::engine::{
     BatchContext, Budget, CheckContext, LookupBudget, ResourceLookup, ResourceQuery, SubjectLookup, SubjectQuery, check,
 };
-use quorate::model::{Decision, ObjectRef, SubjectRef, TimestampMs, TypeName};
+use quorate_core::model::{Decision, ObjectRef, SubjectRef, TimestampMs, TypeName};
 
 use crate::baseline::Plain;
 use crate::data::{DEEPEST, DOCUMENTS, VIEWERS, WIDE, World, flat_user, object, relation, user, world};

@@ -3,8 +3,8 @@
 use std::hint::black_box;
 
 use criterion::{BenchmarkId, Criterion};
-use quorate::model::{Revision, StoreId};
-use quorate::store::{ScanOrder, decode_tuple_key, tuple_key};
+use quorate_core::model::{Revision, StoreId};
+use quorate_storage::store::{ScanOrder, decode_tuple_key, tuple_key};
 
 use crate::data::{object, tuple, user};
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use criterion::{BenchmarkId, Criterion, Throughput};
-use quorate::model::{Lineage, NodeId, NodeIdentity, Revision, StoreId, TimestampMs, TupleUpdate, UpdateKind};
-use quorate::raft::{Announcement, Connections, HistoryOptions, Propose, Replica, ReplicaOptions};
-use quorate::state_machine::{CommandBody, NodeAddress, Outcome, WriteSchema, WriteTuples};
-use quorate::store::StoreOptions;
+use quorate_core::model::{Lineage, NodeId, NodeIdentity, Revision, StoreId, TimestampMs, TupleUpdate, UpdateKind};
+use quorate_raft::{Announcement, Connections, HistoryOptions, Propose, Replica, ReplicaOptions};
+use quorate_state_machine::{CommandBody, NodeAddress, Outcome, WriteSchema, WriteTuples};
+use quorate_storage::store::StoreOptions;
 use tokio::runtime::Runtime;
 
 use crate::baseline::Synced;
@@ -64,7 +64,7 @@ async fn start(directory: &Path) -> (Arc<Replica>, Revision) {
             remove_expired_after: None,
         },
         store,
-        disk: quorate::raft::DiskOptions::default(),
+        disk: quorate_raft::DiskOptions::default(),
         graph_bytes: 0,
         announcement: Announcement::none(),
     };

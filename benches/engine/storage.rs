@@ -1,8 +1,8 @@
 //! Batches of tuples as the log is applied, beside batches of plain keys.
 
 use criterion::{BenchmarkId, Criterion, Throughput};
-use quorate::model::{Revision, Tuple};
-use quorate::store::{RocksStore, StoreOptions};
+use quorate_core::model::{Revision, Tuple};
+use quorate_storage::store::{RocksStore, StoreOptions};
 
 use crate::baseline::Plain;
 use crate::data::{object, put, tuple, user};

@@ -9,10 +9,10 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _};
-use quorate::config::{variable, without_empty_variables};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::interrupt::report_on_interrupt;
 use quorate_cli_common::output::{note, note_failure};
+use quorate_runtime::config::{variable, without_empty_variables};
 use tokio::runtime::Runtime;
 
 use super::args;

@@ -13,7 +13,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::termios::{LocalFlags, tcgetattr};
 use nix::unistd::Pid;
 use parking_lot::Mutex;
-use quorate::wire::quorate::v1::{OverviewRequest, OverviewResponse, Sample};
+use quorate_wire::quorate::v1::{OverviewRequest, OverviewResponse, Sample};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use vt100::{Color, Parser};

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use quorate::consistency::Zookie;
+use quorate_consistency::Zookie;
 use serde_json::Value;
 use tempfile::TempDir;
 

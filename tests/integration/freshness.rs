@@ -1,13 +1,13 @@
 //! Every read, with every way to ask for freshness, at a node and at its edge. No part of a request may be dropped: not in a
-//! restored cluster that has lost a revocation, not in a cluster that refuses zookies of others, and not on a node that is cut off
-//! from the quorum.
+//! restored cluster that has lost a revocation, not in a cluster that refuses zookies of others, and not on a node that is cut
+//! off from the quorum.
 
 use std::fs;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate::consistency::Zookie;
-use quorate::model::{Lineage, Revision};
+use quorate_consistency::Zookie;
+use quorate_core::model::{Lineage, Revision};
 use serde_json::{Value, json};
 use tonic::{Code, Request, Status};
 

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate::wire::quorate::v1::history_service_client::HistoryServiceClient;
+use quorate_wire::quorate::v1::history_service_client::HistoryServiceClient;
 use serde_json::{Value, json};
 use tonic::Request;
 use tonic::transport::Channel;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
-use quorate::clock::monotonic;
-use quorate::consistency::Zookie;
-use quorate::model::{Decision, Error, ErrorCode, Language, SchemaVersionId, StoreId, StoreRecord};
-use quorate::service::{Call, Consistency, DeleteTuples, Explain, StalenessBound};
+use quorate_consistency::Zookie;
+use quorate_core::model::{Decision, Error, ErrorCode, Language, SchemaVersionId, StoreId, StoreRecord};
+use quorate_runtime::clock::monotonic;
+use quorate_service::{Call, Consistency, DeleteTuples, Explain, StalenessBound};
 use rand::RngExt;
 use tokio::time::timeout;
 

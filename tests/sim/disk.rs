@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate::raft::{Completion, EntryVisitor, LogChange, LogDevice, LogSpace};
+use quorate_raft::{Completion, EntryVisitor, LogChange, LogDevice, LogSpace};
 use rand::RngExt;
 
 use crate::net::Net;

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use quorate::consistency::Zookie;
-use quorate::enforcement::EnforcementPoint;
-use quorate::model::{PointName, Revision};
-use quorate::service::{Follow, NewPoint, PointEvent, PointLimits, PointMessage, PointPosition, StalenessBound};
+use quorate_consistency::Zookie;
+use quorate_core::enforcement::EnforcementPoint;
+use quorate_core::model::{PointName, Revision};
+use quorate_service::{Follow, NewPoint, PointEvent, PointLimits, PointMessage, PointPosition, StalenessBound};
 use rand::RngExt;
 use tokio::sync::mpsc;
 use tokio::time::timeout;

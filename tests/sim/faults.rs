@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate::raft::Role;
+use quorate_raft::Role;
 use rand::RngExt;
 
 use crate::local_reads::REGIONS;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use quorate::model::ErrorCode;
+use quorate_core::model::ErrorCode;
 
 use crate::invariants::clock_jumps::JUMP_MS;
 use crate::model::Change;

@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate::clock::monotonic;
-use quorate::model::LocalityName;
-use quorate::raft::Role;
-use quorate::state_machine::SupportedLevels;
+use quorate_core::model::LocalityName;
+use quorate_raft::Role;
+use quorate_runtime::clock::monotonic;
+use quorate_state_machine::SupportedLevels;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};

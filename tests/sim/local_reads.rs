@@ -6,9 +6,9 @@
 //! are given anew, and it goes on like any other run, with some more kinds of faults.
 
 use futures::FutureExt;
-use quorate::raft::simulation::LoggedEntry;
-use quorate::state_machine::{ChangeReadLeases, CommandBody};
-use quorate::telemetry::METRICS;
+use quorate_raft::simulation::LoggedEntry;
+use quorate_runtime::telemetry::METRICS;
+use quorate_state_machine::{ChangeReadLeases, CommandBody};
 use rand::RngExt;
 
 use crate::client::Clients;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use futures::{StreamExt as _, stream};
-use quorate::raft::PeerServer;
-use quorate::raft::simulation::MessageStream;
-use quorate::wire::quorate::peer::{StreamReply, StreamRequest};
+use quorate_raft::PeerServer;
+use quorate_raft::simulation::MessageStream;
+use quorate_wire::quorate::peer::{StreamReply, StreamRequest};
 use rand::RngExt as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;

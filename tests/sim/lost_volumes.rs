@@ -1,7 +1,7 @@
 //! Nodes with `cluster.peers` lose their volumes while clients work, and no operator helps. They still have `cluster.form`, as
 //! if somebody had forgotten to take it away.
 
-use quorate::raft::ReplicaStatus;
+use quorate_raft::ReplicaStatus;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::model::{
+use quorate_core::model::{
     NodeId, Precondition, PreconditionKind, Qualifiers, Revision, StoreRecord, SubjectRelationFilter, TimestampMs,
     Tuple, TupleFilter, TupleKey, TupleUpdate, UpdateKind,
 };
-use quorate::raft::simulation::LoggedEntry;
-use quorate::state_machine::{
+use quorate_raft::simulation::LoggedEntry;
+use quorate_state_machine::{
     ChangeReleases, CommandBody, DeleteStep, DeleteTuples, FeatureLevel, FilterMatches, OpenfgaChange, PrescanResult,
     PrescannedChange, TupleChange, WriteSchema, WriteTuples,
 };

@@ -10,11 +10,11 @@ use std::sync::atomic::Ordering;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate::model::Error;
-use quorate::raft::simulation::MessageStream;
-use quorate::raft::{CallError, OrderedStream, Rpc, Transport};
-use quorate::service::{PointEvent, Services, WatchEvent};
-use quorate::wire::quorate::peer::{Envelope, Reply, SnapshotPart};
+use quorate_core::model::Error;
+use quorate_raft::simulation::MessageStream;
+use quorate_raft::{CallError, OrderedStream, Rpc, Transport};
+use quorate_service::{PointEvent, Services, WatchEvent};
+use quorate_wire::quorate::peer::{Envelope, Reply, SnapshotPart};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::{mpsc, oneshot};
@@ -31,7 +31,7 @@ use crate::trace::Trace;
 /// The clients' host; the nodes are 1 and up.
 pub const CLIENTS: usize = 0;
 
-/// Time until a dead connection is noticed, with the settings of `quorate::raft`.
+/// Time until a dead connection is noticed, with the settings of `quorate_raft`.
 const KEEPALIVE_MS: u64 = 4_000;
 
 /// A client's request to a node.

@@ -10,19 +10,19 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate::clock::{WallClock, monotonic};
-use quorate::consistency::{ReplicaChanges, ReplicaViews, StalenessOptions};
-use quorate::model::{Lineage, Locality, LocalityName, NodeId, NodeIdentity, TimestampMs};
-use quorate::raft::simulation::{ReplicaDependencies, asks_for_vote, delegates_snapshot};
-use quorate::raft::{
+use quorate_consistency::{ReplicaChanges, ReplicaViews, StalenessOptions};
+use quorate_core::model::{Lineage, Locality, LocalityName, NodeId, NodeIdentity, TimestampMs};
+use quorate_raft::simulation::{ReplicaDependencies, asks_for_vote, delegates_snapshot};
+use quorate_raft::{
     Announcement, CallError, Enrollment, HistoryOptions, MemberChange, Opening, PeerServer, Propose, Replica,
     ReplicaOptions, ReplicaStatus, Rpc, request_admission,
 };
-use quorate::service::{ServiceLimits, Services};
-use quorate::state_machine::{NodeAddress, SupportedLevels};
-use quorate::store::{MemoryStore, StoreOptions};
-use quorate::wire::quorate::peer::Reply;
-use quorate::wire::quorate::peer::peer_service_server::PeerService;
+use quorate_runtime::clock::{WallClock, monotonic};
+use quorate_service::{ServiceLimits, Services};
+use quorate_state_machine::{NodeAddress, SupportedLevels};
+use quorate_storage::store::{MemoryStore, StoreOptions};
+use quorate_wire::quorate::peer::Reply;
+use quorate_wire::quorate::peer::peer_service_server::PeerService;
 use rand::RngExt;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
@@ -559,7 +559,7 @@ impl Boot {
                 remove_expired_after: Some(GRACE),
             },
             store: StoreOptions::default(),
-            disk: quorate::raft::DiskOptions::default(),
+            disk: quorate_raft::DiskOptions::default(),
             // Every other node has the graph in memory, so that nodes with and without it must agree.
             graph_bytes: if self.id % 2 == 1 { 64 << 20 } else { 0 },
             announcement: announcement(self.region),

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate::model::Lineage;
-use quorate::raft::simulation::LoggedEntry;
-use quorate::raft::{ReplicaStatus, Role};
+use quorate_core::model::Lineage;
+use quorate_raft::simulation::LoggedEntry;
+use quorate_raft::{ReplicaStatus, Role};
 
 use crate::disk::Disk;
 use crate::history::WallClocks;

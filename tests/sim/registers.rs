@@ -1,21 +1,21 @@
 //! Registers, for runs with local reads: each is one user, who is let in once and shut out once, while many linearizable reads
 //! ask about that. Each read is followed at once by one at a holder of a lease, and so is each acknowledgement.
 //!
-//! The means differ, so that every kind of entry must be noticed by a check that would answer early, and every kind of read must
-//! wait. `invariants/linearizable_registers.rs` judges them without the log.
+//! The means differ, so that every kind of entry must be noticed by a check that would answer early, and every kind of read
+//! must wait. `invariants/linearizable_registers.rs` judges them without the log.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
-use quorate::caveat::CaveatContext;
-use quorate::consistency::Zookie;
-use quorate::model::{
+use quorate_consistency::Zookie;
+use quorate_core::caveat::CaveatContext;
+use quorate_core::model::{
     Decision, Error, ErrorCode, Floor, Language, ObjectRef, Precondition, PreconditionKind, RelationName, Revision,
     SubjectRef, SuspensionTerms, Tuple, TupleKey, TupleUpdate, TypeName, UpdateKind,
 };
-use quorate::service::{
+use quorate_service::{
     Call, CheckItem, Consistency, DeleteTuples, Explain, ReadTuples, Services, StalenessBound, Undo, WriteTuples,
 };
 use rand::RngExt;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::join;
 use parking_lot::Mutex;
-use quorate::model::{Language, SchemaVersionId};
-use quorate::service::{Call, StalenessBound};
+use quorate_core::model::{Language, SchemaVersionId};
+use quorate_service::{Call, StalenessBound};
 use rand::RngExt;
 
 use crate::client::{Answer, Clients, call};

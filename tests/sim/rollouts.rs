@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use quorate::model::{RolloutBy, RolloutShare, SchemaVersionId};
-use quorate::service::StalenessBound;
+use quorate_core::model::{RolloutBy, RolloutShare, SchemaVersionId};
+use quorate_service::StalenessBound;
 use rand::RngExt;
 
 use crate::client::{Answer, Clients, call};

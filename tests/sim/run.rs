@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate::consistency::Zookie;
-use quorate::model::{ErrorCode, Language};
-use quorate::raft::{Replica, ReplicaStatus, Role};
+use quorate_consistency::Zookie;
+use quorate_core::model::{ErrorCode, Language};
+use quorate_raft::{Replica, ReplicaStatus, Role};
 use rand::RngExt;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;

@@ -1,7 +1,7 @@
 //! The oracle's part about versions of the schema: which are kept, and which answers whom during a rollout.
 
-use quorate::model::{Revision, RolloutBy, SchemaVersionId, TimestampMs, TupleFilter};
-use quorate::state_machine::{ChangeReleases, ReleaseChange};
+use quorate_core::model::{Revision, RolloutBy, SchemaVersionId, TimestampMs, TupleFilter};
+use quorate_state_machine::{ChangeReleases, ReleaseChange};
 
 use crate::model::latest;
 use crate::workload::{Query, WITHOUT_BANNED};

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::join;
-use quorate::clock::monotonic;
-use quorate::model::Revision;
-use quorate::raft::{Propose, Replica};
-use quorate::state_machine::CommandBody;
+use quorate_core::model::Revision;
+use quorate_raft::{Propose, Replica};
+use quorate_runtime::clock::monotonic;
+use quorate_state_machine::CommandBody;
 
 use crate::client::{Answer, Clients};
 use crate::net::Request;

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
-use quorate::model::{
+use quorate_core::model::{
     Error, ErrorCode, Language, RelationName, RowName, RowVersion, SourceName, Tuple, TupleKey, TypeName, TypeRelation,
 };
-use quorate::service::{
+use quorate_service::{
     Call, Consistency, Ingest, IngestResult, OpenRequest, OpenResult, Phase, ReadTuples, RowChange, RowUpdate,
     Services, SourceLeaseToken, StalenessBound, SweepAnswer, SweepRequest,
 };

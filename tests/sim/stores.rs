@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
-use quorate::model::{ErrorCode, Language, StoreId, StoreName, StoreRecord, StoreRef};
-use quorate::service::StalenessBound;
+use quorate_core::model::{ErrorCode, Language, StoreId, StoreName, StoreRecord, StoreRef};
+use quorate_service::StalenessBound;
 use rand::RngExt;
 
 use crate::client::{Answer, Clients, call};

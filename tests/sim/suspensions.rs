@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::FutureExt;
-use quorate::clock::monotonic;
-use quorate::model::{ObjectRef, SourceName, SuspensionScope, SuspensionTerms, TimestampMs};
-use quorate::service::{Call, StalenessBound};
-use quorate::state_machine::{ChangeSuspensions, SuspensionChange};
+use quorate_core::model::{ObjectRef, SourceName, SuspensionScope, SuspensionTerms, TimestampMs};
+use quorate_runtime::clock::monotonic;
+use quorate_service::{Call, StalenessBound};
+use quorate_state_machine::{ChangeSuspensions, SuspensionChange};
 use rand::RngExt;
 
 use crate::client::{Answer, Clients, call};

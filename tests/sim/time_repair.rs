@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::clock::monotonic;
-use quorate::model::ErrorCode;
-use quorate::raft::Replica;
-use quorate::state_machine::{CommandBody, FeatureLevel};
+use quorate_core::model::ErrorCode;
+use quorate_raft::Replica;
+use quorate_runtime::clock::monotonic;
+use quorate_state_machine::{CommandBody, FeatureLevel};
 use rand::RngExt;
 
 use crate::client::Clients;

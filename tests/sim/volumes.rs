@@ -6,8 +6,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::clock::monotonic;
-use quorate::raft::{Fence, MemberChange, ReplicaStatus, Role};
+use quorate_raft::{Fence, MemberChange, ReplicaStatus, Role};
+use quorate_runtime::clock::monotonic;
 use rand::RngExt;
 
 use crate::invariants::{fences, one_process};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use quorate::consistency::Zookie;
-use quorate::service::{StalenessBound, Watch, WatchEvent, WatchKinds, WatchStart};
+use quorate_consistency::Zookie;
+use quorate_service::{StalenessBound, Watch, WatchEvent, WatchKinds, WatchStart};
 use tokio::time::timeout;
 
 use crate::client::{Answer, Clients, call};

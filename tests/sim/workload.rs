@@ -1,12 +1,12 @@
 //! The requests of the clients: schemas that replace each other, changes with and without a key, and queries.
 
-use quorate::caveat::CaveatContext;
-use quorate::model::{
+use quorate_core::caveat::CaveatContext;
+use quorate_core::model::{
     CaveatUse, IdempotencyKey, Language, ObjectId, ObjectRef, Precondition, PreconditionKind, Qualifiers, RelationName,
     SchemaVersionId, SubjectFilter, SubjectRef, SubjectRelationFilter, TimestampMs, Tuple, TupleFilter, TupleKey,
     TupleUpdate, TypeName, UpdateKind,
 };
-use quorate::service::{CheckItem, DeleteTuples, WriteSchema, WriteTuples};
+use quorate_service::{CheckItem, DeleteTuples, WriteSchema, WriteTuples};
 use rand::RngExt;
 use rand::rngs::StdRng;
 

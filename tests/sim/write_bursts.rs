@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use quorate::clock::monotonic;
-use quorate::model::Revision;
-use quorate::raft::{Propose, Replica};
-use quorate::state_machine::CommandBody;
+use quorate_core::model::Revision;
+use quorate_raft::{Propose, Replica};
+use quorate_runtime::clock::monotonic;
+use quorate_state_machine::CommandBody;
 use tokio::time::sleep;
 
 use crate::client::{Answer, Clients};

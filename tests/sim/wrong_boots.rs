@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use quorate::model::{ErrorCode, ObjectRef, SuspensionTerms, TimestampMs};
-use quorate::service::StalenessBound;
-use quorate::state_machine::FeatureLevel;
-use quorate::telemetry::WarningKind;
+use quorate_core::model::{ErrorCode, ObjectRef, SuspensionTerms, TimestampMs};
+use quorate_runtime::telemetry::WarningKind;
+use quorate_service::StalenessBound;
+use quorate_state_machine::FeatureLevel;
 use rand::RngExt;
 
 use crate::client::{Answer, Clients, call};

@@ -3,12 +3,12 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate::model::Lineage;
 use quorate::node::Recovery;
-use quorate::raft::SurvivalReport;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::file_permissions;
 use quorate_cli_common::output::{note, print_line};
+use quorate_core::model::Lineage;
+use quorate_raft::SurvivalReport;
 use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\

@@ -2,16 +2,16 @@
 
 use std::path::PathBuf;
 
-use quorate::config::{ConfigError, LogFormat, NodeOverrides};
 use quorate::node;
 use quorate::node::Shutdown;
-use quorate::raft::DiskFault;
-use quorate::telemetry;
-use quorate::telemetry::finish_log;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::file_permissions;
 use quorate_cli_common::output::print_line;
 use quorate_cli_common::shutdown::{end_after_grace, stop_on_signals, stop_without_parent};
+use quorate_raft::DiskFault;
+use quorate_runtime::config::{ConfigError, LogFormat, NodeOverrides};
+use quorate_runtime::telemetry;
+use quorate_runtime::telemetry::finish_log;
 
 const EXAMPLES: &str = "\
 Examples:

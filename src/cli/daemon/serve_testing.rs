@@ -4,14 +4,14 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use quorate::config::{OpenfgaOverrides, parse_origin, variable};
 use quorate::node::TestServer;
-use quorate::telemetry::{LineFormat, start_logging};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::note;
 use quorate_cli_common::text_file::{self, Disk};
 use quorate_core::model::StoreName;
 use quorate_io::wall_clock;
+use quorate_runtime::config::{OpenfgaOverrides, parse_origin, variable};
+use quorate_runtime::telemetry::{LineFormat, start_logging};
 use quorate_validation::{Environment, FILE_BYTES, StoreData, StoreFile, ValidationProblem, store_data};
 use tokio_util::sync::CancellationToken;
 

@@ -26,7 +26,7 @@ const NESTED_ENUMS: i32 = 4;
 const MEMBERS: i32 = 2;
 
 pub(super) fn page() -> String {
-    let mut files = FileDescriptorSet::decode(quorate::wire::FILE_DESCRIPTOR_SET).expect("the build wrote them").file;
+    let mut files = FileDescriptorSet::decode(quorate_wire::FILE_DESCRIPTOR_SET).expect("the build wrote them").file;
     files.retain(|file| file.package() == "quorate.v1");
     files.sort_by(|a, b| a.name.cmp(&b.name));
     let summary = |file: &FileDescriptorProto| {

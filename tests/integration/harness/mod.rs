@@ -42,9 +42,9 @@ pub(crate) use wait::{eventually, logged, say, within};
 
 /// The generated messages and clients, by the names of their protocols.
 pub(crate) mod wire {
-    pub(crate) use quorate::wire::authzed::v1 as authzed;
-    pub(crate) use quorate::wire::openfga::v1 as openfga;
-    pub(crate) use quorate::wire::quorate::v1 as cluster;
+    pub(crate) use quorate_wire::authzed::v1 as authzed;
+    pub(crate) use quorate_wire::openfga::v1 as openfga;
+    pub(crate) use quorate_wire::quorate::v1 as cluster;
 }
 
 /// The schema that most tests use.

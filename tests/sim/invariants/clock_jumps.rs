@@ -1,8 +1,8 @@
 //! A jump leaves nothing behind: when all clocks jump years ahead and return, no entry of the log has such a time, and no
 //! suspension ends by it.
 
-use quorate::raft::simulation::LoggedEntry;
-use quorate::state_machine::{CommandBody, SuspensionChange};
+use quorate_raft::simulation::LoggedEntry;
+use quorate_state_machine::{CommandBody, SuspensionChange};
 
 use crate::history::EPOCH;
 

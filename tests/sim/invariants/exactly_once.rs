@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::model::ErrorCode;
+use quorate_core::model::ErrorCode;
 
 use crate::history::{Acknowledged, Op, OperationResult};
 use crate::model::{Effect, Model};

@@ -1,6 +1,6 @@
 //! A node that lost acknowledged entries is fenced, and stays so; a crash, a power cut or a partition fences nobody.
 
-use quorate::raft::{Fence, ReplicaStatus, Role};
+use quorate_raft::{Fence, ReplicaStatus, Role};
 
 use crate::net::Net;
 

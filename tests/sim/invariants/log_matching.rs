@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::raft::simulation::LoggedEntry;
+use quorate_raft::simulation::LoggedEntry;
 
 #[derive(Default)]
 pub struct LogMatching {

@@ -1,6 +1,6 @@
 //! A member is one process: a copy of its volume that runs elsewhere knows that it is a copy, and never takes its place.
 
-use quorate::raft::Fence;
+use quorate_raft::Fence;
 
 use crate::net::Net;
 

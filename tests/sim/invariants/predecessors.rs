@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::model::ErrorCode;
+use quorate_core::model::ErrorCode;
 
 use crate::history::{Op, OperationResult};
 use crate::model::Model;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::raft::{ReplicaStatus, Role};
+use quorate_raft::{ReplicaStatus, Role};
 
 use crate::node::Node;
 

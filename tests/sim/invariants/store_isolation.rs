@@ -3,7 +3,7 @@
 //! The right answers of a store follow from its own entries alone. An answer that these do not explain, and that
 //! another store would have given, comes from there.
 
-use quorate::model::StoreRecord;
+use quorate_core::model::StoreRecord;
 
 use crate::history::{Op, OperationResult};
 use crate::model::Model;

@@ -5,15 +5,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures::future::LocalBoxFuture;
-use quorate::model::Lineage;
 use quorate::node::BackupServer;
-use quorate::raft::{BackupState, Replay};
 use quorate_backup::{BackupError, ErrorKind, Location, Plan, Planner, Target, TemporaryDirectory};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::{note, progress};
 use quorate_cli_common::past::{BackupChoice, ServedBackup};
 use quorate_convert::Zookie;
+use quorate_core::model::Lineage;
 use quorate_core::model::{StoreRef, TimestampMs};
+use quorate_raft::{BackupState, Replay};
 
 use super::state::{expected, plain, point_of, taken, time_text, unopened};
 use super::{Moment, Replayed, Source, failure};

@@ -5,8 +5,6 @@ use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
 use quorate::node::{Restoration, RestorationError};
-use quorate::raft::{BackupInfo, Replay, RestoreError, RestorePoint};
-use quorate::store::verify_table;
 use quorate_backup::{
     Access, BackupError, ErrorKind, Listing, Location, Manifest, Plan, Position, PrivateKeys, RestoredState,
     StoredFile, Target,
@@ -16,6 +14,8 @@ use quorate_cli_common::output::{note, progress};
 use quorate_cli_common::past::parse_past_time;
 use quorate_convert::Zookie;
 use quorate_core::model::{Lineage, Revision, StoreId, TimestampMs};
+use quorate_raft::{BackupInfo, Replay, RestoreError, RestorePoint};
+use quorate_storage::store::verify_table;
 
 use super::failure;
 
@@ -73,8 +73,8 @@ pub(super) fn expected(Manifest { state, .. }: &Manifest) -> BackupInfo {
     BackupInfo { lineage, revision, term: state.term, chain: state.state_hash.0 }
 }
 
-/// Checks the blocks of `file` at `path`, if it is a table: its hash may have been taken when it was damaged already. Works in a
-/// new directory inside `temporary`.
+/// Checks the blocks of `file` at `path`, if it is a table: its hash may have been taken when it was damaged already. Works in
+/// a new directory inside `temporary`.
 pub(super) fn check_blocks(path: &Path, file: &StoredFile, temporary: &Path) -> Result<(), Failure> {
     if !file.name.ends_with(".sst") {
         return Ok(());

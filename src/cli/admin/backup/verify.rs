@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use quorate::raft::inspect_backup;
-use quorate::store::Inspection;
 use quorate_backup::{Digest, Entry, Location, Manifest, Plan, Planner, Target};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, counted, note, print_answer, progress};
+use quorate_raft::inspect_backup;
+use quorate_storage::store::Inspection;
 use serde_json::json;
 
 use super::state::{check_blocks, expected, time_text};

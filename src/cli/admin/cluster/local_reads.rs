@@ -1,11 +1,11 @@
 //! `quorate cluster local-reads`: shows or sets the regions whose nodes hold read leases, and says what that costs.
 
-use quorate::state_machine::FeatureLevel;
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{Output, note, print_answer};
 use quorate_core::model::LocalityName;
+use quorate_state_machine::FeatureLevel;
 use quorate_wire::quorate::v1::SetLocalReadsRequest;
 use quorate_wire::quorate::v1::status_response::State;
 use serde_json::json;

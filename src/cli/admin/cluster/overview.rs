@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::api::{divergence, warnings_of};
+use quorate_api::{divergence, warnings_of};
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::{Output, table};
 use quorate_wire::quorate::v1::status_response::State;

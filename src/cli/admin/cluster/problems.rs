@@ -3,7 +3,7 @@
 //! The asked node computes the list. The command adds what the answers that it got itself show, by the same rules: a node
 //! of an earlier version has no list, and no node knows whether clients reach the others.
 
-use quorate::api::{Observer, ProblemKind, find_problems};
+use quorate_api::{Observer, ProblemKind, find_problems};
 use quorate_wire::quorate::v1::Problem;
 
 use super::overview::ClusterOverview;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::{join_all, join3};
-use quorate::api::{ProblemKind, mixed_clusters};
+use quorate_api::{ProblemKind, mixed_clusters};
 use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::duration::parse_timeout;
 use quorate_cli_common::failure::{Exit, Failure};

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use hyper_util::rt::TokioIo;
-use quorate::config::{ConfigError, NodeConfig, NodeOverrides, variable};
-use quorate::security::TlsFiles;
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_core::text_encoding;
+use quorate_runtime::config::{ConfigError, NodeConfig, NodeOverrides, variable};
+use quorate_runtime::security::TlsFiles;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject as _;

@@ -11,10 +11,10 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use list::ListArgs;
 use only::OnlyArgs;
-use quorate::security::{IssuerEntry, KeyEntry, Scope};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{note, print_line};
 use quorate_core::model::{SourceName, StoreRef, TypeName};
+use quorate_runtime::security::{IssuerEntry, KeyEntry, Scope};
 use quorate_validation::text_format::relationship_syntax::parse_type;
 use serde_json::{Value, json};
 

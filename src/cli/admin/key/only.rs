@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use clap::ValueEnum as _;
-use quorate::api::{ServedCall, served_calls};
-use quorate::security::{KeyEntry, Scope, ScopeLimits};
+use quorate_api::{ServedCall, served_calls};
 use quorate_cli_common::failure::Failure;
 use quorate_core::model::{KeyBinding, StoreRef, TypeName};
+use quorate_runtime::security::{KeyEntry, Scope, ScopeLimits};
 use quorate_validation::text_format::relationship_syntax::parse_type;
 
 #[derive(Debug, clap::Args)]

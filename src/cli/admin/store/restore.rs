@@ -5,7 +5,6 @@
 
 use std::path::PathBuf;
 
-use quorate::service::StoreRecords;
 use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::interrupt::Interrupt;
@@ -13,6 +12,7 @@ use quorate_cli_common::output::{counted, note, print_answer, progress};
 use quorate_cli_migrate::{StoreWriter, copy_restrictions};
 use quorate_core::model::{Error, ErrorCode, StoreName, StoreRef};
 use quorate_core::mutant::Mutant;
+use quorate_service::StoreRecords;
 use quorate_wire::openfga::v1::ListStoresRequest;
 use quorate_wire::quorate::v1::{
     CompleteStoreRequest, CreateStoreRequest, DeleteStoreRequest, DeletedStoreCopy, GetStoreRequest,

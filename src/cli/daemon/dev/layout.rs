@@ -9,9 +9,9 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use quorate::security::{KeyEntry, Scope};
 use quorate_cli_common::failure::Failure;
 use quorate_io::atomic_file::{self, Access, Durability};
+use quorate_runtime::security::{KeyEntry, Scope};
 use serde::{Deserialize, Serialize};
 
 const RECORD: &str = "dev.json";

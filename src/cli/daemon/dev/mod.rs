@@ -13,9 +13,9 @@ use std::process::ExitStatus;
 
 use layout::{Directory, OptionalServices};
 use process::{NodeExit, NodeProcess};
-use quorate::config::{OpenfgaOverrides, parse_key};
 use quorate_cli_common::failure::{Exit, Failure};
 use quorate_cli_common::output::{counted, note, print_line};
+use quorate_runtime::config::{OpenfgaOverrides, parse_key};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 

@@ -4,9 +4,6 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate::config::{AuditFile, AuditOverrides, AuditSection, ConfigError};
-use quorate::telemetry;
-use quorate::telemetry::finish_log;
 use quorate_audit::AuditLog;
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::duration::parse_timeout;
@@ -18,6 +15,9 @@ use quorate_edge::{Certificate, ClusterEndpoints, Edge, EdgeListener, EdgeServic
 use quorate_gate::authzen::PublicAddress;
 use quorate_gate::forward_auth::Origin;
 use quorate_gate::{ReloadableRules, Trust};
+use quorate_runtime::config::{AuditFile, AuditOverrides, AuditSection, ConfigError};
+use quorate_runtime::telemetry;
+use quorate_runtime::telemetry::finish_log;
 use serde::Deserialize;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;

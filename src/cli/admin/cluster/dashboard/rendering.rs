@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::api::ProblemKind;
+use quorate_api::ProblemKind;
 use quorate_wire::quorate::v1::status_response::State;
 use quorate_wire::quorate::v1::{Member, StatusResponse};
 
