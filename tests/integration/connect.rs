@@ -9,10 +9,12 @@ mod debezium;
 mod errors;
 mod json_lines;
 mod kafka;
+mod outputs;
 mod recovery;
 mod revocation_watch;
 mod scim;
 mod silence;
+mod sources;
 
 use std::io::Write as _;
 use std::path::Path;

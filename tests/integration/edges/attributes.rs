@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use super::enforce;
 use super::process::Edge;
-use crate::attributes::SCHEMA;
 use crate::harness::wire::authzed::LookupSubjectsRequest;
 use crate::harness::{Cluster, KEY, SETTLE_LIMIT, check_item, fully, run, touch};
+use crate::schemas::attributes::SCHEMA;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_edge_follows_the_values_of_subjects_and_objects() {

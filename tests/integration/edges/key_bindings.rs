@@ -7,7 +7,7 @@ use super::process::Edge;
 use crate::harness::http;
 use crate::harness::wire::authzed::{CheckBulkPermissionsRequest, LookupResourcesRequest, LookupSubjectsRequest};
 use crate::harness::{Client, Cluster, KEY, SETTLE_LIMIT, check_item, eventually, exchange, run, touch};
-use crate::key_bindings::{authzen_requests, create};
+use crate::security::key_bindings::{authzen_requests, create};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_edge_holds_its_clients_and_followers_to_their_types() {

@@ -9,7 +9,7 @@ use tonic::Code;
 use super::process::Edge;
 use crate::harness::wire::authzed::LookupResourcesRequest;
 use crate::harness::{Client, Cluster, KEY, Provider, SETTLE_LIMIT, check_item, eventually, touch};
-use crate::tokens::write_key_file;
+use crate::security::tokens::write_key_file;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_and_users_are_known_by_tokens_also_after_a_new_key() {

@@ -8,21 +8,21 @@ static MACHINE: Semaphore = Semaphore::const_new(SHARES as usize);
 
 /// The modules whose tests are about load or timing, and so have the machine to themselves.
 const ALONE: [&str; 15] = [
-    "bench",
-    "connections",
+    "cluster::leader_failover",
+    "cluster::members",
+    "consistency::local_reads",
+    "consistency::staleness",
     "cost",
     "edges::silent_nodes",
-    "flow_control",
-    "group_commit",
-    "idle_watchers",
-    "isolation",
-    "leader_failover",
-    "local_reads",
-    "members",
-    "overload",
-    "quotas",
-    "slow_disks",
-    "staleness",
+    "load::bench",
+    "load::connections",
+    "load::flow_control",
+    "load::idle_watchers",
+    "load::isolation",
+    "load::overload",
+    "load::quotas",
+    "storage::group_commit",
+    "storage::slow_disks",
 ];
 
 /// A share of the machine, until it is dropped.

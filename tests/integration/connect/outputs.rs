@@ -660,7 +660,7 @@ async fn an_exclusion_keeps_sets_and_the_documented_query_finds_the_newest() {
 
     sql("CREATE TABLE documents AS SELECT n AS id, n AS created_at FROM generate_series(-1000, 300) n");
     let mut examples =
-        include_str!("../../docs/integrate/outputs.md").split("```").filter_map(|it| it.strip_prefix("sql"));
+        include_str!("../../../docs/integrate/outputs.md").split("```").filter_map(|it| it.strip_prefix("sql"));
     sql(examples.find(|example| example.contains("CREATE INDEX")).expect("the page has indexes"));
     let query = examples.next().expect("the query follows");
     let newest = |user: &str| -> Vec<i32> {

@@ -9,7 +9,7 @@ use tonic::Code;
 use crate::edges::process::Edge;
 use crate::harness::wire::authzed::WatchRequest;
 use crate::harness::{Client, Cluster, Fault, KEY, Provider, SETTLE_LIMIT, Settings, eventually, fully, touch, within};
-use crate::tokens::write_key_file;
+use crate::security::tokens::write_key_file;
 
 const CHECK: &str = "document:plan#view@user:tom";
 

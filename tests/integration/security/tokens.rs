@@ -13,7 +13,7 @@ use crate::harness::wire::authzed::{ImportBulkRelationshipsRequest, WatchRequest
 use crate::harness::{
     Client, Cluster, Provider, SETTLE_LIMIT, Settings, eventually, fully, run, run_at, touch, within,
 };
-use crate::key_bindings::authzen_requests;
+use crate::security::key_bindings::authzen_requests;
 
 const CHECK: &str = "document:plan#view@user:tom";
 const HOUR: u64 = 3600;

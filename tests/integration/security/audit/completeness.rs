@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{LIMIT, TUPLE, last, lines};
 use crate::harness::http;
 use crate::harness::{Authority, Cluster, Fault, KEY, Provider, Ran, Settings, eventually, run, run_at, touch};
-use crate::tokens::write_key_file;
+use crate::security::tokens::write_key_file;
 
 /// A cluster of one node whose log samples no read.
 async fn cluster(path: &Path, more: &[&str]) -> Cluster {

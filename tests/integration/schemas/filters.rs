@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::harness::http;
 use crate::harness::{Cluster, KEY, Settings, run_at, touch};
-use crate::key_bindings::create;
+use crate::security::key_bindings::create;
 
 const PATH: &str = "/quorate/v1/permissions/filter";
 const SCHEMA: &str = "definition user {}

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use crate::harness::{Cluster, KEY, Ran, binary, delete, eventually, filter, fully, run_command, touch};
 
-const SCHEMA: &str = include_str!("../../src/cli/bench/schema.zed");
+const SCHEMA: &str = include_str!("../../../src/cli/bench/schema.zed");
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// Runs a workload on all nodes, with a thousand relationships.

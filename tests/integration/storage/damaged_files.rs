@@ -6,7 +6,7 @@ use crate::harness::{Cluster, copy_directory, put_back};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_damaged_file_leads_to_the_runbook() {
-    assert!(include_str!("../../docs/runbook.md").contains("\n## A disk is corrupt\n"));
+    assert!(include_str!("../../../docs/runbook.md").contains("\n## A disk is corrupt\n"));
     let mut cluster = Cluster::form(1).await;
     cluster.client(0).snapshot().await.expect("it has a state");
     let node = &mut cluster.nodes[0];

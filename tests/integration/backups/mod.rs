@@ -1,0 +1,4 @@
+//! Backups, continuous backups and restores.
+
+mod backup;
+mod continuous_backup;

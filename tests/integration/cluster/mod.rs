@@ -1,0 +1,15 @@
+//! Members, elections, snapshots, clocks and upgrades.
+
+mod address_changes;
+mod clock_jumps;
+mod copies_in_a_minority;
+mod fencing;
+mod forwarding;
+mod identity;
+mod leader_failover;
+mod listed_peers;
+mod members;
+mod recover;
+mod regions;
+mod snapshot;
+mod upgrade;

@@ -1,0 +1,13 @@
+//! The command line and the JSON gateway, as people use them.
+
+mod cli;
+mod dev;
+mod files;
+mod gateway;
+mod import;
+mod migrate;
+mod restrictions;
+mod terminal_output;
+mod test_runners;
+mod unusable_input;
+mod watch_command;
