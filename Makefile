@@ -227,7 +227,7 @@ endif
 test-clusters: packages-test
 	$(INTEGRATION) --skip api::
 
-## test-sim: 200 seeds of the simulation, and the regression seeds
+## test-sim: 200 seeds of the simulation, 40 of its liveness mode, and the regression seeds
 test-sim: packages-test
 	cargo test --locked --test sim
 

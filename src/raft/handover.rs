@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use quorate_core::model::NodeId;
 use quorate_runtime::clock::monotonic;
-use quorate_runtime::telemetry::{HandoverLabels, METRICS};
+use quorate_runtime::telemetry::{EventKind, HandoverLabels, METRICS};
 use quorate_runtime::{log_info, log_warn};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,7 +14,7 @@ pub enum HandoverReason {
     HomeRegion,
     /// The other voters form a quorum that is several times faster.
     SlowLeader,
-    /// The leader did not reach a voter that its successor reaches.
+    /// The leader's link to a voter had failed or become slow, unlike its successor's.
     UnreachableVoter,
     /// The leader's disk stalls.
     DiskStalled,
@@ -65,6 +65,7 @@ impl Handovers {
 
     pub(crate) fn record(&self, reason: HandoverReason, from: NodeId, to: NodeId, detail: String) {
         reason.count(1);
+        EventKind::ElectionCause.note(format!("leadership moves to node {to}: {detail}"));
         if reason == HandoverReason::HomeRegion {
             log_info!(reason = reason.code(), from = from.0, to = to.0, "leadership moves: {detail}");
         } else {

@@ -14,6 +14,8 @@ use crate::trace::Tracing;
 use crate::{liveness, run};
 
 const SEEDS: u64 = 200;
+/// The seeds of the liveness mode that run with them.
+const LIVENESS_SEEDS: u64 = 40;
 const AT_ONCE: usize = 2;
 /// The processor time after which a run counts as one that spins.
 const MAX_PROCESSOR_TIME: Duration = Duration::from_secs(120);
@@ -222,15 +224,17 @@ pub fn parent() -> ExitCode {
         return ExitCode::from(u8::from(!said.good));
     }
     let first = number("QUORATE_SIM_FIRST").unwrap_or(1);
-    let more = number("QUORATE_SIM_SEEDS").unwrap_or(SEEDS);
-    let seeds: VecDeque<u64> = kept().into_iter().chain(first..first + more).collect();
+    let more = number("QUORATE_SIM_SEEDS");
+    let of_liveness = (liveness::FIRST_SEED..).take(if more.is_none() { LIVENESS_SEEDS as usize } else { 0 });
+    let seeds: VecDeque<u64> =
+        kept().into_iter().chain(first..first + more.unwrap_or(SEEDS)).chain(of_liveness).collect();
     let count = seeds.len();
     let for_liveness = seeds.iter().filter(|seed| **seed >= liveness::FIRST_SEED).count();
     let mut needed = Vec::new();
     if count - for_liveness >= MANY {
         needed.extend(NEEDED);
     }
-    if for_liveness >= MANY {
+    if for_liveness >= LIVENESS_SEEDS as usize {
         needed.extend(NEEDED_FOR_LIVENESS);
     }
     let begun = Instant::now();

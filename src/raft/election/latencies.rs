@@ -1,11 +1,12 @@
 //! The latencies between all voters, and which voter would be a better leader than a given one. Plain values, no I/O.
 //!
-//! Example: node 1 leads, and its round trips to nodes 2 and 3 take 300 ms. Nodes 2 and 3 are 1 ms apart. A leader waits for its
-//! nearest quorum, so node 1 needs 300 ms and node 2 would need 1 ms: node 2 is the better leader.
+//! Example: node 1 leads, and its round trips to nodes 2 and 3 take 300 ms. Nodes 2 and 3 are 1 ms apart. A leader waits for
+//! its nearest quorum, so node 1 needs 300 ms and node 2 would need 1 ms: node 2 is the better leader.
 //!
 //! Voters are compared with each other, so a cluster in which all are slow keeps its leader. The evidence is a window of
-//! [`PERIODS`] periods, and is read in favor of the leader. A link of a successor counts with its mean latency. A link of the leader
-//! does so only if every period had a slow probe, and otherwise counts with its fastest probe: so a hiccup moves nothing.
+//! [`PERIODS`] periods, and is read in favor of the leader. A link of a successor counts with its mean latency. A link of the
+//! leader does so only if every period had a slow probe, and otherwise counts with its fastest probe: so a hiccup moves
+//! nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -65,8 +66,17 @@ impl LinkLatency {
 
     /// Whether the link has been about as fast as ever during the whole window.
     fn is_healthy(&self) -> bool {
-        let limit = self.baseline.unwrap_or_default().saturating_mul(2).saturating_add(NEGLIGIBLE);
-        self.sustained().is_some() && self.mean.is_some_and(|mean| mean < limit)
+        self.sustained().is_some() && self.mean.is_some_and(|mean| mean < self.usual_limit())
+    }
+
+    /// Whether the link has failed, or has become slow. A limit near the timeout of probes would not do: a flapping link
+    /// reaches it only now and then, and leadership would move at a random later time.
+    fn is_degraded(&self, subject: Subject) -> bool {
+        self.repeated(subject).is_some_and(|slowest| slowest >= SPIKE) && self.latency(subject) >= self.usual_limit()
+    }
+
+    fn usual_limit(&self) -> Duration {
+        self.baseline.unwrap_or_default().saturating_mul(2).saturating_add(NEGLIGIBLE)
     }
 
     /// The slowest probe, as far as it counts against `subject`; `None` while too little is known.
@@ -118,7 +128,7 @@ pub(crate) enum Subject {
 pub(crate) enum Advantage {
     /// The time to reach a quorum, from the leader and from the successor.
     FasterQuorum { leader: Duration, successor: Duration },
-    /// The successor reaches this voter, and the leader does not.
+    /// The successor's link to this voter is healthy, and the leader's has failed or become slow.
     Reaches(NodeId),
 }
 
@@ -140,11 +150,17 @@ impl Latencies {
         can_lead: &dyn Fn(NodeId) -> bool,
     ) -> Option<(NodeId, Advantage)> {
         self.faster_leader(leader, subject, is_home, can_lead).or_else(|| {
-            let others = || self.others(leader).filter(|id| self.link(leader, *id).repeated(subject) == Some(FAILED));
+            let others = || self.others(leader).filter(|id| self.link(leader, *id).is_degraded(subject));
             let is_fast = |id: &NodeId| self.faster_leader(*id, Subject::Candidate, is_home, can_lead).is_none();
             let successors = self.successors(leader, can_lead).filter(is_fast).filter_map(|successor| {
                 let misses = |id: &NodeId| *id != successor && !self.link(successor, *id).is_healthy();
-                let gained = others().find(|id| *id != successor && !misses(id))?;
+                // An overloaded voter is slow towards all others, and an overloaded leader also towards its successor.
+                let is_nearer = |id: &NodeId| {
+                    self.link(successor, *id).mean <= Some(self.link(leader, *id).latency(subject) / SPEEDUP)
+                };
+                let gained = others()
+                    .find(|id| *id != successor && !misses(id) && is_nearer(id))
+                    .filter(|_| !misses(&leader))?;
                 // Fewer voters stay out with each handover, so handovers end.
                 (self.others(successor).filter(misses).count() < others().count()).then_some((successor, gained))
             });
@@ -343,6 +359,19 @@ mod tests {
         assert_eq!(found, Some((NodeId(3), Advantage::Reaches(NodeId(2)))));
         assert_eq!(successor(&without(&[(1, 2), (2, 3)], 3), Subject::Leader, &[]), None, "node 2 is down");
         assert_eq!(successor(&without(&[(1, 2), (3, 4)], 4), Subject::Leader, &[]), None, "each voter misses one");
+    }
+
+    #[test]
+    fn a_leader_with_one_degraded_link_hands_over_but_not_for_a_voter_that_has_always_been_distant() {
+        let with_link = |slow| cluster(3, |a, b| if (a, b) == (1, 2) { slow } else { steady(1) });
+        for flapping in [link(1, 1, [NO_ANSWER, 900, NO_ANSWER, 950]), link(1, 120, [130; 4])] {
+            assert_eq!(successor(&with_link(flapping), Subject::Leader, &[1]), Some(3), "{flapping:?}");
+            assert_eq!(successor(&with_link(flapping), Subject::Candidate, &[1]), Some(3), "{flapping:?}");
+        }
+        for usual in [steady(150), link(1, 60, [70; 4]), link(1, 1, [110; 4])] {
+            assert_eq!(successor(&with_link(usual), Subject::Leader, &[1]), None, "{usual:?}");
+        }
+        assert_eq!(successor(&with_link(link(1, 1, [900; 4])), Subject::BusyLeader, &[1]), None);
     }
 
     #[test]

@@ -180,9 +180,10 @@ impl PlacementTask {
                 let detail = format!("node {me} took {leader} ms to reach a quorum, and node {to} took {successor} ms");
                 (HandoverReason::SlowLeader, detail)
             }
-            Advantage::Reaches(voter) => {
-                (HandoverReason::UnreachableVoter, format!("node {me} did not reach node {voter}, and node {to} did"))
-            }
+            Advantage::Reaches(voter) => (
+                HandoverReason::UnreachableVoter,
+                format!("node {me} reached node {voter} slowly or not at all, unlike node {to}"),
+            ),
         };
         Some(Plan { reason, to, detail })
     }
