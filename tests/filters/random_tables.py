@@ -170,6 +170,7 @@ ODD_COLUMNS = [
     ("weight", spoiled(ATTRIBUTES["weight"], ["float8", None, "REAL"], "NaN")),
     ("weight", spoiled(ATTRIBUTES["weight"], STRINGS, "", "heavy")),
     ("ends", spoiled(ZONED, [None, "datetime(6)", "TEXT"], "0000-00-00 00:00:00", 0)),
+    ("ends", spoiled(ZONED, [None, "varchar(40)", "TEXT"], "2029-13-45", "2029-12-31 10:00:00 PM", "2031-01-01 junk")),
     ("ends", replace(ZONED, description={"type": "TYPE_TIMESTAMP"}, suits_plans=False)),
     ("ends", replace(UNZONED, description={"type": "TYPE_TIMESTAMPTZ"}, undescribed_is_exact=True, suits_plans=False)),
     ("id", loose(["varchar(36)"] * 3, "TEXT", UUIDS, cells=lambda it: [it, it.upper()])),

@@ -35,7 +35,13 @@ pub(super) struct ColumnArg {
 pub(super) struct ColumnList(pub(super) Vec<ColumnArg>);
 
 pub(super) fn parse_columns(text: &str) -> Result<ColumnList, String> {
-    let columns: Vec<ColumnArg> = text.split(',').map(parse_column).collect::<Result<_, _>>()?;
+    // The comma of `numeric(10,2)` separates no columns.
+    let mut is_in_parentheses = false;
+    let is_separator = |character: char| {
+        is_in_parentheses = character == '(' || (is_in_parentheses && character != ')');
+        character == ',' && !is_in_parentheses
+    };
+    let columns: Vec<ColumnArg> = text.split(is_separator).map(parse_column).collect::<Result<_, _>>()?;
     let mut named = BTreeSet::new();
     match columns.iter().find(|column| !named.insert(column.relation.clone())) {
         Some(column) => Err(format!("it names `{}` twice", column.relation)),
@@ -109,7 +115,7 @@ pub(super) fn words(storage: &ColumnStorage) -> String {
 }
 
 /// The flags that turn the columns of a request into the `right` ones, each with the id first. A flag has its whole value, so
-/// it works in place of the earlier flag, and also after it.
+/// it replaces the earlier flag.
 pub(super) fn flags(given: &[TableColumn], right: &[TableColumn]) -> Option<String> {
     let ((given_id, given), (id, right)) = (given.split_first()?, right.split_first()?);
     let mut flags = Vec::new();
@@ -151,6 +157,7 @@ mod tests {
             let read = |text| quorate_convert::to_column_storage(&parse_description(text).expect(text)).expect(text);
             assert_eq!((words(&read(text)).as_str(), read(expected)), (expected, read(text)));
         }
+        assert_eq!(parse_columns("weight:numeric(10,2),owner").expect("two columns").0.len(), 2);
         for text in ["real", "text:uuid", "true=Y:true=J", "varchar(", ""] {
             parse_description(text).expect_err(text);
         }

@@ -2,8 +2,8 @@
 //!
 //! Invariants: each parameter is a string, which every driver can bind and none rounds, and the statement converts it to the
 //! column's type. Strings are compared by bytes, whatever the column's collation. The only values in the statement's text are
-//! booleans, powers of two, and integers and UUIDs where an index needs a literal. [`super::sql_guards`] keeps cells of the wrong
-//! type from passing.
+//! booleans, powers of two, and integers and UUIDs where an index needs a literal. [`super::sql_guards`] keeps cells of the
+//! wrong type from passing.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -170,7 +170,10 @@ impl Writer<'_> {
             Comparison::In(_) => dialect != Postgresql && of != ColumnType::Boolean,
             Comparison::Order(order, _) => dialect != Postgresql || matches!(order, Order::Greater | Order::AtLeast),
         };
-        let guard = sql_guards::guard(dialect, of, name, &self.text(name, storage));
+        let mut guard = sql_guards::guard(dialect, of, name, &self.text(name, storage));
+        if (of, column.value_type()) == (ColumnType::Integer, ValueType::String) {
+            guard = guard.map(|guard| format!("{guard} AND {}", sql_guards::whole_number(dialect, name)));
+        }
         if Mutant::FilterReadsAnyCell.is_on() {
             return None;
         }
@@ -375,8 +378,8 @@ impl Writer<'_> {
         let plain: Vec<String> = values.iter().map(|value| self.value(cast, value)).collect();
         match self.options.dialect {
             Postgresql => {
-                // A driver must see the parameter as a string. The planner evaluates `string_to_array` once, and sees the values;
-                // a cast of a string to an array would run for each row unless it is a subquery.
+                // A driver must see the parameter as a string. The planner evaluates `string_to_array` once, and sees the
+                // values; a cast of a string to an array would run for each row unless it is a subquery.
                 let is_simple = |value: &String| !value.is_empty() && !value.contains(',');
                 let array = if plain.iter().all(is_simple) {
                     format!("string_to_array(CAST({} AS text), ',')", self.parameter(plain.join(",")))
@@ -388,7 +391,8 @@ impl Writer<'_> {
                 };
                 format!("{side} {}(CAST({array} AS {type_name}[]))", if is_in { "= ANY" } else { "<> ALL" })
             }
-            // Under OR, MySQL would run a subquery for each row, and use no index. In SQLite, each double has its own expression.
+            // Under OR, MySQL would run a subquery for each row, and use no index. In SQLite, each double has its own
+            // expression.
             Mysql | Sqlite if self.options.dialect == Mysql || cast == Cast::Double => {
                 let each: Vec<String> = values.iter().map(|value| self.converted(cast, value)).collect();
                 format!("{side} {not}IN ({})", each.join(", "))
@@ -415,8 +419,8 @@ impl Writer<'_> {
         if self.options.dialect != Postgresql || !matches!(cast, Cast::Time { .. }) {
             return format!("{} {operator} {bound}", self.comparable(name, cast));
         }
-        // If the column's type is not the described one, the connection's time zone shifts the comparison that the index serves,
-        // by less than a day. So the seconds decide. The planner must not count the same test twice.
+        // If the column's type is not the described one, the connection's time zone shifts the comparison that the index
+        // serves, by less than a day. So the seconds decide. The planner must not count the same test twice.
         let sign = if matches!(order, Order::Less | Order::AtMost) { '+' } else { '-' };
         let exact = format!("{} {operator} {}", epoch(name), self.converted(Cast::Epoch, value));
         format!("({name} {operator} {bound} {sign} interval '2 days' AND COALESCE({exact}, FALSE))")
@@ -523,8 +527,8 @@ fn exact_double(number: f64) -> (i64, String) {
     (integer as i64, factors.collect::<Vec<_>>().concat())
 }
 
-/// The capitals beyond ASCII that a cell can have if its lower case is among `values`. A database that lowers one of them unlike
-/// a connector must not select rows that contain it. With `grants`, also `İ` for a plain `i`.
+/// The capitals beyond ASCII that a cell can have if its lower case is among `values`. A database that lowers one of them
+/// unlike a connector must not select rows that contain it. With `grants`, also `İ` for a plain `i`.
 fn capitals(values: &[String], grants: bool) -> impl Iterator<Item = char> + use<> {
     static CAPITALS: LazyLock<Vec<char>> =
         LazyLock::new(|| ('\u{80}'..='\u{1ffff}').filter(|it| !it.to_lowercase().eq([*it])).collect());

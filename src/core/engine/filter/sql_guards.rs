@@ -1,7 +1,7 @@
 //! Tests that a cell is of the type that a comparison assumes.
 //!
-//! MySQL and SQLite compare anything with anything: MySQL takes `'Y'` for 0, and an `ENUM` for its position; in SQLite, any text
-//! is greater than any number. PostgreSQL refuses such comparisons, but its `NaN` is greater than any number.
+//! MySQL and SQLite compare anything with anything: MySQL takes `'Y'` for 0, and an `ENUM` for its position; in SQLite, any
+//! text is greater than any number. PostgreSQL refuses such comparisons, but its `NaN` is greater than any number.
 //!
 //! Invariant: a guard is not true for a cell that cannot be interpreted. Since only tests are negated, a test beside its guard
 //! makes such a cell match no grant and every ban. A guard has no parameters, and none of the characters that mark one.
@@ -33,12 +33,14 @@ pub(super) fn guard(dialect: SqlDialect, of: ColumnType, name: &str, text: &str)
         ),
         // SQLite does not always convert a text to the nearest double.
         (Double, Sqlite) => format!("typeof({name}) IN ('integer', 'real')"),
-        // `TO_DAYS` is NULL for `0000-00-00`. MariaDB would drop the offset of a string.
+        // `TO_DAYS` is NULL for `0000-00-00`. MariaDB would drop the offset of a string, or its `PM`.
         (Timestamp | TimestampTz, Mysql) => format!(
-            "TO_DAYS({name}) IS NOT NULL AND {text} REGEXP '^[0-9]{{4}}-[0-9]{{2}}-[0-9]{{2}}([ T][^-+]+){{0,1}}$'"
+            "TO_DAYS({name}) IS NOT NULL AND {text} REGEXP '^[0-9]{{4}}-[0-9]{{2}}-[0-9]{{2}}([ T][0-9:.]+Z{{0,1}}){{0,1}}$'"
         ),
         // SQLite reads a number as a Julian day, and also knows `now`.
-        (Timestamp | TimestampTz, Sqlite) => format!("{name} GLOB '[0-9][0-9][0-9][0-9]-*'"),
+        (Timestamp | TimestampTz, Sqlite) => {
+            format!("{name} GLOB '[0-9][0-9][0-9][0-9]-*' AND julianday({name}) IS NOT NULL")
+        }
         // An error for any other type of column.
         (Uuid, Postgresql) => format!("COALESCE({name}, CAST(NULL AS uuid)) IS NOT NULL"),
         (UuidHex, Postgresql) => format!("{digits} ~ '^[0-9a-f]{{32}}$'"),
@@ -47,6 +49,15 @@ pub(super) fn guard(dialect: SqlDialect, of: ColumnType, name: &str, text: &str)
         (UuidBytes, Postgresql | Mysql) => format!("length({name}) = 16"),
         (UuidBytes, Sqlite) => format!("typeof({name}) = 'blob' AND length({name}) = 16"),
     })
+}
+
+/// The further guard for ids and strings that are described as integers: a decimal such as 7.5 is no such id.
+pub(super) fn whole_number(dialect: SqlDialect, name: &str) -> String {
+    match dialect {
+        Postgresql => format!("mod(CAST({name} AS numeric), 1) = 0"),
+        Mysql => format!("MOD({name}, 1) = 0"),
+        Sqlite => format!("{name} = CAST({name} AS INTEGER)"),
+    }
 }
 
 /// A flag has this `value`: as a number, a `BIT`, or the string `1` or `0`. The first half is for the column's index.

@@ -333,6 +333,7 @@ fn an_id_matches_the_row_that_has_it_in_the_spelling_of_its_type() {
         // A cell that is not of the described type matches no grant and every ban.
         (of(ColumnType::Integer), "('7'), ('007'), ('x'), (''), ('8')", "7 0", "0", "4"),
         (of(ColumnType::Integer), "('x'), (8)", "x", "", "1"),
+        (of(ColumnType::Integer), "(7.5), (8)", "7=2E5", "", "1"),
         (of(ColumnType::UuidHex), hex.as_str(), "0", "", "01"),
         (of(ColumnType::UuidBytes), hex.as_str(), uuid, "", ""),
         (normalised.clone(), names, "ann Bob", "01", "23"),
