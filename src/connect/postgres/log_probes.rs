@@ -45,7 +45,7 @@ impl LogProbes {
 
     /// Removes the probes up to the `stored` position, and returns the time of the last one.
     pub(super) fn take_reached(&self, stored: Lsn) -> Option<u64> {
-        let stored = if Mutant::ProbeNeedsNoStream.is_on() { Lsn(u64::MAX) } else { stored };
+        let stored = if Mutant::ProbeNeedsNoStream.is_on() { Lsn::MAX } else { stored };
         let mut pending = self.pending();
         let reached = pending.iter().take_while(|probe| probe.end <= stored).count();
         pending.drain(..reached).next_back().map(|probe| probe.time_ms)

@@ -27,7 +27,7 @@ impl DeleteObject {
             view.tuples().scan(&filter, None, &mut |row| {
                 let key = &row.tuple.key;
                 if Mutant::ObjectKeepsUsersets.is_on() && filter.subject.is_some() && key.subject.relation.is_some() {
-                    continue;
+                    return ControlFlow::Continue(());
                 }
                 // The scan by resource has found the tuples that name the object on both sides.
                 if filter.subject.is_none() || key.resource != self.object {
