@@ -167,7 +167,7 @@ impl Broker {
         let spec = match end {
             PartitionEnd::First => OffsetSpec::Earliest,
             PartitionEnd::Last => OffsetSpec::Latest,
-            PartitionEnd::Since(time) => OffsetSpec::Timestamp(time),
+            PartitionEnd::Since(time) => return self.offsets_since(topics, time).await,
         };
         let wanted = topics.iter().flat_map(|(name, topic)| {
             (0..topic.partitions)
@@ -180,14 +180,23 @@ impl Broker {
                 let listed = listed.map_err(|error| self.trouble(&error))?;
                 Ok(((topic_partition.topic, usize::try_from(topic_partition.partition).unwrap_or_default()), listed.offset))
             };
-        // A partition without a message since that time is left out.
-        let has_offset = |(_, listed): &(TopicPartition, Result<ListedOffset, KrafkaError>)| {
-            !matches!(
-                (spec, listed),
-                (OffsetSpec::Timestamp(_), Err(KrafkaError::Broker { code: ErrorCode::OffsetNotAvailable, .. }))
-            )
-        };
-        listed.into_iter().filter(has_offset).map(offset).collect()
+        listed.into_iter().map(offset).collect()
+    }
+
+    /// Leaves out the partitions without a message since `time`. For each of those, the admin client would retry until its
+    /// timeout.
+    async fn offsets_since(&self, topics: &BTreeMap<String, Topic>, time: i64) -> Result<Offsets, ConnectorError> {
+        let (log, mut found) = (self.log(&Offsets::new()).await?, Offsets::new());
+        for name in topics.keys() {
+            let listed = log.consumer.offsets_for_times_for_topic(name, time).await;
+            for (partition, offset) in listed.map_err(|error| self.trouble(&error))? {
+                let offset = offset.map_err(|error| self.trouble(&error))?;
+                if offset >= 0 {
+                    found.insert((name.clone(), usize::try_from(partition).unwrap_or_default()), offset);
+                }
+            }
+        }
+        Ok(found)
     }
 
     /// How long the compacted topics in `names` keep deletions; the shortest time of all.

@@ -1,6 +1,8 @@
 //! Converts messages to changes of rows: collects them into batches, each with the position after it. No IO here:
 //! messages in, batches out.
 
+use std::collections::BTreeSet;
+
 use std::sync::Arc;
 
 use quorate_wire::quorate::v1::{self as wire, row_change};
@@ -53,6 +55,8 @@ pub(super) struct BatchBuilder {
     /// Only the newest message of each row is read, topic by topic. Old snapshots among them begin no generation, or what
     /// was read before them would lose against changes that Debezium repeats.
     pub(super) is_loading: bool,
+    /// The topics whose last row of the current snapshot has arrived.
+    complete_topics: BTreeSet<String>,
 }
 
 impl BatchBuilder {
@@ -61,7 +65,16 @@ impl BatchBuilder {
         let batch = Batch::default();
         let max_rows = MAX_CALL_ROWS;
         let forgets_before = i64::MIN;
-        Self { tables, position, decoder, batch, max_rows, forgets_before, is_loading: false }
+        Self {
+            tables,
+            position,
+            decoder,
+            batch,
+            max_rows,
+            forgets_before,
+            is_loading: false,
+            complete_topics: BTreeSet::new(),
+        }
     }
 
     /// Whether the batch should be stored before more is read.
@@ -220,13 +233,17 @@ impl BatchBuilder {
         let snapshots = &mut self.position.snapshots;
         // What remains of earlier ones was not finished.
         snapshots.retain(|_, (_, at)| *at == read_at);
+        self.complete_topics.retain(|topic| snapshots.contains_key(topic));
         let (since, _) = *snapshots.entry(topic.to_owned()).or_insert((version.commit, read_at));
         if origin.snapshot == SnapshotMarker::Whole {
             return;
         }
         self.renew(topic, RowVersion { commit: since, part: 0 });
+        self.complete_topics.insert(topic.to_owned());
         if origin.snapshot == SnapshotMarker::End {
-            let read = std::mem::take(&mut self.position.snapshots);
+            let read = self.position.snapshots.clone();
+            // The rest of a table may arrive after the end, and must not delete the rows that came before.
+            self.position.snapshots.retain(|topic, _| !self.complete_topics.contains(topic));
             // Nothing is sent about empty tables.
             let is_empty = |topic: &String| origin.is_anew && !read.contains_key(topic);
             for topic in self.tables.topics().iter().filter(|topic| is_empty(topic)) {

@@ -3,7 +3,7 @@
 //! Debezium's snapshots, which show what is gone.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use tokio_util::sync::CancellationToken;
 
@@ -236,6 +236,8 @@ struct TableSnapshots {
     /// Whether it read all tables, and finished.
     has_all: bool,
     has_ended: bool,
+    /// The topics whose last row is there. The end of the snapshot may arrive in one topic before the rest of another.
+    complete: BTreeSet<String>,
 }
 
 impl DebeziumSnapshots {
@@ -265,6 +267,9 @@ impl DebeziumSnapshots {
         let known = self.known.entry(position).or_default();
         let since = known.topics.entry(message.topic.clone()).or_insert(message.time);
         *since = message.time.min(*since);
+        if origin.snapshot != SnapshotMarker::Whole {
+            known.complete.insert(message.topic.clone());
+        }
         if origin.snapshot == SnapshotMarker::End {
             known.has_ended = true;
             known.has_all = origin.is_anew;
@@ -285,7 +290,7 @@ impl DebeziumSnapshots {
     pub(super) fn unfinished(&self) -> Option<(u64, impl Iterator<Item = &String>)> {
         let begun = |known: &TableSnapshots| known.topics.values().min().copied();
         let (position, last) = self.known.iter().max_by_key(|(_, known)| begun(known))?;
-        Some((*position, last.topics.keys())).filter(|_| !last.has_ended)
+        Some((*position, last.topics.keys())).filter(|_| !last.has_ended || last.complete.len() < last.topics.len())
     }
 }
 
@@ -322,6 +327,8 @@ mod tests {
         assert_eq!(unfinished(&snapshots), Some((500, vec!["a".to_owned()])));
         snapshots.note(&row("b", 0, 0, 9_005, "last", 500));
         assert_eq!(["a", "b", "c"].map(|topic| snapshots.since(topic)), [9_001, 9_005, 9_001]);
+        assert_eq!(unfinished(&snapshots), Some((500, vec!["a".to_owned(), "b".to_owned()])), "the rest of a is late");
+        snapshots.note(&row("a", 0, 3, 9_004, "last_in_data_collection", 500));
         assert_eq!(unfinished(&snapshots), None);
     }
 }

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use quorate_wire::quorate::v1 as wire;
 
 use super::address::Address;
@@ -86,17 +88,22 @@ pub async fn verify<C: ConnectorApi>(
     }
 }
 
-/// A key with one spelling for times and booleans, which Debezium and databases write differently.
+/// A key with one spelling for times, booleans and bytes, which Debezium and databases write differently.
 fn spelling(key: String) -> String {
     let Some(parts) = RowKey::stored(&key).parts() else { return key };
     let spell = |part: String| match part.as_str() {
         "t" => "true".to_owned(),
         "f" => "false".to_owned(),
+        text if text.starts_with("\\x") => from_hex(&text[2..]).map_or(part, |bytes| STANDARD.encode(bytes)),
         text if text.get(4..5) == Some("-") => moment(text).map_or(part, |time| time.to_string()),
         _ => part,
     };
     let parts: Vec<String> = parts.into_iter().map(spell).collect();
     RowKey::new(parts.iter().map(String::as_str)).as_str().to_owned()
+}
+
+fn from_hex(digits: &str) -> Option<Vec<u8>> {
+    (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok()).collect()
 }
 
 /// Ignores the rows that have a message from after their export.
@@ -138,7 +145,10 @@ pub async fn record_verification<C: ConnectorApi>(
     if known.phase() != wire::ReconcilePhase::None {
         return Err(unfinished());
     }
-    let (mut lease, opened) = SourceLease::open(cluster, claim, known.mapping, known.lineage, Vec::new()).await?;
+    // A source without a connector must not appear to follow for the length of a lease.
+    let lapses_after = if known.held { claim.lapses_after } else { Duration::from_secs(1) };
+    let claim = SourceClaim { lapses_after, ..claim.clone() };
+    let (mut lease, opened) = SourceLease::open(cluster, &claim, known.mapping, known.lineage, Vec::new()).await?;
     let mut position = TopicsPosition::read(&opened.position).ok_or_else(unfinished)?;
     position.verified = Some(Verification { at: now(), rows: found.rows, differences: found.differences.len() as u64 });
     let progress = known.progress.unwrap_or_default();
@@ -167,6 +177,7 @@ mod tests {
         ] {
             assert_eq!(spelling(database.to_owned()), spelling(debezium.to_owned()));
         }
+        assert_eq!(spelling(RowKey::new(["\\x01ff"]).as_str().to_owned()), "Af8=");
         for key in ["2030-a", "20300131", "äää-", "\\0"] {
             assert_eq!(spelling(key.to_owned()), key);
         }
