@@ -157,7 +157,7 @@ impl PointSession {
                 let clock = views.map(|views| views.time_bounds()).filter(|now| now.is_exact()).map(|now| now.earliest);
                 Some(PointEvent::Granted { number, fresh: self.fresh(), ceiling, clock })
             }
-            RenewalResult::Abandoned => {
+            RenewalResult::Fenced => {
                 self.is_refused = true;
                 self.connected.send_replace(None);
                 Some(PointEvent::Fenced { reason: FENCED.to_owned(), discard: false })

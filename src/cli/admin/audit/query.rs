@@ -346,7 +346,7 @@ impl Query {
             Some(RequestSummary::Checks { checks, .. }) => {
                 checks.iter().enumerate().map(|(at, check)| check_fact(check, answers.get(at))).collect()
             }
-            Some(RequestSummary::Lookup { asked, .. }) => {
+            Some(RequestSummary::Lookup { query: asked, .. }) => {
                 let (name, asked) = match asked {
                     Lookup::Resources { lookup_resources } => ("lookup_resources", lookup_resources),
                     Lookup::Subjects { lookup_subjects } => ("lookup_subjects", lookup_subjects),

@@ -248,6 +248,18 @@ fn a_table_of_which_a_snapshot_has_no_row_is_empty() {
 }
 
 #[test]
+fn rows_of_a_snapshot_stay_if_the_rest_of_their_table_arrives_after_its_end() {
+    let mut builder = builder("plain");
+    for (table, id, marker) in [("folders", 1, "first"), ("members", 1, "last"), ("folders", 2, "last_in_data_collection")] {
+        builder.read(&event(table, id, true, marker, 200)).expect("valid");
+    }
+    let batch = builder.take();
+    let (_, deleted_below) = batch.renewed.iter().rfind(|(table, _)| table.name == "folders").expect("it ended");
+    let rows = batch.changes.into_ordered().into_iter().filter(|(table, ..)| table.name == "folders");
+    assert_eq!(rows.filter(|(.., change)| change.version >= *deleted_below).count(), 2);
+}
+
+#[test]
 fn changes_that_are_marked_as_rows_of_a_snapshot_are_changes() {
     let mut builder = builder("plain");
     // A deletion, and then a grant that Debezium repeats.
