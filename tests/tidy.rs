@@ -328,7 +328,7 @@ fn the_page_about_clients_begins_with_lines_of_the_examples() {
 }
 
 #[test]
-fn nothing_is_left_unfinished() {
+fn no_source_has_a_marker_of_unfinished_work() {
     let mut complaints = Vec::new();
     for name in rust_files().into_iter().chain(files("proto", "proto")) {
         complaints.extend(unfinished(&read(&name)).into_iter().map(|(line, word)| format!("{name}:{line}: {word}")));

@@ -116,7 +116,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_the_go_client_compresses_is_read() {
+    fn messages_that_the_go_client_compresses_are_decoded() {
         let varied: String = (0..1000_u32).map(|i| format!("document:{i}#viewer@user:{}\n", i * i % 1009)).collect();
         let noise = std::iter::successors(Some(1_u32), |x| Some(x.wrapping_mul(1_664_525).wrapping_add(1_013_904_223)));
         let noise: Vec<u8> = noise.skip(1).take(3000).map(|x| x.to_be_bytes()[0]).collect();

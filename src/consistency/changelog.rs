@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_without_gaps() {
+    fn the_retained_changes_have_no_gaps() {
         let at = Revision::new;
         let mut recent = ChangelogCache::default();
         recent.extend(STORE, at(10), &part([11], 12));

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_json_cannot_say_is_refused() {
+    fn values_that_json_cannot_represent_are_refused() {
         let object = Struct { fields: [("n".to_owned(), value(Kind::NumberValue(f64::NAN)))].into() };
         assert_eq!(to_json_text(Some(&object)).expect_err("NaN").code, ErrorCode::InvalidArgument);
     }

@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn it_says_in_which_direction() {
+    fn the_warning_names_the_direction_of_the_skew() {
         assert!(ClockSkew(61_000).to_string().contains("is 61 s ahead of those"));
         assert!(ClockSkew(-61_000).to_string().contains("is 61 s behind those"));
     }

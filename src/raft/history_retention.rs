@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_either_bound_demands_stays() {
+    fn history_stays_while_either_limit_requires_it() {
         for (retain_s, entries, applied, expected) in [
             // By time alone: what was newest three seconds ago is the oldest that stays.
             (3, 0, &[10, 20, 30, 40, 50, 60][..], &[0, 0, 0, 10, 20, 30][..]),

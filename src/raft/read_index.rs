@@ -179,7 +179,7 @@ mod tests {
     use crate::{Connections, Replica, quick_replica};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn nobody_asks_a_leader_that_has_stopped() {
+    async fn no_read_index_is_requested_from_a_stopped_leader() {
         let dir = tempfile::tempdir().unwrap();
         let options = quick_replica(dir.path(), NodeIdentity { lineage: Lineage(7), node_id: NodeId::FIRST });
         Replica::format(dir.path(), options.membership, &options.store).await.unwrap();

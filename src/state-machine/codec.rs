@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_it_did_not_make() {
+    fn the_codec_refuses_malformed_bytes() {
         let good = encode(&command());
         assert_eq!(decode::<Command>(&[]), Err(CodecError::Empty));
         assert_eq!(decode::<Command>(&[9, 1, 2]), Err(CodecError::Version(9)));

@@ -165,7 +165,7 @@ relationships: |-
     }
 
     #[test]
-    fn what_holds_is_silent() {
+    fn passing_assertions_report_nothing() {
         let tail = r#"assertions:
   assertTrue:
     - document:1#view@user:emil
@@ -231,7 +231,7 @@ validation:
     }
 
     #[test]
-    fn what_differs_is_told_with_its_line() {
+    fn a_failing_assertion_is_reported_with_its_line() {
         let tail = r#"assertions:
   assertTrue:
     - "document:1#view@user:eva"
@@ -289,7 +289,7 @@ validation:
     }
 
     #[test]
-    fn what_cannot_be_evaluated_says_why() {
+    fn an_assertion_that_cannot_be_evaluated_reports_the_reason() {
         let cases = [
             ("assertions: [1]", 16, "assertions must be a mapping"),
             ("assertions: { assertYes: [] }", 16, "unknown name \"assertYes\""),
@@ -323,7 +323,8 @@ validation:
             ("schema: definition user {}\nrelationships: |\n  user:a#rel@user:b // why", 3, "a comment behind"),
             ("schema: definition user {}\nrelationships:\n  - user:a#bad@user:c", 3, "`bad` not found"),
             (
-                "schema: |-\n  definition user {\n    relation rel: user\n  }\nrelationships: >-\n  user:a#rel@user:b\n\n  user:a#rel@user:b",
+                "schema: |-\n  definition user {\n    relation rel: user\n  }\nrelationships: >-\n  user:a#rel@user:b\n\n  \
+                 user:a#rel@user:b",
                 8,
                 "is listed twice",
             ),

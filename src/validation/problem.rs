@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_text_has_its_line() {
+    fn invalid_text_is_reported_with_its_line() {
         let fault = TextFileError::Fault(EncodingError { line: 2, column: 3, odd: EncodingErrorKind::NotUtf8 });
         let problem = ValidationProblem::unreadable(fault, Path::new("a.zed"), ValidationProblem::whole);
         assert_eq!(problem.json(Path::new("a.zed"))["line"], 2);

@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_in_a_file_is_skipped() {
+    fn no_part_of_a_yaml_file_is_skipped() {
         for (text, line, expected) in [
             ("a: 1\nb: 2\na: 3\n", 3, "\"a\" is given twice"),
             ("a: 1\n---\nb: 2\n", 3, "a second document"),

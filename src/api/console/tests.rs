@@ -70,7 +70,7 @@ async fn files_are_for_everybody_and_answers_for_whoever_has_a_key() {
 }
 
 #[tokio::test]
-async fn nothing_can_be_changed_from_here() {
+async fn the_console_offers_no_call_that_writes() {
     for path in CALLS {
         let grpc_path = crate::gateway::grpc_path(path).expect("a call of the gateway");
         let method = methods::Method::at(&grpc_path).expect("a served call");

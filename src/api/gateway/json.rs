@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_the_request_is_refused() {
+    fn json_that_does_not_match_the_request_is_refused() {
         let deep = format!(r#"{{"context":{{"a":{}{}}}}}"#, "[".repeat(5000), "]".repeat(5000));
         for text in [
             "{",

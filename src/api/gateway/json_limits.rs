@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_may_be_named_twice() {
+    fn duplicate_json_keys_are_refused() {
         let cases = [
             ("CheckPermissionRequest", r#"{"permission":"view","permission":"edit"}"#, Some("permission")),
             ("CheckPermissionRequest", r#"{"permission":"view","consistency":{"fullyConsistent":true}}"#, None),

@@ -177,7 +177,7 @@ async fn keys_and_sizes_count_as_on_the_other_side() {
 }
 
 #[tokio::test]
-async fn what_is_no_request_is_refused() {
+async fn malformed_requests_are_refused() {
     let site = Site::start().await;
     for body in ["{", "[]", r#"{"permision":"view"}"#, "{}{}", r#"{"permission":"a","permission":"b"}"#] {
         let answer = site.post("/v1/permissions/check", body).await;

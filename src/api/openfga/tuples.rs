@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_condition_keeps_has_a_bound() {
+    fn the_context_of_a_condition_has_a_size_limit() {
         let with = |length: usize| {
             let context = quorate_convert::from_json_text(&serde_json::json!({ "a": "b".repeat(length) }).to_string());
             let condition = Some(wire::RelationshipCondition { name: "late".to_owned(), context });
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_there_is_missing() {
+    fn a_tuple_that_cannot_exist_counts_as_missing() {
         let deletes = |user: &str, object: &str, option: &str| {
             let tuple =
                 wire::TupleKeyWithoutCondition { user: user.into(), relation: "viewer".into(), object: object.into() };

@@ -282,7 +282,7 @@ mod tests {
 
     /// The expected messages are those of an OpenFGA server.
     #[test]
-    fn all_that_is_wrong_is_told() {
+    fn validation_reports_every_invalid_field() {
         let id = "01G5JAVJ41T49E9TT3SKVS7X1J".to_owned();
         let tuple_key = CheckRequestTupleKey { user: "a".into(), relation: "b c".into(), object: "d:e".into() };
         let check = CheckRequest { store_id: id.clone(), tuple_key: Some(tuple_key), ..CheckRequest::default() };

@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn what_finds_no_place_is_not_counted() {
+    fn a_refused_request_does_not_count_against_the_quota() {
         let rate_limits =
             RateLimits { rate: NonZeroU32::new(1), burst: NonZeroU32::new(2), concurrent: NonZeroU32::new(1) };
         let quotas =

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_unknown_is_not_proved() {
+    fn an_unknown_verdict_does_not_satisfy_a_requirement() {
         let undecided = ClaimVerdict::Undecided { reason: "OUT_OF_BUDGET", message: String::new() };
         for unknown in [ClaimVerdict::Bounded { objects_per_type: 4, untried_values: false }, undecided] {
             let passes = |same: bool, gains: &ClaimVerdict, losses: &ClaimVerdict| {

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unsafe_or_unknown_is_refused() {
+    fn unsafe_or_unknown_url_options_are_refused() {
         for (text, message) in [
             ("kafka:///crm", "is not a broker"),
             ("kafka://a:x/crm", "is not a broker"),

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unsafe_or_unknown_is_refused() {
+    fn unsafe_or_unknown_url_options_are_refused() {
         for (text, message) in [
             ("mysql://ada@h/db", "postgresql://user@host"),
             ("postgresql://ada:secret@h/db", "PGPASSWORD"),

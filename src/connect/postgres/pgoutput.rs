@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_stored_is_confirmed_thrice() {
+    fn a_stored_position_is_confirmed_as_written_flushed_and_applied() {
         for asks in [false, true] {
             let message = confirmation(0x0102, asks);
             let expected = (34, b'r', &[1, 2][..], u8::from(asks));

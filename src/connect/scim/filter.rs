@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_filter_says_why() {
+    fn an_invalid_filter_is_refused_with_the_reason() {
         for (text, expected) in [
             ("", "expected an attribute"),
             ("userName", "expected an operator"),

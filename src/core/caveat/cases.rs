@@ -292,7 +292,7 @@ fn work_is_bounded() {
 /// The weight of shared contents is the cost of a walk over them, but is computed without a walk: 90 doublings would
 /// never end.
 #[test]
-fn what_is_shared_is_not_walked_unpaid() {
+fn traversing_a_shared_value_counts_against_the_cost_limit() {
     let doubled = format!("[a]{}", ".map(x, [x, x])".repeat(90));
     let mapped = format!("[{{'k': a}}]{}", ".map(x, {'l': x, 'r': x})".repeat(90));
     let optional = format!("[a]{}", ".map(x, [optional.of(x), optional.of(x)])".repeat(45));

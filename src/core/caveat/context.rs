@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_bounded_object_is_refused() {
+    fn a_context_must_be_an_object_within_the_limits() {
         let nested = |depth: usize| format!("{{\"a\":{}{}}}", "[".repeat(depth), "]".repeat(depth));
         assert!(CaveatContext::from_json_text(&nested(CaveatContext::MAX_DEPTH)).is_ok());
         assert_eq!(

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_of_an_earlier_term_counts() {
+    fn renewals_and_confirmations_of_an_earlier_term_do_not_count() {
         let mut leases = LeaseTable::default();
         let one = point(1, 5);
         leases.follow(2, [one], at(0));

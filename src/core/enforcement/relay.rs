@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_below_outlives_a_registration() {
+    fn no_downstream_point_outlives_the_registration_of_its_relay() {
         let mut relay = Relay::default();
         relay.registered(7, at(0));
         relay.register(1, 7, LEASE, at(0));

@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_shown_is_an_error() {
+    fn an_expansion_that_cannot_be_represented_is_an_error() {
         let bench = bench();
         assert!(matches!(expanded(&bench, "doc:two#arrow"), Err(ExpandError::Cycle { .. })));
         assert!(matches!(expanded(&bench, "doc:one#nothing"), Err(ExpandError::Query(_))));

@@ -242,7 +242,7 @@ mod tests {
 
     /// Nodes of all versions, and enforcement points, must agree on these positions.
     #[test]
-    fn who_belongs_to_a_part_never_changes() {
+    fn the_rollout_bucket_of_a_client_never_changes() {
         let version = rollout(RolloutBy::Subject, "0%").version;
         assert_eq!(version.to_string(), "41-6b04da1d");
         let rollout_buckets = ["user:tom", "user:amy", "document:plan", "user:*"]

@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_removed_leaves_no_trace() {
+    fn removed_suspensions_leave_no_trace() {
         let mut history = history();
         let last_change = |through| history.last_change(SuspensionScope::AllStores, Revision::new(through));
         assert_eq!([last_change(9), last_change(10)], [Some(Revision::new(9)); 2]);

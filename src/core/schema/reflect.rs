@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_is_shown_as_spicedb_shows_it() {
+    fn reflection_matches_that_of_spicedb() {
         let schema = spicedb::parse(SCHEMA).expect("valid");
         let Reflection { definitions, caveats } = reflect(&schema, &[]).expect("no filter");
         let names: Vec<_> = definitions.iter().map(|it| it.name.as_str()).collect();

@@ -85,7 +85,7 @@ async fn names_are_as_they_are_where_the_store_has_openfgas_models() {
 }
 
 #[tokio::test]
-async fn what_is_no_request_is_refused() {
+async fn malformed_requests_are_refused() {
     let decide = FixedDecider::default();
     let without = |field: &str, name: Option<&str>| {
         let mut body = alice_views("1");

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_forgotten_counts_as_later() {
+    fn a_forgotten_read_index_counts_as_later() {
         let mut history = ReadIndexHistory::default();
         for time in 1..=1_000 {
             history.record(NodeId(3), Revision::new(time), second(time));

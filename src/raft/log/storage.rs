@@ -537,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn it_keeps_no_more_than_it_may() {
+    fn the_cache_of_entries_stays_within_its_limit() {
         let recent = of(0..2 * MAX_ENTRIES as u64);
         assert_eq!((recent.entries.len(), recent.bytes), (MAX_ENTRIES, 10 * MAX_ENTRIES));
         let mut recent = of(0..10);

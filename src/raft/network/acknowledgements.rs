@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_never_acknowledged_may_be_missing() {
+    fn a_member_may_lack_entries_that_it_never_acknowledged() {
         let acknowledged = Acknowledgements::default();
         assert_eq!(conflict(&acknowledged, NODE, vote(1), log_id(1, 5)), Ok(()));
         acknowledged.note(NODE, vote(1), log_id(1, 4));
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_acknowledged_may_not() {
+    fn a_member_may_not_lack_entries_that_it_acknowledged() {
         let acknowledged = Acknowledgements::default();
         acknowledged.note(NODE, vote(1), log_id(1, 9));
         acknowledged.note(NODE, vote(1), log_id(1, 3));

@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_and_nonsense_promise_the_least() {
+    fn an_empty_or_malformed_announcement_promises_the_lowest_level() {
         assert_eq!(Announcement::from_message(None), Announcement::none());
         assert!(SupportedLevels::UNANNOUNCED.include(FeatureLevel::FIRST));
         assert!(!SupportedLevels::UNANNOUNCED.include(FeatureLevel::LOCALITIES));

@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_in_is_not_sent_again() {
+    fn received_bytes_of_a_snapshot_are_not_sent_again() {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
         let files = vec![entry("a", b"first"), entry("none", b""), entry("b", b"second"), entry("c", b"second")];

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_says_little_and_who_asks_nothing_is_given_up() {
+    async fn a_connection_without_a_complete_request_is_closed() {
         for (protocol, bytes, expected) in [
             (Protocol::Http2, 0, TimedStream::FIRST_BYTES_TIMEOUT),
             (Protocol::Http2, TimedStream::FIRST_BYTES - 1, TimedStream::FIRST_BYTES_TIMEOUT),
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_has_asked_may_be_silent() {
+    async fn a_connection_may_be_silent_after_its_first_request() {
         let (mut taken, _client) = connect(Protocol::Http2).await;
         taken.handle().asked();
         let silence = tokio::time::timeout(10 * TimedStream::FIRST_CALL_TIMEOUT, taken.read(&mut [0; 64])).await;
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_takes_nothing_is_given_up() {
+    async fn a_connection_that_reads_nothing_is_closed() {
         let (mut taken, _client) = connect(Protocol::Http2).await;
         taken.handle().asked();
         // More than the system buffers for a reader.

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_named() {
+    fn an_unusable_tls_file_is_named() {
         let directory = Directory::new();
         let one = directory.issue("one");
         let other = directory.issue("other");

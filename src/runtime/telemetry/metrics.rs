@@ -534,7 +534,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_counted_is_shown() {
+    fn recorded_metrics_are_exported() {
         METRICS.calls.get_or_create(&CallLabels { method: "CheckPermission", code: "OK" }).inc();
         let text = METRICS.render();
         assert!(text.contains("quorate_calls_total{method=\"CheckPermission\",code=\"OK\"} "), "{text}");
@@ -542,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_much_is_counted_together() {
+    fn labels_beyond_the_limit_share_one_series() {
         let counts = ShadowDifferences::default();
         for number in (0..MAX_DIFFERENCE_LABELS + 7).chain(0..MAX_DIFFERENCE_LABELS + 7) {
             counts.count(["store", "document", &number.to_string()], "deny");

@@ -537,7 +537,7 @@ mod tests {
     }
 
     #[test]
-    fn so_is_a_disk_with_few_inodes() {
+    fn a_disk_with_few_inodes_gets_a_warning() {
         for (free, total, warns) in
             [(0, 1000, true), (100, 1000, false), (99_999, 1 << 30, true), (100_000, 1 << 30, false), (0, 0, false)]
         {

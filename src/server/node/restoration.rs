@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_restored_over_what_is_there() {
+    fn a_restore_never_overwrites_existing_data() {
         let home = tempfile::tempdir().unwrap();
         for (name, allowed) in
             [("identity", false), ("state", false), ("notes", false), ("lost+found", true), ("before-restore", true)]

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_has_expired_is_in_nobodys_way() {
+    async fn expired_relationships_block_no_schema_change() {
         let (_, services) = TestNode::start();
         let text = "use expiration definition user {} definition doc { relation own: user | user with expiration }";
         services.schemas.write_schema(call(), text.to_owned()).await.expect("valid");

@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_others_write_after_the_look_counts() {
+    async fn writes_after_the_prescan_count() {
         use PreconditionKind::{MustMatch, MustNotMatch};
         use UpdateKind::{Delete, Touch};
         let (node, services) = TestNode::start_with(Services::new(limits()).with_near_rows(1));

@@ -256,7 +256,7 @@ fn off_it_holds_nothing() {
 }
 
 #[test]
-fn what_nobody_waits_for_is_given_up() {
+fn a_cancelled_load_of_the_graph_is_abandoned() {
     let store = graphed(MemoryStore::new(), MAX_GRAPH_BYTES);
     begun(&store.state);
     write(&store.state, &some(0..30));

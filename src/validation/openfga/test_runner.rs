@@ -206,7 +206,7 @@ tests:
     }
 
     #[test]
-    fn what_holds_is_silent() {
+    fn passing_assertions_report_nothing() {
         let tests = "  - name: own
     tuples:
       - {user: 'user:kim@x.org', relation: member, object: 'group:a'}
@@ -239,7 +239,7 @@ tests:
     }
 
     #[test]
-    fn what_differs_is_told_with_its_line() {
+    fn a_failing_assertion_is_reported_with_its_line() {
         let tests = "  - name: all
     check:
       - user: user:anne
@@ -265,7 +265,7 @@ tests:
     }
 
     #[test]
-    fn what_cannot_be_evaluated_says_why() {
+    fn an_assertion_that_cannot_be_evaluated_reports_the_reason() {
         for (tests, line, message) in [
             ("  - tuples: [{user: 'group:a', relation: viewer, object: 'doc:1'}]", 25, "tuple doc:1#viewer@group:a: "),
             (

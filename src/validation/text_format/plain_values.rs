@@ -128,7 +128,7 @@ mod tests {
     use crate::text_format::relationship_syntax::{NamingRules, RelationshipText, parse_tuple, relationship_to_wire};
 
     #[test]
-    fn what_is_shown_can_be_read_again() {
+    fn printed_values_can_be_parsed_again() {
         let cases = [
             (r#"string:"R&D [a] #1, \"b\"""#, "string:R=26D=20=5Ba=5D=20=231=2C=20=22b=22", None),
             (r#"string:"""#, "string:=", None),

@@ -142,7 +142,7 @@ async fn votes_are_taken_and_given_under_load() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_would_lose_the_quorum_is_refused() {
+async fn a_membership_change_that_would_lose_the_quorum_is_refused() {
     let mut cluster = Cluster::form(3).await;
     let leader = cluster.leader().await;
     let [down, up] = [(leader + 1) % 3, (leader + 2) % 3];

@@ -308,7 +308,7 @@ mod tests {
 
     /// The expected text is in the format of OpenFGA's source.
     #[test]
-    fn what_is_not_set_is_written() {
+    fn unset_fields_are_written_with_their_defaults() {
         assert_eq!(text("CheckResponse", &CheckResponse::default()), r#"{"allowed":false,"resolution":""}"#);
         assert_eq!(text("ReadResponse", &ReadResponse::default()), r#"{"tuples":[],"continuation_token":""}"#);
         let key = TupleKey { user: "user:a".to_owned(), ..TupleKey::default() };

@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_surprise_is_warned_of() {
+    fn surprising_settings_of_local_reads_get_a_warning() {
         let view = cluster(&["west"], &[4]);
         let found = warnings(&view, &named(&["north", "south"]));
         let beginnings = ["west no longer has", "node 1 leads", "node 3 does not answer"];

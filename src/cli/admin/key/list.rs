@@ -261,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_that_limits_a_key_is_shown() {
+    fn the_list_shows_every_restriction_of_a_key() {
         let free = KeyEntry::generate("billing", &[Scope::Read]).1;
         let bound = KeyEntry {
             stores: Some(vec!["acme".parse().expect("valid"), "01ARYZ6S410000000000000007".parse().expect("valid")]),

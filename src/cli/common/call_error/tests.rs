@@ -87,7 +87,7 @@ fn why_there_is_no_connection_is_known() {
 }
 
 #[test]
-fn who_hangs_up_may_be_somebody_else() {
+fn a_server_that_closes_the_connection_may_be_no_node() {
     for (kind, is_nobody) in [(std::io::ErrorKind::BrokenPipe, true), (std::io::ErrorKind::TimedOut, false)] {
         let error = local(CallKind::Read, std::io::Error::from(kind));
         assert_eq!(error.reached_no_server(), is_nobody, "{error:?}");

@@ -42,7 +42,7 @@ fn some() -> Vec<String> {
 }
 
 #[test]
-fn what_was_written_is_read() {
+fn a_written_backup_is_read_back() {
     let (schema, token, read) = read(&written(&some())).expect("whole");
     assert_eq!((schema.as_str(), token.as_deref()), (SCHEMA, Some("a token")));
     assert_eq!(read, some());
@@ -50,7 +50,7 @@ fn what_was_written_is_read() {
 
 /// `tests/migrate/backup.go` wrote this file, with the library and the records of zed.
 #[test]
-fn what_another_library_wrote_is_read() {
+fn a_backup_of_another_avro_library_is_read() {
     let bytes = include_bytes!("../../../../tests/migrate/go.zedbackup");
     let (schema, token, read) = read(bytes).expect("whole");
     assert!(schema.starts_with("use expiration\n\ncaveat on_tier(tier int, limits map<any>)"), "{schema}");
@@ -98,7 +98,7 @@ fn a_file_that_is_cut_or_damaged_says_so() {
 }
 
 #[test]
-fn what_is_not_a_backup_is_refused() {
+fn a_file_that_is_not_a_backup_is_refused() {
     assert!(matches!(read(b""), Err(BackupError::Unreadable(_))));
     assert!(matches!(read(b"Obj\x01 what"), Err(BackupError::Unreadable(_))));
     // A recursive record type could be read for ever.

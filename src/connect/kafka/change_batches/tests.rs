@@ -171,7 +171,7 @@ fn mariadb_is_understood() {
 }
 
 #[test]
-fn what_is_sent_again_changes_nothing() {
+fn repeated_events_change_nothing() {
     let mut builder = builder("plain");
     let messages = recorded("plain");
     messages.iter().for_each(|message| builder.read(message).expect("valid"));
@@ -250,7 +250,9 @@ fn a_table_of_which_a_snapshot_has_no_row_is_empty() {
 #[test]
 fn rows_of_a_snapshot_stay_if_the_rest_of_their_table_arrives_after_its_end() {
     let mut builder = builder("plain");
-    for (table, id, marker) in [("folders", 1, "first"), ("members", 1, "last"), ("folders", 2, "last_in_data_collection")] {
+    for (table, id, marker) in
+        [("folders", 1, "first"), ("members", 1, "last"), ("folders", 2, "last_in_data_collection")]
+    {
         builder.read(&event(table, id, true, marker, 200)).expect("valid");
     }
     let batch = builder.take();

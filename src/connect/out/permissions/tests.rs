@@ -338,7 +338,7 @@ type doc
 }
 
 #[test]
-fn what_cannot_be_a_table_says_why() {
+fn a_permission_that_cannot_be_a_table_is_refused_with_the_reason() {
     let schema = quorate_core::schema::spicedb::parse(
         "use self
         use attributes

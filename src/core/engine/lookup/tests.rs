@@ -254,7 +254,7 @@ fn queries_that_cannot_be_asked_are_errors() {
 }
 
 #[test]
-fn what_a_lookup_may_spend_is_bounded() {
+fn a_lookup_fails_when_its_budget_is_spent() {
     let tuples: Vec<String> =
         (0..100).flat_map(|n| [format!("group:g{n}#member@user:tom"), format!("group:big#member@user:u{n}")]).collect();
     let bench = Fixture::large(groups(), tuples);

@@ -407,7 +407,7 @@ fn a_tree_leaves_calls_out() {
 
 #[test]
 #[ignore = "a measurement"]
-fn what_calls_cost_in_the_engine_alone() {
+fn the_cost_of_caveat_calls_in_the_engine() {
     let facts = ["reader@user:ann", "listed@user:ann", "level@int:3", "department@string:R=26D"];
     let facts: Vec<String> = (0..1000).flat_map(|id| facts.map(|fact| format!("doc:d{id}#{fact}"))).collect();
     let view = in_graph(DATA.into_iter().chain(facts.iter().map(String::as_str)).map(qualified));

@@ -135,7 +135,7 @@ fn only_so_many_states_and_changes_are_kept() {
 }
 
 #[test]
-fn all_that_is_held_can_be_visited() {
+fn every_relationship_of_a_partial_graph_can_be_visited() {
     let mut fed = Fed::new(RelationSet::all());
     let mut expected = std::collections::BTreeSet::new();
     for n in 0..50 {

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_go_along_is_named() {
+    fn schema_features_that_spicedb_lacks_are_named() {
         let text = "use typechecking\ndefinition acme/user {}\ndefinition doc {\npermission all: acme/user = nil\n}";
         assert!(portable(text).expect_err("a prefix").to_string().contains("`acme/user`"));
     }

@@ -200,7 +200,7 @@ fn rows_are_taken_once_and_from_their_holder_only() {
 }
 
 #[test]
-fn nobody_else_writes_what_a_source_owns() {
+fn only_a_source_writes_the_relations_that_it_owns() {
     use UpdateKind::{Delete, Touch};
     let mut log = Log::begin();
     assert_eq!(log.apply(write(1, vec![], vec![(Touch, key(1, 1))])), Outcome::Done);

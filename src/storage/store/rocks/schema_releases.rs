@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_readable_state_names_is_removed() {
+    fn schemas_that_no_readable_state_uses_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         let store = RocksStore::open(dir.path(), StoreOptions::default()).unwrap();
         let [one, other] = [StoreId::DEFAULT, StoreId::new(2)];

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_bounded() {
+    fn the_store_cache_is_bounded() {
         let known = StoreCache::default();
         for number in 1..=MAX_CACHED + 1 {
             let id = StoreId::new(u32::try_from(number).expect("few"));

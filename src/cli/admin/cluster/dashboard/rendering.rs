@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_has_its_place() {
+    fn the_dashboard_renders_every_section() {
         let view = view(vec![Some(status(1, 12, "aa")), None, Some(status(3, 12, "bb"))]);
         let nodes = BTreeMap::from([(1, NodeRates { checks: Some(120.4), writes: Some(2.5) })]);
         let pace = ClusterRates { commits: [0.0, 4.0, 8.0].into(), elections: 1, nodes };

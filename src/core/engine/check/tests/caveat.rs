@@ -175,7 +175,7 @@ fn an_answer_that_hangs_on_a_failed_condition_is_an_error() {
 }
 
 #[test]
-fn what_has_expired_is_not_there() {
+fn expired_relationships_count_as_absent() {
     let tuples = [
         "folder:a#viewer@user:u until 100",
         "folder:b#viewer@user:u",

@@ -117,7 +117,7 @@ fn what_is_allowed_shows_the_path_that_suffices() {
 }
 
 #[test]
-fn what_is_denied_shows_what_was_tried() {
+fn the_explanation_of_a_denial_shows_the_paths_that_were_tried() {
     let bench = bench(&[
         "doc:x#viewer@group:g#member",
         "doc:x#viewer@user:u until 5",

@@ -17,7 +17,7 @@ use crate::store::rocks::options::Family;
 use crate::store::rocks::{RocksStore, StoreOptions};
 
 #[test]
-fn what_was_written_is_there_after_reopening() {
+fn written_data_is_there_after_reopening() {
     let (store, dir) = fresh();
     write_sample(&store, 30);
     drop(store);

@@ -328,7 +328,7 @@ fn write_entry_and_expire(store: &RocksStore, entry: &Entry, at: Revision) {
 }
 
 #[test]
-fn what_a_view_shows_waits_for_it() {
+fn garbage_collection_keeps_the_data_of_an_open_view() {
     let (store, _dir) = fresh();
     let store = Arc::new(store);
     let model = MemoryStore::new();
