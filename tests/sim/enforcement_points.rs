@@ -148,8 +148,13 @@ impl Process {
         let net = self.clients.net.clone();
         let store = self.clients.store.id;
         let queries = vec!["document".parse().expect("valid")];
-        let follow =
-            Follow { queries, held, bounds: PointLimits::default(), keeps_to_scope: false, knows_suspensions: true };
+        let follow = Follow {
+            questions: queries,
+            held,
+            bounds: PointLimits::default(),
+            keeps_to_scope: false,
+            knows_suspensions: true,
+        };
         Box::new(move |services| {
             async move {
                 let words = UnboundedReceiverStream::new(heard).map(Ok).boxed();

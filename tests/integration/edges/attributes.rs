@@ -10,7 +10,7 @@ use crate::schemas::attributes::SCHEMA;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_edge_follows_the_values_of_subjects_and_objects() {
-    const QUESTION: &str = "document:a#view@user:ann";
+    const QUERY: &str = "document:a#view@user:ann";
     let cluster = Cluster::form(1).await;
     let node = cluster.client(0);
     node.write_schema(&SCHEMA.replace(" & same(subject.unit, unit)", "")).await.expect("valid");
@@ -24,12 +24,12 @@ async fn an_edge_follows_the_values_of_subjects_and_objects() {
         ("document:a#level@int:1", true),
     ] {
         enforce(&node, touch(written)).await;
-        assert_eq!(edge.allows(QUESTION).await, Ok(allowed), "after {written}");
-        assert_eq!(node.check(QUESTION, fully()).await.expect("an answer").allowed, allowed);
+        assert_eq!(edge.allows(QUERY).await, Ok(allowed), "after {written}");
+        assert_eq!(node.check(QUERY, fully()).await.expect("an answer").allowed, allowed);
     }
     // Only a node can name everybody with a clearance.
     let request = LookupSubjectsRequest {
-        resource: check_item(QUESTION).resource,
+        resource: check_item(QUERY).resource,
         permission: "view".to_owned(),
         subject_object_type: "user".to_owned(),
         ..Default::default()

@@ -180,7 +180,7 @@ async fn nodes_edges_and_gateways_write_the_same_lines_and_a_search_finds_them()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_that_cannot_be_written_stops_only_the_checks_that_require_it() {
-    const QUESTION: &str = "document:plan#view@user:tom";
+    const QUERY: &str = "document:plan#view@user:tom";
     let directory = tempfile::tempdir().expect("a directory");
     let home = directory.path().join("home");
     let away = directory.path().join("away");
@@ -194,7 +194,7 @@ async fn a_log_that_cannot_be_written_stops_only_the_checks_that_require_it() {
     let lenient = edge(&cluster, &home.join("lenient.log"), &required[..2]).await;
     let all_allow = async || {
         for (client, file) in [(&node, "node.log"), (&strict.client, "strict.log")] {
-            eventually("it is allowed", SETTLE_LIMIT, async || client.check(QUESTION, None).await).await;
+            eventually("it is allowed", SETTLE_LIMIT, async || client.check(QUERY, None).await).await;
             let is_its = |line: &Value| line["answer"] == "allowed";
             assert!(lines(&home.join(file)).iter().any(is_its), "the line comes before the answer");
         }
@@ -214,7 +214,7 @@ async fn a_log_that_cannot_be_written_stops_only_the_checks_that_require_it() {
     let said = "the audit log cannot be written";
     eventually(said, SETTLE_LIMIT, async || cluster.nodes[0].log().contains(said).then_some(()).ok_or("not yet")).await;
     for client in [&node, &strict.client] {
-        let refused = client.check(QUESTION, None).await.expect_err("it has no line");
+        let refused = client.check(QUERY, None).await.expect_err("it has no line");
         assert!(refused.code() == Code::Unavailable && refused.message().contains("audit log"), "{refused:?}");
         assert!(!client.check("group:eng#member@user:tom", None).await.expect("another type").allowed);
     }

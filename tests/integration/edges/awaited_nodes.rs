@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{QUESTION, TUPLE, enforce};
+use super::{QUERY, TUPLE, enforce};
 use crate::harness::{Cluster, Fault, SETTLE_LIMIT, Settings, delete, eventually, minimize, run, run_at, touch};
 
 const CEILING: Duration = Duration::from_secs(8);
@@ -24,7 +24,7 @@ async fn no_node_allows_after_an_awaited_revocation_and_a_silent_one_is_waited_o
     for round in 0..20 {
         for (update, expected) in [(delete(TUPLE), false), (touch(TUPLE), true)] {
             enforce(&nodes[leader], update).await;
-            let answer = nodes[follower].check(QUESTION, minimize()).await.expect("an answer");
+            let answer = nodes[follower].check(QUERY, minimize()).await.expect("an answer");
             assert_eq!(answer.allowed, expected, "round {round}");
         }
     }
@@ -41,7 +41,7 @@ async fn no_node_allows_after_an_awaited_revocation_and_a_silent_one_is_waited_o
         assert!(begun.elapsed() < CEILING / 2, "it is waited out anew: {:?}", begun.elapsed());
     }
     cluster.nodes[follower].inflict(Fault::Resume);
-    assert!(!nodes[follower].check(QUESTION, minimize()).await.is_ok_and(|answer| answer.allowed));
+    assert!(!nodes[follower].check(QUERY, minimize()).await.is_ok_and(|answer| answer.allowed));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -57,7 +57,7 @@ async fn a_node_that_was_removed_a_moment_ago_is_waited_out() {
         cluster.nodes[other].inflict(Fault::Pause);
     }
     cluster.nodes[removed].inflict(Fault::Resume);
-    let answer = cluster.client(removed).check(QUESTION, minimize()).await;
+    let answer = cluster.client(removed).check(QUERY, minimize()).await;
     assert!(!answer.is_ok_and(|answer| answer.allowed));
 }
 

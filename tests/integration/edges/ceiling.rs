@@ -3,7 +3,7 @@
 use tokio::net::TcpListener;
 
 use super::process::Edge;
-use super::{QUESTION, TUPLE, enforce};
+use super::{QUERY, TUPLE, enforce};
 use crate::harness::{Cluster, KEY, Proxy, SETTLE_LIMIT, Settings, delete, eventually, touch};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -36,7 +36,7 @@ async fn an_edge_behind_a_deaf_node_leaves_it_or_allows_nothing() {
 
     node.write([delete(TUPLE)]).await.expect("valid");
     eventually("neither edge allows", SETTLE_LIMIT, async || {
-        match (moving.allows(QUESTION).await, staying.allows(QUESTION).await) {
+        match (moving.allows(QUERY).await, staying.allows(QUERY).await) {
             (Ok(false), Err(tonic::Code::Unavailable)) => Ok(()),
             other => Err(other),
         }

@@ -1,7 +1,7 @@
 //! An edge that starts in a copy of the directory of a running one.
 
 use super::process::Edge;
-use super::{QUESTION, TUPLE, enforce};
+use super::{QUERY, TUPLE, enforce};
 use crate::harness::wire::cluster::ListPointsRequest;
 use crate::harness::{Client, Cluster, KEY, Proxy, SETTLE_LIMIT, copy_directory, delete, eventually, touch};
 
@@ -32,7 +32,7 @@ async fn writes_go_on_waiting_for_an_edge_whose_directory_was_copied() {
     cable.cut();
     let _third = copy_of(&first, address).await;
     enforce(&node, delete(TUPLE)).await;
-    assert_ne!(first.allows(QUESTION).await, Ok(true));
+    assert_ne!(first.allows(QUERY).await, Ok(true));
     eventually("a predecessor that stays silent is removed", SETTLE_LIMIT, async || {
         let all = registrations(&node).await;
         if all.contains(&original) { Err(all) } else { Ok(()) }

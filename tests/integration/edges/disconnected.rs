@@ -4,7 +4,7 @@
 use tonic::Code;
 
 use super::process::Edge;
-use super::{QUESTION, TUPLE, enforce};
+use super::{QUERY, TUPLE, enforce};
 use crate::harness::{Cluster, KEY, SCHEMA, SETTLE_LIMIT, eventually, run_at, touch};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -27,7 +27,7 @@ async fn an_edge_goes_on_by_a_young_state_where_that_was_agreed() {
         assert_eq!(ran.code, Some(0), "{ran:?}");
     };
     let forwarded = async || {
-        assert_eq!(edge.allows(QUESTION).await, Ok(true));
+        assert_eq!(edge.allows(QUERY).await, Ok(true));
         let metrics = edge.get("/metrics", "").await;
         let line = metrics.lines().find_map(|line| line.strip_prefix("quorate_edge_forwarded_total "));
         line.and_then(|count| count.parse::<u64>().ok()).expect("a count")
@@ -52,14 +52,14 @@ async fn an_edge_goes_on_by_a_young_state_where_that_was_agreed() {
         if metrics.contains("\nquorate_edge_lease_seconds 0.0\n") { Ok(()) } else { Err(metrics) }
     })
     .await;
-    assert_eq!((edge.allows(QUESTION).await, edge.gate("tom").await, edge.gate("eve").await), (Ok(true), 200, 403));
+    assert_eq!((edge.allows(QUERY).await, edge.gate("tom").await, edge.gate("eve").await), (Ok(true), 200, 403));
     let home = edge.stop().await;
     let edge = Edge::in_directory(home, &address, KEY, &flags).await.ready().await;
-    assert_eq!((edge.allows(QUESTION).await, edge.gate("eve").await), (Ok(true), 403));
+    assert_eq!((edge.allows(QUERY).await, edge.gate("eve").await), (Ok(true), 403));
     // An edge without that setting has a copy that allows nothing.
     let home = edge.stop().await;
     let edge = Edge::in_directory(home, &address, KEY, &["--client-key", "asks"]).await;
-    assert_eq!((edge.allows(QUESTION).await, edge.gate("tom").await), (Err(Code::Unavailable), 503));
+    assert_eq!((edge.allows(QUERY).await, edge.gate("tom").await), (Err(Code::Unavailable), 503));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -85,7 +85,7 @@ async fn an_edge_says_what_the_schema_lacks_and_answers_everything_else() {
     node.write([touch(TUPLE)]).await.expect("valid");
     let edge = edge.ready().await;
     assert!(edge.get("/readyz", "").await.starts_with("HTTP/1.1 200"));
-    eventually("it answers about documents", SETTLE_LIMIT, async || match edge.allows(QUESTION).await {
+    eventually("it answers about documents", SETTLE_LIMIT, async || match edge.allows(QUERY).await {
         Ok(true) => Ok(()),
         other => Err(other),
     })

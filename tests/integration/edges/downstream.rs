@@ -5,7 +5,7 @@ use std::fs;
 use tonic::Code;
 
 use super::process::Edge;
-use super::{QUESTION, TUPLE, enforce};
+use super::{QUERY, TUPLE, enforce};
 use crate::harness::{Cluster, Fault, KEY, SETTLE_LIMIT, delete, eventually, fully, run, touch, within};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -35,7 +35,7 @@ async fn an_awaited_revocation_holds_behind_an_edge_whatever_becomes_of_either()
         for (update, expected) in [(delete(TUPLE), false), (touch(TUPLE), true)] {
             enforce(&node, update).await;
             for edge in both {
-                assert_eq!(edge.allows(QUESTION).await, Ok(expected), "round {round}");
+                assert_eq!(edge.allows(QUERY).await, Ok(expected), "round {round}");
             }
         }
     }
@@ -68,26 +68,26 @@ async fn an_awaited_revocation_holds_behind_an_edge_whatever_becomes_of_either()
     second.inflict(Fault::Pause);
     within("the write, for which nobody is waited", SETTLE_LIMIT, enforce(&node, delete(TUPLE))).await;
     second.inflict(Fault::Resume);
-    let late = second.allows(QUESTION).await;
+    let late = second.allows(QUERY).await;
     assert!(matches!(late, Ok(false) | Err(Code::Unavailable)), "{late:?}");
-    assert_eq!(first.allows(QUESTION).await, Ok(false));
+    assert_eq!(first.allows(QUERY).await, Ok(false));
     enforce(&node, touch(TUPLE)).await;
 
     // The same if the upper edge dies. An edge that knows a node resumes there.
     upper.inflict(Fault::Kill);
     within("a write after the upper one's death", SETTLE_LIMIT, enforce(&node, delete(TUPLE))).await;
     for edge in both {
-        let after = edge.allows(QUESTION).await;
+        let after = edge.allows(QUERY).await;
         assert!(matches!(after, Ok(false) | Err(Code::Unavailable)), "{after:?}");
     }
-    eventually("the edge follows the node", SETTLE_LIMIT, async || match first.allows(QUESTION).await {
+    eventually("the edge follows the node", SETTLE_LIMIT, async || match first.allows(QUERY).await {
         Ok(false) => Ok(()),
         other => Err(format!("{other:?} {}", first.log())),
     })
     .await;
     enforce(&node, touch(TUPLE)).await;
-    assert_eq!(first.allows(QUESTION).await, Ok(true));
-    eventually("the other one is of no use alone", SETTLE_LIMIT, async || match second.allows(QUESTION).await {
+    assert_eq!(first.allows(QUERY).await, Ok(true));
+    eventually("the other one is of no use alone", SETTLE_LIMIT, async || match second.allows(QUERY).await {
         Err(Code::Unavailable) => Ok(()),
         other => Err(other),
     })

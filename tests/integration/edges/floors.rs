@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use ureq::Agent;
 
 use super::process::Edge;
-use super::{QUESTION, TUPLE, enforce};
+use super::{QUERY, TUPLE, enforce};
 use crate::harness::{Cluster, KEY, SCHEMA, Settings, delete, run_at, touch};
 
 /// Where AuthZEN is served.
@@ -112,7 +112,7 @@ async fn checks_from_a_file_go_on_after_the_first_batch_under_a_floor() {
         std::fs::write(&path, text).expect("writable");
         path.display().to_string()
     };
-    let checks = file("checks.txt", &format!("{QUESTION}\n").repeat(2001));
+    let checks = file("checks.txt", &format!("{QUERY}\n").repeat(2001));
     let schema = file("schema.zed", SCHEMA);
 
     let ran = run_at(&cluster, 0, &["permission", "bulk", &checks]).await;

@@ -1,7 +1,7 @@
 //! The volumes of all nodes go back to an earlier time, so the cluster uses indexes and terms a second time.
 
 use super::process::Edge;
-use super::{QUESTION, TUPLE, comes_to, enforce, key_file_for_followers};
+use super::{QUERY, TUPLE, comes_to, enforce, key_file_for_followers};
 use crate::harness::{Cluster, KEY, Proxy, copy_directory, delete, put_back, touch};
 
 const LOST_GRANT: &str = "document:plan#viewer@user:max";
@@ -56,14 +56,14 @@ async fn no_edge_goes_on_from_a_history_that_the_cluster_has_lost() {
 
     enforce(&cluster.client(0), delete(TUPLE)).await;
     for (name, edge) in [("relay", &relay), ("below", &below), ("unknown to the log", &unknown)] {
-        assert_ne!(edge.allows(QUESTION).await, Ok(true), "{name}");
+        assert_ne!(edge.allows(QUERY).await, Ok(true), "{name}");
     }
     for edge in [&relay, &below] {
         comes_to(edge, LOST_QUESTION, Ok(false)).await;
     }
     let restart = async |home, source: &str, discards: bool| {
         let edge = Edge::in_directory(home, source, KEY, &ASKS).await.ready().await;
-        assert_eq!((edge.allows(QUESTION).await, edge.allows(LOST_QUESTION).await), (Ok(false), Ok(false)));
+        assert_eq!((edge.allows(QUERY).await, edge.allows(LOST_QUESTION).await), (Ok(false), Ok(false)));
         if discards {
             edge.logs(DISCARDS).await;
         }

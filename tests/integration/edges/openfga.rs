@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::process::Edge;
 use crate::harness::{Cluster, KEY, Proxy, SETTLE_LIMIT, Settings, eventually, exchange};
 
-const QUESTION: &str = "document:plan#view@user:tom";
+const QUERY: &str = "document:plan#view@user:tom";
 
 /// Posts with `quorate-await`. Returns the whole answer.
 async fn post(cluster: &Cluster, path: &str, awaited: &str, body: Value) -> String {
@@ -48,7 +48,7 @@ async fn no_answer_of_an_edge_outlives_an_awaited_deletion_or_model() {
         enforce(&cluster, &write, json!({ "writes": tuples })).await;
         let cable = Proxy::to(&cluster.nodes[0].client_address).await;
         let edge = Edge::follow(&cable.address, KEY, &["--client-key", "asks", "--store", &store]).await;
-        eventually("the edge allows", SETTLE_LIMIT, async || match edge.allows(QUESTION).await {
+        eventually("the edge allows", SETTLE_LIMIT, async || match edge.allows(QUERY).await {
             Ok(true) => Ok(()),
             other => Err(other),
         })
@@ -57,6 +57,6 @@ async fn no_answer_of_an_edge_outlives_an_awaited_deletion_or_model() {
         assert!(refused.starts_with("HTTP/1.1 400"), "{refused}");
         cable.cut();
         enforce(&cluster, path, revocation).await;
-        assert_ne!(edge.allows(QUESTION).await, Ok(true), "{path}");
+        assert_ne!(edge.allows(QUERY).await, Ok(true), "{path}");
     }
 }

@@ -9,7 +9,7 @@ async fn page(client: &Client, optional_cursor: Option<Cursor>) -> (String, Opti
     let request = LookupResourcesRequest {
         resource_object_type: "document".to_owned(),
         permission: "view".to_owned(),
-        subject: check_item(super::QUESTION).subject,
+        subject: check_item(super::QUERY).subject,
         optional_limit: 1,
         optional_cursor,
         ..LookupResourcesRequest::default()

@@ -5,21 +5,21 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use super::process::Edge;
-use super::{QUESTION, TUPLE};
+use super::{QUERY, TUPLE};
 use crate::harness::{Client, Cluster, Fault, touch};
 
 /// Gives up many checks during a pause, and expects an answer to one that was sent before them on the same connection.
 async fn outlasts_a_pause(client: &Client, inflict: impl Fn(Fault)) {
-    client.check(QUESTION, None).await.expect("an answer");
+    client.check(QUERY, None).await.expect("an answer");
     inflict(Fault::Pause);
     let hurried = async {
-        let check = |_| tokio::time::timeout(Duration::from_millis(300), client.check(QUESTION, None));
+        let check = |_| tokio::time::timeout(Duration::from_millis(300), client.check(QUERY, None));
         assert!(join_all((0..150).map(check)).await.iter().all(Result::is_err), "it stands still");
         // The resets are sent by another task, which cannot be waited for.
         tokio::time::sleep(Duration::from_millis(200)).await;
         inflict(Fault::Resume);
     };
-    let (patient, ()) = tokio::join!(client.check(QUESTION, None), hurried);
+    let (patient, ()) = tokio::join!(client.check(QUERY, None), hurried);
     // On a slow machine, an edge's lease may have ended. An error of the connection has a source.
     if let Err(status) = patient {
         assert!(std::error::Error::source(&status).is_none() && status.message().contains("lease"), "{status:?}");

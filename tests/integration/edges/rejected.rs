@@ -4,7 +4,7 @@ use tempfile::TempDir;
 use tonic::Code;
 
 use super::process::Edge;
-use super::{QUESTION, TUPLE, comes_to, key_file_for_followers};
+use super::{QUERY, TUPLE, comes_to, key_file_for_followers};
 use crate::harness::{Cluster, KEY, SCHEMA, SETTLE_LIMIT, Settings, eventually, run, run_at, touch};
 
 /// The directories of two edges that have written their copies. The second takes a rejection for an outage.
@@ -17,7 +17,7 @@ async fn sound_and_mutant(endpoint: &str, key: &str, flags: &[&str]) -> (TempDir
 /// Waits until a node has answered `edge` with these words, and returns the edge's answer to the question then.
 async fn answer_after(edge: &Edge, words: &str) -> Result<bool, Code> {
     eventually(words, SETTLE_LIMIT, async || if edge.log().contains(words) { Ok(()) } else { Err(edge.log()) }).await;
-    edge.allows(QUESTION).await
+    edge.allows(QUERY).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -76,7 +76,7 @@ async fn an_edge_of_a_deleted_store_allows_nothing_nor_do_its_followers_or_its_s
     );
     let (first, away_below, away) = tokio::join!(first.stop(), away_below.stop(), away.stop());
     let with_copy = Edge::in_directory(first, &address, KEY, &FLAGS).await.ready().await;
-    assert_eq!(with_copy.allows(QUESTION).await, Ok(true));
+    assert_eq!(with_copy.allows(QUERY).await, Ok(true));
     let (sound, mutant) = sound_and_mutant(&address, KEY, &FLAGS).await;
 
     must(&["store", "delete", "acme"]).await;
@@ -87,7 +87,7 @@ async fn an_edge_of_a_deleted_store_allows_nothing_nor_do_its_followers_or_its_s
     }
     let back_below = Edge::in_directory(away_below, &relay.address, KEY, &FLAGS).await;
     for edge in [&relay, &below, &with_copy, &back_below] {
-        comes_to(edge, QUESTION, Err(Code::Unavailable)).await;
+        comes_to(edge, QUERY, Err(Code::Unavailable)).await;
     }
     let told = with_copy.stop().await;
 
@@ -96,7 +96,7 @@ async fn an_edge_of_a_deleted_store_allows_nothing_nor_do_its_followers_or_its_s
     must(&["schema", "write", &schema, "--store", "acme"]).await;
     let back = Edge::in_directory(away, &address, KEY, &FLAGS).await;
     for edge in [&relay, &below, &back] {
-        comes_to(edge, QUESTION, Ok(false)).await;
+        comes_to(edge, QUERY, Ok(false)).await;
     }
 
     cluster.nodes[0].kill();

@@ -3,7 +3,7 @@
 use tonic::Code;
 
 use super::process::Edge;
-use super::{QUESTION, TUPLE};
+use super::{QUERY, TUPLE};
 use crate::harness::{Cluster, Fault, KEY, SETTLE_LIMIT, eventually, run, run_at, touch};
 
 async fn subject(cluster: &Cluster, words: &[&str]) {
@@ -37,7 +37,7 @@ async fn an_awaited_suspension_holds_at_every_edge_and_gateway() {
         subject(&cluster, &["suspend", "user:tom", "--reason", "token stolen"]).await;
         for edge in [&upper, &lower] {
             assert_eq!(
-                (edge.allows(QUESTION).await, edge.gate("tom").await, edge.gate("ada").await),
+                (edge.allows(QUERY).await, edge.gate("tom").await, edge.gate("ada").await),
                 (Ok(false), 403, 403)
             );
             assert!(!listed(edge, &["lookup-resources", "document", "view", "user:tom"]).await.contains("plan"));
@@ -46,7 +46,7 @@ async fn an_awaited_suspension_holds_at_every_edge_and_gateway() {
         subject(&cluster, &["resume", "user:tom"]).await;
         for edge in [&upper, &lower] {
             assert_eq!(
-                (edge.allows(QUESTION).await, edge.gate("tom").await, edge.gate("ada").await),
+                (edge.allows(QUERY).await, edge.gate("tom").await, edge.gate("ada").await),
                 (Ok(true), 200, 403)
             );
             assert!(listed(edge, &["lookup-resources", "document", "view", "user:tom"]).await.contains("plan"));
@@ -60,7 +60,7 @@ async fn an_awaited_suspension_holds_at_every_edge_and_gateway() {
     lower.inflict(Fault::Pause);
     subject(&cluster, &["suspend", "user:tom", "--reason", "token stolen"]).await;
     lower.inflict(Fault::Resume);
-    let late = lower.allows(QUESTION).await;
+    let late = lower.allows(QUERY).await;
     assert!(matches!(late, Ok(false) | Err(Code::Unavailable)), "{late:?}");
 }
 
@@ -72,11 +72,9 @@ async fn an_edge_that_answers_from_its_disk_knows_who_is_suspended() {
     let flags = ["--client-key", "asks", "--max-staleness", "1h"];
     let edge = Edge::follow(&address, KEY, &flags).await;
     subject(&cluster, &["suspend", "user:tom", "--reason", "token stolen"]).await;
-    eventually("the edge, for which nobody waits, knows it", SETTLE_LIMIT, async || {
-        match edge.allows(QUESTION).await {
-            Ok(false) => Ok(()),
-            other => Err(other),
-        }
+    eventually("the edge, for which nobody waits, knows it", SETTLE_LIMIT, async || match edge.allows(QUERY).await {
+        Ok(false) => Ok(()),
+        other => Err(other),
     })
     .await;
     let home = edge.stop().await;

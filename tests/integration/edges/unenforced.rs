@@ -7,7 +7,7 @@ use tonic::{Code, Request};
 use tonic_types::StatusExt as _;
 
 use super::process::Edge;
-use super::{QUESTION, TUPLE};
+use super::{QUERY, TUPLE};
 use crate::harness::wire::authzed::{WriteRelationshipsRequest, ZedToken};
 use crate::harness::{
     Cluster, Fault, KEY, Proxy, Ran, SCHEMA, SETTLE_LIMIT, Settings, at_least, delete, eventually, exchange, run_at,
@@ -71,7 +71,7 @@ async fn a_required_wait_that_is_not_met_fails_with_the_zookie_and_the_missing_n
     let zookie = ZedToken { token: info.metadata["zookie"].clone() };
     assert!(error.message().starts_with("the write is stored") && error.message().contains(&zookie.token), "{error:?}");
     assert_eq!(error.metadata().get("quorate-zookie").expect("for clients that cannot read details"), &zookie.token);
-    assert!(!client.check(QUESTION, at_least(&zookie)).await.expect("an answer").allowed);
+    assert!(!client.check(QUERY, at_least(&zookie)).await.expect("an answer").allowed);
 
     let object = |of: &str, id: &str| json!({ "objectType": of, "objectId": id });
     let ban = json!({ "resource": object("document", "plan"), "relation": "banned", "subject": { "object": object("user", "eve") } });
@@ -158,10 +158,10 @@ async fn a_repeated_change_in_all_stores_waits_for_the_edges_of_every_store() {
     }
     let cable = Proxy::to(&cluster.nodes[0].client_address).await;
     let edge = Edge::follow(&cable.address, KEY, &["--client-key", "asks", "--store", "shop"]).await;
-    eventually("the edge denies", SETTLE_LIMIT, async || edge.allows(QUESTION).await.map(|it| assert!(!it))).await;
+    eventually("the edge denies", SETTLE_LIMIT, async || edge.allows(QUERY).await.map(|it| assert!(!it))).await;
     cable.cut();
     assert_eq!(command(&cluster, 0, "subject resume user:tom --all-stores").await.code, Some(0));
     let again = command(&cluster, 0, "subject resume user:tom --all-stores --await-enforced").await;
     assert!(again.code == Some(0) && again.out.starts_with("0 suspensions ended"), "{again:?}");
-    assert_ne!(edge.allows(QUESTION).await, Ok(false), "it still answers by the state before");
+    assert_ne!(edge.allows(QUERY).await, Ok(false), "it still answers by the state before");
 }

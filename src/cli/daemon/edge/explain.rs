@@ -77,7 +77,7 @@ pub(super) async fn run(json: bool, args: ExplainArgs) -> Result<Exit, Failure> 
     }
     output.flush()?;
     match explained.mapped {
-        RuleResult::Open | RuleResult::Question { .. } => Ok(Exit::Done),
+        RuleResult::Open | RuleResult::Query { .. } => Ok(Exit::Done),
         RuleResult::Anonymous(_) | RuleResult::Refused(_) | RuleResult::Unclear(_) => Ok(Exit::Denied),
     }
 }
@@ -89,7 +89,7 @@ fn show(file: &str, explained: &Explained) -> Vec<(&'static str, String)> {
     let mut shown = vec![("rule", rule)];
     match &explained.mapped {
         RuleResult::Open => shown.push(("outcome", "open".to_owned())),
-        RuleResult::Question { item, freshness } => {
+        RuleResult::Query { item, freshness } => {
             let freshness = match freshness {
                 Freshness::Fast => "fast".to_owned(),
                 Freshness::AtLeast(zookie) => format!("at least {zookie}"),
