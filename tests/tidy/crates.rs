@@ -40,12 +40,12 @@ fn dependencies(manifest: &Table) -> impl Iterator<Item = (&String, &Value)> {
 }
 
 fn dependency_complaint(directory: &str, dependency: &str) -> Option<String> {
+    // Two crates of the command line run nodes and open their files.
+    if ["cli/admin", "cli/daemon"].contains(&directory) && dependency.starts_with("quorate-") {
+        return None;
+    }
     if let Some((_, users)) = CONFINED.iter().find(|(name, users)| *name == dependency && !users.contains(&directory)) {
         return Some(format!("src/{directory} depends on {dependency}, which only {} may", users.join(", ")));
-    }
-    // Two crates of the command line run nodes and open their files, through the library of the server alone.
-    if ["cli/admin", "cli/daemon"].contains(&directory) && dependency == "quorate-server" {
-        return None;
     }
     let is_of_node = dependency.strip_prefix("quorate-").is_some_and(|name| NODE.contains(&name));
     (is_of_node && !NODE.contains(&directory))

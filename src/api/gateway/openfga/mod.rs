@@ -1,5 +1,5 @@
 //! The protocol of OpenFGA as JSON over HTTP, with its own paths and formats: the routes, and the writing of answers and
-//! errors. `question.rs` parses requests.
+//! errors. `queries.rs` parses requests.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
