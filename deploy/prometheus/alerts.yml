@@ -335,13 +335,19 @@ groups:
           summary: "{{ $labels.instance }} answers with internal errors."
           runbook_url: docs/runbook.md#a-node-answers-with-internal-errors
       # For an objective of 99.9% of the checks, lists, reads and writes in 30 days: change each 0.001 for another one. A call that its
-      # client gives up, or that exceeds its client's deadline, has not failed.
+      # client gives up, or that exceeds its client's deadline, has not failed. A deadline that is too short for a round trip to a quorum
+      # gives UNAVAILABLE too, so both alerts are silent while the cluster is ready, and has no problem, election or internal error.
+      # A slow or full disk has its own alerts.
       - alert: QuorateErrorBudgetBurnsFast
         expr: >-
           sum by (cluster, namespace) (rate(quorate_calls_total{method=~"(Batch|Bulk)?Check.*|Lookup.*|.*List(Objects|Users)|(Read|Write|Delete)(Relationships)?",code=~"INTERNAL|UNKNOWN|DATA_LOSS|UNAVAILABLE"}[1h]))
           / sum by (cluster, namespace) (rate(quorate_calls_total{method=~"(Batch|Bulk)?Check.*|Lookup.*|.*List(Objects|Users)|(Read|Write|Delete)(Relationships)?"}[1h])) > 14.4 * 0.001
           and sum by (cluster, namespace) (rate(quorate_calls_total{method=~"(Batch|Bulk)?Check.*|Lookup.*|.*List(Objects|Users)|(Read|Write|Delete)(Relationships)?",code=~"INTERNAL|UNKNOWN|DATA_LOSS|UNAVAILABLE"}[5m]))
           / sum by (cluster, namespace) (rate(quorate_calls_total{method=~"(Batch|Bulk)?Check.*|Lookup.*|.*List(Objects|Users)|(Read|Write|Delete)(Relationships)?"}[5m])) > 14.4 * 0.001
+          unless (min by (cluster, namespace) (min_over_time(quorate_ready[5m])) == 1
+          unless on (cluster, namespace) max_over_time(quorate_problems{warning!~"DISK_.*"}[5m]) > 0
+          unless on (cluster, namespace) increase(quorate_leader_changes_total[5m]) > 0
+          unless on (cluster, namespace) increase(quorate_calls_total{code=~"INTERNAL|UNKNOWN|DATA_LOSS"}[5m]) > 0)
         for: 2m
         labels: { severity: page }
         annotations:
@@ -353,6 +359,10 @@ groups:
           / sum by (cluster, namespace) (rate(quorate_calls_total{method=~"(Batch|Bulk)?Check.*|Lookup.*|.*List(Objects|Users)|(Read|Write|Delete)(Relationships)?"}[6h])) > 6 * 0.001
           and sum by (cluster, namespace) (rate(quorate_calls_total{method=~"(Batch|Bulk)?Check.*|Lookup.*|.*List(Objects|Users)|(Read|Write|Delete)(Relationships)?",code=~"INTERNAL|UNKNOWN|DATA_LOSS|UNAVAILABLE"}[30m]))
           / sum by (cluster, namespace) (rate(quorate_calls_total{method=~"(Batch|Bulk)?Check.*|Lookup.*|.*List(Objects|Users)|(Read|Write|Delete)(Relationships)?"}[30m])) > 6 * 0.001
+          unless (min by (cluster, namespace) (min_over_time(quorate_ready[30m])) == 1
+          unless on (cluster, namespace) max_over_time(quorate_problems{warning!~"DISK_.*"}[30m]) > 0
+          unless on (cluster, namespace) increase(quorate_leader_changes_total[30m]) > 0
+          unless on (cluster, namespace) increase(quorate_calls_total{code=~"INTERNAL|UNKNOWN|DATA_LOSS"}[30m]) > 0)
         for: 15m
         labels: { severity: ticket }
         annotations:

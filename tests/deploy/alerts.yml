@@ -460,3 +460,35 @@ tests:
             exp_annotations:
               summary: Failed calls have used 5% of a month's error budget within six hours.
               runbook_url: docs/runbook.md#the-error-budget-burns
+  # A tenth of the calls is UNAVAILABLE in each cluster. Only in the first is nothing wrong but the deadlines of its clients.
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_calls_total{cluster="healthy",method="Check",code="OK"}', values: "0+900x30" }
+      - { series: 'quorate_calls_total{cluster="healthy",method="Check",code="UNAVAILABLE"}', values: "0+100x30" }
+      - { series: 'quorate_ready{cluster="healthy",instance="a"}', values: "1x30" }
+      - { series: 'quorate_calls_total{cluster="unready",method="Check",code="OK"}', values: "0+900x30" }
+      - { series: 'quorate_calls_total{cluster="unready",method="Check",code="UNAVAILABLE"}', values: "0+100x30" }
+      - { series: 'quorate_ready{cluster="unready",instance="a"}', values: "1x30" }
+      - { series: 'quorate_calls_total{cluster="problem",method="Check",code="OK"}', values: "0+900x30" }
+      - { series: 'quorate_calls_total{cluster="problem",method="Check",code="UNAVAILABLE"}', values: "0+100x30" }
+      - { series: 'quorate_ready{cluster="problem",instance="a"}', values: "1x30" }
+      - { series: 'quorate_calls_total{cluster="elections",method="Check",code="OK"}', values: "0+900x30" }
+      - { series: 'quorate_calls_total{cluster="elections",method="Check",code="UNAVAILABLE"}', values: "0+100x30" }
+      - { series: 'quorate_ready{cluster="elections",instance="a"}', values: "1x30" }
+      - { series: 'quorate_calls_total{cluster="errors",method="Check",code="OK"}', values: "0+900x30" }
+      - { series: 'quorate_calls_total{cluster="errors",method="Check",code="UNAVAILABLE"}', values: "0+100x30" }
+      - { series: 'quorate_ready{cluster="errors",instance="a"}', values: "1x30" }
+      - { series: 'quorate_leader_changes_total{cluster="healthy",instance="a"}', values: "1x30" }
+      - { series: 'quorate_problems{cluster="healthy",code="NODE_WARNS",warning="DISK_FULL"}', values: "1x30" }
+      - { series: 'quorate_ready{cluster="unready",instance="b"}', values: "0x30" }
+      - { series: 'quorate_problems{cluster="problem",code="SOURCE_UNAVAILABLE"}', values: "1x30" }
+      - { series: 'quorate_leader_changes_total{cluster="elections",instance="a"}', values: "0+1x30" }
+      - { series: 'quorate_calls_total{cluster="errors",method="Check",code="INTERNAL"}', values: "0+1x30" }
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname=~"QuorateErrorBudgetBurns.*",alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{cluster="unready"}', value: 2 }
+          - { labels: '{cluster="problem"}', value: 2 }
+          - { labels: '{cluster="elections"}', value: 2 }
+          - { labels: '{cluster="errors"}', value: 2 }
