@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from browser import Browser, wait
-from pages import ENTER, HOME, KEY, MARKUP, ask, go, index_of, picture, quorate, texts
+from pages import BINARY, ENTER, HOME, KEY, MARKUP, ask, go, index_of, picture, quorate, texts
 from workbench import address, touch
 
 SCHEMA = """definition user {}
@@ -110,11 +110,11 @@ def failed_rows_are_a_problem_with_a_reason(browser: Browser) -> None:
     with store(browser, "rows") as flag:
         mapping, rows = Path(HOME, "teams.toml"), Path(HOME, "teams.jsonl")
         mapping.write_text('source = "teams"\nrelations = ["team#member"]\n')
-        rows.write_text('{"key": "7", "version": 1, "relationships": ["document:a#viewer@user:ann"]}\n')
-        quorate("connect", "run", str(mapping), "--source", str(rows), "--once", *flag)
+        rows.write_text('{"key": "7", "version": 1, "relationships": ["team:a#member@user:not an id"]}\n')
+        subprocess.run([BINARY, "connect", "run", mapping, "--source", rows, "--once", *flag], capture_output=True, timeout=30, check=True)
         go(browser, "stores")
         browser.sees("1 failed", "#sources")
-        browser.sees("viewer", "#sources section td bdi")
+        browser.sees("not an id", "#sources section td bdi")
         pictures(browser, "failed-rows")
         go(browser, "cluster")
         browser.find(".problems [data-code=ROWS_FAILED]")
@@ -127,8 +127,32 @@ def an_election_is_listed_with_its_reason(browser: Browser) -> None:
     quorate("cluster", "transfer-leader")
     back = quorate("cluster", "transfer-leader", "--to", str(leader))
     browser.sees(f"Node {leader} leads in term {back['term']}", ".events")
-    browser.sees("The leader hands over", ".events")
+    wait("the cause of each election", lambda: browser.text(".events").count("The leader hands over") >= 2)
     pictures(browser, "events")
+
+
+def the_heaviest_clients_are_listed(browser: Browser) -> None:
+    with store(browser, "heavy") as flag:
+        touch([f"document:d{number}#viewer@user:bob" for number in range(1000)], *flag)
+        go(browser, "cluster")
+
+        def is_listed() -> bool:
+            quorate("permission", "lookup-resources", "document", "view", "user:bob", "--consistency", "full", *flag)
+            return "heavy\tdev\t" in browser.text("#clients")
+
+        wait("the client of the lists", is_listed)
+        assert texts(browser, "#clients thead th") == ["Store", "Key", "CPU time", "Refusals"]
+        pictures(browser, "clients")
+
+    shown = browser.run(
+        """return import('/assets/cluster.js').then(({ heaviestClients }) => {
+            const busy = [1, 2, 3, 4, 5, 6].map((ms) => ({ store: `s${ms}`, key: 'app', cpuUs: `${ms}000` }));
+            const refused = { store: 's1', key: 'batch', refusals: '4' };
+            return heaviestClients([{ clients: [...busy, refused] }, { clients: [{ ...busy[0], cpuUs: '9000' }, refused] }]).map(Object.values);
+        })"""
+    )
+    heaviest = [["s1", "app", 10, 0], *([f"s{ms}", "app", ms, 0] for ms in (6, 5, 4, 3))]
+    assert shown == [*heaviest, ["s1", "batch", 0, 8]], f"nodes are summed, and a refused client is listed without CPU time too: {shown}"
 
 
 def open_source(source: str, store_name: str) -> None:
@@ -202,6 +226,7 @@ STEPS = (
     a_load_is_one_line_and_hides_nothing,
     failed_rows_are_a_problem_with_a_reason,
     an_election_is_listed_with_its_reason,
+    the_heaviest_clients_are_listed,
     connectors_suspensions_and_stores_are_listed,
     colours_follow_the_effect_on_access,
 )

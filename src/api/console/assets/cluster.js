@@ -1,6 +1,6 @@
 // The page of the cluster: its problems, who leads, who lags, and the last hour of each node.
 
-import { code, count, h, morph, number, percent, quiet, quoted, rate, s, span } from "./dom.js";
+import { code, count, h, morph, number, percent, quiet, quoted, rate, s, span, wideTable } from "./dom.js";
 import { lastHour } from "./hour.js";
 import { timeText } from "./records.js";
 import { runbookLink } from "./runbook.js";
@@ -10,6 +10,7 @@ const HEIGHT = 44;
 const LATE_MS = 2000;
 const LAGS = 100;
 const SHOWN_EVENTS = 15;
+const SHOWN_CLIENTS = 5;
 /** Nodes see the same event within this time. */
 const SAME_EVENT_MS = 10_000;
 
@@ -142,9 +143,39 @@ function problems({ problems: all }) {
 function events(byNode) {
   const all = [...byNode.values()].flat().map((it) => ({ ...it, time: number(it.timeMs) })).sort((a, b) => a.time - b.time);
   const isSame = (one, later) => one.message === later.message && (one.kind === "ELECTION" || later.time - one.time < SAME_EVENT_MS);
-  const distinct = all.filter((event, at) => !all.slice(0, at).some((earlier) => isSame(earlier, event)));
+  const distinct = [];
+  for (const event of all) {
+    // A cause that follows an election belongs to the next one.
+    const since = event.kind === "ELECTION_CAUSE" ? distinct.findLastIndex(({ kind }) => kind === "ELECTION") + 1 : 0;
+    if (!distinct.slice(since).some((earlier) => isSame(earlier, event))) distinct.push(event);
+  }
   const row = ({ time, kind, message }) => h("li", { "data-kind": kind }, quiet("time", timeText(time)), h("span", {}, sentence(message)));
   return distinct.length > 0 && [h("h2", {}, "Recent events"), h("ol", { class: "events" }, distinct.slice(-SHOWN_EVENTS).reverse().map(row))];
+}
+
+/** The clients that used the most CPU time, and those that were refused most often, over all nodes that answer. */
+export function heaviestClients(nodes) {
+  const totals = new Map();
+  for (const { store, key, cpuUs, refusals } of nodes.flatMap((node) => node.clients)) {
+    const name = JSON.stringify([store, key]);
+    const before = totals.get(name);
+    totals.set(name, { store, key, cpuMs: sum([before?.cpuMs, number(cpuUs) / 1000]), refusals: sum([before?.refusals, number(refusals)]) });
+  }
+  const all = [...totals.values()].sort((a, b) => b.cpuMs - a.cpuMs);
+  const refused = all.filter(({ refusals }) => refusals > 0).sort((a, b) => b.refusals - a.refusals).slice(0, SHOWN_CLIENTS);
+  return all.filter((client, at) => at < SHOWN_CLIENTS || refused.includes(client));
+}
+
+function clients({ nodes }) {
+  const shown = heaviestClients(nodes);
+  const figure = (text) => h("td", { class: "number" }, text);
+  const row = ({ store, key, cpuMs, refusals }) =>
+    h("tr", {}, h("th", { scope: "row" }, store), h("td", {}, h("bdi", {}, key)), figure(span(cpuMs)), figure(count(refusals)));
+  return shown.length > 0 && [
+    h("h2", {}, "Heaviest clients"),
+    quiet("p", "In the last minute, on the nodes that answer. For each node: ", code("quorate cluster clients")),
+    wideTable("Heaviest clients", ["Store", "Key", "CPU time", "Refusals"], shown.map(row), ["CPU time", "Refusals"]),
+  ];
 }
 
 function draw(look, history) {
@@ -156,12 +187,13 @@ function draw(look, history) {
 
 /** The page; what `watch` gives it is drawn for as long as it is shown. */
 export function clusterPage(root, { watch }) {
-  const [body, hour, recent] = [h("div", {}), lastHour(), h("section", {})];
-  root.append(body, recent, hour.element);
+  const [body, hour, heaviest, recent] = [h("div", {}), lastHour(), h("section", {}), h("section", {})];
+  root.append(body, recent, heaviest, hour.element);
   return watch(({ look, history, error }) => {
     root.classList.toggle("stale", Boolean(error));
     morph(body, h("div", {}, draw(look, history)));
     morph(recent, h("section", {}, events(history.events)));
+    morph(heaviest, h("section", { id: "clients" }, clients(look)));
     hour.element.hidden = !look.isMember;
     hour.show(history.hours);
   });

@@ -70,6 +70,7 @@ function digest(overview, taken) {
       term: own ? number(own.term) : undefined,
       hour: own?.lastHour ?? [],
       events: own?.events ?? [],
+      clients: own?.heaviestClients ?? [],
       hash: own?.stateHash ?? "",
       version: own?.version ?? "",
     };
