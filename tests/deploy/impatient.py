@@ -4,6 +4,7 @@ import re
 import socket
 from contextlib import suppress
 from pathlib import Path
+from typing import Self
 
 from h2.connection import H2Connection
 from h2.errors import ErrorCodes
@@ -25,7 +26,7 @@ def all_calls() -> list[str]:
     paths = list(UNLISTED)
     for folder in ("quorate/v1", "authzed/api/v1", "openfga/v1"):
         for file in sorted(Path("proto", folder).glob("*.proto")):
-            for service, body in re.findall(r"^service (\w+) \{(.*?)^\}", file.read_text(), re.M | re.S):
+            for service, body in re.findall(r"^service (\w+) \{(.*?)^\}", file.read_text(), re.MULTILINE | re.DOTALL):
                 paths += [f"/{folder.replace('/', '.')}.{service}/{name}" for name in re.findall(r"rpc (\w+)", body)]
     assert len(paths) > 100, paths
     return paths
@@ -43,7 +44,7 @@ class Call:
             ("content-type", "application/grpc"), ("authorization", f"Bearer {key}"), ("grpc-timeout", timeout)])
         self.has_ended = False
 
-    def __enter__(self) -> "Call":
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -114,7 +114,7 @@ class Prometheus(Processes):
     def __init__(self, folder: Path, deployment: Deployment) -> None:
         super().__init__(folder, "prometheus")
         page = Path("docs/operate/monitoring.md").read_text()
-        config = yaml.safe_load(re.findall(r"```yaml\n(# prometheus.yml.*?)```", page, re.S)[0])
+        config = yaml.safe_load(re.findall(r"```yaml\n(# prometheus.yml.*?)```", page, re.DOTALL)[0])
         ports = {"quorate": deployment.cluster.metrics, "quorate-edge": [deployment.edge],
                  "quorate-connect": deployment.connectors, "quorate-out": deployment.outputs}
         self.targets = sum(map(len, ports.values()))
@@ -187,7 +187,7 @@ def check_healthy_deployment_raises_no_alert(binary: str) -> None:
             wait_for(f"/readyz at port {port}", lambda port=port: call(port, "GET", "/readyz")[0] == 200)
             assert call(port, "GET", "/livez")[0] == 200, port
         for ports, prefix in ((deployment.connectors, "quorate_connect"), (deployment.outputs, "quorate_out")):
-            roles = sorted(re.findall(rf"^{prefix}_(active|standby)\S* 1$", "".join(fetch(port, "/metrics", 60) for port in ports), re.M))
+            roles = sorted(re.findall(rf"^{prefix}_(active|standby)\S* 1$", "".join(fetch(port, "/metrics", 60) for port in ports), re.MULTILINE))
             assert roles == ["active", "standby"], (prefix, roles)
         for path in all_calls():
             abandon(cluster.clients[0], path, KEY)
