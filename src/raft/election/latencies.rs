@@ -158,11 +158,11 @@ impl Latencies {
                 let is_nearer = |id: &NodeId| {
                     self.link(successor, *id).mean <= Some(self.link(leader, *id).latency(subject) / SPEEDUP)
                 };
-                let gained = others()
-                    .find(|id| *id != successor && !misses(id) && is_nearer(id))
-                    .filter(|_| !misses(&leader))?;
+                let gained = others().find(|id| *id != successor && !misses(id) && is_nearer(id))?;
                 // Fewer voters stay out with each handover, so handovers end.
-                (self.others(successor).filter(misses).count() < others().count()).then_some((successor, gained))
+                let misses_fewer = !misses(&leader) && self.others(successor).filter(misses).count() < others().count();
+                // A candidate is refused even so: the successor's other links may recover, and the candidate would then leave again.
+                (misses_fewer || subject == Subject::Candidate).then_some((successor, gained))
             });
             let (successor, gained) = successors.min_by_key(|(id, _)| (!is_home(*id), *id))?;
             Some((successor, Advantage::Reaches(gained)))
@@ -359,6 +359,7 @@ mod tests {
         assert_eq!(found, Some((NodeId(3), Advantage::Reaches(NodeId(2)))));
         assert_eq!(successor(&without(&[(1, 2), (2, 3)], 3), Subject::Leader, &[]), None, "node 2 is down");
         assert_eq!(successor(&without(&[(1, 2), (3, 4)], 4), Subject::Leader, &[]), None, "each voter misses one");
+        assert_eq!(successor(&without(&[(1, 2), (3, 4)], 4), Subject::Candidate, &[]), Some(3));
     }
 
     #[test]
