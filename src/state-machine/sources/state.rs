@@ -312,7 +312,7 @@ pub struct SourceSummary {
 impl SourceSummary {
     fn add(&mut self, state: &SourceState, now: TimestampMs) {
         *self.health.entry(state.health(now)).or_default() += 1;
-        self.failed_rows = self.failed_rows.saturating_add(state.counts.failed);
+        self.failed_rows = self.failed_rows.saturating_add(state.counts.failed).saturating_add(state.counts.unaccepted);
         let SourceFindings { compared_at, compared_rows, differences, unconfirmed, incomplete } = state.findings();
         let all = &mut self.findings;
         let times = [all.compared_at, compared_at].into_iter().filter(|at| *at > 0);
