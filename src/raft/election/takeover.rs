@@ -19,14 +19,27 @@ use super::Elections;
 use super::probes::PROBE_INTERVAL;
 use crate::handover::HandoverReason;
 use crate::openraft_types::Vote;
+use crate::state_machine::metrics_of;
+
+/// For how many timeouts of a probe the reason for a takeover must hold.
+const PATIENCE: u32 = 2;
+/// The same while a voter needs a snapshot, doubled with each takeover. The transfer itself may delay the leader's answers, and
+/// each new leader starts another transfer.
+const SNAPSHOT_PATIENCE: u32 = 8;
+const MAX_SNAPSHOT_PATIENCE: u32 = 512;
 
 impl Elections {
     /// Takes over from each leader that answers a quorum too late, for as long as the replica lives.
     pub(crate) async fn run_takeovers(self: Arc<Self>) {
         let mut found = None;
+        let mut snapshot_patience = SNAPSHOT_PATIENCE;
         loop {
             tokio::time::sleep(PROBE_INTERVAL).await;
             let now = monotonic();
+            let needs_snapshot = self.has_voter_that_needs_snapshot();
+            if !needs_snapshot {
+                snapshot_patience = SNAPSHOT_PATIENCE;
+            }
             let Some((leader, vote)) = self.leader_to_challenge() else {
                 found = None;
                 continue;
@@ -34,9 +47,11 @@ impl Elections {
             // After a partition, the links heal one after the other. And the election timeouts get their turn first.
             let since = found.filter(|(known, _)| *known == vote).map_or(now, |(_, since)| since);
             found = Some((vote, since));
-            if now.duration_since(since) < self.probes.timeout() * 2 {
+            let patience = if needs_snapshot { snapshot_patience } else { PATIENCE };
+            if now.duration_since(since) < self.probes.timeout() * patience {
                 continue;
             }
+            snapshot_patience = (snapshot_patience * 2).min(MAX_SNAPSHOT_PATIENCE);
             found = None;
             let me = self.peers.node_id();
             let detail = format!("node {leader} did not answer a quorum of the voters in time");
@@ -45,6 +60,11 @@ impl Elections {
                 return;
             }
         }
+    }
+
+    fn has_voter_that_needs_snapshot(&self) -> bool {
+        let purged = metrics_of(&self.raft).purged.map_or(0, |purged| purged.index);
+        self.probes.latencies().reports.values().any(|report| report.last_log_index < purged)
     }
 
     fn leader_to_challenge(&self) -> Option<(NodeId, Vote)> {
