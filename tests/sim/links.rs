@@ -10,8 +10,6 @@ use crate::net::Net;
 /// TCP's first retransmission timeout. Each further one is twice as long.
 const RETRANSMISSION_MS: u64 = 200;
 const MAX_RETRANSMISSIONS: u32 = 3;
-/// How long other messages wait behind a snapshot on a narrow link: longer than a heartbeat may take.
-const SNAPSHOT_QUEUE_MS: u64 = 1_200;
 /// The size of a message other than a snapshot.
 pub const MESSAGE_BYTES: u64 = 100;
 
@@ -65,7 +63,8 @@ pub async fn carry_snapshot(net: &Net, from: usize, to: usize) {
     net.conditions(|conditions| {
         takes = conditions.snapshot_ms.get(&to).copied();
         if takes.is_some() && !conditions.links.contains_key(&(from, to)) {
-            conditions.links.insert((from, to), LinkFault::Delay(SNAPSHOT_QUEUE_MS, SNAPSHOT_QUEUE_MS));
+            let queued = conditions.snapshot_queue_ms;
+            conditions.links.insert((from, to), LinkFault::Delay(queued, queued));
             queue = Some(FullQueue(net, (from, to)));
         }
     });

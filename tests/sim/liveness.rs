@@ -34,6 +34,10 @@ const USUAL_FAULTS_MS: u64 = 3_000;
 const RECOVERY_MS: u64 = 20_000;
 /// How long a snapshot takes to reach a member of the quorum: longer than a leader without a quorum sends at a time.
 const SNAPSHOT_MS: u64 = 6_000;
+/// The queue that the pacer of a real transfer allows.
+const PACED_QUEUE_MS: u64 = 60;
+/// A queue in which heartbeats are late. Three voters must finish a transfer even so. Of five, another would be elected meanwhile.
+const FULL_QUEUE_MS: u64 = 1_200;
 /// How long the cluster must then serve under one leader. Longer than the window of the probes.
 const SERVING_MS: u64 = 15_000;
 /// Long enough for the probes to forget the usual faults.
@@ -203,7 +207,11 @@ impl World {
         let mut recovery_ms = RECOVERY_MS;
         if let Some(lagging) = lagging.filter(|_| !has_local_reads && self.net.random(|rng| rng.random_bool(0.25))) {
             self.fall_behind(clients, lagging, leader)?;
-            self.net.conditions(|conditions| _ = conditions.snapshot_ms.insert(lagging, SNAPSHOT_MS));
+            let queue_ms = if self.voters == 3 { FULL_QUEUE_MS } else { PACED_QUEUE_MS };
+            self.net.conditions(|conditions| {
+                conditions.snapshot_ms.insert(lagging, SNAPSHOT_MS);
+                conditions.snapshot_queue_ms = queue_ms;
+            });
             // Once from the faulty leader, and once from its successor.
             recovery_ms += 2 * SNAPSHOT_MS;
         }

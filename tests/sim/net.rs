@@ -121,6 +121,8 @@ pub struct Conditions {
     pub links: BTreeMap<(usize, usize), LinkFault>,
     /// Nodes behind a narrow link, each with the milliseconds that a snapshot takes to reach it.
     pub snapshot_ms: BTreeMap<usize, u64>,
+    /// How long other messages then wait behind that snapshot.
+    pub snapshot_queue_ms: u64,
     /// Nodes with a slow network.
     pub slow: BTreeSet<usize>,
     /// Nodes with a slow disk.
