@@ -85,9 +85,9 @@ pub(crate) struct World {
     pub(crate) view: Arc<dyn ReadView>,
 }
 
-/// A store in `folder` with all of it.
-pub(crate) fn world(folder: &Path) -> World {
-    let store = RocksStore::open(folder, StoreOptions::default()).expect("an empty folder");
+/// A store in `directory` with all of it.
+pub(crate) fn world(directory: &Path) -> World {
+    let store = RocksStore::open(directory, StoreOptions::default()).expect("an empty directory");
     let all: Vec<Tuple> = tuples().collect();
     let mut revision = Revision::new(1);
     for part in all.chunks(BATCH) {

@@ -11,12 +11,12 @@ use quorate_core::model::{Decision, ObjectRef, SubjectRef, TimestampMs, TypeName
 
 use crate::baseline::Plain;
 use crate::data::{DEEPEST, DOCUMENTS, VIEWERS, WIDE, World, flat_user, object, relation, user, world};
-use crate::folder;
+use crate::directory;
 
 pub(crate) fn benches(criterion: &mut Criterion) {
-    let folder = folder();
-    let world = world(&folder.path().join("store"));
-    let plain = Plain::open(&folder.path().join("plain"), DOCUMENTS * VIEWERS);
+    let directory = directory();
+    let world = world(&directory.path().join("store"));
+    let plain = Plain::open(&directory.path().join("plain"), DOCUMENTS * VIEWERS);
 
     let mut group = criterion.benchmark_group("floor");
     let mut numbers = (0..DOCUMENTS * VIEWERS).cycle().step_by(7919);

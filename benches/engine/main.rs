@@ -24,6 +24,6 @@ criterion_main!(benches);
 /// A directory on the disk that the build is on.
 fn directory() -> TempDir {
     let base = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    std::fs::create_dir_all(base).expect("the build folder is writable");
-    TempDir::with_prefix_in("bench-", base).expect("the build folder is writable")
+    std::fs::create_dir_all(base).expect("the build directory is writable");
+    TempDir::with_prefix_in("bench-", base).expect("the build directory is writable")
 }

@@ -486,7 +486,10 @@ mod tests {
             SourceStalled => SourceUnconfirmed,
             SourceUnconfirmed => SourceIncomplete,
             SourceIncomplete => SourceUnavailable,
-            SourceUnavailable => return None,
+            SourceUnavailable => SourceStopped,
+            SourceStopped => RowsFailed,
+            RowsFailed => BackupIdle,
+            BackupIdle => return None,
         })
     }
 

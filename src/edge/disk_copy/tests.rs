@@ -1,4 +1,4 @@
-//! Tests copies that are complete, damaged, or for other queries.
+//! Tests copies that are complete, damaged, or for other questions.
 
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -6,7 +6,7 @@ use quorate_core::engine::Budget;
 use quorate_core::model::Decision;
 
 use super::*;
-use crate::testing::{LINEAGE, RELATIONS, SCHEMA, following, loaded, page, query, schema};
+use crate::testing::{LINEAGE, RELATIONS, SCHEMA, following, loaded, page, question, schema};
 
 fn fed(tuples: &[&str]) -> StateBuilder {
     let mut builder = StateBuilder::default();
@@ -21,8 +21,8 @@ fn a_copy_is_what_was_held_and_its_owners_alone() {
     let home = tempfile::tempdir().expect("a directory");
     let path = home.path().join("edge");
     let directory = DiskCopy::lock(&path, 11, false).expect("it is new");
-    let queries = ["document#view".parse().expect("valid")];
-    let head = CopyHeader { store: "", queries: &queries };
+    let questions = ["document#view".parse().expect("valid")];
+    let head = CopyHeader { store: "", questions: &questions };
     assert!(directory.read(&head).expect("readable").is_none(), "there is none");
     let many: Vec<String> = (0..1_200).map(|n| format!("document:d{n}#viewer@user:tom")).collect();
     let mut tuples: Vec<&str> = many.iter().map(String::as_str).collect();
@@ -39,21 +39,21 @@ fn a_copy_is_what_was_held_and_its_owners_alone() {
     assert_eq!(builder.held().map(|(lineage, at)| (lineage, at.index())), Some((LINEAGE, 5)));
     let copy = builder.state().expect("whole");
     assert_eq!((copy.size.relationships, copy.time), (1_202, state.time));
-    let decide = |text: &str| copy.check(&query(text), &Budget::default()).expect("an answer");
+    let decide = |text: &str| copy.check(&question(text), &Budget::default()).expect("an answer");
     assert_eq!(decide("document:d1199#view@user:tom"), Decision::Allowed);
     assert_eq!(decide("document:a#view@user:amy"), Decision::Conditional { missing: vec!["here".to_owned()] });
     assert_eq!(decide("document:a#view@user:bob"), Decision::Denied);
 
     let others = ["document".parse().expect("valid")];
-    assert!(directory.read(&CopyHeader { store: "", queries: &others }).expect("readable").is_none());
-    assert!(directory.read(&CopyHeader { store: "acme", queries: &queries }).expect("readable").is_none());
+    assert!(directory.read(&CopyHeader { store: "", questions: &others }).expect("readable").is_none());
+    assert!(directory.read(&CopyHeader { store: "acme", questions: &questions }).expect("readable").is_none());
 }
 
 #[test]
 fn a_damaged_copy_is_none() {
     let home = tempfile::tempdir().expect("a directory");
     let directory = DiskCopy::lock(home.path(), 11, false).expect("it is free");
-    let head = CopyHeader { store: "", queries: &[] };
+    let head = CopyHeader { store: "", questions: &[] };
     directory.write(&head, &fed(&["document:a#viewer@user:tom"]).state().expect("whole")).expect("writable");
     let good = fs::read(home.path().join(COPY)).expect("it is there");
     for at in 0..good.len() {

@@ -262,7 +262,7 @@ async fn an_edge_answers_what_the_schema_has_while_it_lacks_the_rest() {
 async fn a_copy_shortens_loading_and_answers_nothing_without_a_lease() {
     let node = Node::start().await;
     let home = tempfile::tempdir().expect("a directory");
-    let settings = || Settings { directory: Some(home.path().to_owned()), ..settings(&node) };
+    let settings = || Settings { folder: Some(home.path().to_owned()), ..settings(&node) };
     let edge = Edge::connect(settings()).expect("it begins");
     assert!(Edge::connect(settings()).is_err(), "the directory is in use");
     let mut stream = node.stream().await;
@@ -287,8 +287,7 @@ async fn an_edge_that_no_write_waits_for_goes_on_by_a_young_state() {
     const QUESTION: &str = "document:a#view@user:tom";
     let node = Node::start().await;
     let home = tempfile::tempdir().expect("a directory");
-    let settings =
-        |max_staleness| Settings { directory: Some(home.path().to_owned()), max_staleness, ..settings(&node) };
+    let settings = |max_staleness| Settings { folder: Some(home.path().to_owned()), max_staleness, ..settings(&node) };
     let minute = Some(Duration::from_secs(60));
     let edge = Edge::connect(settings(minute)).expect("it begins");
     let mut stream = node.stream().await;
@@ -335,7 +334,7 @@ async fn an_edge_goes_on_without_a_lease_only_while_the_cluster_has_not_rejected
         let node = Node::start().await;
         let home = tempfile::tempdir().expect("a directory");
         let max_staleness = Some(Duration::from_secs(3_600));
-        let settings = || Settings { directory: Some(home.path().to_owned()), max_staleness, ..settings(&node) };
+        let settings = || Settings { folder: Some(home.path().to_owned()), max_staleness, ..settings(&node) };
         let edge = Edge::connect(settings()).expect("it begins");
         let mut stream = node.stream().await;
         stream.begin(5, &["document:a#viewer@user:tom"]).await;

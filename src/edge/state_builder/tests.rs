@@ -7,11 +7,11 @@ use quorate_wire::quorate::v1::follow_response::Message;
 
 use super::*;
 use crate::testing::{
-    LINEAGE, RELATIONS, SCHEMA, changes, following, loaded, page, progress, query, schema as sent, take,
+    LINEAGE, RELATIONS, SCHEMA, changes, following, loaded, page, progress, question, schema as sent, take,
 };
 
 fn is_allowed(state: &State, text: &str) -> bool {
-    state.check(&query(text), &Budget::default()).expect("an answer") == Decision::Allowed
+    state.check(&question(text), &Budget::default()).expect("an answer") == Decision::Allowed
 }
 
 fn is_not_held(answer: &Result<Decision, CheckError>) -> bool {
@@ -75,7 +75,7 @@ fn what_is_not_sent_is_not_held_rather_than_absent() {
     ];
     take(&mut builder, messages).expect("in order");
     let state = builder.state().expect("it is whole");
-    let answer = state.check(&query("document:a#view@user:tom"), &Budget::default());
+    let answer = state.check(&question("document:a#view@user:tom"), &Budget::default());
     assert!(is_not_held(&answer), "who knows whether tom is banned: {answer:?}");
 }
 
@@ -84,7 +84,7 @@ fn what_is_sent_no_more_is_held_no_more() {
     let mut builder = fed(&["document:a#viewer@user:tom"]);
     take(&mut builder, [sent(6, SCHEMA, &["document#viewer"], false)]).expect("it may send less");
     let state = builder.state().expect("news");
-    assert!(is_not_held(&state.check(&query("document:a#view@user:tom"), &Budget::default())));
+    assert!(is_not_held(&state.check(&question("document:a#view@user:tom"), &Budget::default())));
     assert!(is_allowed(&state, "document:a#viewer@user:tom"));
 }
 

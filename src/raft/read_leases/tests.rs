@@ -6,6 +6,7 @@ use std::cell::Cell;
 use futures::future::{join, join_all};
 use quorate_core::enforcement::READ_LEASE;
 use quorate_core::model::{CounterName, ErrorCode, IdempotencyKey, StoreId, TupleFilter};
+use quorate_core::mutant::Mutant;
 use quorate_state_machine::{ChangeCounter, ChangeReadLeases, CommandBody, FeatureLevel, KeyedRequest};
 use quorate_storage::store::StoreError;
 use tokio::time::sleep;

@@ -143,7 +143,7 @@ async fn the_list_comes_in_pages_and_a_resumption_names_what_remains() {
 
 async fn follow(services: &Arc<Services>, knows_suspensions: bool, held: Option<Zookie>) -> PointStream {
     let follow = Follow {
-        queries: vec!["document#view".parse().expect("valid")],
+        questions: vec!["document#view".parse().expect("valid")],
         held: held.map(|held| PointPosition { lineage: Lineage(LINEAGE), index: held.revision, history_hash: None }),
         bounds: PointLimits::default(),
         keeps_to_scope: true,

@@ -46,7 +46,7 @@ pub(super) enum Step {
     /// The same node leads in a new term.
     Reelect,
     /// The leader finds the point silent, and proposes to fence it.
-    Fence(usize),
+    ProposeFence(usize),
     /// That entry is committed.
     Fence,
     /// The point gets the revocation.
@@ -278,7 +278,7 @@ impl World {
         add(may_elect && scenario.has(Hazard::DeposedLeader), Step::Reelect);
         add(self.fencing.is_some(), Step::Fence);
         for (position, point) in self.points.iter().enumerate() {
-            add(is_revoked && self.fencing.is_none() && self.leader.is_silent(position), Step::Fence(position));
+            add(is_revoked && self.fencing.is_none() && self.leader.is_silent(position), Step::ProposeFence(position));
             add(point.phase == Phase::Unstarted, Step::Restart(position));
             add(point.phase == Phase::Unstarted, Step::StartCopy(position));
             add(is_revoked && scenario.has(Hazard::PartialScope), Step::ReadFor(position));
@@ -345,7 +345,7 @@ impl World {
                 self.leader.term += 1;
                 self.leader.follow();
             }
-            Step::Fence(point) => {
+            Step::ProposeFence(point) => {
                 let registered_at = self.leader.registered[point]?;
                 self.leader.leases.fence(point as u64, registered_at);
                 self.fencing = Some(Fencing { point, registered_at, term: self.leader.term });

@@ -104,7 +104,7 @@ enum Step {
     Forget(usize),
     Crash(usize),
     /// The leader finds a holder silent, and proposes to fence it.
-    Fence,
+    ProposeFence,
     /// That entry is committed.
     Fence,
     /// Another node leads, and has that entry in its log.
@@ -369,7 +369,7 @@ impl World {
                 self.commit(|state| state.registered[instance] = None);
             }
             Step::Crash(at) => self.processes[at] = Process::new(),
-            Step::Fence => self.fencing = Some((self.leader.grantor.fence_silent(NOW).pop()?, self.leader.term)),
+            Step::ProposeFence => self.fencing = Some((self.leader.grantor.fence_silent(NOW).pop()?, self.leader.term)),
             Step::Fence => {
                 let (holder, term) = self.fencing.take()?;
                 if term == self.leader.term || scenario.has(Hazard::FenceInAnyTerm) {
@@ -425,7 +425,16 @@ impl Model for Protocol {
             return;
         }
         steps.extend((0..MAX_INSTANCES).map(S::Forget));
-        steps.extend([S::Tick, S::Switch, S::Write, S::Elect, S::Reelect, S::DeposedApplies, S::Fence, S::Fence]);
+        steps.extend([
+            S::Tick,
+            S::Switch,
+            S::Write,
+            S::Elect,
+            S::Reelect,
+            S::DeposedApplies,
+            S::ProposeFence,
+            S::Fence,
+        ]);
         steps.extend(self.scenario.has(Hazard::Freeze).then_some(S::Freeze));
         if self.scenario.has(Hazard::SlowLog) {
             steps.extend([S::Enroll, S::ElectWithFence, S::ApplyFence]);

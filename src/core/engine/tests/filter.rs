@@ -80,7 +80,7 @@ fn plan() -> Plan {
 }
 
 /// `PERMISSION USER COLUMN…`
-fn asked(text: &str) -> FilterQuery {
+fn request(text: &str) -> FilterQuery {
     let mut words = text.split(' ');
     let resources = ResourceQuery {
         resource_type: type_name("document"),
@@ -90,27 +90,27 @@ fn asked(text: &str) -> FilterQuery {
     FilterQuery::new(resources, words.map(relation_name).collect())
 }
 
-fn ask_in(view: &dyn TupleReader, asked: &FilterQuery, json: &str) -> Result<RowFilter, FilterError> {
+fn ask_in(view: &dyn TupleReader, request: &FilterQuery, json: &str) -> Result<RowFilter, FilterError> {
     let check_context = CheckContext::without_suspensions(TimestampMs(1), context(json));
-    filter(&plan(), view, asked, &check_context, &CancelToken::default())
+    filter(&plan(), view, request, &check_context, &CancelToken::default())
 }
 
-fn ask(asked: &FilterQuery, json: &str) -> Result<RowFilter, FilterError> {
-    ask_in(&*stored(TUPLES.map(qualified)), asked, json)
+fn ask(request: &FilterQuery, json: &str) -> Result<RowFilter, FilterError> {
+    ask_in(&*stored(TUPLES.map(qualified)), request, json)
 }
 
-fn names(asked: &FilterQuery) -> ColumnNames {
-    ColumnNames::new("id", &asked.columns, &BTreeMap::new()).unwrap()
+fn names(request: &FilterQuery) -> ColumnNames {
+    ColumnNames::new("id", &request.columns, &BTreeMap::new()).unwrap()
 }
 
-fn sql(asked: &FilterQuery, json: &str, dialect: SqlDialect) -> Sql {
+fn sql(request: &FilterQuery, json: &str, dialect: SqlDialect) -> Sql {
     let options = SqlOptions::new(dialect);
-    Sql::new(ask(asked, json).unwrap().condition, &names(asked), options)
+    Sql::new(ask(request, json).unwrap().condition, &names(request), options)
 }
 
 /// The SQL for PostgreSQL with its parameters in place, without quotes and casts.
-fn shown(asked: &FilterQuery, json: &str) -> String {
-    let Sql { mut condition, parameters } = sql(asked, json, SqlDialect::Postgresql);
+fn shown(request: &FilterQuery, json: &str) -> String {
+    let Sql { mut condition, parameters } = sql(request, json, SqlDialect::Postgresql);
     for (index, parameter) in parameters.iter().enumerate() {
         let text = format!("CAST(${} AS text)", index + 1);
         let list = format!("CAST(string_to_array({text}, ',') AS text[])");
@@ -148,17 +148,17 @@ fn what_reads_a_column_stays_a_condition_and_the_rest_becomes_ids() {
              COALESCE(extract(epoch FROM end) > CAST(1893456000123456e-6 AS numeric), FALSE))",
         ),
     ] {
-        assert_eq!(shown(&asked(asked), json), expected, "{asked}");
+        assert_eq!(shown(&request(asked), json), expected, "{asked}");
     }
 }
 
 #[test]
 fn the_answer_says_what_it_left_out_if_that_matters() {
-    let left_out = |asked, json| ask(&asked(asked), json).unwrap().left_out.map(Vec::from_iter);
+    let left_out = |asked, json| ask(&request(asked), json).unwrap().left_out.map(Vec::from_iter);
     assert_eq!(left_out("view bob parent", "{}"), Some(vec!["office".to_owned()]));
     assert_eq!(left_out("current root end", "{}"), Some(vec!["now".to_owned()]));
     assert_eq!((left_out("view bob", r#"{"office":true}"#), left_out("manage root", "{}")), (None, None));
-    ask(&asked("view bob"), r#"{"office":3}"#).unwrap_err();
+    ask(&request("view bob"), r#"{"office":3}"#).unwrap_err();
 }
 
 #[test]
@@ -171,10 +171,10 @@ fn a_column_must_be_able_to_say_all() {
         ("view", "computed"),
         ("absent", "has no relation"),
     ] {
-        let error = ask(&asked(&format!("view ann {column}")), "{}").unwrap_err().to_string();
+        let error = ask(&request(&format!("view ann {column}")), "{}").unwrap_err().to_string();
         assert!(error.contains(reason), "{error}");
     }
-    let columns = asked("view ann parent").columns;
+    let columns = request("view ann parent").columns;
     for (column, name) in [("parent", "a\"b"), ("parent", "a`b"), ("parent", "a?"), ("parent", "a."), ("owner", "fine")]
     {
         ColumnNames::new("id", &columns, &BTreeMap::from([(column.to_owned(), name.to_owned())])).unwrap_err();
@@ -183,28 +183,28 @@ fn a_column_must_be_able_to_say_all() {
 
 #[test]
 fn only_arrows_list_objects_of_other_types() {
-    let types = |asked| listed_types(&plan(), &asked(asked)).iter().map(ToString::to_string).collect::<Vec<_>>();
+    let types = |asked| listed_types(&plan(), &request(asked)).iter().map(ToString::to_string).collect::<Vec<_>>();
     assert_eq!(types("manage ann parent owner"), ["document", "folder"]);
     assert_eq!(types("manage ann owner"), ["document"]);
 }
 
 #[test]
 fn escaped_ids_become_those_of_the_table() {
-    assert_eq!(shown(&asked("view eve"), "{}"), "id = ANY({x=40y=3Dz})");
-    assert_eq!(shown(&FilterQuery { escaped_ids: true, ..asked("view eve") }, "{}"), "id = ANY({x@y=z})");
+    assert_eq!(shown(&request("view eve"), "{}"), "id = ANY({x=40y=3Dz})");
+    assert_eq!(shown(&FilterQuery { escaped_ids: true, ..request("view eve") }, "{}"), "id = ANY({x@y=z})");
 }
 
 #[test]
 fn a_long_filter_is_refused_with_the_column_that_would_shorten_it() {
     let filed = (0..=limits::FILTER_VALUES).map(|n| qualified(&format!("document:n{n}#parent@folder:top")));
     let view = in_graph(filed.chain([TUPLES[0], "document:n7#owner@user:ann"].map(qualified)));
-    let error = ask_in(&*view, &asked("view ann"), "{}").unwrap_err();
+    let error = ask_in(&*view, &request("view ann"), "{}").unwrap_err();
     assert!(
         matches!(&error, FilterError::TooManyValues { column: Some(name) } if name.as_str() == "parent"),
         "{error}"
     );
     for asked in ["view ann parent", "own ann"] {
-        assert!(ask_in(&*view, &asked(asked), "{}").unwrap().condition.values() <= 2, "{asked}");
+        assert!(ask_in(&*view, &request(asked), "{}").unwrap().condition.values() <= 2, "{asked}");
     }
 }
 
@@ -216,7 +216,7 @@ fn sqlite_compares_times_to_the_microsecond_in_any_zone() {
     database.execute_batch(&format!("CREATE TABLE document (id, `end`); INSERT INTO document VALUES {rows}")).unwrap();
     for (now, expected) in [("00", "bcd"), ("00.5", "bd"), ("00.9999989", "bd"), ("00.999999", "d")] {
         let sql =
-            sql(&asked("current root end"), &format!(r#"{{"now":"2030-01-01T00:00:{now}Z"}}"#), SqlDialect::Sqlite);
+            sql(&request("current root end"), &format!(r#"{{"now":"2030-01-01T00:00:{now}Z"}}"#), SqlDialect::Sqlite);
         assert_eq!(selected(&database, "document", &sql).into_iter().collect::<String>(), expected, "{now}");
     }
 }
@@ -226,11 +226,11 @@ fn sqlite_takes_no_other_spelling_of_a_number_for_an_id() {
     let database = Connection::open_in_memory().unwrap();
     let table = "CREATE TABLE document (id, number INTEGER); INSERT INTO document VALUES ('a', 7), ('b', 8), ('c', 10)";
     database.execute_batch(table).unwrap();
-    let names = ColumnNames::new("number", &asked("view ann").columns, &BTreeMap::new()).unwrap();
+    let names = ColumnNames::new("number", &request("view ann").columns, &BTreeMap::new()).unwrap();
     let options = SqlOptions::new(SqlDialect::Sqlite);
     for ids in [&["8"][..], &["07", "8", "1e1"]] {
         let view = stored(ids.iter().map(|id| qualified(&format!("document:{id}#owner@user:ann"))));
-        let sql = Sql::new(ask_in(&*view, &asked("view ann"), "{}").unwrap().condition, &names, options);
+        let sql = Sql::new(ask_in(&*view, &request("view ann"), "{}").unwrap().condition, &names, options);
         assert_eq!(Vec::from_iter(selected(&database, "document", &sql)), ["b"], "{ids:?}");
     }
 }
@@ -241,19 +241,19 @@ fn sqlite_passes_no_banned_number_in_a_column_without_a_type() {
     let table =
         "CREATE TABLE document (id, number, owner); INSERT INTO document VALUES ('a', 7, 'ann'), ('b', 8, 'ann')";
     database.execute_batch(table).unwrap();
-    let asked = asked("view ann owner");
-    let names = ColumnNames::new("number", &asked.columns, &BTreeMap::new()).unwrap();
+    let request = request("view ann owner");
+    let names = ColumnNames::new("number", &request.columns, &BTreeMap::new()).unwrap();
     let view = stored([qualified("document:7#banned@user:ann")]);
     for native_ids in [false, true] {
         let options = SqlOptions { native_ids, ..SqlOptions::new(SqlDialect::Sqlite) };
-        let sql = Sql::new(ask_in(&*view, &asked, "{}").unwrap().condition, &names, options);
+        let sql = Sql::new(ask_in(&*view, &request, "{}").unwrap().condition, &names, options);
         assert_eq!(Vec::from_iter(selected(&database, "document", &sql)), ["b"], "{sql:?}");
     }
 }
 
 #[test]
 fn an_attribute_is_no_permission() {
-    let error = ask(&asked("level ann"), "{}").unwrap_err().to_string();
+    let error = ask(&request("level ann"), "{}").unwrap_err().to_string();
     assert!(error.contains("`level` is an attribute"), "{error}");
 }
 
@@ -263,10 +263,10 @@ fn sqlite_passes_no_banned_id_with_a_nul() {
     let table =
         "CREATE TABLE document (id, owner); INSERT INTO document VALUES ('a' || char(0) || 'b', 'ann'), ('c', 'ann')";
     database.execute_batch(table).unwrap();
-    let asked = FilterQuery { escaped_ids: true, ..asked("view ann owner") };
+    let request = FilterQuery { escaped_ids: true, ..request("view ann owner") };
     let view = stored([qualified("document:a=00b#banned@user:ann")]);
     let options = SqlOptions::new(SqlDialect::Sqlite);
-    let mut sql = Sql::new(ask_in(&*view, &asked, "{}").unwrap().condition, &names(&asked), options);
+    let mut sql = Sql::new(ask_in(&*view, &request, "{}").unwrap().condition, &names(&request), options);
     // As SQLite 3.40 reads it.
     sql.parameters.iter_mut().for_each(|list| *list = list.replace("\\u0000b", ""));
     assert_eq!(Vec::from_iter(selected(&database, "document", &sql)), ["c"], "{sql:?}");
@@ -275,8 +275,8 @@ fn sqlite_passes_no_banned_id_with_a_nul() {
 #[test]
 fn a_value_that_could_not_be_read_overrules_its_column() {
     let view = stored(TUPLES.into_iter().chain(["document:m#level@int:=unknown"]).map(qualified));
-    let asked = asked("read ann parent level");
-    let query = elasticsearch_query(&ask_in(&*view, &asked, "{}").unwrap().condition, &names(&asked));
+    let request = request("read ann parent level");
+    let query = elasticsearch_query(&ask_in(&*view, &request, "{}").unwrap().condition, &names(&request));
     assert_eq!(
         query["bool"]["filter"][2],
         json!({ "bool": { "filter": [{ "exists": { "field": "id" } }], "must_not": [{ "terms": { "id": ["m"] } }] } }),
@@ -286,8 +286,8 @@ fn a_value_that_could_not_be_read_overrules_its_column() {
 
 #[test]
 fn a_search_engine_gets_the_same_condition() {
-    let asked = asked("light ann label weight");
-    let query = elasticsearch_query(&ask(&asked, r#"{"strict":false}"#).unwrap().condition, &names(&asked));
+    let request = request("light ann label weight");
+    let query = elasticsearch_query(&ask(&request, r#"{"strict":false}"#).unwrap().condition, &names(&request));
     let label =
         json!({ "filter": [{ "exists": { "field": "label" } }], "must_not": [{ "terms": { "label": ["x", "y"] } }] });
     assert_eq!(query, json!({ "bool": { "filter": [{ "bool": label }, { "range": { "weight": { "lt": 1.5 } } }] } }));
@@ -300,11 +300,12 @@ fn passing(storage: &ColumnStorage, cells: &str, relation: &str, ids: &str) -> S
     let rows =
         format!("SELECT (row_number() OVER () - 1) || '' AS id, column1 AS cell, 'ann' AS owner FROM (VALUES {cells})");
     database.execute_batch(&format!("CREATE TABLE document AS {rows}")).unwrap();
-    let mut asked = asked(if relation == "banned" { "view ann owner" } else { "view ann" });
-    (asked.escaped_ids, asked.storage.id) = (true, Some(storage.clone()));
+    let mut request = request(if relation == "banned" { "view ann owner" } else { "view ann" });
+    (request.escaped_ids, request.storage.id) = (true, Some(storage.clone()));
     let view = stored(ids.split(' ').map(|id| qualified(&format!("document:{id}#{relation}@user:ann"))));
-    let names = ColumnNames::new("cell", &asked.columns, &BTreeMap::new()).unwrap().stored_as(asked.storage.clone());
-    let sql = Sql::new(ask_in(&*view, &asked, "{}").unwrap().condition, &names, SqlOptions::new(SqlDialect::Sqlite));
+    let names =
+        ColumnNames::new("cell", &request.columns, &BTreeMap::new()).unwrap().stored_as(request.storage.clone());
+    let sql = Sql::new(ask_in(&*view, &request, "{}").unwrap().condition, &names, SqlOptions::new(SqlDialect::Sqlite));
     selected(&database, "document", &sql).into_iter().collect()
 }
 
@@ -361,10 +362,10 @@ fn a_flag_with_a_third_value_matches_every_ban() {
         (flag(ColumnType::Integer, "0", "-1"), "df"),
         (flag(ColumnType::Text, "Y", "N"), "bd"),
     ] {
-        let mut asked = asked("shown root hidden");
-        asked.storage.columns.insert(relation_name("hidden"), storage);
-        let names = names(&asked).stored_as(asked.storage.clone());
-        let sql = Sql::new(ask(&asked, "{}").unwrap().condition, &names, SqlOptions::new(SqlDialect::Sqlite));
+        let mut request = request("shown root hidden");
+        request.storage.columns.insert(relation_name("hidden"), storage);
+        let names = names(&request).stored_as(request.storage.clone());
+        let sql = Sql::new(ask(&request, "{}").unwrap().condition, &names, SqlOptions::new(SqlDialect::Sqlite));
         assert_eq!(selected(&database, "document", &sql).into_iter().collect::<String>(), expected, "{sql:?}");
     }
 }
@@ -379,7 +380,7 @@ fn sqlite_compares_a_double_to_its_last_bit() {
             "REPLACE INTO document (rowid, id, weight) VALUES (1, 'a', ?), (2, 'b', ?), (3, 'c', ?), (4, 'd', '')";
         database.execute(rows, [limit.next_down(), limit, limit.next_up()]).unwrap();
         for (asked, expected) in [("cheap ann weight", "a"), ("priced ann weight", "b")] {
-            let sql = sql(&asked(asked), &json, SqlDialect::Sqlite);
+            let sql = sql(&request(asked), &json, SqlDialect::Sqlite);
             assert!(sql.parameters.iter().all(|it| it.parse::<i64>().is_ok()), "{sql:?}");
             assert_eq!(selected(&database, "document", &sql).into_iter().collect::<String>(), expected, "{sql:?}");
         }
@@ -401,9 +402,9 @@ fn a_description_must_fit_its_column() {
         ("hidden", flag(ColumnType::Integer, "Y", "0"), "two different values"),
         ("owner", of(ColumnType::Text), "not among the columns"),
     ] {
-        let mut asked = asked("read ann parent level hidden");
-        asked.storage.columns.insert(relation_name(column), storage);
-        let error = ask(&asked, "{}").unwrap_err().to_string();
+        let mut request = request("read ann parent level hidden");
+        request.storage.columns.insert(relation_name(column), storage);
+        let error = ask(&request, "{}").unwrap_err().to_string();
         assert!(error.contains(column) && error.contains(reason), "{error}");
     }
 }

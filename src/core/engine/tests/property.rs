@@ -225,7 +225,7 @@ pub(in crate::engine) fn tuples(case: &RawCase, schema: &Schema) -> BTreeMap<Tup
 }
 
 /// Every relation and permission of every object for every subject.
-pub(super) fn questions(schema: &Schema, universe: &BTreeSet<ObjectRef>, context: &CaveatContext) -> Vec<CheckItem> {
+pub(super) fn queries(schema: &Schema, universe: &BTreeSet<ObjectRef>, context: &CaveatContext) -> Vec<CheckItem> {
     let spots: Vec<ObjectMember> = universe
         .iter()
         .flat_map(|object| {
@@ -361,7 +361,7 @@ fn asked(
     let universe: BTreeSet<ObjectRef> = OBJECTS.iter().map(|text| object(text)).collect();
     let held: Vec<(TupleKey, TupleVerdict)> =
         tuples.iter().filter_map(|(key, raw)| Some((key.clone(), holds(raw, given)?))).collect();
-    let items = questions(&schema.schema, &universe, &context(&context_json(given)));
+    let items = queries(&schema.schema, &universe, &context(&context_json(given)));
     (schema.reference(&held, &universe, given), items)
 }
 
@@ -758,7 +758,7 @@ pub(in crate::engine) fn compare_scoped(
     let budget = Budget::default();
     let universe: BTreeSet<ObjectRef> = OBJECTS.iter().map(|text| object(text)).collect();
     let asked = context(&context_json(given));
-    let items = questions(&schema, &universe, &asked);
+    let items = queries(&schema, &universe, &asked);
     let asking = ScopedQueries { plan: &plan, check_context: CheckContext::without_suspensions(NOW, asked) };
     for (definition, members) in schema.definitions.iter().map(|(name, definition)| (name, &definition.members)) {
         for member in members.keys() {
