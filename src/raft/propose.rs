@@ -14,7 +14,6 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use quorate_core::model::Revision;
-#[cfg(feature = "testing")]
 use quorate_core::mutant::Mutant;
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::telemetry::{METRICS, part_of_trace, seconds};
