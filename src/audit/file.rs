@@ -347,7 +347,7 @@ mod tests {
         let mut lines = LineFile::open(home.join("audit.log"), 0, 0).expect("writable");
         append(&mut lines, "a");
         fs::remove_dir_all(&home).expect("writable");
-        lines.append(b"{\"name\":\"b\"}\n").expect_err("there is no folder");
+        lines.append(b"{\"name\":\"b\"}\n").expect_err("there is no directory");
         fs::create_dir(&home).expect("writable");
         append(&mut lines, "b");
         assert!(names(&lines.path) == "b" && lines.was_deleted);

@@ -93,7 +93,7 @@ impl AuditLog {
         })
     }
 
-    /// Writes that the process has started. In its `folder`, if it has one, the log keeps how many lines still wait, so
+    /// Writes that the process has started. In its `directory`, if it has one, the log keeps how many lines still wait, so
     /// that those which a restart loses become a `gap` line.
     pub fn start(&self, directory: Option<&Path>) {
         if let Some(directory) = directory {

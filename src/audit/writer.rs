@@ -137,7 +137,7 @@ impl WriterStatus {
         }
     }
 
-    /// Takes over what the last process in `folder` has not told this output, and keeps the same for the next one.
+    /// Takes over what the last process in `directory` has not told this output, and keeps the same for the next one.
     pub(crate) fn keep_backlog_in(&self, directory: &Path) {
         match BacklogFile::open(directory, self.output) {
             Ok((file, left)) => {

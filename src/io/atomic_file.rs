@@ -198,7 +198,8 @@ mod tests {
         AtomicFile::create(&temporary, Access::Umask).expect("writable").write_all(b"half").expect("room");
         assert!(!temporary.exists());
         let path = directory.path().join("missing/file");
-        replace(&path, &temporary, b"whole", Access::Umask, Durability::Content).expect_err("there is no such folder");
+        replace(&path, &temporary, b"whole", Access::Umask, Durability::Content)
+            .expect_err("there is no such directory");
         assert!(!temporary.exists());
     }
 }

@@ -48,12 +48,12 @@ pub struct KeyUses {
 }
 
 impl KeyUses {
-    /// Reads the file in `folder`; `None` if it is missing or damaged.
+    /// Reads the file in `directory`; `None` if it is missing or damaged.
     pub(super) fn read(directory: &Path) -> Option<Self> {
         serde_json::from_slice(&fs::read(directory.join(KEY_USE_FILE)).ok()?).ok()
     }
 
-    /// Replaces the file in `folder`.
+    /// Replaces the file in `directory`.
     pub(super) fn write(&self, directory: &Path) -> io::Result<()> {
         let path = directory.join(KEY_USE_FILE);
         let bytes = serde_json::to_vec(self)?;

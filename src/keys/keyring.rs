@@ -266,7 +266,7 @@ impl Keyring {
         }
     }
 
-    /// Continues from the uses and the keys of issuers that are saved in `folder`, and saves further ones there. Only keys
+    /// Continues from the uses and the keys of issuers that are saved in `directory`, and saves further ones there. Only keys
     /// of a file have names that last, so without one nothing is kept.
     pub fn keep_in(&self, directory: &Path) {
         if self.file.is_none() {

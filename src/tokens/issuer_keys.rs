@@ -75,7 +75,7 @@ impl IssuerKeys {
         Arc::new(Self { address, fetched, is_fetching, asked_by_token: Mutex::new(None), file: OnceLock::new() })
     }
 
-    /// Continues with the keys that are saved in `folder`, and saves further ones there. Only the first call counts.
+    /// Continues with the keys that are saved in `directory`, and saves further ones there. Only the first call counts.
     pub fn keep_in(&self, directory: &Path) {
         let digest = ring::digest::digest(&ring::digest::SHA256, self.address.issuer.as_bytes());
         let file = directory

@@ -12,7 +12,7 @@ pub trait Files {
     /// Reads the file at `path`, of at most `max_bytes` bytes.
     fn read(&self, path: &Path, max_bytes: usize) -> Result<String, TextFileError>;
 
-    /// The same for `name`, which must be below `folder`, also after following links.
+    /// The same for `name`, which must be below `directory`, also after following links.
     fn read_below(&self, directory: &Path, name: &str, max_bytes: usize) -> Result<String, TextFileError>;
 }
 
@@ -73,12 +73,12 @@ pub(crate) fn folder_of(path: &Path) -> &Path {
     path.parent().filter(|directory| !directory.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// The path of a file that another one in `folder` names, without the dots that say nothing.
+/// The path of a file that another one in `directory` names, without the dots that say nothing.
 pub(crate) fn path_of(directory: &Path, name: &str) -> PathBuf {
     directory.join(name).components().filter(|part| *part != Component::CurDir).collect()
 }
 
-/// Reads a file that another one in `folder` names. It may be anywhere, so errors must not reveal its content before it is
+/// Reads a file that another one in `directory` names. It may be anywhere, so errors must not reveal its content before it is
 /// known to be of the expected kind.
 pub(crate) fn read_named(
     files: &dyn Files,

@@ -51,7 +51,7 @@ fn read_file(file: &Path, max_bytes: usize) -> Result<String, TextFileError> {
     read_from(File::open(file)?, max_bytes)
 }
 
-/// The same for `path`, which a file in `folder` names. The file must be below `folder`, also after following links.
+/// The same for `path`, which a file in `directory` names. The file must be below `directory`, also after following links.
 fn read_below(directory: &Path, path: &str, max_bytes: usize) -> Result<String, TextFileError> {
     let relative = Path::new(path);
     if !relative.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {

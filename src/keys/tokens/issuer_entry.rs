@@ -104,7 +104,7 @@ impl IssuerEntry {
         RateLimits { rate: self.rate, burst: self.burst, concurrent: self.concurrent }.or(default)
     }
 
-    /// Where the keys are discovered, for a key file in `folder`.
+    /// Where the keys are discovered, for a key file in `directory`.
     pub(super) fn address(&self, directory: &Path) -> Result<IssuerAddress, String> {
         let proxy = self.proxy.as_deref().map(str::parse::<Proxy>).transpose().map_err(|error| error.to_string())?;
         let ca = self.ca.as_ref().map(|file| directory.join(file));

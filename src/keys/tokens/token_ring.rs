@@ -66,7 +66,7 @@ struct Verified {
 }
 
 impl Issuer {
-    /// The issuer of an entry in a file in `folder`. It continues with the keys and the uses of those from `before`.
+    /// The issuer of an entry in a file in `directory`. It continues with the keys and the uses of those from `before`.
     fn new(entry: IssuerEntry, directory: &Path, default: RateLimits, before: &TokenRing) -> Result<Self, String> {
         let keys = match &entry.keys {
             Some(file) => {
@@ -106,7 +106,7 @@ impl Issuer {
 }
 
 impl TokenRing {
-    /// The ring for these entries of a file in `folder`; `None` if this one is it.
+    /// The ring for these entries of a file in `directory`; `None` if this one is it.
     pub(crate) fn changed(
         &self,
         entries: Vec<IssuerEntry>,

@@ -28,7 +28,7 @@ pub enum Fence {
     #[error(
         "node {node_id} has applied entry {index} of term {term}, which the leader, node {leader}, lacks: other voters \
          lost acknowledged writes, revocations among them perhaps, and this node may be the only one that has them. Keep \
-         its data folder: either continue from it with `quorate recover`, or repeat those writes in the cluster"
+         its data directory: either continue from it with `quorate recover`, or repeat those writes in the cluster"
     )]
     LeaderLacksEntry {
         node_id: NodeId,
@@ -40,7 +40,7 @@ pub enum Fence {
     /// A majority of the voters agrees on another hash.
     #[error(
         "the state of node {node_id} at index {index} differs from that of a majority of the voters. Keep its data \
-         folder: it may be the only one with some acknowledged writes. Compare its relationships with the cluster's \
+         directory: it may be the only one with some acknowledged writes. Compare its relationships with the cluster's \
          before you replace the node"
     )]
     HashDiffers { node_id: NodeId, index: u64 },

@@ -85,7 +85,7 @@ pub(crate) fn is_damage(error: &io::Error) -> bool {
     matches!(cause, Some(StoreError::Corrupt { .. }))
 }
 
-/// Refuses a snapshot that would fill the disk of `folder`: all other writes there would then fail too. `in_memory` is
+/// Refuses a snapshot that would fill the disk of `directory`: all other writes there would then fail too. `in_memory` is
 /// the number of bytes of the state that are not written yet.
 pub(super) fn check_disk_space(directory: &Path, in_memory: u64) -> io::Result<()> {
     let disk = crate::disk::space_of(directory)?;
@@ -179,7 +179,7 @@ impl Snapshots {
         self.directory.arrival()
     }
 
-    /// Whether this binary can continue from the state in `folder`.
+    /// Whether this binary can continue from the state in `directory`.
     pub(crate) fn fits(&self, directory: &Path) -> Result<(), ReplicaError> {
         let settings = match self.checkpoints.peek(directory, MetaKey::Settings)? {
             Some(record) => ClusterSettings::decode(&record)?,
@@ -331,7 +331,7 @@ mod tests {
         write(&replica).await;
         let directory = dir.path().join("snapshots");
         fs::remove_dir_all(&directory).unwrap();
-        fs::write(&directory, b"no folder").unwrap();
+        fs::write(&directory, b"no directory").unwrap();
         let why = replica.snapshots.make(monotonic() + Duration::from_secs(30)).await.unwrap_err().to_string();
         write(&replica).await;
         let status = replica.status();

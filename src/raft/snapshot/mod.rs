@@ -1,4 +1,4 @@
-//! Snapshots: a checkpoint of the state store as a directory of `files`, with its log position and members. `folder` holds
+//! Snapshots: a checkpoint of the state store as a directory of `files`, with its log position and members. `directory` holds
 //! a node's current snapshot, `build` makes snapshots on request, and `receiver` takes those of other nodes.
 
 mod build;

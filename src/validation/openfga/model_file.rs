@@ -35,7 +35,7 @@ pub(super) fn from_text(
     Model::read(text).map_err(|error| wrong(&error))
 }
 
-/// Loads the model from a file that another one in `folder` names. Returns the path too.
+/// Loads the model from a file that another one in `directory` names. Returns the path too.
 pub(super) fn load(files: &dyn Files, directory: &Path, name: &str) -> Result<(Model, PathBuf), ValidationProblem> {
     let path = path_of(directory, name);
     let text = read_named(files, directory, name, limits::SCHEMA_BYTES)

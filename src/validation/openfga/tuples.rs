@@ -37,7 +37,7 @@ pub(super) fn printed(node: Node<'_>) -> Result<Vec<LocatedTuple>, ValidationPro
     node.list("tuples")?.into_iter().map(read).collect()
 }
 
-/// Loads the tuples from a file that another one in `folder` names.
+/// Loads the tuples from a file that another one in `directory` names.
 pub(super) fn load(
     environment: &Environment<'_>,
     directory: &Path,

@@ -66,7 +66,7 @@ impl Debezium {
     ) -> Option<Self> {
         let Some(programs) = std::env::var_os("QUORATE_DEBEZIUM").map(PathBuf::from) else {
             say(
-                "SKIPPED: QUORATE_DEBEZIUM names no folder with Kafka and Debezium; run tests/peers/run PATH-TO-QUORATE \
+                "SKIPPED: QUORATE_DEBEZIUM names no directory with Kafka and Debezium; run tests/peers/run PATH-TO-QUORATE \
                  debezium",
             );
             return None;

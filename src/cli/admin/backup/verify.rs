@@ -173,7 +173,7 @@ async fn verify(source: &Source, manifest: &Manifest, known: &mut BTreeSet<Diges
     inspect(directory, manifest).map(Finding::Records)
 }
 
-/// Reads all records of the files in `folder`, and compares their state with the manifest.
+/// Reads all records of the files in `directory`, and compares their state with the manifest.
 fn inspect(directory: &Path, manifest: &Manifest) -> Result<Inspection, Failure> {
     let bar = progress(Some(1));
     bar.set_message("reading all records");

@@ -112,7 +112,7 @@ pub(super) async fn run(connection: &ConnectionArgs, args: StatusArgs) -> Result
     }
     match view.divergence() {
         Some(problem) => Err(Failure::new(problem).hint(
-            "keep every data folder: the node in the minority may be the only one with some acknowledged writes",
+            "keep every data directory: the node in the minority may be the only one with some acknowledged writes",
         )),
         None if args.check && !problems.is_empty() => Ok(Exit::Failed),
         None => Ok(Exit::Done),

@@ -76,7 +76,7 @@ pub fn verify_table(path: &Path, name: &str, scratch: &Path) -> Result<(), Store
     Err(StoreError::Engine(format!("cannot verify {name}: {text}")))
 }
 
-/// Creates a database in `folder` that consists of the table file at `path`.
+/// Creates a database in `directory` that consists of the table file at `path`.
 fn lone_database(path: &Path, bytes: u64, directory: &Path) -> io::Result<()> {
     fs::create_dir(directory)?;
     let table = directory.join(TABLE);
