@@ -84,9 +84,9 @@ CARGO_TEST = cargo test --locked $(WITH_PROFILE) --no-fail-fast \
 # Runs a test script with that timeout.
 LIMITED = tests/time_limit.py --as $@
 # Integration tests mostly wait; `tests/integration/harness/turn.rs` limits how many run nodes at once.
-INTEGRATION = QUORATE_RCLONE=$$(tests/peers/rclone "$(CARGO_TARGET_DIR)/tools/rclone") \
+INTEGRATION = QUORATE_RCLONE=$$(tests/third-party/rclone "$(CARGO_TARGET_DIR)/tools/rclone") \
 	$(CARGO_TEST) --test integration -- --test-threads 4
-# Enables the union of the features that tests need, so that all test builds share their dependencies: see `tests/features/`.
+# Enables the union of the features that tests need, so that all test builds share their dependencies: see `tests/cargo-features/`.
 AS_ALL_TESTS = --package quorate-features --features quorate-features/shared
 # The unit tests of one crate.
 unit = $(CARGO_TEST) --package $(patsubst quorate-cli,quorate,quorate-$(subst /,-,$(1))) $(AS_ALL_TESTS) --lib
@@ -203,7 +203,7 @@ test-clockless: packages-test
 
 ## test-units: the unit tests of all other crates, and `tidy`
 test-units: packages-test
-	tests/peers/gateways "$(CARGO_TARGET_DIR)/tools/gateways" nginx
+	tests/third-party/gateways "$(CARGO_TARGET_DIR)/tools/gateways" nginx
 	QUORATE_GATEWAYS="$(CARGO_TARGET_DIR)/tools/gateways" QUORATE_GATEWAYS_REQUIRED="$(if $(CI),nginx)" \
 		$(CARGO_TEST) --workspace $(addprefix --exclude ,$(CLOCKLESS)) --features quorate-features/shared --lib --test tidy
 
@@ -289,12 +289,12 @@ test-dist: packages-test-dist dist
 ## Not in CI: it needs Go 1.26.5, buf, Maven and a JDK 17
 test-peers: packages-test
 	$(BINARIES)
-	$(LIMITED) tests/peers/run $(PROGRAM)
+	$(LIMITED) tests/third-party/run $(PROGRAM)
 
 ## test-h2spec: the conformance suite of HTTP/2, against the gRPC port of a node. Not in CI: it needs Go
 test-h2spec: packages-test
 	$(BINARIES)
-	$(LIMITED) tests/peers/h2spec $(PROGRAM)
+	$(LIMITED) tests/third-party/h2spec $(PROGRAM)
 
 ## test-released: check compatibility with the binary RELEASED, and run a mixed-version cluster. Not in CI
 test-released: packages-test

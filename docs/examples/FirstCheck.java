@@ -1,7 +1,7 @@
 // Grants a permission, checks it, revokes it, and checks again: with SpiceDB's client for Java, com.authzed.api:authzed.
 //
 //     quorate dev --no-example &
-//     mvn -q -f tests/peers/java/pom.xml dependency:build-classpath -Dmdep.outputFile=/tmp/classpath
+//     mvn -q -f tests/third-party/java/pom.xml dependency:build-classpath -Dmdep.outputFile=/tmp/classpath
 //     javac -cp "$(cat /tmp/classpath)" -d /tmp/classes docs/examples/*.java
 //     java -cp "$(cat /tmp/classpath):/tmp/classes" FirstCheck
 //

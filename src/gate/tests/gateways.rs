@@ -2,7 +2,7 @@
 //! gateway changes a query or its answer, only allowed requests may reach the application, and it must hear who was
 //! allowed.
 //!
-//! Tests each gateway that is installed, or that is in the directory `QUORATE_GATEWAYS`; `tests/peers/gateways` fetches
+//! Tests each gateway that is installed, or that is in the directory `QUORATE_GATEWAYS`; `tests/third-party/gateways` fetches
 //! them. One that `QUORATE_GATEWAYS_REQUIRED` names must not be missing: `nginx caddy`.
 
 mod backends;

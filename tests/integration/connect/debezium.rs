@@ -1,5 +1,5 @@
 //! Databases behind a real Debezium and Kafka, with everything on the way killed now and then. Only where `QUORATE_DEBEZIUM`
-//! names the programs; `tests/peers/run PATH-TO-QUORATE debezium` does. Lasts for `QUORATE_DEBEZIUM_SECONDS`, two minutes
+//! names the programs; `tests/third-party/run PATH-TO-QUORATE debezium` does. Lasts for `QUORATE_DEBEZIUM_SECONDS`, two minutes
 //! without it.
 //!
 //! With `QUORATE_RECORD=FILE`, the events that other tests replay are written there.
@@ -330,7 +330,8 @@ fn the_page_has_the_settings_of_the_examples() {
 const SCENE: &str = "
 CREATE TABLE folders (id int PRIMARY KEY, parent_id int);
 CREATE TABLE members (team int, person int, role text, PRIMARY KEY (team, person));
-CREATE TABLE wide (id bigint PRIMARY KEY, owner text NOT NULL, price numeric(10,2), share numeric, until timestamptz, seen timestamp,
+CREATE TABLE wide (id bigint PRIMARY KEY, owner text NOT NULL, price numeric(10,2), share numeric, until timestamptz, seen \
+timestamp,
     day date, clock time, tags text[], extra jsonb, who uuid, big text, ok boolean, ratio double precision);
 ALTER TABLE wide ALTER big SET STORAGE EXTERNAL;
 INSERT INTO folders VALUES (1, NULL), (2, 1), (3, 1);

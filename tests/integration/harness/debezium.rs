@@ -1,5 +1,5 @@
 //! Kafka, Debezium and MariaDB of a test. The first two come from the directory that `QUORATE_DEBEZIUM` names, which
-//! `tests/peers/run` fills; MariaDB from Debian's package `mariadb-server`.
+//! `tests/third-party/run` fills; MariaDB from Debian's package `mariadb-server`.
 
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -65,10 +65,9 @@ impl Debezium {
         connectors: impl IntoIterator<Item = (&'static str, String)>,
     ) -> Option<Self> {
         let Some(programs) = std::env::var_os("QUORATE_DEBEZIUM").map(PathBuf::from) else {
-            say(
-                "SKIPPED: QUORATE_DEBEZIUM names no directory with Kafka and Debezium; run tests/peers/run PATH-TO-QUORATE \
-                 debezium",
-            );
+            say("SKIPPED: QUORATE_DEBEZIUM names no directory with Kafka and Debezium; run tests/third-party/run \
+                 PATH-TO-QUORATE \
+                 debezium");
             return None;
         };
         let home = TempDir::with_prefix("debezium-").expect("there is room for temporary files");

@@ -26,7 +26,7 @@ fn mentions(path: &Path, words: &[u8]) -> bool {
 /// Starts a server with an empty bucket, and returns the backup location there. `None` without the program.
 async fn serve(cluster: &mut Cluster, more: &[&str]) -> Option<(Place, Shipper, String)> {
     let Some(rclone) = std::env::var_os("QUORATE_RCLONE").filter(|path| !path.is_empty()) else {
-        say("skipped: a backup to a bucket, since QUORATE_RCLONE names no program; see tests/peers/rclone");
+        say("skipped: a backup to a bucket, since QUORATE_RCLONE names no program; see tests/third-party/rclone");
         return None;
     };
     let (address, _) = cluster.spare_addresses();

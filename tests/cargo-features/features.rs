@@ -36,7 +36,7 @@ fn beside_this_crate_the_tests_of_one_crate_compile_nothing_again() {
     let edges = "normal,build,dev";
     let (all, alone) = (crates("--workspace", edges), crates("--package quorate-features --features shared", edges));
     let missing: Vec<_> = all.difference(&alone).filter(|line| !is_root(line)).collect();
-    assert!(missing.is_empty(), "tests/features/Cargo.toml does not ask for {missing:#?}");
+    assert!(missing.is_empty(), "tests/cargo-features/Cargo.toml does not ask for {missing:#?}");
 }
 
 #[test]
