@@ -23,9 +23,12 @@ struct Ledger {
     limit: usize,
     total: Holding,
     held_by_changes: usize,
-    stores: HashMap<Arc<str>, StoreHolding>,
-    keys: HashMap<(Arc<str>, Arc<str>), Holding>,
+    stores: HashMap<Group, StoreHolding>,
+    keys: HashMap<(Group, Arc<str>), Holding>,
 }
+
+/// A store, and whether these are its changes. Changes have a share of their own, which the store's reads do not use up.
+type Group = (Arc<str>, bool);
 
 #[derive(Debug, Default, Clone, Copy)]
 struct Holding {
@@ -59,7 +62,7 @@ impl Ledger {
             return Some(Holding { held: amount, borrowed: 0 });
         }
         let key = self.keys.get(&key_of(client)).copied().unwrap_or_default();
-        let store = self.stores.get(&client.store).copied().unwrap_or_default();
+        let store = self.stores.get(&group_of(client)).copied().unwrap_or_default();
         let stores = self.stores.len() + usize::from(store.keys == 0);
         let keys = store.keys + usize::from(key.held == 0);
         let share = (self.limit / stores / keys).max(1);
@@ -77,7 +80,7 @@ impl Ledger {
             return;
         }
         let key = self.keys.entry(key_of(client)).or_default();
-        let store = self.stores.entry(Arc::clone(&client.store)).or_default();
+        let store = self.stores.entry(group_of(client)).or_default();
         store.keys += usize::from(key.held == 0);
         store.borrowed += more.borrowed;
         key.add(more);
@@ -88,7 +91,7 @@ impl Ledger {
     fn remove(&mut self, client: &Client, less: Holding) {
         let name = key_of(client);
         let key = self.keys.get_mut(&name).expect("a claim has an entry");
-        let store = self.stores.get_mut(&client.store).expect("a claim has an entry");
+        let store = self.stores.get_mut(&name.0).expect("a claim has an entry");
         key.remove(less);
         store.borrowed -= less.borrowed;
         self.total.remove(less);
@@ -97,14 +100,18 @@ impl Ledger {
             self.keys.remove(&name);
             store.keys -= 1;
             if store.keys == 0 {
-                self.stores.remove(&client.store);
+                self.stores.remove(&name.0);
             }
         }
     }
 }
 
-fn key_of(client: &Client) -> (Arc<str>, Arc<str>) {
-    (Arc::clone(&client.store), Arc::clone(&client.key))
+fn group_of(client: &Client) -> Group {
+    (Arc::clone(&client.store), client.is_change)
+}
+
+fn key_of(client: &Client) -> (Group, Arc<str>) {
+    (group_of(client), Arc::clone(&client.key))
 }
 
 impl FairLimit {
@@ -212,13 +219,21 @@ mod tests {
         for (other, expected) in [
             (Client::new("quiet", "app"), 20),
             (Client::new("noisy", "other"), 20),
-            (Client { is_change: true, ..noisy.clone() }, 25),
+            (Client { is_change: true, ..noisy.clone() }, 45),
         ] {
             assert_eq!(take_all(&limit, &other).len(), expected, "{other:?}");
         }
         assert!(!limit.admits(&noisy, 1) && !limit.admits(&Client::new("quiet", "app"), usize::MAX));
         held.pop();
         assert!(limit.admits(&noisy, 1));
+    }
+
+    #[test]
+    fn the_reads_of_a_key_do_not_keep_out_its_change_beside_the_changes_of_others() {
+        let (limit, acme) = (FairLimit::new(100), Client::new("acme", "app"));
+        let _writes = limit.force_claim(Client { is_change: true, ..Client::new("other", "app") }, 25);
+        let _reads = take_all(&limit, &acme);
+        assert!(limit.admits(&Client { is_change: true, ..acme }, 1));
     }
 
     #[test]
