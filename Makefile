@@ -389,15 +389,16 @@ soak: packages-chaos
 		--seconds 1800 --clients 2 --faults restart --apart 120 --expect soak $(CHAOS)
 
 ## bench: a benchmark on the release binary; most write their table in docs/reference/performance.md, which describes them.
-## NAME is one of: etcd side_by_side failover distance cost edges overload growth backup beyond_memory size expiring
-## connector scim filter tokens trail. Without NAME, the first two run. BENCH="--help" lists the options of one
+## NAME is one of: etcd side_by_side availability failover distance cost edges overload growth backup beyond_memory size
+## expiring connector scim filter tokens trail. Without NAME, the first two run. BENCH="--help" lists the options of one
 bench: packages-bench
 	$(RELEASE)
 	$(if $(NAME),$(call benchmark,$(NAME),$(BENCH)),$(call benchmark,etcd) && $(call benchmark,side_by_side,$(BENCH)))
+	benches/run charts docs/reference/performance.md
 
 MEASURED = "$(CARGO_TARGET_DIR)/release/quorate"
 TABLES = --write docs/reference/performance.md
-WITH_TABLES = etcd side_by_side failover edges overload growth backup beyond_memory filter
+WITH_TABLES = etcd side_by_side availability failover edges overload growth backup beyond_memory filter
 benchmark = $(or $(benchmark-$(1)),benches/run $(1) $(MEASURED) $(if $(filter $(1),$(WITH_TABLES)),$(TABLES))) $(2)
 benchmark-cost = .ci/packages test && TEST_PROGRAM=$(MEASURED) $(CARGO_TEST) --test integration -- --ignored --nocapture cost::
 benchmark-distance = tests/regions/run $(MEASURED) --away 0 100 200 --only cost failover $(TABLES) && \

@@ -433,7 +433,7 @@ def writes(found):
 
 def load_table(rows):
     lines = [
-        ("| requested | per second | answered per second | not answered | not sent | errors | p50 | p99 | p99 of refusals "
+        ("| requested | per second | answered per second | not answered | sent per second | errors | p50 | p99 | p99 of refusals "
         "| writes meanwhile, p50, p99 | elections | memory |"),
         "|---|---|---|---|---|---|---|---|---|---|---|---|",
     ]
@@ -444,10 +444,11 @@ def load_table(rows):
         level = row["level"]
         answer, failure = (level[name] for name in ("answer_us", "failure_us"))
         asked = level["operations"] + sum(level["errors"].values()) + level["never_begun"]
+        sent = row["rate"] * (1 - level["never_begun"] / max(asked, 1))
         times = f"{ms(answer['p50'] / 1e3)} | {ms(answer['p99'] / 1e3)}" if answer["p99"] else "– | –"  # None was timed.
         lines.append(
             f"| {row['factor']:g} × | {row['rate']} | {level['operations_per_second']:.0f} "
-            f"| {percent(asked - level['operations'], asked)} | {level['never_begun']} | {codes(level['errors'])} "
+            f"| {percent(asked - level['operations'], asked)} | {sent:.0f} | {codes(level['errors'])} "
             f"| {times} "
             f"| {ms(failure['p99'] / 1e3) if level['errors'] else '–'} | {writes(row)} "
             f"| {row['new_terms']} | {mib(row['memory_most'])} |"
@@ -496,7 +497,7 @@ def text(results):
     parts = [
         (f"Measured on {setting['machine']}, {setting['processors']} CPUs, {TUPLES} relationships, {setting['seconds']} s "
         "for each row. The node under load has one CPU to itself. p50 and p99 are those of answered "
-        "operations, from when they were sent. *Not sent* counts the operations that the generator could not send.")
+        "operations, from when they were sent. The generator sends fewer than requested once it is the limit itself.")
     ]
     if results["load"]:
         parts.append(load_table(results["load"]))

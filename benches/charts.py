@@ -1,0 +1,106 @@
+"""Draws the charts of the performance page, as SVG files in the directory `charts` beside it.
+
+Usage: benches/run charts PAGE.md draws the charts that show the page's own tables. `availability.py` draws the others.
+"""
+
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+import matplotlib  # type: ignore[import-not-found]
+from matplotlib.axes import Axes  # type: ignore[import-not-found]
+from matplotlib.figure import Figure  # type: ignore[import-not-found]
+from matplotlib.ticker import FuncFormatter, NullFormatter  # type: ignore[import-not-found]
+
+BLUE, ORANGE, GREEN, GREY = "#1f6fb2", "#d9730d", "#2e8b57", "#8a8f98"
+MICROSECONDS = {"µs": 1, "ms": 1e3, "s": 1e6}
+# For each other system: its table's marks, and the rows to show.
+COMPARED = {
+    "SpiceDB": ("measured", ["direct viewer", "through 3 groups", "lookup of 10 resources"]),
+    "OpenFGA": ("measured", ["direct viewer", "direct viewer, fully consistent", "through 3 groups"]),
+    "etcd": ("etcd", ["a linearizable read, 64 clients", "a write, 1 client", "a write, 64 clients"]),
+}
+
+Row = dict[str, str]
+
+
+@contextmanager
+def chart(page: Path, name: str, title: str, panels: int) -> Iterator[list[Axes]]:
+    """Panels side by side, which are saved at the end of the block. The same data gives the same file."""
+    style = {"svg.fonttype": "none", "svg.hashsalt": name, "font.size": 9, "axes.spines.top": False, "axes.spines.right": False}
+    with matplotlib.rc_context(style):
+        figure = Figure(figsize=(9, 2.7), layout="constrained")
+        figure.suptitle(title, x=0.01, ha="left", fontweight="bold")
+        yield [figure.add_subplot(1, panels, number + 1) for number in range(panels)]
+        (page.parent / "charts").mkdir(exist_ok=True)
+        figure.savefig(page.parent / "charts" / f"{name}.svg", metadata={"Date": None, "Creator": None})
+
+
+def milliseconds(axes: Axes, label: str) -> None:
+    """Makes the vertical axis logarithmic."""
+    axes.set_yscale("log")
+    axes.yaxis.set_major_formatter(FuncFormatter(lambda value, _: f"{value:,g} ms"))
+    axes.yaxis.set_minor_formatter(NullFormatter())
+    axes.set_ylabel(label)
+    axes.grid(axis="y", alpha=0.3)
+
+
+def lines(axes: Axes, series: Mapping[str, Sequence[tuple[float, float]]], marker: str = "o") -> None:
+    for (name, points), colour in zip(series.items(), (BLUE, ORANGE, GREEN)):
+        axes.plot([x for x, _ in points], [y for _, y in points], marker=marker, markersize=4, color=colour, label=name)
+    if len(series) > 1:
+        axes.legend(frameon=False)
+
+
+def rows(page: Path, mark: str) -> Iterator[Row]:
+    """The rows of the tables between the marks, by the columns' headings. The first column is also called `title`."""
+    block = page.read_text().split(f"<!-- {mark}: begin -->")[1].split(f"<!-- {mark}: end -->")[0]
+    for table in (part for part in block.strip().split("\n\n") if part.startswith("|")):
+        headings, _, *body = ([cell.strip(" *") for cell in line.split("|")[1:-1]] for line in table.splitlines())
+        yield from (dict(zip(headings, cells)) | {"title": cells[0]} for cells in body)
+
+
+def microseconds(cell: str) -> float:
+    number, unit = cell.split()
+    return float(number) * MICROSECONDS[unit]
+
+
+def cpu_time(page: Path) -> None:
+    with chart(page, "cpu", "CPU time for one operation, all servers together (shorter is better)", len(COMPARED)) as panels:
+        for axes, (other, (mark, titles)) in zip(panels, COMPARED.items()):
+            found = {row["title"]: row for row in rows(page, mark) if f"{other} CPU/op" in row}
+            for system, offset, colour in (("Quorate", 0.0, BLUE), (other, 0.28, GREY)):
+                cells = [found[title][f"{system} CPU/op"] for title in titles]
+                bars = axes.barh([at + offset for at in range(len(titles))], list(map(microseconds, cells)), 0.26, color=colour)
+                axes.bar_label(bars, [f"{system} {cell}" for cell in cells], padding=3)
+            for at, title in enumerate(titles):
+                axes.text(0, at - 0.19, title)
+            axes.invert_yaxis()
+            axes.margins(x=0.6)
+            axes.set_axis_off()
+
+
+def overload(page: Path) -> None:
+    answered: dict[str, list[tuple[float, float]]] = {}
+    p99: dict[str, list[tuple[float, float]]] = {}
+    workload, capacity = "", 1.0
+    for row in (row for row in rows(page, "overload") if "requested" in row):
+        if not row["title"].endswith("×"):
+            workload, capacity = row["title"], float(row["answered per second"])
+        elif row["p99"] != "–":
+            # The load that reached the node: the generator may be too slow for the cheapest operations.
+            load = float(row["sent per second"]) / capacity
+            answered.setdefault(workload, []).append((load, float(row["answered per second"]) / capacity))
+            p99.setdefault(workload, []).append((load, microseconds(row["p99"]) / 1e3))
+    with chart(page, "overload", "A node with one CPU, under more load than it can serve", 2) as (throughput, latency):
+        lines(throughput, answered)
+        throughput.set(xlabel="load, as a multiple of capacity", ylabel="answered, of capacity", ylim=(0, None))
+        lines(latency, p99)
+        latency.set_xlabel("load, as a multiple of capacity")
+        milliseconds(latency, "p99 of answers")
+
+
+if __name__ == "__main__":
+    cpu_time(Path(sys.argv[1]))
+    overload(Path(sys.argv[1]))
