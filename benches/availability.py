@@ -49,7 +49,7 @@ def stutter(leader: subprocess.Popen[bytes], end: float) -> None:
         time.sleep(0.1)
 
 
-FAULTS: dict[str, Fault] = {"is killed": kill, "freezes": freeze, "is stopped for 400 ms of every 500": stutter}
+FAULTS: dict[str, Fault] = {"is killed": kill, "freezes": freeze, "stalls 80% of the time": stutter}
 
 
 def writes_through(cluster: Cluster, fault: Fault) -> list[Write]:

@@ -88,8 +88,8 @@ def overload(page: Path) -> None:
     for row in (row for row in rows(page, "overload") if "requested" in row):
         if not row["title"].endswith("×"):
             workload, capacity = row["title"], float(row["answered per second"])
-        elif row["p99"] != "–":
-            # The load that reached the node: the generator may be too slow for the cheapest operations.
+        # For the cheapest operations, the generator reaches its own limit first.
+        elif row["p99"] != "–" and float(row["sent per second"]) >= 0.9 * float(row["per second"]):
             load = float(row["sent per second"]) / capacity
             answered.setdefault(workload, []).append((load, float(row["answered per second"]) / capacity))
             p99.setdefault(workload, []).append((load, microseconds(row["p99"]) / 1e3))
