@@ -124,7 +124,9 @@ class Prometheus(Processes):
         (folder / "edge.key").write_text(EDGE_KEY)
         shutil.copy(RULES, folder)
         [self.port] = free_ports(1)
-        self.spawn("server", ["prometheus", "--config.file=prometheus.yml", f"--web.listen-address=127.0.0.1:{self.port}"], cwd=folder)
+        # Debian's build would keep its samples in /var/lib, where the next run finds them.
+        flags = ["--config.file=prometheus.yml", "--storage.tsdb.path=data", f"--web.listen-address=127.0.0.1:{self.port}"]
+        self.spawn("server", ["prometheus", *flags], cwd=folder)
         self.await_output("server", "Server is ready")
 
     def query(self, expression: str) -> list[Any]:
@@ -155,7 +157,7 @@ class Prometheus(Processes):
             step = 60 * speed if re.search("_(total|bucket|sum|count)$", name) or 0.9 < speed < 1.1 else 0
             labels = ",".join(f"{label}={json.dumps(value)}" for label, value in each["metric"].items())
             if math.isfinite(speed):
-                series.append({"series": f"{name}{{{labels}}}", "values": f"{float(last):f}+{step:f}x{MINUTES}"})
+                series.append({"series": f"{name}{{{labels}}}", "values": f"{float(last):f}{step:+f}x{MINUTES}"})
         question = {"expr": f"last_over_time({ALERTS}[{MINUTES}m])", "eval_time": f"{MINUTES}m", "exp_samples": []}
         test = {"interval": "1m", "input_series": series, "promql_expr_test": [question]}
         (self.folder / "later.yml").write_text(json.dumps({"rule_files": [RULES.name], "evaluation_interval": "5m", "tests": [test]}))
@@ -202,3 +204,8 @@ def check_healthy_deployment_raises_no_alert(binary: str) -> None:
             print("\n".join(complaints))
         assert not complaints, "\n".join(complaints)
         assert deployment.status()["older_processes"] == []
+        # The silence about standbys must not hide that no process is active.
+        database.end()
+        with Prometheus(Path(folder, "prometheus-outage"), deployment) as prometheus:
+            inactive = 'ALERTS{alertname="QuorateOutputInactive"}'
+            wait_for("an alert about the output without an active process", lambda: prometheus.query(inactive), seconds=150, pause=1)
