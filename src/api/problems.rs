@@ -54,7 +54,7 @@ pub enum ProblemKind {
     NodeWarns,
     /// The changes of a source do not arrive.
     SourceStalled,
-    /// Rows that a source has no longer still grant access.
+    /// Rows that were deleted from a connector's database still grant access.
     SourceUnconfirmed,
     /// An identity provider has not sent everything, for all that is known.
     SourceIncomplete,

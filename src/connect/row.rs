@@ -1,5 +1,5 @@
-//! Rows of a source as mappings see them: columns with a kind, and values as text, from which times, JSON and arrays
-//! are parsed.
+//! A row of an external database, as the input of the rules that convert rows to relationships (the *mapping*). Each column
+//! has a type, and a value as text, from which times, JSON and arrays are parsed.
 
 use std::fmt;
 

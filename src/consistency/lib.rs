@@ -1,6 +1,7 @@
-//! Turns the requirements of a request into a view at one index that satisfies them.
+//! Chooses the snapshot (a *view*) that a request reads, by its consistency requirements.
 //!
-//! Must not know evaluation. What cannot be satisfied before the deadline is an error, never an older view.
+//! Example: for a zookie of index 40, it waits until this node has applied that index. A requirement that cannot be met before
+//! the deadline is an error, never an older snapshot. This crate is independent of the check engine.
 
 mod backup_views;
 mod changelog;

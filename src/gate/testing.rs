@@ -23,7 +23,7 @@ pub(crate) struct FixedDecider {
     pub(crate) context_bytes: usize,
     /// Whether the store has OpenFGA's models.
     pub(crate) is_openfga: bool,
-    /// Whose decisions count, if not its own.
+    /// The enforcement mode, if it is not the default.
     pub(crate) mode: Option<EnforcementMode>,
     pub(crate) asked: Mutex<Vec<String>>,
     /// The contexts of queries that had one, as JSON.

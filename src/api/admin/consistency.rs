@@ -1,4 +1,4 @@
-//! `quorate.v1.ConsistencyService`: the check before content changes, and floors.
+//! `quorate.v1.ConsistencyService`: the check before content changes, and the minimum consistency of each type (its *floor*).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
