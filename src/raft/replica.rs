@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use openraft::errors::{ErrorSource as _, Fatal, RaftError};
@@ -162,6 +163,7 @@ impl Replica {
         let home = tables.settings().home_region.clone();
         let abroad = home.is_some() && options.announcement.locality.region != home;
         let config = timeouts::raft_config(&options, abroad)?;
+        let heartbeat_limit = Duration::from_millis(timeouts::raft_config(&options, false)?.heartbeat_interval);
         let transfers = Arc::new(SnapshotTransfers::default());
         let network = Network::new(Arc::clone(&peers), Arc::clone(&transfers));
         let raft = Raft::new(node_id, Arc::new(config), network, log.clone(), machine).await.map_err(start_error)?;
@@ -199,7 +201,14 @@ impl Replica {
         let fencing = Arc::new(assemble!(Fencing { raft, peers, leader, tables, log, stopping }));
         let discovery = Arc::new(assemble!(Discovery { raft, peers, leader, fencing; listed: OnceLock::new() }));
         let longest_silence = options.election_timeout.1;
-        let probes = Probes::new(raft.clone(), Arc::clone(&peers), leader.clone(), Arc::clone(&disk), longest_silence);
+        let probes = Probes::new(
+            raft.clone(),
+            Arc::clone(&peers),
+            leader.clone(),
+            Arc::clone(&disk),
+            longest_silence,
+            heartbeat_limit,
+        );
         let replica = Arc::new(Self {
             members: Arc::new(assemble!(MemberChanges {
                 raft, peers, leader, tables, proposer, read_index, read_leases, fencing, discovery; turn: Mutex::default()

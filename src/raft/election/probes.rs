@@ -30,7 +30,7 @@ struct Link {
     /// When each probe of the window ended, and its round-trip time; oldest first.
     probes: VecDeque<(Instant, Duration)>,
     baseline: Option<Duration>,
-    /// The last answer within the time limit of a heartbeat, or else when the probes began.
+    /// When an answer and the mean were last within the time limit of a heartbeat, or else when the probes began.
     timely_at: Instant,
     /// Whether no process listened at the last probe.
     was_stopped: bool,
@@ -77,6 +77,8 @@ pub(crate) struct Probes {
     leader: LeaderWatch,
     disk: Arc<DiskHealth>,
     timeout: Duration,
+    /// The limit of a leader in the home region. Voters outside have a longer one, by which such a leader would seem timely.
+    heartbeat_limit: Duration,
     links: Mutex<BTreeMap<NodeId, Link>>,
 }
 
@@ -88,9 +90,10 @@ impl Probes {
         leader: LeaderWatch,
         disk: Arc<DiskHealth>,
         longest_silence: Duration,
+        heartbeat_limit: Duration,
     ) -> Self {
         let timeout = (longest_silence / 2).max(MIN_PROBE_TIMEOUT);
-        Self { raft, peers, leader, disk, timeout, links: Mutex::default() }
+        Self { raft, peers, leader, disk, timeout, heartbeat_limit, links: Mutex::default() }
     }
 
     pub(crate) fn timeout(&self) -> Duration {
@@ -162,7 +165,6 @@ impl Probes {
 
     /// Never returns.
     async fn keep_probing(&self, voter: NodeId, address: &str) {
-        let heartbeat_limit = Duration::from_millis(self.raft.config().heartbeat_interval);
         loop {
             let sent = monotonic();
             let answer = self
@@ -184,7 +186,9 @@ impl Probes {
                     link.probes.clear();
                 }
                 link.record(now, round_trip, self.timeout);
-                if round_trip < heartbeat_limit {
+                // With jitter, some answers of a leader are timely, but too few for it to commit or to hand over.
+                let limit = self.heartbeat_limit;
+                if round_trip < limit && link.latency(now, self.timeout).mean < Some(limit) {
                     link.timely_at = now;
                 }
                 if answer.is_ok() {
