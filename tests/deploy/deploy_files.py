@@ -406,8 +406,11 @@ def check_chart_is_valid_and_like_the_kustomization(product):
         kubernetes_validate.validate(manifest, "1.37", strict=True)
         for container in manifest["spec"]["template"]["spec"]["containers"] if kind in ("Deployment", "Job") else []:
             words = container.get("args", ["health"])
-            shown = product.help(*itertools.takewhile(lambda word: word[0] not in "-/" and word != "quorate", words))
-            assert shown and all(word.split("=")[0] in shown for word in words if word.startswith("--")), words
+            command = list(itertools.takewhile(lambda word: word[0] not in "-/" and word != "quorate", words))
+            shown = product.help(*command)
+            # The chart uses the earlier names of three flags, which older images know too. The help hides these aliases.
+            unlisted = [word for word in words if word.startswith("--") and word.split("=")[0] not in (shown or "")]
+            assert shown and product.help(*command, *unlisted), words
     for setting, why in (("restore.from=s3://b/q", "new generation"), ("backups.to=s3://b/q", "backups"),
                          ("membership.formOnInstall=false", "tls.secret")):
         code, _, said = run("helm", "template", "quorate", str(CHART), "--set", setting)
