@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_wide_beside_an_example_goes_below_it() {
+    fn a_long_description_moves_below_its_example() {
         let wide = format!("  quorate a{}near", " ".repeat(80));
         assert_eq!(examples(&[&wide, "  quorate bb"]), "  quorate a   near\n  quorate bb");
         let long = "x".repeat(70);
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_gets_company_where_there_is_some() {
+    fn a_line_with_one_word_takes_a_word_from_the_previous_line() {
         for (text, expected) in [
             ("one two three\nfour", "one two\nthree four"),
             ("one two\nfour", "one two\nfour"),

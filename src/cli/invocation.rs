@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_a_document_with_its_reason_and_what_to_do() {
+    fn a_usage_error_as_json_has_a_code_a_message_and_a_hint() {
         let error = Cli::command().try_get_matches_from(words("quorate schema read --jsno")).expect_err("a mistake");
         let told = mistake(&error.render().to_string()).json();
         assert_eq!((&told["error"]["code"], &told["error"]["exit_code"]), (&"USAGE".into(), &2.into()), "{told}");
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_shows_what_to_type_instead() {
+    fn a_usage_error_suggests_the_right_command() {
         for (line, expected) in [
             ("quorate relationship import --endpoint a:1", "Usage: quorate relationship import [OPTIONS] <FILE>"),
             ("quorate import a.txt", "'relationship import'"),
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_no_number_is_told_how_to_write_one() {
+    fn an_invalid_number_gets_a_hint_about_the_format() {
         for (line, expected) in [
             ("quorate serve --history-retain-ms 1d", "'1d' for '--history-retain-ms <MS>': write a whole number"),
             ("quorate key create a --scope read --rate 0", "'0' for '--rate <COUNT>': write a whole number from 1"),

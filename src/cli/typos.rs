@@ -1,4 +1,5 @@
-//! Finds what somebody meant by a command line that is wrong. It is only proposed, never run.
+//! Suggests corrections for a mistyped command line: a pasted dash, a misspelt environment variable, or arguments in
+//! the wrong order. A correction is only proposed, never run.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;

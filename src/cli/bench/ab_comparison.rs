@@ -1,4 +1,5 @@
-//! Two kinds of the same load in short turns, so that whatever else the machine does falls on both alike.
+//! Runs an A/B comparison for `quorate bench`. Two variants of one load alternate in short turns (A, B, B, A), so that
+//! other activity on the machine affects both alike.
 
 use quorate_cli_common::failure::Failure;
 use serde_json::Value;
@@ -11,7 +12,7 @@ use super::prepared_workload::PreparedWorkload;
 /// later one.
 const ROUNDS: u32 = 8;
 
-/// What is told of the two kinds, beside the levels themselves.
+/// The summary of the two variants, which is reported beside the levels of load.
 pub(super) struct ComparisonSummary {
     /// In a document.
     pub(super) name: &'static str,
@@ -77,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn turns_are_added_up() {
+    fn the_turns_of_each_variant_are_summed() {
         let mut halves = [None, None];
         for (half, us) in [(0, 100), (1, 110), (1, 110), (0, 100)] {
             join(&mut halves[half], level(1000.0, 500, us));

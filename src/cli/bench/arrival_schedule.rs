@@ -1,4 +1,5 @@
-//! Arrival schedule: closed loop (after the answer) or open loop (at a fixed rate).
+//! Decides when `quorate bench` starts each request: after the last answer (closed loop) or at a fixed rate (open
+//! loop).
 //! In an open loop, latency counts from the scheduled start, so it includes the wait for a free client. Tokio's timer
 //! ticks in milliseconds, so a thread keeps the time.
 
@@ -99,7 +100,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_open_loop_begins_on_time_whatever_becomes_of_the_others() {
+    async fn an_open_loop_keeps_its_schedule_and_counts_missed_starts() {
         let start = Instant::now();
         let pace = Arc::new(ArrivalSchedule::new(start, Some(1000.0)));
         let keeper = Arc::clone(&pace);

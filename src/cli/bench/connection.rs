@@ -1,6 +1,6 @@
-//! One connection to one node, and operations on it.
+//! The gRPC connection of `quorate bench` to one node: sends an operation, and verifies the response.
 //!
-//! Requests go out as the bytes that they were prepared as; answers are decoded as far as they are looked at.
+//! Requests are encoded beforehand and sent as bytes. Only the needed fields of a response are decoded.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -28,9 +28,9 @@ use super::operation::{
 /// How an operation that was answered came out.
 #[derive(Debug)]
 pub(super) enum OperationResult {
-    /// As it should; a write with its zookie.
+    /// The expected answer; for a write, with its zookie.
     Right(Option<String>),
-    /// Not as it should, and how.
+    /// A wrong answer, with a description.
     Wrong(String),
 }
 
@@ -99,7 +99,7 @@ impl NodeConnection {
         Self { grpc, metadata }
     }
 
-    /// Makes the call, and holds what comes back against what is right.
+    /// Makes the call, and compares the response with the expected answer.
     pub(super) async fn perform(&mut self, operation: &Operation) -> Result<OperationResult, Status> {
         let expected = &operation.expected;
         let verified = match operation.call {

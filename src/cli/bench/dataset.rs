@@ -1,8 +1,8 @@
-//! The data that is measured on: a set of relationships of a given size in which the answer to every query is known by
-//! arithmetic, without a search. It is the same for the same size and seed, wherever it is made.
+//! Generates the dataset of `quorate bench`: a given number of relationships, arranged so that the answer to every
+//! query can be calculated without a search. The same size and seed give the same dataset on every machine.
 //!
-//! It consists of parts that share no object, one for each kind of query; what the others leave of the size is the flat
-//! part's. So one loaded dataset serves every workload.
+//! The dataset has one part for each kind of query, and the parts share no object. The flat part (direct viewers of
+//! documents) fills the remaining size. So one loaded dataset serves every workload.
 
 use clap::ValueEnum;
 use quorate_wire::authzed::v1::{
@@ -624,7 +624,7 @@ mod tests {
     }
 
     #[test]
-    fn a_world_has_its_size_and_no_relationship_twice() {
+    fn a_dataset_has_the_requested_size_and_no_duplicates() {
         for tuples in [1000, 5000, 120_000] {
             let dataset = Dataset::new(tuples, 7);
             let all: HashSet<String> = dataset.relationships().map(|edge| text(&edge)).collect();
@@ -707,7 +707,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_hold_what_they_say() {
+    fn lookup_lists_have_the_expected_members() {
         let dataset = Dataset::new(2000, 3);
         let naive = Naive::new(&dataset);
         let list = List { hits: 10, copy: 1 };
@@ -721,7 +721,7 @@ mod tests {
     }
 
     #[test]
-    fn picks_are_as_skewed_as_they_say() {
+    fn each_distribution_has_its_expected_skew() {
         let mut random = StdRng::seed_from_u64(5);
         for (pick, min_hot, max_hot) in
             [(Distribution::Uniform, 150, 250), (Distribution::Pareto, 750, 850), (Distribution::Zipf, 650, 850)]

@@ -1,4 +1,6 @@
-//! Puts the schema and the dataset into a cluster, unless they are there, and waits until every node has them.
+//! Loads the schema and the dataset of `quorate bench` into a cluster, unless they are there already, and waits until
+//! every node has them. The mark is the relationship that is written last: its presence shows that the dataset is
+//! whole.
 
 use std::time::{Duration, Instant};
 

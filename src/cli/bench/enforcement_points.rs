@@ -1,5 +1,6 @@
-//! Enforcement points that decide nothing, so that the writes of a benchmark have somebody to wait for. Each has a connection
-//! of its own, is told what changes, confirms it and renews its lease, as an edge does; and costs little beside that.
+//! Simulates enforcement points (processes, such as edges, that answer checks and that writes can wait for), so that
+//! `quorate bench` can measure awaited writes. Like an edge, each simulated point has its own connection, receives
+//! changes, confirms them and renews its lease. It answers no checks, and so costs little else.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -29,7 +30,7 @@ const RENEWALS: Duration = Duration::from_secs(1);
 /// Messages to a node that wait.
 const MESSAGE_QUEUE: usize = 16;
 
-/// Points that are played until this is dropped.
+/// Enforcement points that are simulated until this is dropped.
 pub(super) struct SimulatedPoints {
     tasks: JoinSet<Result<Infallible, Status>>,
     end: CancellationToken,

@@ -1,5 +1,5 @@
-//! etcd in the place of a cluster: relationships as keys. For the two things that both do: a durable, replicated write, and
-//! a linearizable read of what was written.
+//! Lets `quorate bench` measure etcd for comparison, with each relationship stored as a key. It covers the two
+//! operations that both systems have: a durable, replicated write, and a linearizable read.
 
 use std::sync::Arc;
 

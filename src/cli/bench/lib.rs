@@ -1,9 +1,10 @@
 //! `quorate bench`: puts a load on a cluster, or on anything else that speaks `authzed.api.v1`; measures latency and
 //! cost, and verifies the answers.
 //!
-//! Reads downward: `dataset` (the data, and the right answers) → `workload`, `operation_sequence` (the requests) →
-//! `operation` (one request) → `arrival_schedule`, `load_generator` (when they are sent) → `measurements` → `report`,
-//! `plot`. `ab_comparison` measures two kinds of a load in turn. `new_enemy` measures nothing: it searches for stale allows.
+//! Read the modules in this order: `dataset` (the data, and the right answers) → `workload`, `operation_sequence` (the
+//! requests) → `operation` (one request) → `arrival_schedule`, `load_generator` (when they are sent) → `measurements` →
+//! `report`, `plot`. `ab_comparison` alternates between two variants of a load. `new_enemy` measures nothing: it
+//! searches for stale allows (checks that still allow after a revocation).
 
 // `println!` and `eprintln!` panic if nobody reads the output, which must not affect a command: see `output`.
 #![deny(clippy::print_stdout, clippy::print_stderr)]

@@ -1,4 +1,5 @@
-//! Runs a load: threads, each with connections and clients of its own, for a warm-up and then for the span that counts.
+//! Generates the load of `quorate bench`: runs threads, each with its own connections and clients, for a warm-up and
+//! then for the measurement window.
 //!
 //! Each thread has a runtime of its own that never hands a task to another thread: nothing is locked while operations run, and
 //! the generator takes no more processors than it has threads.
@@ -260,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sweep_doubles_until_it_is_too_much() {
+    fn a_sweep_doubles_the_rate_until_saturation() {
         let mut sweep = Levels::Sweep { rate: 100.0, clients: 8 };
         assert_eq!(sweep.next(None), Some(LoadLevel::Open { rate: 100.0, clients: 8 }));
         assert_eq!(sweep.next(Some(&level(100.0, 1000, 10))), Some(LoadLevel::Open { rate: 200.0, clients: 8 }));

@@ -1,4 +1,4 @@
-//! What is counted while operations run: how long they took, what failed, what was answered wrongly.
+//! Collects the measurements of `quorate bench`: latencies, errors and wrong answers.
 //! Also reads the processor time and the memory of processes from `/proc`.
 
 use std::collections::BTreeMap;
@@ -12,9 +12,9 @@ use tonic::Status;
 use super::connection::OperationResult;
 use super::operation::Operation;
 
-/// Wrong answers that are told in full.
+/// The number of wrong answers that are reported in full.
 const MAX_SHOWN_ERRORS: usize = 5;
-/// Longest latency that is told apart, in microseconds: ten minutes.
+/// The longest latency that can be recorded, in microseconds: ten minutes.
 const LONGEST_US: u64 = 600_000_000;
 
 /// From when until when operations count.
@@ -228,7 +228,7 @@ mod tests {
     use crate::operation::{Call, Expected};
 
     #[test]
-    fn what_lies_outside_of_the_span_does_not_count_but_a_wrong_answer_does() {
+    fn only_wrong_answers_count_outside_the_measurement_window() {
         let from = Instant::now();
         let span = MeasurementWindow { from, until: from + Duration::from_secs(10) };
         let at = |second: u64| from + Duration::from_secs(second) - Duration::from_secs(5);
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn usage_is_read_whatever_a_program_is_called() {
+    fn process_usage_is_parsed_despite_parentheses_in_the_program_name() {
         let stat = "42 (a) b) S 1 2 3 4 5 6 7 8 9 10 150 50 0 0 20 0 9 0 1000 1 1";
         let usage = parse(stat, "Name:\tx\nVmRSS:\t    2048 kB\n").unwrap();
         assert_eq!(usage, ProcessUsage { processor: Duration::from_secs(2), resident_bytes: 2 << 20 });

@@ -1,5 +1,5 @@
-//! What the load generator reads of answers, and the few messages of etcd that it needs. An answer is decoded only as far as
-//! it is looked at: nothing else of it is copied, so that the generator takes little of a machine that it shares.
+//! Reduced protobuf messages for `quorate bench`: responses with only the fields that the benchmark reads, and the few
+//! messages of etcd that it needs. Other fields are not copied, so the load generator takes little of a shared machine.
 
 /// The `HealthCheckRequest` about a server as a whole.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_part_that_is_read_means_what_the_whole_says() {
+    fn reduced_messages_decode_the_fields_of_the_full_ones() {
         let token = Some(wire::ZedToken { token: "z".to_owned() });
         let check =
             wire::CheckPermissionResponse { checked_at: token.clone(), permissionship: 2, ..Default::default() };

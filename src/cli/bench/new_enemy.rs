@@ -1,4 +1,5 @@
-//! `--workload new-enemy`: searches a user's own cluster for stale allows, under faults that the user brings.
+//! `quorate bench --workload new-enemy`: searches a cluster for stale allows (checks that still allow after a
+//! revocation, Zanzibar's "new enemy" problem), while the user injects faults.
 //!
 //! A round grants Bob a new document, revokes that, and then checks Bob in a way that must see the revocation. Nobody else
 //! writes the document, and a round ends at its first write that is not acknowledged. So every allow is a violation. Each

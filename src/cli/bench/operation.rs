@@ -1,4 +1,5 @@
-//! One operation, ready to be sent: its call, its request as bytes, and the right answer.
+//! One operation of `quorate bench` (the gRPC method, the encoded request and the expected answer), and the functions
+//! that verify a response against the expected answer.
 
 use std::sync::Arc;
 
@@ -192,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wrong_decision_is_told() {
+    fn verification_reports_a_wrong_decision() {
         for (actual, allowed, is_right) in [
             (2, true, true),
             (1, false, true),

@@ -1,4 +1,5 @@
-//! What one client does next: an operation from those prepared, or a write that nobody made before.
+//! Chooses the next operation for one client of `quorate bench`: a prepared request, a write of new relationships, or a
+//! step of the read-your-writes workload.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
@@ -40,7 +41,7 @@ pub(super) enum OperationSequence {
 }
 
 impl OperationSequence {
-    /// The next operation. What became of it is to be told before the one after it is asked for.
+    /// The next operation. Pass its result to `learn` before asking for another one.
     pub(super) fn next(&mut self) -> Operation {
         match self {
             Self::Prepared(turn) => turn.next(),
@@ -56,7 +57,7 @@ impl OperationSequence {
         }
     }
 
-    /// What became of the last operation: its answer, or none if it failed.
+    /// Records the result of the last operation; `None` if it failed.
     pub(super) fn learn(&mut self, answer: Option<&OperationResult>) {
         match self {
             Self::Prepared(_) => {}
@@ -259,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn no_name_is_written_twice_and_only_what_was_acknowledged_is_claimed() {
+    fn writes_use_new_names_and_only_acknowledged_ones_are_remembered() {
         let mut writes = NewRelationships::new(WriteMethod::Write, "r-0".to_owned(), 2, None);
         let names = |operation: &Operation| -> Vec<String> {
             let request = WriteRelationshipsRequest::decode(operation.body.clone()).unwrap();

@@ -1,4 +1,5 @@
-//! Latency against load, as a page with one drawing: both axes logarithmic, a line for each quantile.
+//! Plots the latency of a benchmark against its load, as a page with one chart: both axes logarithmic, a line for each
+//! quantile.
 
 use std::fmt::Write;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! What is to be prepared for a run, what a target is then asked, and by which client.
+//! The specification of a workload of `quorate bench`, and the requests prepared from that specification. Also gives
+//! each simulated client its sequence of operations.
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ pub(super) struct WorkloadSpec<'a> {
     pub(super) loads: bool,
 }
 
-/// What a target is asked, ready to be sent.
+/// The requests of a workload, ready to be sent.
 pub(super) struct PreparedWorkload {
     pub(super) operations: Arc<[Operation]>,
     pub(super) by: WriteMethod,

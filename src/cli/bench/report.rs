@@ -1,4 +1,4 @@
-//! What was measured, as a table for people and as JSON for programs.
+//! Formats the results of `quorate bench`, as a table for people and as JSON for programs.
 
 use std::time::Duration;
 
@@ -182,7 +182,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn costs_are_told_for_each_operation() {
+    fn the_report_shows_cpu_time_per_operation() {
         let level = level(1000.0, 10_000, 250);
         let json = level.json();
         assert_eq!(json["server_cpu_us_per_operation"], 100.0);
@@ -197,7 +197,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_rate_that_is_not_reached_is_too_much() {
+    fn a_missed_rate_or_a_high_latency_counts_as_saturation() {
         assert!(!level(1000.0, 9_900, 250).is_saturated());
         assert!(level(1000.0, 9_000, 250).is_saturated());
         assert!(level(1000.0, 10_000, 2_000_000).is_saturated());

@@ -1,4 +1,4 @@
-//! A whole run: the data, the levels of load, the report.
+//! Drives one run of `quorate bench`: prepares the data, measures each level of load, and prints the report.
 
 use quorate_cli_common::connection::DEFAULT_TIMEOUT;
 use quorate_cli_common::failure::{Exit, Failure};

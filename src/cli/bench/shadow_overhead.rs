@@ -1,4 +1,5 @@
-//! The same load without and with a shadow of all checks.
+//! Measures the cost of a shadow test (evaluating live checks under a second schema too): `quorate bench` runs the same
+//! load without a shadow, and with a shadow of all checks.
 
 use parking_lot::Mutex;
 use quorate_cli_common::connection::{Connection, DEFAULT_TIMEOUT};

@@ -1,5 +1,5 @@
-//! What is measured: a cluster that speaks `authzed.api.v1`, a copy of its data in OpenFGA, or etcd; loaded, asked, and
-//! at the end held to what it acknowledged.
+//! The system that `quorate bench` measures: a cluster that speaks `authzed.api.v1`, a copy of its data in OpenFGA, or
+//! etcd. Loads the data, prepares the requests, and after the run verifies that acknowledged writes are present.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ impl Target {
         Ok(Self::Cluster { any: connection.open(LOAD_TIMEOUT)?, each: connection.open_each(LOAD_TIMEOUT)? })
     }
 
-    /// Loads what is to be loaded, and prepares what is asked.
+    /// Loads the dataset if necessary, and prepares the requests.
     pub(super) async fn prepare(&self, wanted: &WorkloadSpec<'_>) -> Result<PreparedWorkload, Failure> {
         match self {
             Self::Cluster { any, each } => prepare_cluster(any, each, wanted).await,

@@ -1,4 +1,5 @@
-//! The workloads by name, their parameters, and what each asks: operations with the right answers, prepared beforehand.
+//! Defines the workloads of `quorate bench` and their parameters, and prepares the requests of each workload together
+//! with the expected answers.
 
 use std::sync::Arc;
 

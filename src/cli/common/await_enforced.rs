@@ -1,5 +1,6 @@
-//! `quorate edge wait`, and the flag `--await-enforced` of commands that write: wait until every enforcement point
-//! and node applies a write.
+//! `quorate edge wait`, and the flag `--await-enforced` of commands that write: wait until every node and every
+//! enforcement point (a "point": a process, such as an edge, that answers checks next to an application) applies a
+//! write.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -242,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_that_waited_says_what_a_wait_would() {
+    fn the_result_of_waiting_is_read_from_the_response_metadata() {
         let mut answer = MetadataMap::new();
         assert_eq!(found(&answer), None, "a server that knows nothing of points");
         answer.insert("quorate-enforced", "true".parse().expect("plain text"));

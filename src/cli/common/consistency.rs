@@ -1,4 +1,4 @@
-//! How fresh an answer must be: as flags, and in requests.
+//! The flags that choose the consistency of a read (how fresh the answer must be), and their conversion for requests.
 
 use clap::ValueEnum;
 use quorate_convert::RequiredFreshness;

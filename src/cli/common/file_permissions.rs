@@ -1,4 +1,4 @@
-//! Files with data of a store. They show who may do what, so only their owner may read them, whatever the umask is.
+//! Creates files that only their owner may read, whatever the umask is: a store's data shows who may do what.
 //! Also advises on a node's data directory that belongs to another user.
 
 use std::fs::{File, OpenOptions};
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_else_can_read_them_even_where_one_was_left_that_all_can_read() {
+    fn created_files_are_owner_only_even_when_replacing_a_public_one() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("file");
         let mode = || fs::metadata(&path).expect("it is there").permissions().mode() & 0o777;

@@ -1,11 +1,12 @@
-//! Standard output: lines for people and scripts, JSON, and tables; and notes on standard error. This module must not
-//! know what it prints.
+//! Prints the output of commands: lines, JSON and tables on standard output, and notes on standard error. This module
+//! does not depend on the meaning of the printed data.
 //!
-//! Invariant: nothing that a terminal would obey leaves here. Whoever may write to a cluster chooses much of what commands
-//! print, so control characters and changes of direction become escapes, with which JSON means the same.
+//! Invariant: no terminal control sequence is printed. Any client that may write to a cluster chooses much of the
+//! printed text, so control characters and changes of text direction become escapes. The escapes keep the meaning of
+//! JSON.
 //!
-//! The reader may stop early (`quorate relationship read | head`). Then nothing more is printed, without an error: what
-//! a command does, and its exit code, never depend on the reader.
+//! The reading process may stop early (`quorate relationship read | head`). Then nothing more is printed, without an
+//! error: the actions of a command, and its exit code, never depend on that process.
 
 use std::fmt::{self, Display};
 use std::io::{self, BufRead as _, BufWriter, IsTerminal, Stdout, Write};
@@ -238,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_that_waits_can_be_told_from_later_ones() {
+    fn each_pending_write_has_its_own_number() {
         let writes = Writes::new();
         assert_eq!(writes.waiting(), None);
         let seen = [(); 2].map(|()| writes.during(|| writes.waiting()));
@@ -246,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_short() {
+    fn durations_are_formatted_compactly() {
         for (seconds, text) in [(0, "0 s"), (119, "119 s"), (120, "2 min"), (7_199, "119 min"), (7_200, "2 h")] {
             assert_eq!(time_text(Duration::from_secs(seconds)), text);
         }

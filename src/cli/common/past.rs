@@ -1,4 +1,4 @@
-//! The flags of a query about the past.
+//! The flags of a point-in-time query: `--at` names the time, and `--backup` queries a backup instead of a cluster.
 
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};

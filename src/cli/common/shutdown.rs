@@ -1,4 +1,5 @@
-//! How a process that serves is asked to stop, and ended if it does not. `finish_log` writes what its log still holds.
+//! Stops a server process on a signal or when its parent ends, and forces the exit after a grace period. The callback
+//! `finish_log` flushes the process's log.
 
 use std::time::Duration;
 

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_file_names_is_below_its_directory() {
+    fn read_below_refuses_paths_outside_the_directory() {
         let directory = tempfile::tempdir().expect("a directory");
         let inner = directory.path().join("inner");
         fs::create_dir_all(inner.join("sub")).expect("writable");

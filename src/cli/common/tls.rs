@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_that_cannot_be_used_for_tls_are_told_before_anything_is_sent() {
+    fn unusable_tls_files_are_reported_before_connecting() {
         const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
         let directory = tempfile::tempdir().expect("a directory");
         let file = |name: &str, text: &str| {

@@ -1,4 +1,5 @@
-//! The records of writes: the flag that gives a write its reason, and how a record is shown.
+//! Write records (the time, API key and reason kept with each write) on the command line: the flag that gives a write
+//! its reason, and the formatting of a record as table cells or JSON.
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use prost_types::Timestamp;

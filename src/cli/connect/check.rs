@@ -1,4 +1,5 @@
-//! `quorate connect check`.
+//! `quorate connect check`: shows which relationships a mapping (a connector's rules for turning rows into
+//! relationships) would create from sample rows, and validates them against the store's schema.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! `quorate connect sources rows`.
+//! `quorate connect sources rows`: lists the waiting and failed rows of a source (the database or topics that a
+//! connector reads), with the reasons.
 
 use quorate_cli_common::connection::Connection;
 use quorate_cli_common::failure::{Exit, Failure};

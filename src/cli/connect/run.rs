@@ -1,4 +1,5 @@
-//! `quorate connect run`.
+//! `quorate connect run`: runs a connector, which derives relationships from the rows of a source (a database, Kafka
+//! topics, a SCIM identity provider or a file), and shows its progress.
 
 use std::collections::HashMap;
 use std::io::{self, IsTerminal as _};
@@ -275,7 +276,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_cluster_would_refuse_is_refused_as_a_flag() {
+    fn flags_refuse_names_and_takeover_times_outside_the_clusters_limits() {
         assert_eq!(parse_takeover("10m"), Ok(Duration::from_secs(600)));
         for bad in ["500ms", "11m", "soon"] {
             assert!(parse_takeover(bad).is_err(), "{bad}");

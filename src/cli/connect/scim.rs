@@ -1,4 +1,5 @@
-//! The command line's part of a SCIM connector: the files that its mapping names, and the calls that shut leavers out.
+//! The command line's part of a SCIM connector, to which an identity provider pushes users and groups. Has the flags,
+//! reads the files that the mapping names, and makes the calls that suspend and resume users.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! The flags for the mapping and the source, which several commands share.
+//! The flags of `quorate connect` that name a source (the database, topics or file that a connector reads) and its
+//! mapping (the file that says which relationships to derive from each row).
 
 use std::path::{Path, PathBuf};
 

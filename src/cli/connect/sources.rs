@@ -1,4 +1,5 @@
-//! `quorate connect sources`: shows what the cluster knows of each source, and changes it.
+//! `quorate connect sources`: registers, lists, changes and removes sources. A source is a database, Kafka topics, a
+//! file or an identity provider whose rows a connector turns into relationships.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

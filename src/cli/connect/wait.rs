@@ -1,4 +1,5 @@
-//! `quorate connect wait`.
+//! `quorate connect wait`: waits until the cluster has the changes of a source (the database or topics that a connector
+//! reads) up to a PostgreSQL LSN or a Kafka time, and prints the zookie of that state.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

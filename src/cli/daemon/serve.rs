@@ -1,4 +1,4 @@
-//! `quorate serve`: one node, until a signal asks it to stop.
+//! `quorate serve`: runs one node, until a signal asks it to stop.
 
 use std::path::PathBuf;
 

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_before_a_bad_line_comes_out_and_nothing_after_it() {
+    fn the_reader_returns_only_the_records_before_an_invalid_line() {
         let text = format!("{}\n{}\nnonsense\n{}\n", doc(1), doc(2), doc(3));
         let (good, bad) = batches(text.as_bytes(), 10, Duplicates::Drop, 0);
         assert_eq!(good, [(vec![doc(1), doc(2)], 1, 2)]);

@@ -1,4 +1,4 @@
-//! `quorate floor`: the minimum consistency for answers about an object type.
+//! `quorate floor`: sets, removes and shows floors. A floor is the minimum consistency level of an object type.
 //! Also parses and formats floors, and changes them by reading and writing back.
 
 use std::collections::BTreeMap;

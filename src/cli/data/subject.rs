@@ -1,4 +1,6 @@
-//! `quorate subject`: suspends subjects, resumes them, and lists who is suspended.
+//! `quorate subject`: suspends subjects, resumes them, and lists the suspensions. A suspension denies one subject
+//! everything, whatever its relationships say. Its origin is an operator, or a named system such as an identity
+//! provider.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

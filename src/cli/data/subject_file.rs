@@ -1,5 +1,5 @@
-//! The subjects of `quorate subject suspend` and `resume`, from arguments and a file, grouped by the store and origin of their
-//! suspensions.
+//! Reads the subjects of `quorate subject suspend` and `resume` from arguments and a file. Groups them by the store and
+//! the origin of their suspensions (who made them: an operator, or a named system such as an identity provider).
 //!
 //! A line of `quorate subject list --json` names one suspension of a subject, and `resume` must end that one and no other.
 

@@ -1,5 +1,6 @@
-//! Spells the values of attributes that would also be ids in some store, such as `ipaddress:10.0.0.1` and `bool:TRUE`. Only
-//! the schema of the store says which of the two they are.
+//! Converts attribute values as people type them, such as `ipaddress:10.0.0.1` and `bool:TRUE`, to their "spelling":
+//! the canonical, escaped id under which a value is sent. In some stores such a text is an ordinary object id, so the
+//! store's schema decides whether to convert it.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use quorate_wire::authzed::v1::ReadSchemaRequest;
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 
-/// Spells plain values for one store. Reads its schema once, and only if a subject may be such a value. Without the schema
+/// Turns plain values into ids. Reads the store's schema once, and only if a subject may be a value. Without the schema
 /// nothing is changed, and a node refuses a plain value with its spelling.
 pub(super) struct ValueSpeller {
     connection: ConnectionArgs,

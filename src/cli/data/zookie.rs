@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_nodes_state_stands_to_a_zookie_in_one_of_six_ways() {
+    fn a_zookie_is_classified_against_the_status_of_a_node() {
         let zookie = Zookie { lineage: Lineage(0xab), shard: 0, revision: Revision::new(10), store: StoreId::DEFAULT };
         let status = |lineage: &str, applied_index, committed_index| StatusResponse {
             lineage: lineage.to_owned(),
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_decode_has_an_exit_code_for_each_reason() {
+    fn each_decoding_error_has_its_own_exit_code() {
         let good =
             Zookie { lineage: Lineage(7), shard: 0, revision: Revision::new(9), store: StoreId::DEFAULT }.encode();
         let damaged = format!("{}B{}", &good[..8], &good[9..]);

@@ -1,8 +1,9 @@
 //! `quorate migrate`: from SpiceDB or OpenFGA to Quorate while both are in use, back to OpenFGA, and to and from
 //! backups of SpiceDB; and a comparison of both sides.
 //!
-//! It is a client on both sides, and uses the source's protocol, so that either side can also be another Quorate. Then
-//! suspensions and floors move too (`restrictions`).
+//! The command is a client of both sides, and uses the protocol of the source (the system that is copied), so either
+//! side can also be another Quorate. Then `restrictions` also copies suspensions (blocked subjects) and floors (minimum
+//! consistency levels).
 
 // `println!` and `eprintln!` panic if nobody reads the output, which must not affect a command: see `output`.
 #![deny(clippy::print_stdout, clippy::print_stderr)]

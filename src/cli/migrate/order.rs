@@ -1,8 +1,8 @@
-//! Compares two tokens of the same source, and computes the time between them.
+//! Compares two revision tokens (ZedTokens or zookies) of a migration's source, and computes the time between them.
 //!
-//! Tokens are opaque by contract. They are decoded only to show the lag, to notice that a watch has caught up, to spare
-//! comparisons of restrictions, and to refuse to copy a cluster onto itself. If that is impossible, silence of the watch is
-//! used instead. No written data depends on it.
+//! Tokens are opaque by contract. They are decoded only to show the lag, to notice that a watch has caught up, to skip
+//! needless comparisons of suspensions and minimum consistency levels, and to refuse to copy a cluster onto itself. If
+//! tokens cannot be decoded, a silent watch counts as caught up. No written data depends on the decoding.
 
 use std::time::Duration;
 

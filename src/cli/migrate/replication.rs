@@ -1,9 +1,9 @@
 //! The second part of a migration: follows the changes of the source since the copied state, one transaction after
 //! another, in the order of the source.
 //!
-//! Each transaction is one write, unless it is too large, under a key that is derived from its token and content. So a
-//! write that a crash kept from being recorded is repeated without an effect, and readers of the destination see the
-//! states of the source in their order.
+//! Each transaction is one write, unless it is too large, with an idempotency key derived from its token and content.
+//! So a write that a crash kept from being recorded is repeated without an effect, and readers of the destination see
+//! the states of the source in their order.
 
 use std::time::{Duration, Instant};
 

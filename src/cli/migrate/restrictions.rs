@@ -1,11 +1,12 @@
-//! The suspensions and floors of a store, which go with its relationships. No change stream has them, so both sides are read
-//! and compared.
+//! Copies a store's restrictions during a migration: suspensions (blocked subjects) and floors (minimum consistency
+//! levels). No change stream has them, so they are read from the source and the target, and compared.
 //!
-//! A copy becomes stricter at once, and laxer only when the target has all relationships of that moment: whoever is resumed
-//! may have lost relationships just before. It marks its suspensions in their reasons, and ends no others. Floors are never
-//! lowered.
+//! New restrictions are copied at once (`tighten`). A suspension is ended (`relax`) only when the target has all
+//! relationships of that moment, because a resumed subject may have lost relationships just before. The migration marks
+//! its own suspensions in their reason text, and ends no others. Floors are never lowered.
 //!
-//! A rollout cannot come along, and the schema that both sides show is then not the one that decides. So it stops a move.
+//! A rollout (a canary release of a schema) cannot be copied, and the schema that both sides show is then not the one
+//! that decides. So a rollout stops the migration.
 //!
 //! Invariant: no change arrives at the target before a suspension that preceded it at the source, and still holds there.
 

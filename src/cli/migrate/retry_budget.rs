@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_passes_is_waited_for_and_what_does_not_is_not() {
+    async fn only_transient_errors_are_retried_within_the_budget() {
         let mut budget = RetryBudget::new(Duration::from_secs(60));
         budget.wait(error(Status::unavailable("away"))).await.expect("it may come back");
         budget.wait(error(Status::resource_exhausted("busy"))).await.expect("it may be free again");

@@ -1,8 +1,9 @@
-//! Single attributes that have several values at the source, as after a row that failed. There they are unknown, and give
-//! nothing. A write can store only one value, which would count, so the migration stops at such an attribute.
+//! Stops a migration at a single-valued attribute that has several values at the source, as after a connector's row
+//! failed. At the source, such an attribute is unknown and grants nothing. A write can store only one value, and that
+//! value would count at the destination.
 //!
-//! Where a page or a transaction leaves that in doubt, the newest state of the source decides, and its value is written. So
-//! the migration continues once the source is mended. The changes that follow lead to the same value.
+//! If a page or a transaction does not show how many values there are, the newest state of the source decides, and its
+//! value is written. So the migration continues once the source is repaired. The later changes lead to the same value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

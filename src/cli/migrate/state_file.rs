@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_saved_is_found_by_the_next_and_by_one_at_a_time() {
+    fn the_state_file_keeps_progress_and_admits_one_run_at_a_time() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("state.json");
         let (mut file, found) = StateFile::open(&path).expect("free");

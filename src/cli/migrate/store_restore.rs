@@ -1,5 +1,5 @@
-//! What `quorate store restore` has in common with a migration: patient writes that are marked as copies, and the merging of
-//! suspensions and floors.
+//! The parts of a migration that `quorate store restore` reuses: writes that are retried and marked as copies, and the
+//! copying of suspensions (blocked subjects) and floors (minimum consistency levels).
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a call is repeated while the cluster does not answer.
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// Writes records into an incomplete store.
+/// Writes records into an incomplete store: one that is being restored, and answers no check yet.
 pub struct StoreWriter {
     cluster: Connection,
     store: String,

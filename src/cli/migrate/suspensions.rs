@@ -1,6 +1,8 @@
-//! Compares the suspensions of two stores, and makes the requests that bring the copy in line. Makes no call.
+//! Compares the suspensions (blocked subjects) of a migration's source and target, and builds the requests that update
+//! the target. This module sends no request itself.
 //!
-//! A copy keeps subject, origin and end. It holds in the target store alone, also if the original holds in all stores.
+//! A copied suspension keeps its subject, origin (who made it) and end time. It applies only in the target store, even
+//! if the original applies in all stores.
 
 use std::collections::{BTreeMap, BTreeSet};
 

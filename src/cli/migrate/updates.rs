@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_word_on_a_relationship_counts_and_a_creation_is_a_touch() {
+    fn the_last_update_of_a_relationship_wins_and_a_create_becomes_a_touch() {
         let written = changes(vec![
             update(Operation::Delete, "doc:1#viewer@user:a[cave:{\"x\":1}]"),
             update(Operation::Create, "doc:2#viewer@user:a"),
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_much_for_one_write_becomes_several_in_order() {
+    fn an_oversized_transaction_is_split_into_several_writes() {
         let many = (0..2500).map(|n| update(Operation::Touch, &format!("doc:{n}#viewer@user:a"))).collect();
         let sizes: Vec<usize> = changes(many).iter().map(|part| part.updates.len()).collect();
         assert_eq!(sizes, [1000, 1000, 500]);

@@ -1,4 +1,5 @@
-//! What a change of a schema allows and denies for all data: proved in this process, and shown below the changes of the text.
+//! Compares two schemas with the prover, in this process: which access the change adds or removes, for all possible
+//! data. The result is printed below the changes to the schema's text.
 
 use std::collections::HashMap;
 use std::sync::Arc;

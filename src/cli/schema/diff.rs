@@ -1,4 +1,5 @@
-//! `quorate schema diff`.
+//! `quorate schema diff`: shows the changes between two schemas (files or stored versions), and which access they add
+//! or remove.
 
 use std::path::{Path, PathBuf};
 

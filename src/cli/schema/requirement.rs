@@ -1,4 +1,5 @@
-//! `--no-gains` and `--same`: a command fails unless that is proved. An answer that is unknown fails it too.
+//! The flags `--no-gains` and `--same` of schema commands. The command fails unless the prover shows, for all data,
+//! that the new schema allows nothing more (`--no-gains`) or exactly the same (`--same`). An unknown verdict fails too.
 
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::note;

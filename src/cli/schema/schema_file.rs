@@ -1,4 +1,4 @@
-//! A schema as one text, from a file with its imports, and where its parts come from.
+//! Loads a schema file and its imports as one text, and maps each line of that text back to its file and line.
 
 use std::path::Path;
 
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_schema_is_read_with_what_it_imports_from_its_directory() {
+    fn a_schema_is_loaded_with_imports_from_its_directory() {
         let directory = tempfile::tempdir().expect("a directory");
         let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).expect("writable");
         fs::create_dir_all(directory.path().join("top/sub")).expect("writable");

@@ -1,4 +1,4 @@
-//! `quorate schema versions` and `quorate schema show`.
+//! `quorate schema versions`, `show`, `release` and `retire`: list, print, release and retire stored schema versions.
 
 use quorate_cli_common::await_enforced::AwaitArgs;
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};

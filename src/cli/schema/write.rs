@@ -1,4 +1,5 @@
-//! `quorate schema write`.
+//! `quorate schema write` and `read`. A write makes a schema active, stores it as a candidate (a version that is not in
+//! use), or only shows what would change.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_obstacle_says_how_much_stands_in_the_way() {
+    fn an_obstacle_lists_examples_and_counts_the_other_relationships() {
         let obstacle = |relationships, examples: &[&str]| SchemaObstacle {
             reason: "why".to_owned(),
             relationships,

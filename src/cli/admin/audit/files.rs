@@ -1,4 +1,7 @@
-//! The files that a command is given, read once for both their lines and their hash chains.
+//! Lists and reads the files given to `quorate audit`. One pass yields their lines and checks their hash chains.
+//!
+//! Also finds trails in subdirectories. A trail is a change log: the files in which a node records the cluster's
+//! changes.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -43,7 +46,7 @@ pub(super) fn list(given: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
     Ok(found)
 }
 
-/// Whether a node has named it so: `changes-000000000001.log`.
+/// Whether the file has a name that nodes give to the files of a trail: `changes-000000000001.log`.
 pub(super) fn is_of_trail(path: &Path) -> bool {
     let number = path.file_name().and_then(|name| name.to_str()?.strip_prefix("changes-")?.strip_suffix(".log"));
     number.is_some_and(|number| number.parse::<u64>().is_ok())
@@ -54,7 +57,7 @@ fn may_be_of_trail(path: &Path) -> bool {
     is_of_trail(path) || is_of_trail(&path.with_extension(""))
 }
 
-/// What lies below the given directories and was not named. Whoever names the directory of all logs takes it for read.
+/// The subdirectories of the given directories that were not named. A user who names the parent assumes they are read.
 #[derive(Debug, Default)]
 pub(super) struct DirectoriesBelow {
     pub(super) trails: Vec<PathBuf>,

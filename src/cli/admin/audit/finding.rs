@@ -1,4 +1,5 @@
-//! What `quorate audit verify` has to say about one place, whether a hash chain or a comparison of trails shows it.
+//! One finding of `quorate audit verify`: a fault or a note, with its location in the files. Findings come from
+//! checking a hash chain, or from comparing the change logs of nodes.
 
 use quorate_audit::LineLocation;
 use serde_json::{Value, json};
@@ -17,7 +18,7 @@ pub(super) struct Finding {
     /// The name in JSON.
     pub(super) kind: &'static str,
     location: Option<LineLocation>,
-    /// A sentence that begins with the place.
+    /// A sentence that begins with the location.
     pub(super) text: String,
 }
 

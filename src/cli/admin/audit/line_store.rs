@@ -1,5 +1,7 @@
-//! The store that a line is about. Lines of nodes have its id and its name; those of edges and of earlier builds have one
-//! of them; and a call that names no store is about the default one, unless it is about the cluster.
+//! Determines which store a line of an audit log is about, for `quorate audit search`.
+//!
+//! Lines from nodes have the store's id and name. Lines from edges and from earlier builds have only one of the two. A
+//! call that names no store is about the default store, unless the call is about the whole cluster.
 
 use quorate_audit::{AdminRequest, RequestSummary, StoredCall};
 use quorate_core::model::{StoreName, StoreRecord, StoreUlid};

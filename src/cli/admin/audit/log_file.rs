@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_was_cut_gives_what_it_has_and_an_error() {
+    fn a_truncated_file_yields_its_readable_lines_and_an_error() {
         let mut bytes = [gzip("{1}\n"), gzip("{2}\n")].concat();
         bytes.truncate(bytes.len() - 12);
         let (found, is_whole) = lines(bytes);

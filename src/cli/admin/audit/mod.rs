@@ -1,8 +1,8 @@
 //! `quorate audit`: reads the audit logs of nodes and edges.
 //!
-//! `files` reads lines, through `log_file`, and follows their hash chains. For a search, `query` says which lines, and
-//! which parts of them, are wanted, and `search` orders and prints them. `verify` reports on the chains, and on what
-//! `trails` finds when it compares trails of changes.
+//! `files` reads lines, through `log_file`, and follows their hash chains. For a search, `query` selects lines and
+//! parts of lines, and `search` orders and prints them. `verify` reports on the hash chains, and on the differences
+//! that `trails` finds between trails (change logs, in which each node records every change of the cluster).
 
 mod files;
 mod finding;

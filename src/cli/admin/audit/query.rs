@@ -1,4 +1,6 @@
-//! What a search asks for. A line consists of facts: checks with their answers, changed relationships, filters.
+//! The conditions of `quorate audit search`, and how a line of an audit log or a trail (a change log) is matched.
+//!
+//! A line consists of facts. A fact is one check with its answer, one changed relationship, or one filter.
 //! Conditions on resource, permission, subject and answer must hold for the same fact.
 
 use std::borrow::Cow;
@@ -539,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ends_a_grant_without_naming_it_is_found() {
+    fn search_finds_changes_that_end_a_grant_indirectly() {
         for (update, of_person, of_both) in [
             ("touch user:tom#blocked@bool:true", 1, 1),
             ("touch user:ann#blocked@bool:true", 0, 0),
@@ -555,7 +557,7 @@ mod tests {
     }
 
     #[test]
-    fn lookups_exports_and_what_an_undo_changed_are_found() {
+    fn search_finds_lookups_exports_and_the_changes_of_an_undo() {
         let payment = about("payment:5", "");
         let updates = json!({ "count": 1, "updates": ["touch payment:5#approver@user:tom"] });
         let undo = |dry_run: bool| json!({ "what": { "undo": "zookie", "dry_run": dry_run }, "answer": updates });

@@ -1,7 +1,7 @@
-//! `quorate audit search`: the lines of many files that match a query, in the order of their times.
+//! `quorate audit search`: prints the lines of audit logs and trails (change logs) that match a query, ordered by time.
 //!
-//! Invariant: whatever may hide a match is said: a file that cannot be read, files that begin too late, a broken
-//! chain, gaps, and lines that are damaged, cut, or of a later version.
+//! Invariant: everything that may hide a match is reported: a file that cannot be read, files that begin too late, a
+//! broken hash chain, gaps, and lines that are damaged, truncated, or of a later version.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, HashSet};
@@ -57,7 +57,7 @@ pub(super) struct SearchArgs {
 struct Founding {
     /// The last index that it has kept.
     index: u64,
-    /// What the trail that lacks the least does not know, and where that says so.
+    /// The lost time according to the trail that lacks the least, and the line that states it.
     lost: LostTime,
     location: LineLocation,
 }

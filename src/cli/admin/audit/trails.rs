@@ -1,7 +1,9 @@
-//! Compares trails of changes by position. Whoever can write a trail can give it a new hash chain, but cannot change the
-//! trails of other nodes, nor the cluster's history.
+//! Compares trails for `quorate audit verify`. A trail is a change log: a node's record of every change of the cluster.
 //!
-//! A trail is kept as a digest for each line, under a key that is drawn for this run.
+//! Lines are compared by position: lineage (the cluster's identity), log index and part. An attacker who can write one
+//! trail can recompute its hash chain, but cannot change the trails of other nodes, nor the cluster's history.
+//!
+//! Only a digest of each line is kept in memory, computed with a random key that is chosen for this run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -46,7 +48,7 @@ pub(super) struct Trail {
     first: Option<(TrailLine, LineLocation)>,
     /// The line that was added last.
     last: Option<TrailLine>,
-    /// What the trail shows by itself.
+    /// The findings that need no comparison with another trail.
     pub(super) findings: Vec<Finding>,
 }
 
@@ -383,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn another_trail_shows_what_a_new_chain_hides() {
+    fn comparing_trails_finds_altered_and_missing_changes() {
         let hasher = RandomState::new();
         let whole = trail(&hasher, "3 5 7 9");
         let cases: [(&str, bool, &[&str]); 8] = [

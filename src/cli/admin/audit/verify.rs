@@ -1,4 +1,5 @@
-//! `quorate audit verify`: the hash chains of audit files, and trails of changes against each other and the cluster.
+//! `quorate audit verify`: checks the hash chains of audit files. Also compares the nodes' trails (change logs) with
+//! each other and, on request, with the running cluster.
 //!
 //! Invariant: the exit code is 0 only if every file was read to its end, and no fault was found.
 

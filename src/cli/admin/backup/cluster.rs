@@ -1,4 +1,4 @@
-//! The running cluster, as the backup crate calls it.
+//! Makes the calls to a running cluster that the crate `quorate-backup` needs, such as reading the log.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! `quorate backup create`.
+//! `quorate backup create`: takes one full backup of a running cluster. An unencrypted backup into a directory fetches
+//! only the files that the directory lacks. `upload` handles buckets and archives, including all encrypted backups.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -222,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_stops_a_backup_hears_what_it_is_good_for() {
+    fn an_interrupted_backup_reports_its_progress_and_that_none_was_created() {
         let message = |files, wanted| {
             stopped(&BackupProgress { files, bytes: 820_000, wanted }, Exit::Interrupted).message().to_owned()
         };
@@ -231,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn amounts_are_told_once() {
+    fn the_summary_shows_total_and_new_files_without_repetition() {
         assert_eq!(amounts(13, 820_000, 13, 820_000), "13 files (820.00 kB), all new");
         assert_eq!(amounts(13, 820_000, 2, 999), "13 files (820.00 kB), 2 new (999 B)");
         assert_eq!(amounts(13, 820_000, 0, 0), "13 files (820.00 kB), none new");

@@ -1,4 +1,4 @@
-//! The files of a backup as a node sends them: their list, then their content, one after another.
+//! Receives a full backup from a node: first the manifest (the list of files), then the content of each file in turn.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `quorate backup list`.
+//! `quorate backup list`: shows the backups in a directory or a bucket.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,5 @@
-//! `quorate backup run` and `forget`. The work of a continuous backup is in `quorate-backup`.
+//! `quorate backup run` backs up a cluster continuously, using the crate `quorate-backup`. `quorate backup forget`
+//! removes a backup location from the cluster's status.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,4 +1,7 @@
-//! Between the backup crate, which knows no node, and the code that opens a node's files and applies its log.
+//! Rebuilds a node's database from a backup location, as of a requested time or zookie.
+//!
+//! The crate `quorate-backup` does not depend on a node's code. This module connects that crate to the code that opens
+//! a node's files and replays its log.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -19,7 +22,7 @@ use quorate_storage::store::verify_table;
 
 use super::failure;
 
-/// A state that somebody asks for.
+/// The point in time to restore or to query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Moment(pub(crate) Target<'static>);
 
@@ -82,7 +85,7 @@ pub(super) fn check_blocks(path: &Path, file: &StoredFile, temporary: &Path) -> 
     verify_table(path, &file.name, &temporary.join("blocks")).map_err(|error| Failure::new(error.to_string()))
 }
 
-/// A backup location with what it takes to read it.
+/// An opened backup location, ready to be read.
 pub struct Source {
     pub(crate) location: Location,
     pub(crate) listing: Listing,

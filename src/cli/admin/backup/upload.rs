@@ -1,5 +1,6 @@
-//! Creates a backup in an archive. Each file goes on to it while it arrives, and is also kept in a temporary directory until
-//! its hash and its blocks are verified: once it is encrypted, this process cannot read it any more.
+//! Uploads a full backup to an archive, for `quorate backup create`. Each file is forwarded while it arrives from the
+//! node. A copy stays in a temporary directory until the file's hash and blocks are verified, because this process
+//! cannot read the file back once it is encrypted.
 
 use std::collections::BTreeSet;
 use std::fs;

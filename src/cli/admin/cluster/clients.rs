@@ -1,4 +1,4 @@
-//! `quorate cluster clients`: who has used each member most in the last minute.
+//! `quorate cluster clients`: lists each member's heaviest clients of the last minute, with CPU time and refusals.
 
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};

@@ -177,14 +177,14 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_admitted_reads_which_address_is_needed() {
+    fn a_join_that_reaches_no_member_hints_at_the_peer_address() {
         let refusal = |code| CallError::in_stream(tonic::Status::new(code, "no member admitted this node"));
         assert!(refused(refusal(Code::Unavailable)).whole().contains("PEERS"));
         assert!(!refused(refusal(Code::PermissionDenied)).whole().contains("PEERS"));
     }
 
     #[test]
-    fn a_join_says_what_it_waits_for() {
+    fn join_progress_names_the_awaited_leader_entries_or_snapshot() {
         let log = JoinProgress { node_id: 4, applied_index: 20, target_index: 50, ..JoinProgress::default() };
         let led = JoinProgress { leader_id: 2, ..log };
         let coming = JoinProgress {

@@ -1,4 +1,4 @@
-//! The state of the cluster with its problems as JSON, for programs.
+//! Formats the status of the cluster and its problems as JSON, for `quorate cluster status`.
 
 use quorate_wire::quorate::v1::{LeaderHandover, LocalReads, Problem, StatusResponse};
 use serde_json::{Value, json};

@@ -1,4 +1,6 @@
-//! The holders of read leases, from the answers of the nodes: who has a lease, and whom writes wait for.
+//! Shows which nodes hold read leases, and which nodes writes wait for, based on the status that each node reports.
+//!
+//! A read lease lets a node (the holder) answer fully consistent reads without asking the leader: a local read.
 
 use quorate_cli_common::failure::Failure;
 use quorate_cli_common::output::{Output, table};

@@ -1,4 +1,6 @@
-//! `quorate cluster local-reads`: shows or sets the regions whose nodes hold read leases, and says what that costs.
+//! `quorate cluster local-reads`: shows or sets the regions whose nodes hold read leases. Such a node answers fully
+//! consistent reads without asking the leader. Writes wait for these nodes, so the command also prints the added
+//! latency.
 
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
@@ -179,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_cost_the_way_to_the_farthest_holder() {
+    fn the_write_cost_is_the_round_trip_to_the_farthest_lease_holder() {
         let view = cluster(&["south"], &[2]);
         let first_line = |regions: &[&str]| {
             let regions = named(regions);

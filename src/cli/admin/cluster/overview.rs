@@ -1,4 +1,4 @@
-//! The state of the cluster, combined from the answers of its nodes, and how people see it.
+//! Combines the status responses of all nodes into one overview of the cluster, and formats the overview for people.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_lacks_that_is_cut_off_is_not_known() {
+    fn the_lag_of_a_partitioned_node_is_unknown() {
         let at = |state: State, age: Option<u64>, confirmed: Option<u64>| {
             let node_status = |node_id| StatusResponse {
                 state: state.into(),

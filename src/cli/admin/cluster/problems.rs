@@ -1,7 +1,7 @@
-//! The problems of a cluster, for `cluster status`, and for scripts with `--check`.
+//! Lists the problems of a cluster, for `quorate cluster status` and its flag `--check`.
 //!
-//! The asked node computes the list. The command adds what the answers that it got itself show, by the same rules: a node
-//! of an earlier version has no list, and no node knows whether clients reach the others.
+//! The queried node computes a list. The command applies the same rules to the responses that it got from the members,
+//! and adds the result: a node of an earlier version has no list, and no node knows whether clients reach the others.
 
 use quorate_api::{Observer, ProblemKind, find_problems};
 use quorate_wire::quorate::v1::Problem;
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_of_the_node_is_added_to_what_the_command_sees() {
+    fn problems_from_the_node_and_from_the_command_are_merged() {
         let status = |node_id, state: State| StatusResponse {
             node_id,
             state: state.into(),

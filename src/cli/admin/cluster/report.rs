@@ -1,5 +1,6 @@
-//! `quorate cluster report`: one archive with what a helper would ask for first. It is needed most when nodes are down, so it
-//! takes what it gets, and says what is missing.
+//! `quorate cluster report`: writes a support bundle, an archive with the status, settings and metrics of the nodes.
+//! The bundle is needed most when nodes are down, so the command includes whatever it can fetch, and lists the missing
+//! parts.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,8 @@
-//! `quorate cluster confirm-time` and `repair-time`: what an operator does after the clocks have jumped.
+//! `quorate cluster confirm-time` and `repair-time`: the operator's commands after a jump of the system clocks.
+//!
+//! After a jump, a node distrusts its clock: it allows only what is allowed at both the old and the new time.
+//! `confirm-time` declares the new time right. `repair-time` rolls the log's time back after wrong clocks moved it
+//! ahead.
 
 use std::time::Duration;
 

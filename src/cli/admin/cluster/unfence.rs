@@ -1,4 +1,5 @@
-//! `quorate cluster unfence`: shows why a node is fenced and what is at risk without the fence, and lifts it on request.
+//! `quorate cluster unfence`: shows why a node is fenced (it neither votes nor answers), and lifts the fence on
+//! request. Lifting the fence may lose acknowledged writes, so the command also shows the risk.
 
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::failure::{Exit, Failure};

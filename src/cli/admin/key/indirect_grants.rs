@@ -1,5 +1,6 @@
-//! What writes to some types can grant on other types: whoever changes groups decides about the payments that groups may
-//! approve. Found in the schema, without looking at data.
+//! Finds the permissions on other types that an API key can grant by writing its own types, for `quorate key list`. For
+//! example, a key that may change groups also decides who may approve payments, if groups approve them. Only the schema
+//! is analysed, not the data.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
-//! `quorate key list`: the entries of a file, without their hashes. With a key for the cluster, also what the file cannot
-//! say: when each key was last used, and what else its writes can grant.
+//! `quorate key list`: prints the entries of a key file, without their hashes. Given an API key for the cluster, it
+//! also prints when each key was last used, and which permissions on other types the key's writes can grant.
 //!
-//! What a node or an edge does not answer is named in a warning. The list of the file is printed in any case.
+//! A node or an edge that does not answer is named in a warning. The entries of the file are printed in any case.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
-//! `quorate key`: keys with scopes, for `client.key_file`. It shows a key only when creating it, and only `list`
-//! connects to a cluster.
+//! `quorate key`: creates, lists and removes the API keys in a key file (`client.key_file`). A key's secret is shown
+//! only when the key is created. Only `list` connects to a cluster.
 
 mod indirect_grants;
 mod list;

@@ -1,4 +1,5 @@
-//! The flags of `quorate key create` that limit single scopes to types, stores and calls.
+//! The flags of `quorate key create` that limit one scope of an API key (such as `read` or `write`) to some object
+//! types, stores and API calls.
 
 use std::collections::BTreeMap;
 
@@ -111,7 +112,7 @@ fn short_name(call: &ServedCall) -> &'static str {
     call.full_name.split_once('/').map_or(call.full_name, |(_, name)| name)
 }
 
-/// What the limits of a key name in vain, or do otherwise than their author may think.
+/// Warnings about the limits of a key that have no effect, or a surprising one.
 pub(super) fn warnings(KeyEntry { name, scopes, only, .. }: &KeyEntry) -> Vec<String> {
     let served = served_calls();
     let mut warnings = Vec::new();
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_is_named_in_vain_is_pointed_out() {
+    fn a_call_limit_without_effect_gets_a_warning() {
         let text = r#"read = { types = ["doc"], calls = ["Chekc", "ReadAssertions", "Check"] }"#;
         let expected = [
             "web: Chekc is no call of the scope read",

@@ -1,4 +1,5 @@
-//! `quorate store`: manages stores, each with its own relationships, schemas, floors and watches.
+//! `quorate store`: manages stores. A store is a namespace with its own relationships, schemas, watches and floors
+//! (minimum consistency levels of object types).
 
 use std::collections::HashMap;
 use std::io::{self, IsTerminal as _};

@@ -1,7 +1,9 @@
 //! `quorate store restore`: copies one store from a backup into the running cluster, as a new store.
 //!
-//! Invariant: the copy answers no check before it has all records of the original, its floors, and the suspensions of then and
-//! of today.
+//! The copy is created as an incomplete store: one that can be filled, but has no name yet and answers no check.
+//!
+//! Invariant: the copy answers no check before it has all records of the original, the original's floors (minimum
+//! consistency levels), and the suspensions (blocked subjects) of both the restored time and the present.
 
 use std::path::PathBuf;
 

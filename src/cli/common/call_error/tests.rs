@@ -1,4 +1,4 @@
-//! Tests of what a failed call means for its caller.
+//! Tests how a failed call is classified: whether it is retried, and its message, hint and exit code.
 
 use std::collections::HashMap;
 use std::error::Error;
@@ -51,7 +51,7 @@ fn a_write_is_sent_elsewhere_only_when_it_surely_had_no_effect() {
 }
 
 #[test]
-fn nothing_was_written_is_said_only_where_it_is_certain() {
+fn a_failure_claims_nothing_was_written_only_if_that_is_certain() {
     let refused = || ConnectError(Box::new(std::io::Error::from(std::io::ErrorKind::ConnectionRefused)));
     let broken = || std::io::Error::from(std::io::ErrorKind::ConnectionReset);
     for (error, is_certain) in [
@@ -70,7 +70,7 @@ fn nothing_was_written_is_said_only_where_it_is_certain() {
 }
 
 #[test]
-fn why_there_is_no_connection_is_known() {
+fn a_connection_error_gives_its_cause() {
     let refused = || ConnectError(Box::new(std::io::Error::from(std::io::ErrorKind::ConnectionRefused)));
     for (error, expected) in [
         (local(CallKind::Read, refused()), Some("refused")),
@@ -97,7 +97,7 @@ fn a_server_that_closes_the_connection_may_be_no_node() {
 }
 
 #[test]
-fn a_port_of_something_else_is_named_as_one() {
+fn a_port_of_another_service_is_reported_as_the_wrong_address() {
     let not_grpc = "protocol error: received message with invalid compression flag: 123";
     let status = || Status::new(Code::Internal, not_grpc);
     for (error, elsewhere, wrong) in [
@@ -115,7 +115,7 @@ fn a_port_of_something_else_is_named_as_one() {
 }
 
 #[test]
-fn what_is_not_known_exits_with_4_and_everything_else_with_1() {
+fn an_unknown_outcome_exits_with_4_and_other_failures_with_1() {
     let broken = || std::io::Error::from(std::io::ErrorKind::ConnectionReset);
     let late = || tonic::TimeoutExpired(());
     for (error, exit) in [
@@ -137,7 +137,7 @@ fn what_is_not_known_exits_with_4_and_everything_else_with_1() {
 }
 
 #[test]
-fn who_has_the_wrong_key_and_who_has_too_small_a_key_hear_different_things() {
+fn an_unknown_key_and_a_missing_scope_get_different_hints() {
     for (reason, words) in [(None, "does not know this key"), (Some("SCOPE_MISSING"), "a key with this scope")] {
         let hint = hint(Code::PermissionDenied, reason);
         assert!(hint.is_some_and(|hint| hint.contains(words)), "{hint:?}");

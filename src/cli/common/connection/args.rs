@@ -1,4 +1,4 @@
-//! The flags that all commands share which talk to a cluster, and the connections that they describe.
+//! The connection flags shared by all commands that talk to a cluster, and the code that opens a connection from them.
 
 use std::sync::Arc;
 use std::time::Duration;

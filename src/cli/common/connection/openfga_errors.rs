@@ -1,4 +1,6 @@
-//! OpenFGA's error numbers. They take the place of gRPC's code, and tonic turns them all into UNKNOWN.
+//! Preserves OpenFGA's error numbers. OpenFGA sends them in place of the gRPC status code, and tonic turns them all
+//! into UNKNOWN. This module keeps the number in the status's metadata, and maps it to a gRPC code for retries and
+//! hints.
 
 use http::HeaderMap;
 use http_body_util::BodyExt as _;

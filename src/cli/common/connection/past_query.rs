@@ -1,6 +1,7 @@
-//! The metadata of a query about the past, and the check that an answer is about the past too.
+//! Adds the metadata of a point-in-time query (`quorate-at`, `quorate-past`) to requests, and checks the responses.
 //!
-//! Invariant: no answer is used unless it repeats the metadata. An earlier version ignores that, and answers about now.
+//! Invariant: a response is used only if it echoes that metadata. A node of an earlier version ignores the metadata,
+//! and answers about the present.
 
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +18,7 @@ use crate::output::note;
 const AT: &str = "quorate-at";
 const PAST: &str = "quorate-past";
 
-/// What all calls of a command say about the past.
+/// The point-in-time metadata that all calls of a command carry.
 #[derive(Debug)]
 pub struct PastQuery {
     at: Option<TimestampMs>,

@@ -1,4 +1,4 @@
-//! The time limits of streams of answers, which may last as long as messages keep arriving.
+//! Idle timeouts for the response streams of the command line. A stream may last as long as messages keep arriving.
 
 use std::time::Duration;
 

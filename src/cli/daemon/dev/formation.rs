@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_start_left_is_continued_where_possible() {
+    fn formation_resumes_an_interrupted_start_where_possible() {
         use State::{Candidate, Faulted, Follower, Leader, Learner, Waiting};
         let complete = |missing: &[usize]| Some(FormationPlan::Complete(missing.to_vec()));
         for (states, expected) in [

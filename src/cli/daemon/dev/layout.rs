@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fresh_start_removes_what_nodes_left_and_nothing_else() {
+    fn a_fresh_start_removes_only_the_files_of_nodes() {
         let temp = tempfile::tempdir().unwrap();
         open(temp.path(), Some(5), Some(7000)).unwrap();
         fs::create_dir_all(temp.path().join("node-1/state")).unwrap();
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_that_was_cut_off_before_the_record_is_taken_up() {
+    fn a_directory_with_a_half_written_record_can_be_opened() {
         let temp = tempfile::tempdir().unwrap();
         fs::write(temp.path().join(NEW_RECORD), "{").unwrap();
         fs::write(temp.path().join(LOCK), "").unwrap();
@@ -352,14 +352,14 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_record_says_what_to_do() {
+    fn a_damaged_record_gets_the_advice_to_remove_the_directory() {
         let temp = tempfile::tempdir().unwrap();
         fs::write(temp.path().join(RECORD), "{\"nodes\":").unwrap();
         assert!(open(temp.path(), None, None).unwrap_err().contains("remove the directory"));
     }
 
     #[test]
-    fn two_at_once_are_refused() {
+    fn a_directory_in_use_cannot_be_opened_again() {
         let temp = tempfile::tempdir().unwrap();
         let first = Directory::open(temp.path(), None, None, false).map_err(|f| f.message().to_owned()).unwrap();
         assert!(open(temp.path(), None, None).unwrap_err().contains("in use by another"));

@@ -1,4 +1,5 @@
-//! `quorate edge explain`: shows the question that a mapping file makes of a request. Does not connect to a cluster.
+//! `quorate edge explain`: shows which permission check the rules in a mapping file derive from an HTTP request to a
+//! gateway. Does not connect to a cluster.
 
 use std::path::PathBuf;
 

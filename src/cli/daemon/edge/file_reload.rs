@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_rules_ask_beyond_the_queries_is_known() {
+    fn permissions_that_rules_need_but_the_edge_does_not_answer_are_listed() {
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("rules.toml");
         let text = r#"

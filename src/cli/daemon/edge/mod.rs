@@ -1,4 +1,5 @@
-//! `quorate edge`: enforcement points beside an application.
+//! `quorate edge`: runs and manages edges. An edge is a sidecar that answers checks from a partial replica. It is one
+//! kind of enforcement point: a process that answers checks next to an application, and that writes can wait for.
 
 use clap::Subcommand;
 use quorate_cli_common::await_enforced;

@@ -1,4 +1,6 @@
-//! `quorate edge mode`: whose decisions count while an old system is being replaced.
+//! `quorate edge mode`: chooses for an object type whether the decisions of enforcement points (such as edges) are
+//! enforced, only compared with those of another system (shadow), or off. Used while that other system is being
+//! replaced.
 
 use quorate_cli_common::await_enforced::AwaitArgs;
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
@@ -96,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mode_says_what_holds_for_the_others() {
+    fn the_text_of_a_partial_mode_names_the_mode_of_the_other_subjects() {
         let text = |mode: PointMode, share| {
             to_text(&TypeMode { resource_type: "document".to_owned(), mode: mode.into(), share })
         };

@@ -1,4 +1,4 @@
-//! `quorate edge run`: one edge, until a signal asks it to stop.
+//! `quorate edge run`: runs one edge (a sidecar that answers checks from a partial replica), until a signal stops it.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -482,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_file_is_said_by_line_and_without_its_values() {
+    fn errors_in_the_settings_file_name_the_line_but_not_its_value() {
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("edge.toml");
         for (text, expected) in [

@@ -1,4 +1,5 @@
-//! `quorate edge status` and `quorate edge remove`: the enforcement points of a store.
+//! `quorate edge status` and `quorate edge remove`: list and remove the enforcement points of a store. A point is a
+//! process, such as an edge, that answers checks next to an application, and that writes can wait for.
 
 use std::time::Duration;
 
@@ -141,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_point_is_shown_by_what_it_may_do() {
+    fn status_shows_the_state_and_lag_of_an_enforcement_point() {
         let point = PointStatus { confirmed: 40, lease_left_ms: 2100, ..PointStatus::default() };
         let silent = PointStatus { lease_left_ms: 0, ..point.clone() };
         let fenced = PointStatus { fenced: true, ..silent.clone() };

@@ -1,4 +1,4 @@
-//! `quorate permission check`.
+//! `quorate permission check`: asks whether a subject has a permission on a resource, and prints the decision.
 
 use quorate_cli_common::call_error::CallError;
 use quorate_cli_common::connection::{Connection, ConnectionArgs, DEFAULT_TIMEOUT};
@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_check_in_one_word_is_answered_with_its_three() {
+    fn a_check_given_as_one_argument_gets_a_hint_to_use_three() {
         for (text, expected) in [
             ("document:readme#view@user:emil", "three words: document:readme view user:emil"),
             ("document:readme#view@group:eng#member", "three words: document:readme view group:eng#member"),

@@ -1,8 +1,9 @@
-//! The deletions that a permission rests on: relationships and suspensions that would deny it if they still stood as they did.
+//! Finds, for `quorate permission review`, the deletions that a permission depends on: deleted relationships and lifted
+//! suspensions that would deny the permission if they still existed, such as a lifted ban.
 //!
-//! The cluster decides that itself. A check brings a former relationship along, and if the answer gets worse, that was an
-//! exclusion, whether it was a ban, a membership in a banned group, or the start of an arrow. Values of attributes cannot come
-//! with a check, so the call that lists them tries them.
+//! The cluster decides this. A check is sent together with a deleted relationship. If the answer gets worse, that
+//! relationship was an exclusion: a ban, a membership in a banned group, or the start of an arrow. A check cannot carry
+//! values of attributes, so the call that lists the former values also tests them.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! `quorate permission expand`.
+//! `quorate permission expand`: prints the tree of subjects and set operations behind a permission on a resource.
 
 use quorate_cli_common::connection::{ConnectionArgs, DEFAULT_TIMEOUT};
 use quorate_cli_common::consistency::ConsistencyArgs;

@@ -1,4 +1,5 @@
-//! Explains the answer to a check as indented text or as JSON, from the proof that the server sends with the answer.
+//! Prints the explanation of a check as indented text or as JSON. The server sends the explanation with its answer, as
+//! a proof: the tree of relationships and steps that decided the check.
 
 use std::fmt::Write as _;
 

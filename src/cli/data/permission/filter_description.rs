@@ -1,4 +1,5 @@
-//! Descriptions of columns on the command line, such as `parent=folder_id:integer:not-null`: read, and written as advice.
+//! Parses the column descriptions of `quorate permission filter`, such as `parent=folder_id:integer:not-null`, and
+//! formats corrected ones as advice. A description says how the application's table stores a relation or an attribute.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
-//! Rows of the application's table, each with whether a filter selects it: from PostgreSQL, which runs the filter, or from a CSV
-//! file, for which the filter's plan is evaluated here.
+//! Samples rows of the application's table for `quorate permission filter --verify`, and records whether the filter (a
+//! condition for that table) selects each row. PostgreSQL runs the filter itself; for a CSV file, this module evaluates
+//! it.
 
 use std::cmp::Ordering;
 use std::path::Path;

@@ -1,6 +1,7 @@
-//! Finds ids that the cluster and the table spell differently, and the column description that would make them equal.
+//! Finds ids that the cluster and the application's table spell differently, such as `doc_7` and `7`, and the column
+//! description that would make them match. Part of `quorate permission filter --verify`.
 //!
-//! Such a fault hides: grants through other columns still work, and only the bans stop working.
+//! Such a mismatch is easy to miss: grants through other columns still work, and only the bans stop working.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

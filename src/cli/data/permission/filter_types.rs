@@ -1,6 +1,7 @@
-//! Compares the description of each column with the column's type in PostgreSQL's catalog, and that of a flag with its cells.
+//! Compares the type that the user described for each column with the type in PostgreSQL's catalog, and the description
+//! of a true/false column with its values. Part of `quorate permission filter --verify`.
 //!
-//! A sample can miss such a fault: it may show only in another time zone, or in a row that does not exist yet.
+//! A sample of rows can miss a wrong type: it may show only in another time zone, or in a row that does not exist yet.
 
 use quorate_connect::postgres::CatalogColumn;
 use quorate_core::caveat::ValueType;

@@ -1,4 +1,5 @@
-//! The proof of a check from a server that sends no typed explanation: an earlier node or edge, or SpiceDB.
+//! Builds the explanation (proof tree) of a check from a debug trace, for servers that send no
+//! `quorate.v1.Explanation`: an earlier node or edge, or SpiceDB.
 //!
 //! This is the only code that reads the words in the `source` of a trace, and it only decides what is printed. The words
 //! are those of released servers, so they cannot change.

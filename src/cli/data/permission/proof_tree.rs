@@ -1,4 +1,5 @@
-//! The proof of a check as the command line shows it, made from the typed explanation that a server sends.
+//! Converts a server's explanation of a check into the tree that the command line prints. Such an explanation, or
+//! proof, consists of the relationships and steps that decided the check.
 
 use quorate_convert::{Note, ProofOutline, to_stored_tuple};
 use quorate_core::model::TupleKey;
@@ -106,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_open_condition_names_what_it_needs_if_anything() {
+    fn an_undecided_condition_names_its_missing_parameters() {
         assert_eq!(condition_line("hour > 8", Verdict::Open, &["hour".to_owned()]), "if hour > 8: needs hour");
         assert_eq!(condition_line("…", Verdict::Open, &[]), "if …: unknown");
     }

@@ -1,4 +1,5 @@
-//! The writes that an explanation names by their indexes: when, through which key, and why.
+//! Fetches the write records (time, API key and reason) of the relationships in the explanation of a check, and formats
+//! one line for each write. The explanation itself names a write only by its log index.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

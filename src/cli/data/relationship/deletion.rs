@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_wait_does_not_hide_what_was_left_undeleted() {
+    fn a_failed_wait_does_not_hide_an_interrupted_deletion() {
         let late = || Err(Failure::new("some points are late"));
         let failure = conclude(late(), Some(Exit::Interrupted)).expect_err("not all were deleted");
         assert_eq!(failure.exit(), Exit::Interrupted);

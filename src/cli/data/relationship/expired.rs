@@ -1,4 +1,4 @@
-//! The warning about relationships that have expired when they are written. This machine's clock decides.
+//! Warns about relationships that have already expired when they are written, judged by this machine's clock.
 
 use quorate_cli_common::output::note;
 use quorate_core::model::Tuple;

@@ -1,4 +1,6 @@
-//! The restrictions that a list of all relationships does not take along: whoever imports it would let people in.
+//! Warns when an export of all relationships loses restrictions, so that importing it would allow more. An export lacks
+//! suspensions (blocked subjects). And a single-valued attribute with several values counts as unknown in the cluster,
+//! but an import would let the last value count.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -5,7 +5,7 @@
 //! true, and an interrupted import can continue with `--skip N`. If several lines describe the same relationship, the
 //! last one counts.
 //!
-//! A batch that is refused for lack of space only grants. Later ones may have bans, so they are still sent.
+//! A batch that is refused for lack of space only grants access. Later batches may have bans, so they are still sent.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -217,14 +217,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_names_no_relationship_twice_goes_out_at_once() {
+    async fn batches_without_repeated_relationships_are_sent_concurrently() {
         let text: String = (0..40).map(|n| format!("vault:{n}#keeper@user:zed\n")).collect();
         let (state, max_open, answered, _) = send(&text, 4, 8).await;
         assert_eq!((state.len(), max_open, answered.len()), (40, 8, 10));
     }
 
     #[tokio::test]
-    async fn a_bad_line_is_told_after_all_that_precedes_it() {
+    async fn an_invalid_line_is_reported_after_earlier_batches_are_written() {
         let text = "vault:1#keeper@user:zed\nvault:2#keeper@user:zed\nnonsense\nvault:3#keeper@user:zed\n";
         let (state, _, answered, failed) = send(text, 1, 8).await;
         assert_eq!((state.len(), answered), (2, vec![1, 2]));

@@ -1,5 +1,6 @@
-//! What `quorate relationship import --dry-run` finds beyond the schema: sets that would get too large, and relations that
-//! only a source may write. Both depend on what the cluster has.
+//! The checks of `quorate relationship import --dry-run` that depend on the cluster's data: set-valued attributes that
+//! would get too large, and relations that a source (a connector's database or topics) owns and that nothing else may
+//! write.
 
 use std::collections::{BTreeMap, HashMap};
 

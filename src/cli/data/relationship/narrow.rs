@@ -1,5 +1,5 @@
-//! Sends a refused batch again in smaller parts, so that the relationships before the invalid one are written, and its
-//! line can be reported.
+//! Finds the invalid line in a refused batch of `quorate relationship import`, by sending the batch again in smaller
+//! parts. The relationships before the invalid one are written, and its line is reported.
 //!
 //! A server names the problem, but not its position, which does not help with several hundred lines.
 
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_only_too_much_goes_in_by_parts_and_other_errors_end_it() {
+    async fn an_oversized_batch_is_split_and_other_errors_stop_the_import() {
         let good = batch(1000, 5000);
         let (held, calls, outcome) = sent(&good, 300, Code::OutOfRange).await;
         assert!(outcome.is_ok() && held == 1000 && calls <= 6, "{held} {calls}");

@@ -1,7 +1,8 @@
-//! `quorate relationship delete --skip-owned`: deletes what no source owns, and names the rest.
+//! `quorate relationship delete --skip-owned`: deletes the matching relationships that no source (a connector's
+//! database or topics) owns, and lists the rest.
 //!
-//! A source owns whole relations, and a deletion that meets one is refused. So each other relation that the filter can
-//! match gets a deletion of its own, also if nothing matches there now: no undo may bring that back.
+//! A source owns whole relations, and a deletion that touches an owned relation is refused. So each other relation that
+//! the filter can match gets its own deletion, even if nothing matches there now: no later undo may bring a match back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

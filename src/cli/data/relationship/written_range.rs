@@ -1,4 +1,5 @@
-//! The range of a command's writes, from which a deletion, an import or an undo prints how to take it back.
+//! Tracks the first and the last write of a deletion, an import or an undo, and prints the `quorate relationship undo`
+//! command that reverts those writes.
 
 use parking_lot::Mutex;
 use quorate_cli_common::connection::ConnectionArgs;

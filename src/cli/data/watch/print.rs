@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_person_reads_changes_and_a_program_transactions() {
+    fn text_has_a_line_per_change_and_json_a_document_per_transaction() {
         let expected = ["touch  document:a#viewer@user:b[weekday]", "delete document:a#viewer@user:c"];
         assert_eq!(lines(message(), false), expected);
         let document = document(message());
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_checkpoint_is_where_to_go_on() {
+    fn a_checkpoint_prints_its_zookie() {
         let checkpoint = WatchResponse { is_checkpoint: true, updates: Vec::new(), ..message() };
         assert_eq!(lines(checkpoint, true), ["zookie z"]);
     }

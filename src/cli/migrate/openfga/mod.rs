@@ -2,7 +2,7 @@
 //! until both sides are equal.
 //!
 //! Both sides are accessed through `openfga.v1`. Existing copies are found again, and data that the source no longer
-//! has is deleted, so an interrupted run can simply be repeated. `ids` maps the ids of the source to those of the
+//! has is deleted, so an interrupted run can simply be repeated. `id_map` maps the ids of the source to those of the
 //! copies.
 
 use std::path::PathBuf;

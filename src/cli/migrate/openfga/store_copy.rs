@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn tuples_are_known_again_by_all_that_they_say() {
+    fn tuple_hashes_detect_different_users_and_conditions() {
         let tuple = |user: &str, condition: Option<&str>| TupleKey {
             user: user.to_owned(),
             relation: "viewer".to_owned(),

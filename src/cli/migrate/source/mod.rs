@@ -1,6 +1,7 @@
-//! The source of a migration, accessed through the calls of `authzed.api.v1` that every SpiceDB has.
+//! Reads the source of a migration (the system that is copied), through the calls of `authzed.api.v1` that every
+//! SpiceDB has.
 //!
-//! This module only reads. It must not know how the data is used.
+//! This module only reads, and does not depend on how the data is used.
 //! It also has the flags for the source, and explains its errors.
 
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
-//! Compares the answers of both sides to a sample of checks. For each relationship in the sample, they ask whether its
-//! subject, and another one, have each relation and permission of the resource.
+//! Compares the answers of a migration's source and destination to a sample of checks. For each sampled relationship,
+//! the checks ask whether its subject, and another subject, have each relation and permission of the resource.
 
 use std::collections::BinaryHeap;
 use std::time::Instant;
@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sample_is_asked_about_in_every_way_and_with_the_subject_of_another() {
+    fn sampled_checks_cover_every_relation_and_permission_and_another_subject() {
         let schema =
             "definition user {}\ndefinition doc {\n relation viewer: user | user:*\n permission view = viewer\n}";
         let texts = ["doc:1#viewer@user:a", "doc:2#viewer@user:*", "doc:3#viewer@user:b", "doc:4#viewer@user:c"];
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn the_smallest_are_kept_whatever_the_order() {
+    fn the_sample_keeps_the_smallest_hashes_in_any_order() {
         let relationship = |n: u128| Relationship { relation: n.to_string(), ..Relationship::default() };
         for order in [[5, 1, 4, 2, 3], [1, 2, 3, 4, 5], [5, 4, 3, 2, 1]] {
             let mut sample = Sample::new(3);

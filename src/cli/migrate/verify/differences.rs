@@ -1,4 +1,5 @@
-//! Finds the relationships that only one side has, up to a limit, and checks them again until the sides agree.
+//! Finds the relationships that only one side of a migration has, up to a limit, and checks them again until the sides
+//! agree.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

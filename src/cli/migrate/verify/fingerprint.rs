@@ -1,5 +1,5 @@
-//! A compact summary of a side's data: the number of relationships of each type, and sums of the hashes of all
-//! relationships.
+//! Computes a compact summary of the data on one side of a migration, for `quorate migrate verify`: the number of
+//! relationships of each type, and sums of the hashes of all relationships.
 //!
 //! The order of the relationships does not affect a sum. Two sides with equal sums have the same relationships, except
 //! with a probability of one in 2^128.
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_does_not_matter_and_everything_else_does() {
+    fn the_fingerprint_depends_on_everything_but_order() {
         let one = "doc:1#viewer@user:a[cave:{\"x\":1}]";
         let two = "team:1#member@user:a";
         assert_eq!(fingerprint(&[one, two]).differing(&fingerprint(&[two, one])), [0usize; 0]);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_the_same_to_a_check_is_the_same_here() {
+    fn equivalent_relationships_have_the_same_text() {
         let mut relationship = relationship_to_wire(&parse_tuple("doc:1#viewer@user:a").expect("a relationship"));
         let plain = text(&relationship);
         relationship.subject.as_mut().expect("one").optional_relation = "...".to_owned();

@@ -1,5 +1,5 @@
-//! `quorate schema shadow differences`, and the format of a difference: the check, and both answers with their
-//! explanations.
+//! `quorate schema shadow differences`: lists the checks that a shadow test (evaluating live checks under a second
+//! schema too) answered differently. Also formats one difference: the check, and both answers with their explanations.
 
 use quorate_cli_common::connection::ConnectionArgs;
 use quorate_cli_common::failure::{Exit, Failure};

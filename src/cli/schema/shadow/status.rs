@@ -1,4 +1,5 @@
-//! `quorate schema shadow status`: shows the combined results of all nodes.
+//! `quorate schema shadow status`: shows how many live checks a second schema (the shadow) would answer differently,
+//! combined over all nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -151,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn all_nodes_are_one_picture_and_another_shadow_is_none_of_it() {
+    fn status_sums_all_nodes_and_ignores_results_of_another_shadow() {
         let nodes = vec![
             response(1, 7, Would::Deny, 2),
             response(2, 7, Would::Deny, 3),

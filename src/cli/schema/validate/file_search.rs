@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_stands_for_what_can_be_validated_below_it() {
+    fn a_directory_expands_to_the_validatable_files_below_it() {
         let directory = tempfile::tempdir().expect("a directory");
         let write = |name: &str, text: &str| {
             let path = directory.path().join(name);

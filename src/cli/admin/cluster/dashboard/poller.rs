@@ -1,4 +1,4 @@
-//! Asks all known nodes at once, and combines their answers into one state.
+//! Polls all known nodes at once for `quorate cluster status --watch`, and combines their answers into one overview.
 //!
 //! Unlike a single `cluster status`, this does not depend on the named node: once the members are known, any of them is
 //! enough.

@@ -1,4 +1,5 @@
-//! Rates per second, computed from two consecutive states of the cluster.
+//! Computes the rates per second that `quorate cluster status --watch` shows, from two consecutive polls of the
+//! cluster.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
@@ -120,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_come_from_two_looks_and_survive_a_restart() {
+    fn rates_come_from_two_polls_and_survive_a_restart() {
         let mut tracker = RateTracker::default();
         let begin = Instant::now();
         let first = tracker.take(&view(3, 100, &[(1, Some(10)), (2, None)]), begin);
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn the_memory_is_bounded() {
+    fn the_history_of_rates_is_bounded() {
         let mut tracker = RateTracker::default();
         let begin = Instant::now();
         let all = (0..200).map(|n| tracker.take(&view(1, n, &[(1, None)]), begin + Duration::from_secs(n)));

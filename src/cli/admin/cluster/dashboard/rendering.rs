@@ -1,4 +1,5 @@
-//! Renders the state of the cluster as lines of text with tones. It must not know where they are drawn.
+//! Renders the dashboard of `quorate cluster status --watch` as lines of text. Each piece of text has a tone, such as
+//! good or bad, which decides its colour. This module does not depend on where the lines are drawn.
 
 use std::time::Duration;
 
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_short() {
+    fn ages_and_rates_are_formatted_compactly() {
         for (ms, text) in [(999, "999ms"), (1_000, "1.0s"), (119_999, "119.9s"), (120_000, "2min")] {
             assert_eq!(age_text(ms), text);
         }

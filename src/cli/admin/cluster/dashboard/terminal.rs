@@ -1,4 +1,5 @@
-//! The terminal screen. A [`Screen`] takes over the terminal, and restores it however it ends.
+//! Draws the dashboard of `quorate cluster status --watch`, and reads key presses. A [`Screen`] takes over the
+//! terminal, and restores the terminal however the dashboard ends.
 
 use std::io::{self, Write as _};
 use std::panic;
@@ -166,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_end_at_the_edge() {
+    fn lines_are_clipped_to_the_terminal_width() {
         let spans = [("abc", Tone::Plain), ("▁▂▃", Tone::Good), ("more", Tone::Bad)]
             .map(|(text, tone)| Span { tone, text: text.to_owned() });
         let fits = |width| clipped(&spans, width).map(|(_, text)| text).collect::<Vec<_>>();
@@ -176,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn these_keys_end_it() {
+    fn q_and_ctrl_c_quit_the_dashboard() {
         let key = |code, modifiers| input_of(&Event::Key(KeyEvent::new(code, modifiers)));
         assert_eq!(key(KeyCode::Char('q'), KeyModifiers::NONE), Some(Input::Quit));
         assert_eq!(key(KeyCode::Char('c'), KeyModifiers::CONTROL), Some(Input::Quit));

@@ -1,4 +1,4 @@
-//! The calls to the API of Kubernetes that replacing pods takes, with the service account of this pod.
+//! A small client of the Kubernetes API for `quorate cluster replace-pods`. It uses the service account of this pod.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;

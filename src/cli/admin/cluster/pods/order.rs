@@ -1,5 +1,5 @@
-//! Which pod may be replaced now, from the state of all pods and the membership that their nodes report. Must not know
-//! Kubernetes.
+//! Decides which pod `quorate cluster replace-pods` may replace next, from the state of all pods and the Raft
+//! membership that their nodes report. This module does not depend on the Kubernetes API.
 
 /// A node that has not confirmed its state for this many seconds is unhealthy. It asks several times a second.
 const MAX_STATE_AGE: f64 = 3.0;

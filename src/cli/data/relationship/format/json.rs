@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_relationship_is_told_with_its_line() {
+    fn invalid_records_are_reported_with_their_line() {
         for (text, expected) in [
             (format!("{OWN}\n{{\"resource\":\"doc:1\"}}\n"), "line 2: missing relation"),
             (format!("{OWN}\n{{\"caveats\":\"odd\"}}\n"), "line 2: unknown field \"caveats\""),
