@@ -1,4 +1,4 @@
-//! The error of the client: its kind, the node's reason, and what became of a write.
+//! The error type of the client: its kind, the reason that the node gave, and whether a failed write took effect.
 
 use quorate_core::model::Effect;
 

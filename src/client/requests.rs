@@ -1,4 +1,5 @@
-//! What an application asks of a cluster: checks and writes, about objects and subjects. The node validates the names.
+//! The request types of the client: checks and writes, and the objects and subjects in them. The node validates the
+//! names.
 
 use quorate_wire::authzed::v1 as wire;
 use quorate_wire::authzed::v1::consistency::Requirement;

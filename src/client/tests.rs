@@ -185,7 +185,7 @@ async fn a_refusal_is_final_and_says_nothing_about_an_earlier_attempt() {
 }
 
 #[tokio::test]
-async fn a_call_ends_at_its_deadline_with_what_is_known_of_its_effect() {
+async fn a_call_ends_at_its_deadline_and_reports_its_possible_effect() {
     const TIMEOUT: Duration = Duration::from_secs(1);
     let (_listener, frozen) = frozen_node().await;
     let hanging = MockNode::start([Reply::Hang]).await;
@@ -206,7 +206,7 @@ async fn a_call_ends_at_its_deadline_with_what_is_known_of_its_effect() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_sent_is_refused_before_any_request() {
+async fn invalid_settings_and_input_are_refused_before_any_request() {
     let node = MockNode::start([Reply::Succeed]).await;
     let builder = || Client::builder([&node.endpoint]);
     for builder in [
@@ -228,7 +228,7 @@ async fn what_cannot_be_sent_is_refused_before_any_request() {
 }
 
 #[test]
-fn requests_say_what_was_asked() {
+fn request_builders_produce_the_expected_messages() {
     let plan = Object::new("document", "plan");
     let staff = Subject::set(&Object::new("group", "staff"), "member");
     let updates = write().create(&plan, "editor", staff.clone()).delete(&plan, "viewer", staff).request.updates;

@@ -1,4 +1,4 @@
-//! Checks: the query of a request, and the decision that it gets.
+//! Converts check requests from protobuf messages to Quorate's own types, and decisions in both directions.
 
 use prost::Message as _;
 use prost_types::Struct;

@@ -1,5 +1,9 @@
-//! A digest with which a node and an edge find out whether they have the same relationships. The bytes are part of the
-//! protocol, since both sides may have different versions. Also the questions that points answer, and their predecessors.
+//! Conversions for the protocol between nodes and enforcement points ("points": processes, such as edges, that answer
+//! checks next to an application).
+//!
+//! A digest lets a node and an edge find out whether they have the same relationships. Its bytes are part of the
+//! protocol, since the two may have different versions. Also converts a point's questions (the permissions that it
+//! answers checks for) and its predecessor (the process that used its directory before).
 
 use quorate_core::enforcement::Predecessor;
 use quorate_core::model::{CaveatUse, Error, Language, RelationName, Tuple, TupleKey, TypeName};
@@ -119,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_in_anything_but_order_has_another_digest() {
+    fn the_digest_depends_on_everything_but_order() {
         let plain = tuple("a", None, None);
         let other = tuple("b", None, None);
         assert_eq!(digest(&[&plain, &other]), digest(&[&other, &plain]));

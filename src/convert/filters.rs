@@ -1,4 +1,6 @@
-//! Filters: how a request describes the columns of a table.
+//! Converts the description of a table's column from its protobuf message to the engine's type. The description is part
+//! of a request for a filter: a condition for the application's database that selects the objects that a subject may
+//! see.
 
 use quorate_core::engine::{ColumnStorage, ColumnType};
 use quorate_core::model::{Error, ErrorCode};

@@ -1,5 +1,5 @@
-//! How fresh the answer to a request must be. The message, the `quorate-…` headers and all zookies are combined here, for
-//! nodes and edges and for every protocol.
+//! Determines how fresh the answer to a request must be, by combining the consistency field of the message, the
+//! `quorate-…` headers and all zookies. Nodes and edges use this for every protocol.
 //!
 //! Invariant: no part of a request is dropped because another part is stricter. `fully_consistent` with a zookie still has
 //! that zookie: after a restore, the latest state can lack the revocation that the zookie names.

@@ -1,5 +1,5 @@
 //! Converts between the messages of the protocols and the types of the product: relationships, contexts of caveats,
-//! proofs, errors and zookies. Nodes and edges both use it, so that they answer the same.
+//! proofs (explanations of checks), errors and zookies. Nodes and edges both use it, so that they answer the same.
 
 mod checks;
 mod descriptors;

@@ -1,4 +1,4 @@
-//! The parts of a schema, and changes to them, as messages.
+//! Converts the parts of a schema, and changes to them, to the protobuf messages of schema reflection and schema diffs.
 
 use quorate_core::model::Language;
 use quorate_core::schema::{
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn subject_types_are_told_apart_by_the_field_that_is_set() {
+    fn each_kind_of_subject_type_sets_its_own_field() {
         let text = "use expiration\ncaveat odd(num int) { num == 1 }\ndefinition user {\n relation own: user | user:* with odd | \
                     user#own with odd and expiration | user with expiration\n}";
         let schema = spicedb::parse(text).expect("valid");
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subject_type_is_told_with_its_traits() {
+    fn a_changed_subject_type_is_reported_with_its_traits() {
         let schema = |types: &str| {
             let text = format!("use expiration definition user {{}} definition vault {{ relation keeper: {types} }}");
             spicedb::parse(&text).expect("valid")

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_told_by_its_name() {
+    fn a_missing_field_is_reported_by_name() {
         type Spoil = fn(&mut wire::Relationship);
         let missing: [(Spoil, &str); 5] = [
             (|it| it.resource = object("", "a"), "resource.object_type is required"),
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn stored_names_are_as_they_are() {
+    fn names_of_stored_relationships_are_not_validated() {
         let mut odd = relationship();
         let mut none = relationship();
         odd.resource = object("Ship", "a@b c");

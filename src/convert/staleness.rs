@@ -1,4 +1,5 @@
-//! The limit on the age of the state for an answer, from the metadata of a request. The protocol has no field for it.
+//! Parses a request's staleness bound (how old, or how many log entries behind, the data for the answer may be) from
+//! its gRPC metadata. The protocol has no field for the bound.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The suspended subjects, as enforcement points are told about them.
+//! Converts updates of suspensions (subjects that are denied everything) to and from the messages that nodes send to
+//! enforcement points, such as edges.
 
 use quorate_core::model::{
     Error, ErrorCode, ObjectRef, Revision, SuspensionStart, SuspensionUpdate, SuspensionUpdateKind, TimestampMs,

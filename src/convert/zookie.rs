@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_zookie_is_told_apart() {
+    fn decoding_distinguishes_noise_spicedb_tokens_and_newer_versions() {
         let good =
             Zookie { lineage: Lineage(7), shard: 0, revision: Revision::new(9), store: StoreId::DEFAULT }.encode();
         let cut = "GhUKEzE2OTM1NDA5NDAzNzMwNDU3Mjc";
@@ -310,7 +310,7 @@ mod spicedb_token_tests {
     }
 
     #[test]
-    fn what_a_spicedb_does_not_make_is_not_known() {
+    fn malformed_spicedb_tokens_are_not_recognized() {
         let cut = ["GhUKEzE2OTM1NDA5NDAzNzMwNDU3Mjc", "GhUKEzE2", "GhUKEzE2OTM1NDA5NDAz"];
         for token in ["", "nonsense", "GgA=", "Gg==", "AAAA", CURSOR].into_iter().chain(cut) {
             assert_eq!(ZedToken::decode(token), None, "{token}");
@@ -320,7 +320,7 @@ mod spicedb_token_tests {
 
     proptest! {
         #[test]
-        fn a_damaged_zookie_is_never_taken_for_one(lineage: u64, index: u64, at in 0..31_usize, by in "[A-Za-z0-9+/=]{1,2}") {
+        fn a_damaged_zookie_is_no_zedtoken(lineage: u64, index: u64, at in 0..31_usize, by in "[A-Za-z0-9+/=]{1,2}") {
             let mut token = Zookie { lineage: Lineage(lineage), shard: 0, revision: Revision::new(index), store: StoreId::DEFAULT }.encode();
             token.replace_range(at..=at, &by);
             prop_assert_eq!(ZedToken::decode(&token), None);

@@ -1,7 +1,7 @@
-//! Several zookies as one value with commas: a demand for a state that is at least as fresh as each of them.
+//! Parses and formats a comma-separated list of zookies, which demands a state at least as fresh as each of them.
 //!
-//! Invariant: no part of a value is ignored. An empty or a damaged one refuses the whole, and so do builds that know no
-//! lists, since no token has a comma.
+//! Invariant: no part of a list is ignored. An empty or damaged part makes the whole list invalid. Builds that do not
+//! support lists refuse them too, since no single token has a comma.
 
 use std::fmt;
 

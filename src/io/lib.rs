@@ -1,7 +1,7 @@
 //! Sockets and files that nodes, edges and connectors share: listeners with certificates that reload, the HTTP client,
 //! DNS lookups, files that are replaced atomically, tables of metrics, the time of day and the environment.
 //!
-//! Must not know any message, key or setting of Quorate.
+//! This crate does not depend on any message, API key or setting of Quorate.
 
 pub mod atomic_file;
 pub mod http2_limits;

@@ -1,4 +1,4 @@
-//! The address at which clients reach a listener, for answers that name it.
+//! The URL at which clients reach a listener, for responses that must contain the server's own address.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! The machine's time of day.
+//! Reads the machine's wall clock. Outside of release builds, a test can shift the clock through environment variables.
 
 use std::ffi::OsString;
 use std::sync::LazyLock;

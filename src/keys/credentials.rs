@@ -1,4 +1,4 @@
-//! Keys, issuers and certificates as the audit log lists them.
+//! Describes API keys, token issuers and TLS certificates for the audit log, with fingerprints in place of secrets.
 //!
 //! Invariant: nothing here gives access, or helps to guess a key that a person has chosen.
 

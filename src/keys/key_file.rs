@@ -1,4 +1,8 @@
-//! The key file: the rights of each key, with hashes in place of the keys themselves; and the issuers of `tokens/`.
+//! Reads and edits the key file, which lists each API key with its rights, and the issuers of JWTs (see `tokens/`). The
+//! file has hashes in place of the keys themselves.
+//!
+//! Below, a source is a database or topic that a connector reads. A point (an enforcement point) is a process, such as
+//! an edge, that answers checks next to an application.
 //!
 //! ```toml
 //! [[key]]
@@ -335,7 +339,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_generated_is_what_the_file_takes() {
+    fn a_generated_entry_parses_and_does_not_contain_its_key() {
         let (key, entry) = KeyEntry::generate("billing", &[Scope::Read, Scope::Write]);
         let (other, _) = KeyEntry::generate("billing", &[Scope::Read]);
         assert!(key.starts_with("quorate_") && key.len() == 8 + 43 && key != other);
@@ -367,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_goes_and_everything_else_stays() {
+    fn removing_an_entry_keeps_the_rest_of_the_file() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("keys.toml");
         assert!(matches!(KeyEntry::remove("a", &path), Err(KeyFileError::Unreadable { .. })) && !path.exists());
@@ -389,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_would_let_in_anybody_else_is_refused() {
+    fn an_invalid_key_file_is_refused_without_showing_secrets() {
         let entry = |name: &str, hash: &str, scopes: &str| {
             format!("[[key]]\nname = {name:?}\nhash = {hash:?}\nscopes = {scopes}\n")
         };

@@ -55,7 +55,7 @@ pub struct TokenIdentity {
     pub ends_at_s: u64,
 }
 
-/// The limits on the enforcement points of a key with [`Scope::Edge`].
+/// The limits on the enforcement points (such as edges) of a key with [`Scope::Edge`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PointQuota {
     /// The resource types that its enforcement points decide about; `None` for all.

@@ -1,4 +1,4 @@
-//! When each key was last presented to this process, and the file that keeps this over a restart.
+//! Records when each API key was last presented to this process, and keeps these times in a file across restarts.
 //!
 //! The file is only for people who look for unused keys. So it is not synced, and without it, or with a damaged one, the
 //! observation begins again.

@@ -1,4 +1,6 @@
-//! Keys. Only their hashes are kept here, and comparisons take constant time, so that their duration reveals no key.
+//! The keyring authenticates clients: it finds the rights of a presented API key or token (JWT).
+//!
+//! Only the hashes of keys are kept here, and comparisons take constant time, so that their duration reveals no key.
 //! Keys may also remain in the environment and the arguments of the process, which this module cannot change.
 
 use std::collections::BTreeMap;
@@ -322,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn any_of_the_keys_opens_and_nothing_else_does() {
+    fn the_keyring_admits_only_its_own_keys() {
         let keyring = Keyring::new(&["first", "second"], None).expect("two keys");
         let cases = [
             (Some("first"), Ok("client.keys[0]".into())),
@@ -338,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn any_key_opens_where_that_is_said_and_none_does_not() {
+    fn a_keyring_that_accepts_any_key_still_requires_one() {
         let keyring = Keyring::accepting_any_key();
         for (key, expected) in
             [(Some("first"), Ok("any key".into())), (Some(""), Err(Denied::Missing)), (None, Err(Denied::Missing))]
@@ -348,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_keyring_that_admits_nobody_or_everybody_is_refused() {
+    fn a_keyring_without_keys_or_with_an_empty_key_is_refused() {
         assert!(matches!(Keyring::new::<&str>(&[], None).expect_err("empty"), KeyringError::NoKey));
         assert!(matches!(Keyring::new(&["key", ""], None).expect_err("empty key"), KeyringError::EmptyKey));
     }
@@ -385,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_used_outlives_a_look_at_the_file() {
+    fn reloading_an_unchanged_file_does_not_refill_rate_limits() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         let (key, entry) = KeyEntry::generate("reader", &[Scope::Read]);
         let write = |rate: &str| std::fs::write(file.path(), entry.to_toml() + rate).expect("writable");

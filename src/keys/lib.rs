@@ -1,7 +1,7 @@
 //! The keys and tokens that clients present to nodes and edges: the key file, scopes, rate limits, when each key was last used,
 //! and when the files are reloaded.
 //!
-//! Must not know which calls exist.
+//! This crate does not know which API calls exist.
 
 mod credentials;
 mod key_file;

@@ -3,7 +3,8 @@
 //! Requests per second are limited by a bucket that fills at that rate and holds a burst (GCRA). If it is empty, the
 //! next request is refused with the time after which to retry.
 //!
-//! Changes count against a limit like all requests, but only other changes can get one refused: it may be a revocation.
+//! A change (a request that modifies data) counts against the limits like any request. But only other changes can cause
+//! it to be refused: it may be a revocation, which reads must not block.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -113,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_burst_passes_and_then_the_rate() {
+    fn the_rate_limit_applies_after_the_burst() {
         let rate_limits = RateLimits { rate: NonZeroU32::new(1), burst: NonZeroU32::new(3), concurrent: None };
         let usage = Usage::new(rate_limits);
         assert_eq!([usage.count(), usage.count(), usage.count()], [Ok(()); 3]);
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_keep_out_no_change_but_changes_keep_out_both() {
+    fn reads_never_block_changes_but_changes_block_both() {
         let one = NonZeroU32::new(1);
         for (first_is_change, second_is_change) in [(false, true), (true, true), (true, false)] {
             let usage = Usage::new(RateLimits { rate: one, burst: one, concurrent: one });
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn places_come_back() {
+    fn a_dropped_permit_frees_its_concurrency_slot() {
         let usage = Usage::new(RateLimits { concurrent: NonZeroU32::new(2), ..RateLimits::default() });
         let held = [usage.permit().expect("room"), usage.permit().expect("room")];
         assert_eq!(usage.permit().expect_err("full"), LimitExceeded::Concurrency);

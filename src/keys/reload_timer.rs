@@ -1,4 +1,4 @@
-//! When a node or an edge reads its keys and certificates again: periodically, and at once on SIGHUP.
+//! The timer that tells a node or an edge to reload its API keys and certificates: periodically, and at once on SIGHUP.
 
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_hangup_before_anybody_waits_for_it_is_kept() {
+    async fn a_sighup_that_arrives_before_the_wait_is_not_lost() {
         let mut timer = ReloadTimer::start();
         timer.due(None).await;
         raise(Number::SIGHUP).expect("it is ours");

@@ -1,4 +1,4 @@
-//! The scopes of keys and tokens.
+//! The scopes of API keys and tokens. A scope is a kind of call that a client may make, such as `read` or `write`.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! What an entry of the key file limits one scope to, and the rights that follow from it.
+//! Limits one scope of an API key (a kind of call, such as `write`) to some object types, stores and calls. Validates
+//! the `only` table of an entry in the key file, and derives the key's rights from that table.
 //!
 //! ```toml
 //! [key.only.write]

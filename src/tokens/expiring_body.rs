@@ -1,4 +1,5 @@
-//! A stream of gRPC messages that ends with the token of its call, or when its key or grant is removed.
+//! Wraps the body of a gRPC stream, so that the stream ends when the caller's token expires, or when the caller's API
+//! key or grant (the rule that gives a token its rights) is removed.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Where to find tokens, and who must have signed them for whom.
+//! The `[jwt]` settings: the header or cookie that holds a token, and the signing keys, issuer and audience to require.
 
 use std::path::PathBuf;
 

@@ -32,7 +32,7 @@ fn verified_subject(token: &str, keys: &Keys, settings: &JwtSettings) -> Result<
 }
 
 #[test]
-fn rsa_keys_of_both_forms_verify_what_openssl_signed() {
+fn rsa_keys_as_jwks_and_pem_verify_tokens_signed_by_openssl() {
     for keys in [JWKS, PEM] {
         let keys = Keys::read(keys).expect("one key");
         for token in [RS256, PS256] {
@@ -94,7 +94,7 @@ fn the_key_decides_by_which_algorithm_a_signature_is_verified() {
 }
 
 #[test]
-fn a_key_is_used_as_it_says() {
+fn a_key_verifies_only_with_its_declared_algorithm() {
     let signer = Signer::generate();
     let keys = |more: &Value| {
         let mut set: Value = serde_json::from_str(&signer.keys()).expect("JSON");

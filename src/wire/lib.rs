@@ -1,6 +1,6 @@
-//! The code generated from `proto/`: messages, clients and servers. It uses no other module, and only the outermost
-//! ones use it, such as the front ends in `api`, the network of `raft` and the command line. A use case takes no type of
-//! this module, and returns one only if no other API shares the use case.
+//! The code generated from `proto/`: messages, clients and servers. This crate uses no other crate of Quorate, and only
+//! the outermost layers use it, such as the front ends in `api`, the network of `raft` and the command line. A use case
+//! (an operation of the service layer) takes no type of this crate, and returns one only if no other API shares it.
 
 #![allow(unreachable_pub, clippy::all)] // Generated; the documentation is the comments of `proto/`.
 

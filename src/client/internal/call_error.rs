@@ -1,4 +1,5 @@
-//! What a failed call means for its caller: whether it may be repeated, what it has changed, and its message.
+//! Classifies a failed call of the client: whether it may be retried, whether it took effect, and which message to
+//! show.
 //!
 //! The rule is decided here, once: a read, or a write with an idempotency key, may be sent again; any other write only
 //! if it certainly had no effect.

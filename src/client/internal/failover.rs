@@ -422,7 +422,7 @@ mod tests {
     use crate::tests::{MockNode, frozen_node};
 
     #[tokio::test]
-    async fn what_may_be_sent_twice_does_not_wait_for_a_node_that_fell_silent() {
+    async fn an_idempotent_call_fails_over_from_a_node_that_fell_silent() {
         let alive = MockNode::start([]).await;
         let (_listener, silent) = frozen_node().await;
         let endpoints = [silent, alive.endpoint.clone()].map(|name| {

@@ -1,5 +1,5 @@
-//! The only place that reads the words of a node's error: older nodes say in the message what newer ones state in the
-//! details.
+//! Derives the structured details of an error from its message, for older nodes that give them only as text. No other
+//! code parses the message of a node's error.
 
 use std::collections::HashMap;
 

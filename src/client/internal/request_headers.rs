@@ -1,4 +1,4 @@
-//! What a request carries besides its message: the deadline of its attempt, and metadata such as the idempotency key.
+//! The gRPC headers of the client's requests: the deadline of each attempt, and metadata such as the idempotency key.
 
 use std::fmt::Display;
 use std::time::Duration;

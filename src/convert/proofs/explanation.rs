@@ -1,4 +1,4 @@
-//! The engine's explanation of a check as a message of `quorate.v1`.
+//! Converts the engine's explanation of a check (a proof: the steps that decided it) to a message of `quorate.v1`.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! Proofs on their way to a client: from the engine's types to a `quorate.v1.Explanation`, through redaction, and then
-//! either as they are or as a trace of SpiceDB's protocol.
+//! Converts proofs (explanations of checks) for a client. The engine's types become a `quorate.v1.Explanation`,
+//! redaction removes the parts that the API key may not read, and the rest is sent as it is or as a debug trace of
+//! SpiceDB.
 //!
-//! Invariant: texts are made last, from what redaction has left, and nothing here reads them.
+//! Invariant: human-readable texts are generated last, from the redacted explanation, and no code here parses them.
 
 mod explanation;
 mod notes;

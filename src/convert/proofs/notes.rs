@@ -1,4 +1,5 @@
-//! An explanation as it is shown to people: a tree of proofs, each with a list of notes, and the text of each note.
+//! Outlines the explanation of a check for people: a tree of proofs (partial results), each with a list of notes as
+//! text.
 //! Traces and the command line both draw from this outline.
 
 use std::fmt;

@@ -1,9 +1,11 @@
-//! Who gets a proof: the form that the request asks for, and the binding of its key. Nodes and edges hand out every
-//! proof through a [`ProofRecipient`].
+//! Prepares a proof (the explanation of a check) for one client: in the form that the request asks for, and redacted to
+//! the object types that the client's API key is bound to. Nodes and edges send every proof through a
+//! [`ProofRecipient`].
 //!
-//! The typed forms have no call of their own. They take the place of the trace in the calls that have one, so scopes,
-//! bindings, floors, quotas and the audit log cannot differ between the forms. Those messages are SpiceDB's, and get no field
-//! of ours: an explanation is the `source` of a trace's only step, whose `trace_operation_id` names the encoding.
+//! The typed forms (a `quorate.v1.Explanation` as protobuf or JSON) have no call of their own. They replace the debug
+//! trace in the calls that have one, so a key's scopes and bindings, minimum consistency levels, quotas and the audit
+//! log cannot differ between the forms. Those messages are SpiceDB's, and get no extra field: the explanation is the
+//! `source` field of a trace's only step, whose `trace_operation_id` names the encoding.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

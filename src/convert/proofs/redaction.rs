@@ -1,9 +1,10 @@
-//! Removes from an explanation what a key that is bound to types may not read: the steps at objects of other types, the
-//! attributes of other types, and the values that repeat either.
+//! Redacts the explanation of a check for an API key that is bound (limited) to some object types. Removes the steps at
+//! objects of other types, the attributes of other types, and the values that repeat either.
 //!
-//! A proof at an object of another type keeps its verdict, and the relationship of the key's own type that leads to it.
-//! Redaction works on messages, since an edge gets explanations from a node, with the edge's own key. What names no
-//! type counts as of another type. The engine and the decoder of messages bound the depth.
+//! A proof (a subtree of the explanation) at an object of another type keeps its verdict, and the relationship of the
+//! key's own type that leads to it. Redaction works on protobuf messages, since an edge gets explanations from a node,
+//! with the edge's own key. A part that names no type counts as of another type. The engine and the decoder of messages
+//! bound the depth.
 
 use quorate_core::model::KeyBinding;
 use quorate_wire::authzed::v1::ObjectReference;

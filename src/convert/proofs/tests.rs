@@ -115,7 +115,7 @@ fn redacted_sources(root: Proof, binding: &KeyBinding) -> Vec<String> {
 }
 
 #[test]
-fn a_trace_says_what_it_rests_on_and_when_that_was_written() {
+fn a_trace_names_its_relationships_and_when_they_were_written() {
     let leaf = step(tuple("document:a#viewer@user:b", Some(CaveatResult::Missing(vec!["inside".into()]))), None);
     let friends = proof("user:c#friend", Verdict::False, Vec::new());
     let led = step(tuple("document:a#viewer@user:c#friend", None), Some(friends));

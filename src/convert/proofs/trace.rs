@@ -1,4 +1,5 @@
-//! Explanations as traces, in which SpiceDB describes how a check was resolved.
+//! Converts the explanation of a check to a debug trace, the message in which SpiceDB describes how a check was
+//! resolved.
 //!
 //! A trace has no field for relationships. They are notes in `source`, each with the log index at which it was written.
 

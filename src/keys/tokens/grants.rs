@@ -1,7 +1,9 @@
-//! From the claims of a verified token to its rights.
+//! Computes the rights of a verified token (JWT) from its claims. A grant is a rule in the key file that gives rights
+//! to the tokens that have certain claims.
 //!
-//! Invariant: a token can do nothing that none of its grants allows by itself. Grants add up where their sum can be said as
-//! one list each of stores, sources, types and calls; otherwise the first one counts for that scope.
+//! Invariant: a token can do nothing that none of its grants allows by itself. Grants are merged if their union can be
+//! written as one list each of stores, connector sources, types and calls; otherwise the first grant counts for that
+//! scope.
 
 use std::collections::BTreeMap;
 

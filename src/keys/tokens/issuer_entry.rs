@@ -1,4 +1,5 @@
-//! An issuer in the key file.
+//! The key file's entry for an issuer of tokens (JWT), with its grants: rules that give rights to tokens by their
+//! claims.
 //!
 //! ```toml
 //! [[issuer]]

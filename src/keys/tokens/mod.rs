@@ -1,7 +1,8 @@
 //! Tokens (JWT) of identity providers in place of keys. `quorate-tokens` verifies them and fetches the issuers' keys,
 //! as it does for gateways.
 //!
-//! `issuer_entry`: what the key file says about an issuer; `grants`: from claims to rights; `token_ring`: the admission.
+//! `issuer_entry` is an issuer's entry in the key file, `grants` turns claims into rights, and `token_ring`
+//! authenticates and caches tokens.
 
 mod grants;
 mod issuer_entry;

@@ -180,7 +180,7 @@ fn limits_are_those_of_a_subject_whatever_token_it_has() {
 }
 
 #[test]
-fn an_issuer_that_would_let_in_anybody_else_is_refused() {
+fn an_unsafe_or_invalid_issuer_entry_is_refused() {
     let without_file = ISSUER.replace("keys = \"idp.pem\"\n", "");
     for (text, problem) in [
         (ISSUER.replace("audience = \"quorate\"\n", "") + READERS, "`audience` is missing"),

@@ -1,7 +1,9 @@
-//! The admission of tokens: each is verified once, and then remembered, so that it costs about as much as a key.
+//! Authenticates tokens (JWT). Each token is verified once and then cached, so that it costs about as much as an API
+//! key.
 //!
-//! Invariant: a remembered token counts only while it would be verified again with the same result: until it ends, while
-//! its issuer has the same keys, and while the key file says the same about issuers. Tokens themselves are not kept.
+//! Invariant: a cached token is accepted only while verifying it again would give the same result: until it expires,
+//! while its issuer has the same keys, and while the issuers in the key file are unchanged. Tokens themselves are not
+//! kept.
 
 use std::path::Path;
 use std::sync::Arc;
