@@ -1,5 +1,6 @@
-//! `quorate connect` with a real PostgreSQL: random transactions, connectors that are killed, servers that crash. At the end,
-//! and now and then between, the relationships are those that a plain SQL query says.
+//! Tests `quorate connect`, which derives relationships from database rows, with a real PostgreSQL: random
+//! transactions, killed connectors and crashing servers. At intervals and at the end, the relationships must equal the
+//! result of a plain SQL query.
 //!
 //! With `QUORATE_CONNECT_SECONDS=1800`, half an hour of it, with three nodes whose leader is killed as well.
 
@@ -164,6 +165,7 @@ fn transaction(random: &mut StdRng, alterations: Alterations) -> String {
     sql
 }
 
+/// The test fixture: a cluster, a PostgreSQL server, and a directory with the connector's mapping.
 struct Bench {
     cluster: Cluster,
     postgres: Postgres,
@@ -410,7 +412,7 @@ async fn stop(connector: &mut Child) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lines_are_read_once_whatever_is_sent_again() {
+async fn json_lines_take_effect_once_even_if_they_are_sent_again() {
     let cluster = Cluster::form(1).await;
     let home = TempDir::new().expect("there is room");
     let path = |name: &str| home.path().join(name).to_str().expect("plain").to_owned();

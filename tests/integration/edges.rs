@@ -1,5 +1,6 @@
-//! Edges: what one answers beside an application, and that none of its answers outlives a revocation that was awaited, whatever
-//! happens to the edge or to the leader meanwhile.
+//! Tests edges: sidecars that answer checks from a partial replica. Once an awaited revocation (a write that waits
+//! until it is enforced everywhere) is acknowledged, no edge allows the revoked access, whatever happens to the edge or
+//! the leader.
 
 mod attributes;
 mod audit;

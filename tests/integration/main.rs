@@ -1,8 +1,8 @@
 //! Integration tests: real node processes on loopback, killed, paused and restarted, used only through the public API.
 //!
 //! Few clusters run at a time (`harness/turn.rs`): three nodes keep a small machine busy, and elections have time
-//! limits. Nothing waits by sleeping: a test polls for its condition, with a time limit. Must not
-//! know the product's internals: apart from the generated clients, nothing of the library is used.
+//! limits. A test polls for its condition with a time limit, instead of sleeping. The tests should not depend on the
+//! product's internals: they use the generated clients, and a few types for formats such as zookies and audit files.
 
 mod harness;
 

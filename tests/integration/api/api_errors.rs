@@ -1,5 +1,5 @@
-//! Every refusal of the public API, as a table: a request, the gRPC code, the reason in the `ErrorInfo`. Each row is asked of
-//! the leader and of a follower, which must not differ.
+//! Tests the errors of the public API from a table. Each row has a request, its gRPC code and the reason in the
+//! `ErrorInfo`. Each request is sent to the leader and to a follower, which must answer alike.
 
 use futures::future::BoxFuture;
 use tonic::{Code, Status};
@@ -298,7 +298,7 @@ async fn refusals_have_their_codes_and_reasons_on_every_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_not_refused_does_what_it_says() {
+async fn keys_preconditions_and_bulk_checks_behave_as_specified() {
     let cluster = Cluster::form(3).await;
     let client = cluster.client(cluster.others(&[cluster.leader().await])[0]);
 

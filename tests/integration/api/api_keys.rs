@@ -1,4 +1,5 @@
-//! Keys with scopes: what each is good for, over both protocols, and their coming and going while a node runs.
+//! Tests API keys with scopes: which calls each scope allows, over both protocols, and adding and removing keys while a
+//! node runs.
 
 use std::path::Path;
 use std::time::Duration;

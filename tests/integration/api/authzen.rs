@@ -1,6 +1,6 @@
-//! AuthZEN on a real node: the published decisions of the interoperability events and the cases of the certification, each with
-//! a schema and relationships of ours that give them. Their requests and answers are from the files of the OpenID Foundation's
-//! working group; see `authzen/LICENSE`.
+//! Tests the AuthZEN API on a real node against the published decisions of the interoperability events and the
+//! certification cases. The schemas and relationships are Quorate's own. The requests and answers are from the files of
+//! the OpenID Foundation's working group; see `authzen/LICENSE`.
 
 use serde_json::{Value, json};
 use ureq::Agent;

@@ -1,5 +1,6 @@
-//! Cases of other projects, as data: each is written through the leader, and every assertion is asked in every way that the
-//! protocol has, of the leader and of a follower, with caches cold and warm.
+//! Runs the conformance cases of other projects, read from data files. Each case is written through the leader. Each
+//! assertion is then queried with every method of the protocol, on the leader and on a follower, with cold and warm
+//! caches.
 //!
 //! The directory is named by `QUORATE_CONFORMANCE_DIR`. The test is ignored unless `make test` finds that variable.
 

@@ -1,4 +1,5 @@
-//! `quorate relationship delete` by a filter: it says how many match, and deletes them when somebody or `--yes` says so.
+//! Tests `quorate relationship delete` with a filter: the command prints how many relationships match, and deletes them
+//! after a confirmation or with `--yes`.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -26,7 +27,7 @@ async fn answered(cluster: &Cluster, answer: &str, flags: &[&str]) -> Ran {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_matches_is_counted_asked_about_and_deleted() {
+async fn delete_by_filter_counts_the_matches_and_asks_for_confirmation() {
     let cluster = Cluster::form(1).await;
     let client = cluster.client(0);
     let viewers = ["a", "b", "c"].map(|name| format!("document:plan#viewer@user:{name}"));

@@ -1,4 +1,5 @@
-//! What people type and bring along in their first hour is understood, or answered with what to do instead.
+//! Tests the command line with the typical mistakes and files of new users: each is accepted, or gets an error that
+//! says what to do instead.
 
 use std::time::Duration;
 
@@ -85,7 +86,7 @@ async fn a_misspelled_name_in_a_validation_file_gets_a_suggestion() {
 }
 
 #[tokio::test]
-async fn a_counterexample_is_a_test_that_passes_and_says_so() {
+async fn validate_prints_a_counterexample_as_a_passing_test() {
     let desk = Desk::new();
     let members = "relation reader: user\nrelation writer: user\npermission view = reader\npermission edit = writer";
     desk.file("s.zed", &format!("definition user {{}}\ndefinition page {{\n{members}\n}}"));
@@ -181,7 +182,7 @@ async fn a_dry_run_reads_a_model_of_openfga() {
 }
 
 #[tokio::test]
-async fn a_spreadsheet_with_addresses_and_dates_of_its_country_is_imported_once_it_is_explained() {
+async fn a_csv_with_emails_and_local_dates_is_imported_with_the_suggested_flags() {
     let desk = Desk::new();
     desk.done("k", &format!("schema write {}", desk.file("s.zed", SCHEMA))).await;
     let table = "resource;relation;subject;expires_at\npage:a=1;viewer;user:jürgen@example.de;01.03.2099\n";
@@ -199,7 +200,7 @@ async fn a_spreadsheet_with_addresses_and_dates_of_its_country_is_imported_once_
 }
 
 #[tokio::test]
-async fn a_word_in_the_wrong_place_is_answered_with_its_place() {
+async fn a_misplaced_argument_gets_the_correct_command_as_a_hint() {
     for (line, expected) in [
         ("schema validate s.zed", "'quorate validate'"),
         ("audit search - page:p#viewer@user:ann", "--resource page:p --permission viewer --subject user:ann"),

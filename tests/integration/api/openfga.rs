@@ -1,5 +1,5 @@
-//! The protocol of OpenFGA on all nodes at once, over gRPC and as JSON: what one client wrote is seen by its next request,
-//! whichever node that reaches.
+//! Tests OpenFGA's protocol on all nodes of a cluster, over gRPC and as JSON: a client's write is visible to its next
+//! request, on any node. Also tests migrating an OpenFGA store.
 
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ fn model(relation: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_sees_what_it_wrote_on_every_node() {
+async fn a_client_reads_its_own_writes_on_every_node() {
     let cluster = Cluster::form_with(3, Settings { gateway: true, ..Settings::default() }).await;
     let agent =
         Agent::config_builder().http_status_as_error(false).allow_non_standard_methods(true).build().new_agent();
@@ -376,7 +376,7 @@ fn keyed<T>(message: T) -> Request<T> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_tuple_that_brings_its_own_condition_is_a_stated_difference() {
+async fn inline_condition_expressions_are_refused_as_documented() {
     let cluster = Cluster::form_with(1, Settings { gateway: true, ..Settings::default() }).await;
     let post = |path: &str, body| crate::harness::http(&cluster.nodes[0].gateway_address(), KEY, path, &body);
     let store: Value = serde_json::from_str(&post("/stores", json!({ "name": "bots" })).1).expect("JSON");

@@ -1,4 +1,5 @@
-//! The `quorate` command in a store that has OpenFGA models: what people have in files goes in, and comes out again.
+//! Tests the `quorate` command on a store with OpenFGA models: writing models and tuples from OpenFGA's file formats,
+//! and reading them back.
 
 use std::fs;
 use std::time::Duration;
@@ -152,7 +153,7 @@ async fn relationships_come_from_the_files_of_openfgas_tools_with_their_names() 
 
 /// Both are printed as `doc:1#viewer@user:a[near]`.
 #[tokio::test]
-async fn a_deletion_tells_a_condition_from_an_id_with_brackets() {
+async fn a_deletion_distinguishes_a_condition_from_an_id_with_brackets() {
     let shell = Shell::new().await;
     shell.there(&["schema", "write", &shell.file("model.fga", MODEL)]).await;
     let text = "doc:1#viewer@user:a[near]";

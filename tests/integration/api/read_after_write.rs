@@ -1,4 +1,5 @@
-//! The main job: a write on one node, a check on any other with the zookie; the consistency modes on leader and follower.
+//! Tests read-after-write consistency: a write on one node, then a check with the write's zookie on any other node.
+//! Also tests each consistency mode on leader and follower.
 
 use crate::harness::wire::authzed::{Consistency, DeleteRelationshipsRequest, ReadSchemaRequest, ZedToken};
 use crate::harness::{Cluster, at_least, delete, exactly, filter, fully, minimize, touch};

@@ -1,4 +1,5 @@
-//! `quorate serve-testing`: what the test suite of an application relies on.
+//! Tests `quorate serve-testing`, the server for the test suites of applications, in which each API key has its own
+//! store.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
@@ -81,7 +82,7 @@ async fn each_key_has_a_store_of_its_own_that_is_empty_at_first() {
 }
 
 #[tokio::test]
-async fn a_watch_tells_of_its_own_store_only() {
+async fn a_watch_streams_only_the_changes_of_its_own_store() {
     let server = Server::start(&[]);
     let ann = server.client("a");
     let ben = server.client("b");
@@ -97,7 +98,7 @@ async fn a_watch_tells_of_its_own_store_only() {
 }
 
 #[tokio::test]
-async fn a_store_that_was_not_used_for_longest_makes_room() {
+async fn the_least_recently_used_store_is_evicted() {
     let server = Server::start(&["--stores", "20"]);
     for number in 0..=20 {
         server.client(&format!("key-{number}")).write_schema(SCHEMA).await.unwrap();
@@ -110,7 +111,7 @@ async fn a_store_that_was_not_used_for_longest_makes_room() {
 }
 
 #[tokio::test]
-async fn it_serves_json_says_what_it_is_and_ends_at_once() {
+async fn the_server_serves_json_and_status_and_stops_despite_an_open_watch() {
     const PAGE: &str = "https://app.example.com";
     let mut server = Server::start(&["--gateway-listen", "127.0.0.1:0", "--gateway-allowed-origins", PAGE]);
     let gateway = server.gateway.clone().expect("it was asked for");

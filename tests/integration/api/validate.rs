@@ -1,4 +1,5 @@
-//! `quorate validate` on files that were written for SpiceDB, and on one that does not hold.
+//! Tests `quorate validate` on validation files written for SpiceDB, on OpenFGA's models and tests, and on files that
+//! are wrong.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
@@ -28,7 +29,7 @@ async fn files_of_another_project_hold() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_does_not_hold_is_told_and_fails() {
+async fn validate_reports_a_failed_assertion_and_exits_with_an_error() {
     let directory = tempfile::tempdir().expect("a temporary folder");
     let file = |name: &str, text: &str| {
         let path = directory.path().join(name);
@@ -244,7 +245,7 @@ async fn warnings_go_to_standard_error_and_change_no_exit_code() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_validates_files_for_whoever_has_a_key() {
+async fn a_node_validates_files_for_any_authenticated_client() {
     let server = Server::start(&["--gateway-listen", "127.0.0.1:0"]);
     let gateway = server.gateway.clone().expect("it was asked for");
     let text = "schemaFile: ../s.zed\nassertions:\n  assertTrue: ['user:a#friend@user:b']";

@@ -1,5 +1,5 @@
-//! Zookies: those of every answer work on every node; those that do not belong (of another cluster, from a future that was lost
-//! by restoring an old copy of the data, damaged) are each told apart.
+//! Tests zookies (snapshot tokens). The zookie of any answer works on every node. Unusable zookies are recognized by
+//! kind: from another cluster, damaged, or naming a write that was lost when an old copy of the data was restored.
 
 use std::path::Path;
 use std::process::Command;
@@ -138,7 +138,7 @@ fn damaged(zookie: &ZedToken) -> ZedToken {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_no_zookie_is_told_apart_by_nodes_and_by_the_command_line() {
+async fn malformed_zookies_are_diagnosed_by_nodes_and_by_the_command_line() {
     let cluster = Cluster::form(1).await;
     let check = "document:plan#view@user:tom";
     let good = cluster.client(0).write([touch("document:plan#viewer@user:tom")]).await.unwrap();
@@ -178,7 +178,7 @@ async fn what_is_no_zookie_is_told_apart_by_nodes_and_by_the_command_line() {
 
 /// Applications that come from SpiceDB have its tokens in their rows.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_zed_token_of_a_spicedb_asks_for_everything_and_names_no_state() {
+async fn a_spicedb_zed_token_means_full_consistency_and_names_no_snapshot() {
     let cluster = Cluster::form_with(1, Settings { gateway: true, ..Settings::default() }).await;
     let client = cluster.client(0);
     client.write([touch("document:plan#viewer@user:tom")]).await.unwrap();
@@ -243,7 +243,7 @@ async fn a_zed_token_of_a_spicedb_asks_for_everything_and_names_no_state() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_zookie_of_another_cluster_is_told_apart() {
+async fn a_zookie_of_another_cluster_is_recognized_as_foreign() {
     let flags = vec!["--metrics-listen=127.0.0.1:0".to_owned()];
     let mut ours = Cluster::form_with(1, Settings { flags, ..Settings::default() }).await;
     let theirs = Cluster::form_beside(&ours, 1).await;

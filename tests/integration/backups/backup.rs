@@ -1,4 +1,5 @@
-//! Backups of a running cluster, and clusters made from them: the same state at the same index, whole or not at all.
+//! Tests full backups of a running cluster, and clusters restored from them. A restore gives the same state at the same
+//! index, completely or not at all.
 
 use std::collections::BTreeSet;
 use std::fs;

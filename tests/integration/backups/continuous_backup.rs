@@ -1,4 +1,5 @@
-//! `quorate backup run`: the log follows the base, and any moment comes back, of the cluster or of one store.
+//! Tests `quorate backup run` (the shipper), which writes a base (a full backup) and then copies the Raft log after it
+//! to a place (the backup location). The cluster, or one store, can then be restored to any point in time.
 
 mod bad_days;
 mod bucket;
@@ -24,7 +25,7 @@ const LIMIT: Duration = Duration::from_secs(90);
 const TOM: &str = "document:plan#viewer@user:tom";
 const ANN: &str = "document:plan#viewer@user:ann";
 
-/// A place for backups, with what commands need to reach it.
+/// A backup location, with the settings that commands need to reach it.
 struct Place {
     home: TempDir,
     address: String,
@@ -303,7 +304,7 @@ async fn a_log_that_has_moved_on_or_back_gets_a_new_base() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn old_bases_go_and_the_rest_has_no_gap() {
+async fn retention_removes_old_full_backups_and_leaves_no_gap() {
     let mut cluster = Cluster::form(1).await;
     let place = Place::directory();
     let shipper = place.ship(&cluster, &["--keep", "4s", "--base-every", "2s"]);
@@ -363,7 +364,7 @@ async fn a_base_that_has_lost_a_file_is_followed_by_a_new_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_that_lacks_something_is_not_taken_for_whole() {
+async fn verify_and_restore_fail_on_a_damaged_or_incomplete_log() {
     let mut cluster = Cluster::form(1).await;
     let place = Place::directory();
     let shipper = place.ship(&cluster, &[]);
@@ -401,14 +402,14 @@ async fn a_log_that_lacks_something_is_not_taken_for_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn below_its_level_it_says_what_to_do() {
+async fn backup_run_below_its_feature_level_advises_an_upgrade() {
     let cluster = Cluster::form_each(1, Settings::default(), |_, node| node.max_level = Some(11)).await;
     let refused = run_command(Place::directory().shipper(&cluster, &[]), LIMIT).await;
     assert!(refused.code == Some(1) && refused.err.contains("quorate cluster upgrade"), "{refused:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_base_does_not_give_way_to_the_one_before() {
+async fn a_restore_does_not_silently_fall_back_to_an_older_full_backup() {
     let cluster = Cluster::form(1).await;
     let place = Place::directory();
     let shipper = place.ship(&cluster, &["--base-every", "1s"]);

@@ -1,4 +1,5 @@
-//! Several members change their addresses at once, so that no majority can commit a new address before it is used.
+//! Tests that a cluster recovers when several members change their addresses at once, so that no majority can commit a
+//! new address before it is used.
 
 use std::fs;
 use std::time::Duration;
@@ -104,7 +105,7 @@ async fn all_volumes_rotate_and_one_has_an_uncommitted_write() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_voter_moves_while_another_is_down_and_nobody_leads() {
+async fn one_voter_changes_its_address_while_another_is_down_and_there_is_no_leader() {
     let (mut cluster, leader, followers) = prepare(3).await;
     strand_a_write(&mut cluster, leader, &followers).await;
     assert!(cluster.nodes[leader].stop().await.success());

@@ -1,4 +1,6 @@
-//! Clocks that jump together: nothing follows them until an operator says so, and a log that has a wrong time is repaired.
+//! Tests jumps of the system clocks of all nodes. After a jump a node is in distrust: it allows only what is allowed at
+//! both the old and the new time, until the clock returns or an operator confirms the jump. Also tests the repair of a
+//! log that has a wrong time.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -158,7 +160,7 @@ async fn clocks_that_jump_and_come_back_leave_nothing_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn while_a_jump_is_distrusted_only_what_both_times_allow_is_allowed() {
+async fn after_an_unconfirmed_jump_access_must_hold_at_both_times() {
     let (cluster, clocks) = form(1, None).await;
     cluster.client(0).write([touch("document:plan#viewer@user:tom")]).await.unwrap();
     clocks.set([0], 2 * 3_600_000);

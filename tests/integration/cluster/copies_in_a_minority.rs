@@ -1,5 +1,6 @@
-//! Copies of voters start beside the one voter of three that is cut off. The two others are paused: from here, that looks like
-//! a partition behind which they go on.
+//! Tests that nodes started from copies of voters' data directories form no second majority with the one voter of three
+//! that is cut off. The two other voters are paused, which to that voter looks like a partition behind which they keep
+//! running.
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -146,7 +147,7 @@ async fn a_copy_of_the_leader_that_keeps_its_address_makes_no_second_majority() 
 
 /// Here the two are on machines that are gone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_that_looks_the_same_is_confirmed_by_a_join() {
+async fn an_address_change_that_looks_like_a_copy_is_confirmed_by_a_join() {
     let mut partition = Partition::begin(false, None).await;
     let moved = partition.start_copy(partition.majority[1], &[]).await;
     partition.await_warning(moved).await;
@@ -171,7 +172,7 @@ async fn an_old_address_with_a_web_server_is_not_silent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_old_address_with_the_error_of_a_proxy_is_silent_and_the_member_that_stayed_says_so() {
+async fn a_proxy_error_at_an_old_address_counts_as_silence_and_causes_a_warning() {
     let mut partition = Partition::begin(false, None).await;
     let moved = partition.move_and_leave_behind("HTTP/1.1 503 Service Unavailable\r\n\r\n").await;
     let Partition { cluster, alone, .. } = &partition;

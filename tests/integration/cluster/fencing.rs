@@ -1,4 +1,6 @@
-//! A member is one process: copies of volumes, old images, swapped volumes, and two clusters behind one list of addresses.
+//! Tests fencing (a fenced node neither votes nor answers), which ensures that only one process acts as each member.
+//! The cases: copied volumes, volumes reset to an old disk image, swapped volumes, and two clusters behind one list of
+//! addresses.
 
 use std::fs;
 use std::path::{Path, PathBuf};

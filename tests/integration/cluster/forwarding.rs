@@ -1,4 +1,5 @@
-//! One address is enough: followers forward. And what cannot be answered within its promise is an error, within a bound.
+//! Tests that followers forward requests to the leader, so that a client needs only one address. A request whose
+//! consistency cannot be met fails within a bounded time.
 
 use std::time::Duration;
 

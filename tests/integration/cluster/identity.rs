@@ -1,4 +1,5 @@
-//! Who a node is: a wiped disk does not come back under an old id, data of another cluster is refused, a cluster begins once.
+//! Tests node and cluster identity: a node with a wiped disk does not return under its old id, data of another cluster
+//! is refused, a cluster is initialized only once, and an interrupted init or join can be completed.
 
 use std::fs;
 use std::time::Duration;
@@ -149,7 +150,7 @@ async fn a_node_that_is_killed_while_it_becomes_a_member_waits_or_is_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_repeats_an_interrupted_init_learns_how_to_complete_it() {
+async fn repeating_an_interrupted_init_explains_how_to_complete_it() {
     let mut cluster = Cluster::waiting_node().await;
     // Forming a cluster ends with the feature level, to which this node does not come.
     cluster.nodes[0].kill();

@@ -1,5 +1,5 @@
-//! The end of the leader. When it is stopped, another node leads before it goes; when it is killed, another one does soon
-//! after, since a process that has ended is not taken for a silent one.
+//! Tests leader failover. A leader that is stopped hands leadership over before it exits. A leader that is killed is
+//! replaced before the election timeout, because followers can tell an ended process from an unresponsive one.
 
 use std::time::{Duration, Instant};
 
@@ -39,7 +39,7 @@ async fn a_leader_that_is_stopped_costs_no_election() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_killed_is_followed_before_its_silence_counts() {
+async fn a_killed_leader_is_replaced_before_the_election_timeout() {
     let mut cluster = Cluster::form_with(3, settings()).await;
     for round in 0..3 {
         let leader = cluster.leader().await;
@@ -59,7 +59,7 @@ async fn a_leader_that_is_killed_is_followed_before_its_silence_counts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_only_voter_waits_for_nobody() {
+async fn a_sole_voter_stops_without_waiting_for_a_successor() {
     let mut cluster = Cluster::form_with(1, settings()).await;
     cluster.add_learner().await;
     cluster.client(0).write([touch("document:plan#viewer@user:tom")]).await.unwrap();

@@ -1,5 +1,5 @@
-//! With `cluster.peers`, nodes form their cluster, join it and replace their old selves without an operator, and never make a
-//! second one.
+//! Tests automatic cluster formation: with `cluster.peers`, nodes form their cluster, join it and replace a member
+//! whose volume was lost, all without an operator. They never form a second cluster.
 
 use std::fs;
 use std::sync::Arc;
@@ -113,7 +113,7 @@ async fn nodes_form_a_cluster_and_replace_lost_volumes_while_a_majority_is_left(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_leave_to_form_empty_nodes_wait_for_an_operator() {
+async fn without_cluster_form_empty_nodes_wait_for_an_operator() {
     let mut cluster = Cluster::unstarted(VOTERS).await;
     list_voters(&mut cluster, false);
     cluster.nodes[1].start().await;
@@ -179,7 +179,7 @@ async fn alias(target: &Arc<Mutex<String>>) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stale_name_joins_nobody_to_a_stranger_and_the_right_name_heals() {
+async fn a_stale_dns_name_joins_no_node_to_another_cluster_and_its_correction_heals() {
     let mut cluster = Cluster::unstarted(3).await;
     let (first, second, stranger) = (0, 1, 2);
     let peers: Vec<String> = cluster.nodes.iter().map(|node| node.peer_address.clone()).collect();

@@ -1,4 +1,4 @@
-//! Changes to the members and to who leads them, while clients write.
+//! Tests membership changes and leadership transfers while clients write.
 
 use std::time::{Duration, Instant};
 
@@ -47,7 +47,7 @@ async fn leadership_is_handed_over_under_load_without_a_failed_write() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_goes_to_no_node_that_cannot_have_it() {
+async fn leadership_transfer_refuses_learners_and_unknown_or_unresponsive_nodes() {
     let mut cluster = Cluster::form(3).await;
     let learner = cluster.add_learner().await;
     let leader = cluster.leader_among(&[0, 1, 2]).await;
@@ -85,7 +85,7 @@ async fn leadership_goes_to_no_node_that_cannot_have_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_changes_members_without_a_leader_is_told_why_it_takes_long() {
+async fn a_membership_change_without_a_leader_reports_that_it_is_waiting() {
     let mut cluster = Cluster::form(2).await;
     let leader = cluster.leader().await;
     let lost = cluster.status(leader).await.node_id.to_string();
@@ -244,7 +244,7 @@ async fn addresses(cluster: &Cluster, index: usize) -> Vec<(String, String)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_that_moved_is_found_where_it_is() {
+async fn members_learn_the_new_address_of_a_voter() {
     let mut cluster = Cluster::form(3).await;
     let mut load = Load::start(&cluster.clients()[1..2], 2);
     load.progress(10).await;
@@ -280,7 +280,7 @@ async fn a_voter_that_moved_is_found_where_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_address_takes_nobody_away() {
+async fn a_wrong_advertised_address_does_not_replace_a_members_address() {
     let mut cluster = Cluster::form(3).await;
     let leader = cluster.leader().await;
     let index = (leader + 1) % 3;

@@ -1,4 +1,5 @@
-//! The majority is lost for good: what the last node has becomes a new cluster, and nothing of the old one disturbs it.
+//! Tests disaster recovery after the permanent loss of the majority: the last node's data becomes a new cluster, which
+//! the old cluster cannot disturb.
 
 use std::fs;
 use std::path::Path;

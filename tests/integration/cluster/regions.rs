@@ -1,4 +1,5 @@
-//! Regions: where the leader is, what is left when one is lost, and what those far away answer.
+//! Tests clusters that span regions: the leader stays in the home region (the region configured to lead), the cluster
+//! survives the loss of a region, and distant nodes answer.
 
 use std::time::Duration;
 
@@ -131,7 +132,7 @@ async fn leadership_is_at_home_and_a_region_that_is_lost_costs_capacity_only() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn those_at_home_stand_for_election_first() {
+async fn voters_in_the_home_region_stand_for_election_first() {
     let flags = ["--election-timeout-min-ms=3000", "--election-timeout-max-ms=4500"].map(String::from).to_vec();
     let adapt = |index, node: &mut Node| {
         let timing = node.flags.clone();
@@ -162,7 +163,7 @@ async fn those_at_home_stand_for_election_first() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_home_region_needs_the_level_that_brought_it() {
+async fn a_home_region_needs_its_feature_level() {
     let old = |index, node: &mut Node| {
         set_locality(index, node);
         node.max_level = Some(1);

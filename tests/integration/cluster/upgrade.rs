@@ -1,4 +1,5 @@
-//! Upgrades: one node after another under load, versions beside each other, the last step, and no way back from there.
+//! Tests rolling upgrades: restarting one node after another under load, running mixed versions, and the final,
+//! irreversible step of raising the feature level (the set of features that all nodes support).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -324,7 +325,7 @@ async fn refuses_old_joiner(cluster: &mut Cluster, peers: Vec<String>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_version_of_before_that_slept_through_the_upgrade_applies_nothing_of_it() {
+async fn an_old_version_that_missed_the_upgrade_applies_nothing_of_the_new_level() {
     let settings = Settings { keep_entries: Some(0), ..Settings::default() };
     let mut cluster = Cluster::form_each(3, settings, old).await;
     cluster.client(0).write([touch("document:plan#viewer@user:tom")]).await.unwrap();

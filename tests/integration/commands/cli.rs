@@ -16,7 +16,7 @@ const USAGE: Option<i32> = Some(2);
 const DENIED: Option<i32> = Some(3);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_say_what_happened_by_their_exit_codes() {
+async fn exit_codes_distinguish_success_failure_and_denial() {
     let cluster = Cluster::form(3).await;
     let at = async |args: &[&str]| run_at(&cluster, 1, args).await;
     let tuple = "document:readme#viewer@user:emil";
@@ -140,7 +140,7 @@ async fn versions_of_the_schema_are_listed_compared_and_shown() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_wrong_with_the_connection_is_said() {
+async fn connection_errors_name_the_key_or_the_address() {
     let cluster = Cluster::form(1).await;
     cluster.client(0).write([touch("document:readme#viewer@user:emil")]).await.unwrap();
     let address = cluster.nodes[0].client_address.clone();
@@ -211,7 +211,7 @@ async fn the_effective_configuration_is_shown_without_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_exit_code_does_not_depend_on_who_reads_along() {
+async fn exit_codes_are_the_same_when_the_output_is_not_read() {
     let cluster = Cluster::form(1).await;
     cluster.client(0).write_schema(SCHEMA).await.unwrap();
     cluster.client(0).write([touch("document:readme#viewer@user:emil")]).await.unwrap();
@@ -273,7 +273,7 @@ async fn a_deletion_says_whether_there_was_anything_to_delete() {
 
 /// What docs/operate/cluster.md calls an export: the schema and every type, of one state, though others write meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lists_can_be_of_one_state() {
+async fn several_reads_can_share_one_snapshot_by_its_zookie() {
     let cluster = Cluster::form(1).await;
     cluster.client(0).write_schema(SCHEMA).await.unwrap();
     cluster
@@ -294,7 +294,7 @@ async fn lists_can_be_of_one_state() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_port_of_something_else_is_told_and_passed_over() {
+async fn an_endpoint_that_is_a_peer_port_is_diagnosed_and_skipped() {
     let cluster = Cluster::form(1).await;
     cluster.client(0).write([touch("document:readme#viewer@user:emil")]).await.unwrap();
     let node = &cluster.nodes[0];

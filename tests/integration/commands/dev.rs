@@ -1,4 +1,5 @@
-//! `quorate dev`: a cluster on one machine, its example, its end, and what it says when it cannot start.
+//! Tests `quorate dev`, which runs a cluster on one machine: its example data, its shutdown, and its errors when it
+//! cannot start.
 
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -109,7 +110,7 @@ async fn a_development_cluster_serves_stops_and_keeps_its_data() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_revoked_in_the_example_stays_revoked() {
+async fn revocations_in_the_example_data_survive_a_restart() {
     let _turn = turn().await;
     let home = TempDir::with_prefix_in("dev-", env!("CARGO_TARGET_TMPDIR")).unwrap();
     let ports = PortBlock::claim();

@@ -1,4 +1,5 @@
-//! Files as people save them, and commands that are given them: what is read, what is refused, and how one goes on.
+//! Tests the commands that read files, such as imports and schema writes: which formats are accepted, which files are
+//! refused, and how to resume after an error or an interruption.
 
 mod values;
 
@@ -80,7 +81,7 @@ async fn a_schema_is_never_replaced_by_nothing_unless_that_is_asked_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_read_in_any_form_can_be_imported() {
+async fn every_output_format_of_relationships_can_be_imported() {
     let cluster = Cluster::form(1).await;
     let client = cluster.client(0);
     let directory = Directory::new();
@@ -121,7 +122,7 @@ async fn what_is_read_in_any_form_can_be_imported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_line_is_named_and_what_precedes_it_is_in() {
+async fn an_import_names_an_invalid_line_and_keeps_the_lines_before_it() {
     let cluster = Cluster::form(1).await;
     let directory = Directory::new();
     let line = |n: u32| match n {

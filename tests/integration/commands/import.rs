@@ -1,8 +1,9 @@
-//! A large file through `quorate relationship import`, held against answers that follow from how the file was made.
+//! Tests `quorate relationship import` with a large generated file, and compares checks with answers computed from the
+//! way the file was generated.
 //!
 //! The world: groups form a tree of arity 4, every member of a group is a member of its parent; user `u` is a direct member
 //! of one group; folders have an owner each; documents lie in a folder, and each is shared with one group or one user.
-//! What the right answer to a check is, is arithmetic on these numbers, not a graph search.
+//! The expected answer to a check is computed by arithmetic on these numbers, not by a graph search.
 
 use std::fmt::Write as _;
 use std::fs;

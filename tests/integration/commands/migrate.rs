@@ -1,4 +1,5 @@
-//! `quorate migrate` between two clusters, which speak the same protocol as SpiceDB does; `tests/migrate` has the real one.
+//! Tests `quorate migrate` between two Quorate clusters, which speak SpiceDB's protocol. `tests/migrate` tests a real
+//! SpiceDB.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -46,7 +47,7 @@ fn path(of: &Path) -> &str {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everything_moves_and_so_does_what_changes_later() {
+async fn a_migration_copies_all_relationships_and_later_changes() {
     let source = Cluster::form(1).await;
     let here = Cluster::form_beside(&source, 1).await;
     let home = TempDir::new().unwrap();
@@ -110,7 +111,7 @@ async fn a_cluster_is_not_replaced_by_itself() {
 
 /// History that is no longer kept cannot be followed, and leaving it out would be a stale allow.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_source_that_has_forgotten_what_is_to_be_followed_is_not_followed() {
+async fn a_migration_fails_if_the_source_no_longer_has_the_history_to_follow() {
     let history = Settings { history: Some((1_000, 20)), ..Settings::default() };
     let source = Cluster::form_with(1, history).await;
     let here = Cluster::form_beside(&source, 1).await;

@@ -1,5 +1,5 @@
-//! What was taken away stays away, as users of the command line meet it: in an undo, a second suspension, a move to another
-//! cluster, a restore, a review, and with limited keys.
+//! Tests, through the command line, that revoked access stays revoked: after an undo, a second suspension of a subject,
+//! a move (a migration to another cluster) or a restore, in an access review, and with limited API keys.
 
 use std::path::Path;
 use std::time::Duration;
@@ -147,7 +147,7 @@ async fn two_undos_bring_no_grant_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_undo_without_traces_warns() {
+async fn an_undo_warns_if_the_feature_level_does_not_record_no_op_writes() {
     let cluster = Cluster::form_each(1, Settings::default(), |_, node| node.max_level = Some(9)).await;
     let site = Site { cluster, directory: TempDir::new().unwrap() };
     site.done("relationship touch document:1#viewer@user:tom").await;
@@ -158,7 +158,7 @@ async fn an_undo_without_traces_warns() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_suspension_reaches_its_subject_and_only_who_may_resume_shortens_it() {
+async fn a_suspension_covers_escaped_ids_and_only_a_key_that_may_resume_shortens_it() {
     let (site, keys) = Site::start(&["alarm --scope suspend --only-call suspend=Suspend"]).await;
     site.done("relationship touch payment:5#approver@user:bea=40example=2Ecom").await;
     site.done("subject suspend user:bea@example.com --all-stores --reason stolen").await;
@@ -283,7 +283,7 @@ async fn an_export_warns_of_the_restrictions_that_it_leaves_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_takes_suspensions_and_floors_along() {
+async fn a_migration_copies_suspensions_and_floors() {
     let (source, keys) = Site::start(&["reader --scope read"]).await;
     let target = source.beside().await;
     source.done("store create acme").await;
@@ -354,7 +354,7 @@ async fn a_move_takes_suspensions_and_floors_along() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_that_follows_has_each_suspension_before_later_grants_and_when_it_stops() {
+async fn a_following_migration_copies_suspensions_before_later_grants_and_at_its_stop() {
     let (source, _) = Site::start(&[]).await;
     let target = source.beside().await;
     let mut command = tokio::process::Command::from(binary());
@@ -413,7 +413,7 @@ async fn a_store_of_openfga_moves_with_its_suspensions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_and_its_verification_fail_during_a_rollout() {
+async fn a_migration_and_its_verification_fail_during_a_rollout() {
     let (source, _) = Site::start(&[]).await;
     let target = source.beside().await;
     for (name, rule) in [("now.zed", "viewer"), ("next.zed", "viewer - banned")] {
@@ -464,7 +464,7 @@ async fn a_move_and_its_verification_fail_during_a_rollout() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_follows_new_models_and_names_the_copy_of_a_deleted_store() {
+async fn a_migration_follows_new_models_and_names_the_copy_of_a_deleted_store() {
     let (source, _) = Site::start(&[]).await;
     let target = source.beside().await;
     for (name, rule) in [("now.fga", "viewer"), ("next.fga", "viewer but not banned")] {
@@ -517,7 +517,7 @@ async fn a_move_follows_new_models_and_names_the_copy_of_a_deleted_store() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_stops_at_an_attribute_with_two_values_until_it_is_mended() {
+async fn a_migration_stops_at_an_attribute_with_two_values_until_it_is_fixed() {
     let (source, _) = Site::start(&[]).await;
     let target = source.beside().await;
     std::fs::write(source.path("hr.toml"), "source = \"hr\"\nrelations = [\"user#clearance\"]").unwrap();
@@ -558,7 +558,7 @@ async fn moment() -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restored_cluster_says_which_time_it_does_not_know() {
+async fn a_restored_cluster_refuses_queries_about_the_lost_period() {
     let (mut site, _) = Site::start(&[]).await;
     let backups = site.path("backups");
     site.done("relationship touch payment:5#approver@user:ann").await;
@@ -589,7 +589,7 @@ async fn a_restored_cluster_says_which_time_it_does_not_know() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_review_is_of_one_state_or_says_that_it_is_not() {
+async fn a_review_reads_one_snapshot_or_warns_that_it_spans_several() {
     let (site, keys) = Site::start(&["reader --scope read"]).await;
     std::fs::write(
         site.path("roles.zed"),

@@ -1,4 +1,5 @@
-//! What users store cannot control the terminal of whoever investigates it, and is still exported as it is.
+//! Tests that control characters in stored data never reach the terminal of an operator who runs a command, and that
+//! exports still keep them.
 
 use crate::harness::{Cluster, Ran, SETTLE_LIMIT, Settings, run, run_at};
 

@@ -1,5 +1,5 @@
-//! Input that cannot be used, or is written another way, is obeyed or refused, and never lifts a restriction: rows of
-//! connectors, imports, filters and metadata.
+//! Tests that invalid or unusually written input is either honoured or refused, and never lifts a restriction such as a
+//! ban. The inputs are rows of connectors, imports, filters and request metadata.
 
 use std::fs;
 use std::path::Path;
@@ -202,7 +202,7 @@ async fn columns_of_postgres_keep_their_restrictions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn imports_and_dry_runs_say_what_counts() {
+async fn imports_and_dry_runs_report_ambiguous_ids_and_attribute_conflicts() {
     let cluster = cluster_at(None).await;
     let home = tempfile::tempdir().expect("a directory");
     let history = ["1", "5", "1"].map(|level| format!("user:ann#clearance@int:{level}\n")).concat();

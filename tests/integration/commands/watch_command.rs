@@ -1,4 +1,4 @@
-//! `quorate watch`: no change is missed or repeated, even if the reporting node dies, or the command ends.
+//! Tests `quorate watch`: no change is missed or repeated, even if the serving node dies or the command is restarted.
 
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;

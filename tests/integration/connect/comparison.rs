@@ -1,5 +1,6 @@
-//! A connector compares all rows with the cluster while it follows a database: whatever the stream did not bring is right
-//! after one pass, and nobody who was just shut out gets in again.
+//! Tests the connector's comparison of all database rows with the cluster, which runs while the connector follows the
+//! replication stream. One pass repairs every change that the stream missed, and never restores access that was just
+//! revoked.
 
 use std::io::Write as _;
 use std::process::{Child, Stdio};
@@ -70,7 +71,7 @@ fn end(mut session: Child) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_the_stream_did_not_bring_is_right_after_one_pass() {
+async fn one_comparison_pass_repairs_changes_that_the_stream_missed() {
     let Some(mut bench) = Bench::new(1).await else { return };
     bench.postgres.sql(
         "SELECT pg_replication_origin_create('quorate'); \
@@ -160,7 +161,7 @@ async fn a_wait_ends_only_when_every_revocation_has_an_effect() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_database_says_how_far_a_source_is_behind_and_what_it_waits_for() {
+async fn sources_list_shows_the_lag_and_the_transaction_that_blocks_a_source() {
     let Some(bench) = Bench::new(1).await else { return };
     let open = bench.session("BEGIN; INSERT INTO folders VALUES (400, 1);\n");
     let mut connector = bench.connector();

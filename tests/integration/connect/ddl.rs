@@ -1,6 +1,6 @@
-//! Tables that change beside their rows: names and schemas for a moment, partitions that come and go, types, columns,
-//! publications and replica identities, while rows are deleted. Two connectors with different mappings follow the same
-//! tables. What they bring is always what a plain SQL query says.
+//! Tests the PostgreSQL connector under DDL while rows are deleted: tables that briefly change name or schema, added
+//! and dropped partitions, and changes of types, columns, publications and replica identities. Two connectors with
+//! different mappings follow the same tables. Their relationships must always equal the result of a plain SQL query.
 
 use std::fmt::Write as _;
 use std::process::Stdio;
@@ -104,6 +104,7 @@ const CHANGES: [&str; 19] = [
      DROP TABLE staff; ALTER TABLE copy RENAME TO staff; ALTER INDEX copy_id_who_idx RENAME TO staff_who",
 ];
 
+/// The test fixture: a cluster, a PostgreSQL server, and a directory with the connectors' mappings.
 struct Office {
     cluster: Cluster,
     postgres: Postgres,
@@ -316,7 +317,7 @@ impl Office {
 
 /// Prisma 6 puts a primary key in the place of the unique index that its join tables had.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_that_a_migration_replaces_is_told_or_harmless() {
+async fn replacing_a_unique_index_by_a_primary_key_is_reported_or_harmless() {
     const MIGRATION: &str =
         "ALTER TABLE \"_Team\" ADD CONSTRAINT \"_Team_pkey\" PRIMARY KEY (\"A\", \"B\"); DROP INDEX \"_Team_AB\"";
     let Some(office) = Office::new().await else { return };
@@ -357,7 +358,7 @@ async fn a_key_that_a_migration_replaces_is_told_or_harmless() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_row_that_went_with_a_lost_slot_gives_nothing() {
+async fn a_row_deleted_while_the_slot_was_lost_loses_its_relationship() {
     let Some(office) = Office::new().await else { return };
     office.postgres.sql("CREATE TABLE few (id int PRIMARY KEY); INSERT INTO few SELECT generate_series(1, 10)");
     let mapping = "[tables.few]\nrelationships = [\"team:t#member@user:{id}\"]";

@@ -1,6 +1,6 @@
-//! Databases behind a real Debezium and Kafka, with everything on the way killed now and then. Only where `QUORATE_DEBEZIUM`
-//! names the programs; `tests/third-party/run PATH-TO-QUORATE debezium` does. Lasts for `QUORATE_DEBEZIUM_SECONDS`, two minutes
-//! without it.
+//! Tests connectors for databases behind a real Debezium and Kafka, while each process is killed now and then. Runs
+//! only if `QUORATE_DEBEZIUM` names the programs; `tests/third-party/run PATH-TO-QUORATE debezium` sets it. Lasts for
+//! `QUORATE_DEBEZIUM_SECONDS`, by default two minutes.
 //!
 //! With `QUORATE_RECORD=FILE`, the events that other tests replay are written there.
 
@@ -111,6 +111,7 @@ fn statement(random: &mut StdRng) -> String {
     }
 }
 
+/// The test fixture: a cluster, both databases, and Debezium with its Kafka.
 struct Bench {
     cluster: Cluster,
     postgres: Postgres,

@@ -1,4 +1,5 @@
-//! Reports of what keeps a connector from its database, and changes that the database does not report.
+//! Tests that a PostgreSQL connector explains why it cannot use its database, and that changes which the database does
+//! not replicate are still found.
 
 use std::path::Path;
 
@@ -33,7 +34,7 @@ impl Bench {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_keeps_a_connector_from_its_database_is_told() {
+async fn a_connector_explains_why_it_cannot_use_its_database() {
     let Some(mut bench) = Bench::new(1).await else { return };
     // Someone whose password was set long ago.
     bench.postgres.sql("SET password_encryption = 'md5'; CREATE ROLE old LOGIN PASSWORD 'p'");
@@ -84,7 +85,7 @@ async fn what_keeps_a_connector_from_its_database_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_the_database_does_not_tell_is_found() {
+async fn changes_that_the_database_does_not_replicate_are_found() {
     let Some(bench) = Bench::new(1).await else { return };
     let mut connector = bench.connector_with(&["--no-comparison"]);
     bench.compare("at first").await;

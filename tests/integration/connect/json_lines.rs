@@ -1,4 +1,4 @@
-//! Two connectors for one file of lines.
+//! Tests that a second connector takes over a JSON Lines file from the first, and continues reading it.
 
 use std::io::Write as _;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Topics of Kafka. A broker in this process has what a real Debezium sent, or rows that change while their connector is
-//! killed.
+//! Tests the Kafka connector against a fake broker in this process. The topics hold events recorded from a real
+//! Debezium, or rows that change while the connector is killed.
 
 mod recovery;
 mod verify;
@@ -35,6 +35,7 @@ relationships = ["team:{team}#member@user:{person}"]
 relationships = ["pass:{id}#holder@user:{person}"]
 "#;
 
+/// The test fixture: a cluster, a fake broker, and a directory with the connector's mapping.
 struct Bench {
     cluster: Cluster,
     broker: FakeBroker,

@@ -1,5 +1,6 @@
-//! `quorate connect out`: a webhook that fails, is slow and goes away, a file, and a real PostgreSQL, while whoever writes
-//! there is killed. At the end, and now and then between, each has what the cluster says.
+//! Tests outputs (`quorate connect out`), which copy relationships or permissions to a webhook, a file or a real
+//! PostgreSQL. The webhook fails, is slow and goes away, and the output process is killed. At intervals and at the end,
+//! each destination must match the cluster.
 
 mod closed_tables;
 
@@ -64,6 +65,7 @@ fn updates(random: &mut StdRng) -> Vec<RelationshipUpdate> {
     changes.into_iter().map(|(text, is_there)| if is_there { touch(&text) } else { delete(&text) }).collect()
 }
 
+/// The test fixture: a cluster of one node, and a directory for the outputs' files.
 struct Bench {
     cluster: Cluster,
     home: TempDir,
@@ -240,7 +242,7 @@ async fn answer(stream: &mut BufReader<TcpStream>, hook: &Mutex<Hook>, mood: &Mo
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn webhooks_and_files_are_told_once_whoever_is_killed() {
+async fn webhooks_and_files_get_each_change_once_despite_kills() {
     let mut bench = Bench::new().await;
     let seed = seed("outputs");
     let mut random = StdRng::seed_from_u64(seed);
@@ -498,7 +500,7 @@ clear = "DELETE FROM shares"
 "#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tables_say_who_may_do_what_through_crashes() {
+async fn permission_tables_match_the_cluster_through_crashes() {
     let mut bench = Bench::new().await;
     let (address, _) = bench.cluster.spare_addresses();
     let Some(postgres) = Postgres::start(address).await else { return };
@@ -546,7 +548,7 @@ async fn tables_say_who_may_do_what_through_crashes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rows_follow_by_statements_and_not_what_a_source_wrote() {
+async fn outputs_run_sql_statements_and_can_omit_the_relationships_of_a_source() {
     let mut bench = Bench::new().await;
     let (address, _) = bench.cluster.spare_addresses();
     let Some(postgres) = Postgres::start(address).await else { return };

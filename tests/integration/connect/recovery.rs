@@ -1,6 +1,7 @@
-//! The states in which a PostgreSQL source makes no progress. Each test gets into some of them, does what `sources list` says,
-//! and sees a revocation arrive that was committed meanwhile. `errors.rs` and `ddl.rs` have the other states: a database or a
-//! connector that is down, a lost slot, a lost replica identity, and rows that wait for a confirmation.
+//! Tests the recovery of a PostgreSQL source (a database that a connector reads) that makes no progress. Each test
+//! causes such states, follows the advice of `sources list`, and sees a revocation arrive that was committed meanwhile.
+//! `errors.rs` and `ddl.rs` test the other states: a database or a connector that is down, a lost slot, a lost replica
+//! identity, and rows that wait for a confirmation.
 
 use std::process::Stdio;
 

@@ -1,5 +1,5 @@
-//! Passes are given once and revoked once. So whoever watches them sees it when something comes back that was revoked, if
-//! only for a moment.
+//! A watcher for the connector tests that detects a revoked relationship coming back, even for a moment. It watches
+//! passes: relationships on the object type `pass`, each of which the tests grant once and revoke once.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! An identity provider and its connectors: leavers are shut out when the request is answered, no request fails while one
-//! connector takes over from another, and a restored cluster says that it is incomplete until it is not.
+//! Tests the SCIM connector with a simulated identity provider. A leaver (a deactivated or deleted user) is denied by
+//! the time the provider's request is answered. No request fails while one connector takes over from another. A
+//! restored cluster reports the provider's data as incomplete until an operator confirms that it was sent again.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -204,7 +205,7 @@ async fn no_request_fails_while_one_connector_takes_over_from_another() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_a_restore_what_the_provider_does_not_send_again_goes_with_the_confirmation() {
+async fn after_a_restore_a_confirmation_removes_rows_that_the_provider_did_not_resend() {
     let mut cluster = Cluster::form(1).await;
     let provider = Provider::new();
     let is_incomplete = async |cluster: &Cluster| {

@@ -1,4 +1,6 @@
-//! The maximum silence of a source: which failures count as silence, and which queries then fail, on nodes and edges.
+//! Tests the maximum silence of a source: how long a connector's database may go without being known to be current,
+//! before queries that depend on it fail. Covers which failures count as silence, and which queries fail, on nodes and
+//! on edges (sidecars).
 
 use serde_json::{Value, json};
 use tonic::{Code, Request};
@@ -200,7 +202,7 @@ fn queries(store: &str, permission: &str) -> Vec<(String, Value)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_protocol_refuses_what_depends_on_a_silent_source_and_nothing_else() {
+async fn every_protocol_refuses_only_the_queries_that_depend_on_a_silent_source() {
     let cluster = Cluster::form_with(1, Settings { gateway: true, ..Settings::default() }).await;
     let (client, node) = (cluster.client(0), cluster.nodes[0].gateway_address());
     let created = run_at(&cluster, 0, &["store", "create", "wiki", "--language", "openfga", "--json"]).await.json();

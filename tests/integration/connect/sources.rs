@@ -1,4 +1,5 @@
-//! Sources: rows that a connector sends through whichever node it reaches, while the leader is killed; and the key that it has.
+//! Tests the connector API for a source (a system whose rows become relationships). Rows sent through any node take
+//! effect once while the leader is killed, and a connector's API key permits nothing else.
 
 use std::fs;
 use std::time::Duration;
@@ -55,7 +56,7 @@ async fn ingest(client: &Client, request: IngestRequest) -> Result<IngestStored,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rows_take_effect_once_whoever_leads_and_a_connectors_key_does_nothing_else() {
+async fn rows_take_effect_once_across_leaders_and_a_connector_key_does_nothing_else() {
     let home = TempDir::new().unwrap();
     let file = home.path().join("keys.toml").display().to_string();
     let create = ["key", "create", "crm", "--scope", "connect", "--source", "crm", "--append-to", &file];

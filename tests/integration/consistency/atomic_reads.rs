@@ -1,5 +1,5 @@
-//! One index per answer: while pairs of relationships change places, each pair in one transaction, no answer of any kind shows
-//! both of a pair or none: on the leader, on a follower and on a learner, over all the pages of a list.
+//! Tests that each answer is read at one index. Transactions keep swapping one relationship of a pair for the other,
+//! and no answer may show both or neither: on the leader, on a follower and on a learner, over all pages of a list.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

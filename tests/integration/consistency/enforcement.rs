@@ -1,5 +1,6 @@
-//! Enforcement points: a write is answered when they decide by it. A point that is silent is fenced, and the death of a
-//! leader does not change that.
+//! Tests awaited writes against fake enforcement points ("points": processes that answer checks next to an
+//! application). The write is acknowledged once the points have it. An unresponsive point is fenced (its lease expires,
+//! so it allows nothing), and this holds even if the leader dies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -167,7 +168,7 @@ fn said<'a, T>(response: &'a Response<T>, name: &str) -> Option<&'a str> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_waits_for_points_that_live_and_gives_up_those_that_do_not() {
+async fn an_awaited_write_waits_for_live_enforcement_points_and_fences_silent_ones() {
     let mut cluster = Cluster::form(3).await;
     let leader = cluster.leader().await;
     let others = cluster.others(&[leader]);
@@ -214,7 +215,7 @@ async fn a_write_waits_for_points_that_live_and_gives_up_those_that_do_not() {
 
 /// A point that still uses an old state, while it renews its lease, delays only changes to what it holds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_waits_only_for_points_that_it_concerns() {
+async fn an_awaited_write_waits_only_for_the_enforcement_points_that_it_affects() {
     const MEMBER: &str = "group:eng#member@user:ada";
     let flags = ["--metrics-listen", "127.0.0.1:0"].map(str::to_owned).to_vec();
     let cluster = Cluster::form_with(3, Settings { flags, ..Settings::default() }).await;

@@ -1,5 +1,5 @@
-//! Floors: set through one node, they hold on leader, follower and learner, for every read, over restarts and in snapshots;
-//! and a node that cannot reach the others keeps them too.
+//! Tests floors (the minimum consistency level of an object type). A floor set through one node applies to every read
+//! on leader, follower and learner, survives restarts and snapshots, and holds on a node that is cut off.
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,6 @@
-//! Every read, with every way to ask for freshness, at a node and at its edge. No part of a request may be dropped: not in a
-//! restored cluster that has lost a revocation, not in a cluster that refuses zookies of others, and not on a node that is cut
-//! off from the quorum.
+//! Tests every read call with every way to request freshness, at a node and at its edge (a sidecar with a partial
+//! replica). No part of the requirement may be ignored: not in a restored cluster that has lost a revocation, not in a
+//! cluster that refuses zookies of other clusters, and not on a node that is cut off from the quorum.
 
 use std::fs;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Writes under a key take effect once: whichever node they are repeated at, whoever leads, after restarts and snapshots.
+//! Tests that a write with an idempotency key takes effect once: when retried at any node, after a change of leader,
+//! and after restarts and snapshots.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -209,7 +210,7 @@ async fn a_late_retry_of_a_call_whose_key_is_not_remembered_brings_no_access_bac
 
 /// The first attempt has the worst outcome: the node itself does not know whether it took effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_timed_out_and_took_effect_after_all_does_so_once() {
+async fn a_write_that_timed_out_but_committed_is_not_applied_again_by_a_retry() {
     let settings = Settings { request_timeout_ms: Some(1_000), ..Settings::default() };
     let cluster = Cluster::form_with(3, settings).await;
     let leader = cluster.leader().await;

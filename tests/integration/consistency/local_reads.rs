@@ -1,7 +1,8 @@
-//! Local reads: holders of read leases answer fully consistent reads by themselves, and writes wait for them.
+//! Tests local reads: a holder (a node with a read lease) answers fully consistent reads without asking the leader, and
+//! writes wait for the holders.
 //!
-//! On loopback a holder is hardly ever behind, so the tests pause it: whatever is answered before its lease has ended could be
-//! contradicted by it.
+//! On loopback a holder hardly ever lags, so the tests pause it. Until its lease has ended, the paused holder could
+//! contradict any answer that reveals a newer write.
 
 mod zookies;
 
@@ -259,7 +260,7 @@ async fn answered_too_early(cluster: &Cluster) -> Vec<&'static str> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_paused_holder_delays_once_whatever_reveals_a_write() {
+async fn a_paused_lease_holder_delays_once_every_answer_that_reveals_a_write() {
     let cluster = form(&["north"], &["south", "south"], |_, _| {}).await;
     switch_on(&cluster, &[1, 2]).await;
     let hasty = async {
@@ -332,7 +333,7 @@ async fn a_holder_that_leads_drops_its_lease_and_is_not_waited_for_when_it_dies(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_change_leaves_a_lease_that_nobody_waits_for() {
+async fn writes_wait_for_every_lease_across_changes_of_members_and_regions() {
     let mut cluster = form(&["north"], &["south", "south", "south"], |_, _| {}).await;
     let (stays, moves, leaves) = (1, 2, 3);
     switch_on(&cluster, &[stays, moves, leaves]).await;
@@ -378,7 +379,7 @@ async fn no_change_leaves_a_lease_that_nobody_waits_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn local_reads_need_the_level_that_brought_them() {
+async fn local_reads_need_their_feature_level() {
     let cluster = form(&["south"], &[], |_, node| node.max_level = Some(10)).await;
     let ran = local_reads(&cluster, 0, &["south"]).await;
     assert!(ran.code == Some(1) && ran.err.contains("feature level 11"), "{ran:?}");

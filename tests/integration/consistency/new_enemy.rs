@@ -1,4 +1,5 @@
-//! `quorate bench --workload new-enemy` under faults: it catches bugs that chaos catches, and raises no false alarm.
+//! Tests `quorate bench --workload new-enemy`, which looks for checks that ignore a revocation (Zanzibar's "new enemy"
+//! problem). Under faults, it must catch deliberate bugs that the chaos tests catch, and raise no false alarm.
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Bounds on the age of an answer, by the node's own clock: kept by healthy nodes without asking anyone, and never broken by
-//! a node that is cut off or was paused.
+//! Tests bounded staleness: a limit on the age of an answer's data, measured by the node's own clock. Healthy nodes
+//! meet the bound without asking another node, and a node that is cut off or was paused never exceeds it.
 
 use std::time::{Duration, Instant};
 
@@ -40,7 +40,7 @@ fn short() -> Settings {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_node_answers_within_a_bound_and_says_what_it_does_not_understand() {
+async fn every_node_honours_staleness_bounds_and_refuses_malformed_ones() {
     let mut cluster = Cluster::form(3).await;
     cluster.add_learner().await;
     cluster.client(0).write([touch(TUPLE)]).await.unwrap();

@@ -1,4 +1,5 @@
-//! Watch: every node tells every change once, whole and in the order of the log, and another node goes on where one stopped.
+//! Tests the Watch API: every node streams every change once, in whole transactions and in log order, and a watch can
+//! resume at another node.
 
 use std::time::Duration;
 
@@ -94,7 +95,7 @@ async fn a_watch_goes_on_at_another_node_without_a_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_tells_what_was_asked_for() {
+async fn a_watch_streams_only_the_requested_kinds_types_and_filters() {
     let cluster = Cluster::form(1).await;
     let client = cluster.client(0);
     let start = client.write([touch("document:a#viewer@user:tom")]).await.unwrap();
@@ -144,7 +145,7 @@ async fn a_watch_tells_what_was_asked_for() {
 
 /// `zed relationship watch` asks for checkpoints, and nothing else.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn relationships_are_told_whatever_is_asked_for_besides_and_as_touched_or_deleted() {
+async fn a_watch_always_streams_relationship_updates_as_touch_or_delete() {
     let cluster = Cluster::form(1).await;
     let client = cluster.client(0);
     let start = client.write([touch("document:start#viewer@user:tom")]).await.unwrap();
@@ -204,7 +205,7 @@ async fn assert_snapshot_then_tail(cluster: &Cluster, node: usize, names: &[Stri
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_that_cannot_be_says_why() {
+async fn an_invalid_watch_request_is_refused_with_its_reason() {
     let ours = Cluster::form(1).await;
     let theirs = Cluster::form_beside(&ours, 1).await;
     let foreign = theirs.client(0).write([touch("document:plan#viewer@user:ann")]).await.unwrap();
@@ -225,7 +226,7 @@ async fn a_watch_that_cannot_be_says_why() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_stops_says_so_to_its_watchers() {
+async fn a_stopping_node_ends_its_watches_with_unavailable() {
     let mut cluster = Cluster::form(1).await;
     let mut stream = watch(&cluster, 0, WatchRequest::default()).await.unwrap();
     let client = cluster.client(0);

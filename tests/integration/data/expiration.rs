@@ -1,4 +1,5 @@
-//! Access that expires: expired relationships do not count, and are removed once, by no single clock, under any leader.
+//! Tests expiring relationships: they grant nothing once expired, and are removed exactly once, under any leader. One
+//! node's wrong clock cannot cause a removal.
 
 use std::collections::BTreeMap;
 
@@ -70,7 +71,7 @@ async fn caught_up(cluster: &Cluster, index: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_had_expired_before_an_upgrade_is_removed_after_it_and_told_once() {
+async fn relationships_that_expired_before_an_upgrade_are_removed_and_streamed_once() {
     let mut cluster = Cluster::form_each(3, settings(), |_, node| node.max_level = Some(2)).await;
     let client = cluster.client(0);
     let start = client.write_schema(SCHEMA).await.unwrap();

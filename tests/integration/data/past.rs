@@ -1,4 +1,5 @@
-//! The past, as an auditor asks for it: by time, under a floor, from a backup; and taking writes back.
+//! Tests an auditor's queries about past states (by time, from a backup, and under a floor, the minimum consistency
+//! level of a type), access reviews, and undoing writes.
 
 use std::path::Path;
 use std::time::Duration;
@@ -60,7 +61,7 @@ async fn write_schema(cluster: &Cluster, directory: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_auditor_learns_who_could_approve_and_who_let_them() {
+async fn an_auditor_can_query_past_access_and_the_writes_that_granted_it() {
     let directory = tempfile::tempdir().unwrap();
     let keys = directory.path().join("keys.toml");
     let backups = directory.path().join("backups").display().to_string();
@@ -188,7 +189,7 @@ definition payment {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_review_names_whoever_lifted_a_flag_or_weakened_a_ban() {
+async fn a_review_names_the_writes_that_lifted_a_flag_or_weakened_a_ban() {
     const SCHEMA: &str = r#"use attributes
 use expiration
 caveat never(is_so bool) { is_so }
@@ -255,7 +256,7 @@ definition payment {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_review_names_whoever_lifted_or_shortened_a_suspension() {
+async fn a_review_names_the_writes_that_lifted_or_shortened_a_suspension() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("keys.toml");
     let (desk, reader) = (create_key(&file, "desk", "suspend").await, create_key(&file, "reader", "read").await);

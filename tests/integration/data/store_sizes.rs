@@ -1,4 +1,5 @@
-//! The size of a store, also of one from before sizes were counted; and its limit.
+//! Tests the count of a store's relationships, also for a store created before the feature level that counts them, and
+//! the limit on that count.
 
 use tonic_types::StatusExt as _;
 
@@ -15,7 +16,7 @@ fn viewer(user: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_older_store_is_counted_and_past_its_limit_takes_only_what_takes_access_away() {
+async fn an_older_store_is_counted_and_over_its_limit_accepts_only_revoking_writes() {
     let settings = Settings { flags: vec!["--metrics-listen=127.0.0.1:0".into()], ..Settings::default() };
     let mut cluster = Cluster::form_each(1, settings, |_, node| node.max_level = Some(11)).await;
     cluster.client(0).write(["ann", "bob", "eve"].map(|user| touch(&viewer(user)))).await.unwrap();

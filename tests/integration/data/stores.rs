@@ -1,4 +1,5 @@
-//! Stores: created, used and deleted over the command line, on any node at once; and a key that reaches one only.
+//! Tests stores (one tenant's schema and relationships): creating, using and deleting them with the command line on any
+//! node, and an API key that is limited to one store.
 
 use std::fs;
 use std::io::Write as _;

@@ -1,4 +1,5 @@
-//! Suspensions on real nodes: `quorate subject`, every protocol, silent nodes, restarts, keys, and the feature level.
+//! Tests suspensions (blocks that deny one subject everything) on real nodes: `quorate subject`, every protocol,
+//! unresponsive nodes, restarts, API keys, and the feature level.
 
 use serde_json::{Value, json};
 use tonic::Code;
@@ -66,7 +67,7 @@ async fn no_node_lets_in_a_subject_after_its_suspension_was_awaited() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn commands_show_who_is_suspended_and_since_when() {
+async fn commands_show_suspended_subjects_and_since_when() {
     let cluster = Cluster::form(1).await;
     cluster.client(0).write([touch(TUPLE), touch("document:open#viewer@user:*")]).await.expect("valid");
     assert_eq!(done(&cluster, "subject list").await, "nobody is suspended\n");
@@ -191,7 +192,7 @@ async fn a_directory_ends_its_own_suspensions_and_never_those_of_an_incident() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn data_of_the_level_before_opens_and_nobody_is_suspended_until_it_is_raised() {
+async fn older_data_opens_and_suspensions_need_the_raised_feature_level() {
     let mut cluster = Cluster::form_each(1, Settings::default(), |_, node| node.max_level = Some(8)).await;
     cluster.client(0).write([touch(TUPLE)]).await.expect("valid");
     assert!(cluster.nodes[0].stop().await.success());
@@ -207,7 +208,7 @@ async fn data_of_the_level_before_opens_and_nobody_is_suspended_until_it_is_rais
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deletion_can_leave_what_a_source_owns_and_names_it() {
+async fn a_deletion_can_skip_and_list_the_relationships_that_a_source_owns() {
     let cluster = Cluster::form(1).await;
     let others = ["document:plan#owner@user:tom", "group:eng#member@user:tom", "group:eng#member@user:ada"];
     cluster.client(0).write(others.map(touch)).await.expect("valid");

@@ -1,5 +1,5 @@
-//! The two rules of undo, as users of the command line meet them. `src/service/history/tests/rules.rs` has many more orders of
-//! events, and `tests/model` random ones.
+//! Tests `quorate relationship undo` against the two rules in `docs/operate/undo.md`, such as that an undo grants no
+//! new access. `src/service/history/tests/rules.rs` has many more orders of events, and `tests/model` random ones.
 
 use std::time::Duration;
 
@@ -94,7 +94,7 @@ impl Store {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_writes_are_taken_back_in_turn_and_what_remains_is_named() {
+async fn two_writes_are_undone_in_turn_and_an_incomplete_undo_is_reported() {
     let store = Store::with(Cluster::form(1).await).await;
     store.write("touch account:1#level@int:3 user:tom#clearance@int:1").await;
     let first = store.write("touch user:tom#clearance@int:3 account:1#signer@user:tom").await;
@@ -232,7 +232,7 @@ async fn a_revocation_that_openfga_refuses_speaks_against_an_undo() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_undo_of_a_write_that_a_move_has_copied_warns() {
+async fn the_undo_of_a_write_that_a_migration_copied_warns() {
     let mut source = Store::with(Cluster::form(1).await).await;
     let mut target = Store::with(Cluster::form_beside(&source.cluster, 1).await).await;
     for command in ["from-spicedb", "from-openfga"] {

@@ -1,4 +1,5 @@
-//! An edge decides by attributes as a node does, and by a replaced value as soon as its write is enforced.
+//! Tests attributes (stored values of objects) at an edge (a sidecar with a partial replica). The edge decides as a
+//! node does, and uses a new value as soon as its write is reported as enforced.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +41,7 @@ async fn an_edge_follows_the_values_of_subjects_and_objects() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sets_lead_lists_and_a_list_that_nothing_leads_says_so() {
+async fn lookups_use_set_attributes_and_warn_when_they_cover_only_known_objects() {
     let cluster = Cluster::form(1).await;
     let node = cluster.client(0);
     let schema = r#"use attributes

@@ -1,4 +1,5 @@
-//! One log of decisions: a node, an edge and a gateway write the same lines, and `quorate audit search` finds them.
+//! Tests the audit log of decisions: a node, an edge (a sidecar) and a gateway's requests to the edge produce lines of
+//! the same format, and `quorate audit search` finds them.
 
 use std::fs;
 use std::path::Path;

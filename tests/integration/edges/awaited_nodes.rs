@@ -1,4 +1,5 @@
-//! An awaited write waits for the nodes, too: for members that answer, for silent ones, and for removed ones.
+//! Tests that an awaited write (one that is acknowledged only once it is enforced everywhere) waits for nodes as well
+//! as edges: for members that answer, for unresponsive ones, and for removed ones.
 
 use std::time::{Duration, Instant};
 

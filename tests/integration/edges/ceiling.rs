@@ -1,4 +1,5 @@
-//! A deaf node: its peer port is closed, but its own connections work. It gets no log, and can still pass on leases.
+//! Tests that an edge (a sidecar) respects the ceiling (the maximum staleness) behind a deaf node. A deaf node's peer
+//! port is closed, but its outgoing connections work: it receives no log, yet can still pass leases on to edges.
 
 use tokio::net::TcpListener;
 

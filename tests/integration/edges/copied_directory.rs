@@ -1,4 +1,5 @@
-//! An edge that starts in a copy of the directory of a running one.
+//! Tests that awaited writes keep waiting for a running edge (a sidecar) after a second edge starts in a copy of its
+//! directory.
 
 use super::process::Edge;
 use super::{QUERY, TUPLE, enforce};

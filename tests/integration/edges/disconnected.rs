@@ -1,5 +1,6 @@
-//! An edge that continues without the cluster, one that demands more of itself than it can give, and one for which the
-//! schema has no answer.
+//! Tests an edge (a sidecar with a partial replica) in three difficult cases: it continues without the cluster, it must
+//! meet a consistency that its replica cannot give, or the schema lacks a permission that the edge is configured to
+//! answer.
 
 use tonic::Code;
 
@@ -8,7 +9,7 @@ use super::{QUERY, TUPLE, enforce};
 use crate::harness::{Cluster, KEY, SCHEMA, SETTLE_LIMIT, eventually, run_at, touch};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_edge_goes_on_by_a_young_state_where_that_was_agreed() {
+async fn an_edge_with_max_staleness_keeps_answering_while_disconnected() {
     let mut cluster = Cluster::form(1).await;
     let node = cluster.client(0);
     let address = cluster.nodes[0].client_address.clone();
@@ -63,7 +64,7 @@ async fn an_edge_goes_on_by_a_young_state_where_that_was_agreed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_edge_says_what_the_schema_lacks_and_answers_everything_else() {
+async fn an_edge_reports_a_permission_that_the_schema_lacks_and_answers_the_others() {
     let cluster = Cluster::form(1).await;
     let node = cluster.client(0);
     node.write_schema("definition user {}").await.expect("valid");

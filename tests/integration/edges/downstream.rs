@@ -1,4 +1,5 @@
-//! Edges behind an edge: one stream of the cluster serves them all, and an awaited revocation holds at each.
+//! Tests edges (sidecars) that replicate from another edge: one stream from the cluster serves them all, and an awaited
+//! revocation holds at each.
 
 use std::fs;
 
@@ -9,7 +10,7 @@ use super::{QUERY, TUPLE, enforce};
 use crate::harness::{Cluster, Fault, KEY, SETTLE_LIMIT, delete, eventually, fully, run, touch, within};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_awaited_revocation_holds_behind_an_edge_whatever_becomes_of_either() {
+async fn an_awaited_revocation_holds_at_a_downstream_edge_when_either_edge_fails() {
     let cluster = Cluster::form(3).await;
     let node = cluster.client(0);
     let address = cluster.nodes[0].client_address.clone();

@@ -1,4 +1,5 @@
-//! Lists in pages and checks in batches under floors, at a node and at an edge.
+//! Tests paginated lists and batched checks under floors (the minimum consistency level of an object type), at a node
+//! and at an edge (a sidecar).
 
 use serde_json::{Value, json};
 use ureq::Agent;

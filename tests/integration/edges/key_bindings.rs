@@ -1,5 +1,5 @@
-//! Keys that are bound to types and calls, at an edge: it answers from memory or asks a node with its own key, so nobody else
-//! would hold a client to its binding.
+//! Tests that an edge (a sidecar) enforces the limits of API keys that are bound to object types and calls. The edge
+//! answers from memory, or asks a node with its own key, so no node can enforce the client's limits.
 
 use tonic::Code;
 

@@ -1,4 +1,5 @@
-//! The volumes of all nodes go back to an earlier time, so the cluster uses indexes and terms a second time.
+//! Tests that an edge (a sidecar) does not resume from its replica after the volumes of all nodes were reset to an
+//! earlier time, which makes the cluster reuse indexes and terms.
 
 use super::process::Edge;
 use super::{QUERY, TUPLE, comes_to, enforce, key_file_for_followers};

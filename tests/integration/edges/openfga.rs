@@ -1,4 +1,4 @@
-//! Writes in OpenFGA's protocol that wait for edges.
+//! Tests writes in OpenFGA's protocol that wait until every edge (a sidecar that answers checks) enforces them.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Lists in pages, at an edge.
+//! Tests the pagination of lookups at an edge (a sidecar with a partial replica).
 
 use super::process::Edge;
 use crate::harness::wire::authzed::{Cursor, LookupResourcesRequest, LookupSubjectsRequest};

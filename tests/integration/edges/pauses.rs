@@ -1,4 +1,4 @@
-//! A node or an edge that stands still while the deadlines of its calls pass.
+//! Tests that connections stay open when a node or an edge (a sidecar) is paused while the deadlines of its calls pass.
 
 use std::time::Duration;
 

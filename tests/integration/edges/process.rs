@@ -1,4 +1,4 @@
-//! `quorate edge run`, as a process.
+//! A test helper that starts, queries and stops a process of `quorate edge run` (the sidecar that answers checks).
 
 use std::fs::{self, File};
 use std::process::{Child, Stdio};

@@ -1,4 +1,5 @@
-//! Edges that may go on without their cluster, and that it tells to stop.
+//! Tests that an edge (a sidecar) which may keep answering while disconnected still stops when the cluster rejects it:
+//! because its API key is invalid, or its store was deleted.
 
 use tempfile::TempDir;
 use tonic::Code;

@@ -1,4 +1,5 @@
-//! What an edge says about rules that work otherwise than their author thinks, and about gateways that leave something out.
+//! Tests an edge's diagnostics about its rules, which map a gateway's (a reverse proxy's) requests to checks: a rule
+//! with a permission that the schema lacks, and ambiguous headers from a gateway.
 
 use std::fs;
 
@@ -54,7 +55,7 @@ async fn a_permission_that_the_schema_lacks_is_named_with_its_line() {
 
 /// A client behind Caddy names an open path in the headers that nginx would set.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_an_origin_two_descriptions_of_a_request_are_none() {
+async fn without_the_origin_flag_conflicting_forwarding_headers_are_refused() {
     let cluster = Cluster::form(1).await;
     let home = tempfile::tempdir().expect("a directory");
     fs::write(home.path().join("rules.toml"), RULES).expect("writable");

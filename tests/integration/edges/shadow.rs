@@ -1,4 +1,5 @@
-//! An edge that is in shadow by itself, beside one that enforces the same type.
+//! Tests one edge (a sidecar) in shadow mode, where it only reports its decisions, beside another edge that enforces
+//! the same object type.
 
 use super::process::Edge;
 use super::{TUPLE, enforce};

@@ -1,5 +1,5 @@
-//! A node that is silent but not gone: its process is stopped by a signal, so its connections stay open and nothing is
-//! answered. Edges, and commands with several endpoints, continue at the others.
+//! Tests failover from a silent node: its process is stopped by a signal, so its connections stay open but nothing is
+//! answered. Edges (sidecars), and commands with several endpoints, continue at the other nodes.
 
 use std::time::{Duration, Instant};
 

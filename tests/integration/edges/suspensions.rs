@@ -1,4 +1,5 @@
-//! Suspensions at edges: an awaited one holds at each, behind another, at a gateway, and in a copy on disk.
+//! Tests suspensions (blocks that deny one subject everything) at edges (sidecars). An awaited suspension holds at each
+//! edge, at an edge behind another, and at a gateway. An edge's replica on disk keeps suspensions too.
 
 use tonic::Code;
 
@@ -65,7 +66,7 @@ async fn an_awaited_suspension_holds_at_every_edge_and_gateway() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_edge_that_answers_from_its_disk_knows_who_is_suspended() {
+async fn an_edge_that_restarts_from_its_disk_still_denies_suspended_subjects() {
     let mut cluster = Cluster::form(1).await;
     let address = cluster.nodes[0].client_address.clone();
     cluster.client(0).write([touch(TUPLE), touch("document:plan#viewer@user:ada")]).await.expect("valid");

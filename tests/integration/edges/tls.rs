@@ -1,5 +1,5 @@
-//! An edge that proves who it is, and lets in who does: Envoy's `ext_authz` and checks over TLS. Its certificate and its
-//! rules change while it runs.
+//! Tests mutual TLS at an edge (a sidecar), for Envoy's `ext_authz` and for checks. The edge's certificate and rules
+//! are replaced while it runs.
 
 use std::fs;
 use std::path::Path;
@@ -93,7 +93,7 @@ fn rule(path: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_gateway_that_shows_a_certificate_is_answered_and_what_changes_is_taken_over() {
+async fn an_edge_accepts_client_certificates_and_reloads_its_certificate_and_rules() {
     let cluster = Cluster::form(1).await;
     cluster.client(0).write([touch(TUPLE)]).await.expect("valid");
     let servers = Authority::new();

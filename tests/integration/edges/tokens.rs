@@ -1,5 +1,5 @@
-//! Tokens of an identity provider at an edge, whose keys it discovers: those of its own clients, and those of the users behind
-//! a gateway.
+//! Tests an identity provider's tokens at an edge (a sidecar), which discovers the provider's signing keys. The tokens
+//! are those of the edge's own clients, and those of the users behind a gateway.
 
 use std::fs;
 

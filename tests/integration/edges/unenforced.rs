@@ -1,4 +1,5 @@
-//! A revocation that has not arrived never looks like success: in any protocol, and when a command is repeated.
+//! Tests that an awaited revocation which some node or edge (a sidecar) does not enforce yet is never reported as a
+//! success: in any protocol, and when a command is repeated.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Certificates for tests.
+//! A certificate authority that issues TLS certificates for tests.
 
 use std::fs;
 use std::path::Path;

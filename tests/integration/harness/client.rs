@@ -1,4 +1,4 @@
-//! A client of one node, over the network, and the meaning of its errors.
+//! A gRPC client of one node, for tests, and helpers that classify its errors.
 
 use std::time::Duration;
 

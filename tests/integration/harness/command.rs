@@ -85,7 +85,7 @@ fn drain<R: Read + Send + 'static>(pipe: Option<R>) -> std::thread::JoinHandle<S
     })
 }
 
-/// A child that does not outlive the test.
+/// A child process that does not outlive the test.
 struct Ends(Child);
 
 impl Drop for Ends {

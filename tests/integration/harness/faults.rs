@@ -1,4 +1,4 @@
-//! Signals that a test sends to a process.
+//! Injects faults into a process with signals, for example to pause and resume it.
 
 use std::fs;
 use std::thread::sleep;

@@ -1,4 +1,5 @@
-//! Plain HTTP/1.1: requests to the gateway, what a well-behaved client would not send, and a node's metrics.
+//! A raw HTTP/1.1 client for tests. It sends requests to a node's gateway (its HTTP API), including malformed ones, and
+//! reads a node's metrics.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Messages from short texts: `document:1#viewer@group:eng#member`.
+//! Builds the API's protobuf messages from short texts, such as `document:1#viewer@group:eng#member`.
 
 use prost_types::value::Kind;
 use prost_types::{ListValue, Struct};

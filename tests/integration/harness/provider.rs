@@ -1,4 +1,5 @@
-//! The least of an OpenID provider: a description, public keys, and tokens that are signed by the newest one.
+//! A minimal OpenID provider for tests: it serves a discovery document and public keys, and signs tokens with its
+//! newest key.
 
 use std::path::Path;
 use std::sync::Arc;

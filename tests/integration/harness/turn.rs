@@ -1,5 +1,6 @@
-//! How many tests have node processes at a time. Most of a test is waiting, but elections have time limits: so a machine
-//! of two processors takes four single nodes, or two clusters, or one test about load or timing.
+//! Limits how many tests run node processes at once: each test first takes a turn (a share of a semaphore). Tests
+//! mostly wait, but elections have time limits, so a machine with two processors runs four single nodes, or two
+//! clusters, or one test about load or timing.
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 

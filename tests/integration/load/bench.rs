@@ -1,5 +1,5 @@
-//! `quorate bench` against a real cluster: that it loads its data, that every workload is answered rightly, and that a wrong
-//! answer is noticed, whoever caused it.
+//! Tests `quorate bench` against a real cluster: it loads its data, every workload gets correct answers, and a wrong
+//! answer is detected, whatever its cause.
 
 use std::time::Duration;
 

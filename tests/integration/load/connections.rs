@@ -1,5 +1,5 @@
-//! Connections without requests, or with too many: they exhaust neither files nor memory of a node, and block no
-//! client.
+//! Tests a node's connection limits: connections that send no requests, or too many, exhaust neither its file
+//! descriptors nor its memory, and block no other client.
 
 use std::io;
 use std::time::Duration;
@@ -95,7 +95,7 @@ async fn a_client_that_names_several_nodes_is_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn thousands_that_say_nothing_keep_nobody_out() {
+async fn thousands_of_silent_connections_block_no_client() {
     const MOST: usize = 200;
     let cluster = Cluster::form_with(1, settings(&["--connections", "200"])).await;
     let node = &cluster.nodes[0];
@@ -127,7 +127,7 @@ async fn thousands_that_say_nothing_keep_nobody_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn those_who_have_shown_a_key_stay_and_the_next_one_is_told() {
+async fn authenticated_connections_stay_and_one_beyond_the_limit_is_refused() {
     const MOST: usize = 12;
     let cluster = Cluster::form_with(1, settings(&["--connections", "12"])).await;
     let node = &cluster.nodes[0];
@@ -190,7 +190,7 @@ async fn borne(address: &str, bytes: &'static [u8]) -> Duration {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_speaks_slowly_is_not_listened_to_for_ever() {
+async fn silent_and_slow_connections_are_closed_after_a_timeout() {
     let cluster = Cluster::form_with(1, settings(&[])).await;
     let node = &cluster.nodes[0];
     let client = node.client_address.clone();
@@ -215,7 +215,7 @@ async fn who_speaks_slowly_is_not_listened_to_for_ever() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_do_not_come_between_the_nodes() {
+async fn silent_connections_to_the_peer_ports_cause_no_election() {
     let cluster = Cluster::form_with(3, settings(&[])).await;
     let leader = cluster.leader().await;
     let term = cluster.status(leader).await.term;
@@ -250,7 +250,7 @@ fn refused_request(bytes: usize) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_refused_hears_it_though_he_still_speaks() {
+async fn a_refused_client_gets_the_error_while_it_is_still_sending() {
     let cluster = Cluster::form_with(1, settings(&[])).await;
     let gateway = cluster.nodes[0].gateway_address();
     for bytes in [10, 100_000, 8 << 20] {

@@ -1,5 +1,5 @@
-//! The time that a client has: what a node cannot answer within it is an error that the node itself gives before the client
-//! stops listening, on the leader, a follower and a learner.
+//! Tests request deadlines: a node that cannot answer in time returns its own error before the client's deadline
+//! passes, on the leader, a follower and a learner.
 
 use std::time::Duration;
 
@@ -79,7 +79,7 @@ async fn all_that_need_a_majority(cluster: &Cluster, node: usize) -> Vec<(&'stat
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_reaches_no_majority_says_so_while_the_client_listens() {
+async fn a_node_without_a_majority_returns_an_error_before_the_clients_deadline() {
     let mut cluster = Cluster::form(3).await;
     let learner = cluster.add_learner().await;
     cluster.client(0).write([touch(TUPLE)]).await.unwrap();

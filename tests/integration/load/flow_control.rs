@@ -1,4 +1,5 @@
-//! Bulk writes wait for the voters that serve, and for no others. The pace itself is tested in `raft/flow_control.rs`.
+//! Tests the flow control of bulk writes: they wait for the voters that are serving, and for no others. The pacing
+//! itself is tested in `raft/flow_control.rs`.
 
 use futures::future::join_all;
 

@@ -1,4 +1,4 @@
-//! Thousands of watchers without changes to report cost next to nothing: neither time nor much memory.
+//! Tests that thousands of idle watch streams cost a node little processor time and memory.
 
 use std::time::{Duration, Instant};
 
@@ -35,7 +35,7 @@ async fn share_taken(cluster: &Cluster, node: usize, meanwhile: impl AsyncFn()) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cost_next_to_nothing() {
+async fn idle_watchers_cost_little_time_and_memory() {
     let cluster = Cluster::form(1).await;
     let client = cluster.client(0);
     let written = client.write([touch("document:plan#viewer@user:tom")]).await.unwrap();

@@ -1,4 +1,4 @@
-//! A tenant that takes all that it can get is refused, and another tenant is not.
+//! Tests tenant isolation under load: a tenant that overloads a node is refused, while another tenant is still served.
 
 use std::time::Duration;
 
@@ -80,7 +80,7 @@ fn assert_over_share(status: &Status) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lists_that_a_tenant_does_not_read_shut_out_nobody_and_take_bounded_memory() {
+async fn unread_streams_of_one_tenant_block_no_other_and_take_bounded_memory() {
     let tenants = Tenants::start(&["--concurrent-requests=900"]).await;
     let noisy = tenants.noisy();
     for part in 0..3 {

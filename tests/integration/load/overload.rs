@@ -1,5 +1,5 @@
-//! More work than a node can do: it answers what it can soon, refuses the rest soon, and neither its place in the cluster nor
-//! its memory suffers.
+//! Tests an overloaded node: it promptly answers some requests and refuses the rest, keeps its role in the cluster, and
+//! keeps its memory bounded.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -163,7 +163,7 @@ async fn expensive_queries_of_many_cost_neither_the_leader_nor_the_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_that_nobody_reads_hold_next_to_nothing() {
+async fn unread_streams_take_little_memory() {
     const STREAMS: usize = 400;
     let cluster = Cluster::form_with(1, settings(&[])).await;
     let node = &cluster.nodes[0];

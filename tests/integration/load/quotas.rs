@@ -1,4 +1,5 @@
-//! Limits for the holder of a key: exceeding them is refused at once, and nobody else notices.
+//! Tests the rate and concurrency limits of an API key: requests beyond them are refused at once, and other keys are
+//! unaffected.
 
 use std::path::Path;
 use std::time::Duration;
@@ -39,7 +40,7 @@ fn refused(status: &Status, reason: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_with_a_rate_is_told_when_to_come_again() {
+async fn a_rate_limited_key_gets_a_retry_delay() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("keys.toml");
     let bounded = create(&file, "bounded", &["--rate", "2", "--burst", "5"]).await;

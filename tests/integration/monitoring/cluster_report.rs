@@ -1,4 +1,5 @@
-//! `quorate cluster report`: what the archive has, and what it must not have.
+//! Tests `quorate cluster report`: its archive has the members' diagnostics, and contains no API key or stored object
+//! id.
 
 use std::fs;
 use std::process::Command;
@@ -8,7 +9,7 @@ use serde_json::Value;
 use crate::harness::{Cluster, KEY, SETTLE_LIMIT, eventually, fully, run_at, touch};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_report_has_what_the_members_say_and_names_what_is_missing() {
+async fn a_report_has_the_diagnostics_of_members_and_names_missing_ones() {
     let mut cluster = Cluster::form(3).await;
     let leader = cluster.leader().await;
     let (up, down) = (cluster.others(&[leader])[0], cluster.others(&[leader])[1]);

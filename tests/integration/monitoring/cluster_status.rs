@@ -1,4 +1,5 @@
-//! `quorate cluster status`: what it tells scripts; and with `--watch`, on a pseudo-terminal and without one.
+//! Tests `quorate cluster status`: its exit codes and JSON for scripts, and `--watch` with and without a
+//! pseudo-terminal.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -121,7 +122,7 @@ impl Drop for Live {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_picture_lives_and_leaves_the_terminal_as_it_was() {
+async fn status_watch_updates_its_display_and_restores_the_terminal() {
     let mut cluster = Cluster::form(3).await;
     let mut live = Live::start(&cluster.nodes[0].client_address, "400ms");
     live.until("three nodes", |live| (1..=3).all(|node| live.row(node).is_some_and(|row| row.len() == 11))).await;
@@ -171,7 +172,7 @@ async fn the_picture_lives_and_leaves_the_terminal_as_it_was() {
 
 /// A dead node must not hold up the others longer than the interval, whoever it is.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_terminal_it_is_a_line_each_time() {
+async fn status_watch_without_a_terminal_prints_one_line_per_interval() {
     let mut cluster = Cluster::form(3).await;
     let paused = cluster.others(&[cluster.leader().await])[0];
     let mut command = binary();
@@ -219,7 +220,7 @@ fn problems(ran: &Ran) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_script_can_tell_that_something_is_wrong() {
+async fn status_check_reports_problems_by_exit_code_and_json() {
     let mut cluster = Cluster::form(3).await;
     let leader = cluster.leader().await;
     let [wiped, other] = cluster.others(&[leader])[..] else { panic!("three nodes") };
@@ -264,7 +265,7 @@ fn hours(overview: OverviewResponse) -> Vec<Vec<Sample>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_node_tells_the_last_hour_of_all_and_their_problems() {
+async fn any_node_reports_the_last_hour_and_the_problems_of_all_nodes() {
     let mut cluster = Cluster::form(3).await;
     let leader = cluster.leader().await;
     let [used, other] = cluster.others(&[leader])[..] else { panic!("three nodes") };

@@ -1,4 +1,4 @@
-//! What the operator's machines ask a node: its metrics, and whether it is ready, which a node that is cut off is not.
+//! Tests a node's metrics and its readiness probe. A node that is cut off from the cluster is not ready.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ fn settings() -> Settings {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn figures_follow_what_happens() {
+async fn metrics_reflect_calls_roles_and_log_positions() {
     let cluster = Cluster::form_with(3, settings()).await;
     let operator = Operator::new();
     let leader = cluster.leader().await;

@@ -1,5 +1,5 @@
-//! Traces: one request's way over two nodes is one trace, at a collector of this process; and a collector that hangs hurts
-//! nobody.
+//! Tests OpenTelemetry tracing, with a collector in this process: a request that crosses two nodes is one trace, and a
+//! collector that hangs delays neither writes nor shutdown.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -182,7 +182,7 @@ async fn a_request_is_one_trace_over_the_nodes_that_it_goes_through() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_collector_that_hangs_hurts_nobody() {
+async fn a_hanging_collector_blocks_neither_writes_nor_shutdown() {
     // It takes connections, and never says a word.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", silent.local_addr().unwrap());

@@ -1,4 +1,5 @@
-//! Attributes as users meet them: the examples of the documentation, the command line, an upgrade, and what they cost.
+//! Tests attributes (stored values of objects that permissions can compare): the examples of the documentation, the
+//! command line, an upgrade, and their cost.
 
 use std::path::Path;
 use std::time::Duration;

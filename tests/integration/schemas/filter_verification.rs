@@ -1,4 +1,5 @@
-//! `quorate permission filter --verify`, against a real PostgreSQL and against CSV files.
+//! Tests `quorate permission filter --verify`, which compares the rows that a list filter selects with the results of
+//! checks, against a real PostgreSQL and against CSV files.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Filters as users meet them: the command, JSON, stores of both languages, and what applies to them as to a lookup.
+//! Tests list filters: conditions for an application's own database that select the objects a subject may see. Covers
+//! the command, JSON, stores of both schema languages, and the rules that apply to a filter as they do to a lookup.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

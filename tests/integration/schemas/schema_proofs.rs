@@ -1,4 +1,5 @@
-//! What holds for all data, as users meet it: `schema diff`, writes that require a proof, invariants, and warnings.
+//! Tests schema proofs (claims that hold for all possible data) end to end: `schema diff`, schema writes that require a
+//! proof, invariants, and warnings.
 
 use std::time::Duration;
 
@@ -287,7 +288,7 @@ async fn a_failed_assertion_shows_the_ban_that_decided_it() {
 }
 
 #[tokio::test]
-async fn a_node_judges_compares_and_explains_what_it_is_sent() {
+async fn a_node_proves_compares_and_explains_submitted_schemas() {
     let server = Server::start(&["--gateway-listen", "127.0.0.1:0"]);
     let gateway = server.gateway.clone().expect("it was asked for");
     let text = "schemaFile: s.zed\nrelationships: document:a#viewer@user:ann\nassertions:\n  \

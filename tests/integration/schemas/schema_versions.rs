@@ -1,5 +1,5 @@
-//! Versions of a schema beside the active one, the operator's way: a candidate, released and named by requests, rolled out by
-//! steps under load, taken back, and put in force. Every node gives everybody the same version.
+//! Tests the life cycle of a schema version: stored as a candidate, released so that requests can name it, rolled out
+//! in steps under load, rolled back, and activated. All nodes must choose the same version for the same request.
 
 use std::fs;
 

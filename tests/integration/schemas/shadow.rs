@@ -1,5 +1,6 @@
-//! A schema that would take access from somebody by mistake is found by a shadow before it is written, and named with both
-//! explanations, while every answer stays as it is; and the same offline, over a file of checks.
+//! Tests shadow testing, which evaluates live checks under a second schema without changing any answer. A schema that
+//! would remove access by mistake is found before it is written, and reported with the explanations under both schemas.
+//! The same works offline, over a file of checks.
 
 use std::fs;
 use std::time::Duration;
@@ -19,7 +20,7 @@ fn documents(ran: &Ran) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_mistake_is_found_before_it_is_made() {
+async fn a_shadow_test_finds_lost_access_before_the_schema_is_written() {
     let home = TempDir::new().unwrap();
     let file = |name: &str, text: &str| {
         let path = home.path().join(name);

@@ -1,5 +1,5 @@
-//! The audit log: a line for each change that was answered, who was refused, what reads ask for, and what happens when it
-//! cannot be written or is moved away.
+//! Tests the audit log: a line for each answered change, lines for refused callers and for reads, and the node's
+//! behaviour when the file cannot be written or is moved away.
 
 mod completeness;
 
@@ -140,7 +140,7 @@ fn blake3(text: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_not_let_in_is_recorded_and_a_flood_of_them_is_not() {
+async fn refused_callers_are_logged_and_a_flood_of_refusals_is_suppressed() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("audit.log");
     let keys = directory.path().join("keys.toml");
@@ -201,7 +201,7 @@ impl Home {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_file_that_was_moved_away_is_begun_anew_and_one_that_cannot_be_is_no_small_matter() {
+async fn a_moved_log_file_is_recreated_and_an_unwritable_one_is_reported() {
     for required in [false, true] {
         let directory = tempfile::tempdir().unwrap();
         let home = Home { path: directory.path().join("home"), away: directory.path().join("away") };
@@ -263,7 +263,7 @@ async fn a_file_that_was_moved_away_is_begun_anew_and_one_that_cannot_be_is_no_s
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rows_are_there_with_what_they_changed_and_their_connector_has_metrics() {
+async fn connector_rows_are_logged_with_their_changes_and_counted_in_metrics() {
     let directory = tempfile::tempdir().unwrap();
     let [path, mapping, input, log] =
         ["audit.log", "hr.toml", "rows.jsonl", "log"].map(|name| directory.path().join(name));

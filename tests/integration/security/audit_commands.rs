@@ -1,4 +1,4 @@
-//! `quorate audit search` and `quorate audit verify`, on the files and trails of real nodes.
+//! Tests `quorate audit search` and `quorate audit verify` on the audit logs and trails (change logs) of real nodes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -353,7 +353,7 @@ async fn a_trail_below_the_given_directory_is_verified() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_search_for_an_address_shows_its_grant_and_whatever_ended_it() {
+async fn a_search_for_an_email_address_shows_its_grant_and_the_changes_that_ended_it() {
     let directory = tempfile::tempdir().unwrap();
     let home = directory.path().display();
     let cluster = &cluster(1, directory.path()).await;

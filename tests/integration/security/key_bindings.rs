@@ -1,5 +1,5 @@
-//! Keys that are bound to types, stores and calls: the same requests about an own type and another one, in every protocol,
-//! and what `key list` says about such keys.
+//! Tests API keys that are bound to object types, stores and calls. The same requests are sent about an allowed type
+//! and about another one, in every protocol. Also tests the output of `key list` for such keys.
 
 use std::path::Path;
 
@@ -270,7 +270,7 @@ async fn a_connectors_key_reaches_only_sources_of_its_types() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_list_shows_uses_on_any_node_and_what_else_writes_can_grant() {
+async fn key_list_shows_uses_on_any_node_and_the_permissions_that_a_key_can_grant() {
     let home = TempDir::new().unwrap();
     let file = home.path().join("keys.toml");
     let teams = create(&file, "teams --scope write --only-type group").await;

@@ -1,4 +1,5 @@
-//! TLS for clients and between nodes: who is let in, who is not, and certificates that change while everything runs.
+//! Tests TLS for clients and between nodes: which certificates are accepted and refused, and replacing certificates
+//! while the cluster runs.
 
 use std::fs;
 use std::path::PathBuf;
@@ -103,7 +104,7 @@ impl Secured {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_who_can_prove_it_is_let_in_and_certificates_can_be_replaced() {
+async fn only_trusted_certificates_are_accepted_and_certificates_can_be_replaced() {
     let _turn = turn().await;
     let old = Authority::new();
     let new = Authority::new();
@@ -193,7 +194,7 @@ fn ends(node: &Node, listener: &str, kind: &str) -> Option<SystemTime> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_certificate_that_has_expired_is_refused_and_told() {
+async fn an_expired_certificate_is_refused_and_reported() {
     let _turn = turn().await;
     let authority = Authority::new();
     let mut cluster = Secured::new();
@@ -239,7 +240,7 @@ async fn a_certificate_that_has_expired_is_refused_and_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_without_the_certificate_that_is_asked_for_hears_so() {
+async fn a_client_without_a_trusted_certificate_gets_an_error_that_names_the_flag() {
     let _turn = turn().await;
     let ours = Authority::new();
     let theirs = Authority::new();
@@ -276,7 +277,7 @@ async fn a_client_without_the_certificate_that_is_asked_for_hears_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_others_could_read_along_needs_a_word() {
+async fn an_exposed_peer_listener_needs_tls_or_the_plaintext_setting() {
     let base = ["serve", "--key", "k", "--data-dir", "/nonexistent", "--print-config"];
     let exposed = ["--peer-listen", "10.0.0.1:50151"];
     let ran = run(&[&base[..], &exposed].concat(), LIMIT).await;

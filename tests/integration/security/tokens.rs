@@ -1,5 +1,5 @@
-//! Tokens of an identity provider at a node: what their claims allow, a new key of the provider, a restart without it, and
-//! streams that outlive a token.
+//! Tests an identity provider's tokens at a node: the calls that their claims allow, a new signing key, a restart while
+//! the provider is down, and streams that outlive a token.
 
 use std::fs;
 use std::path::Path;
@@ -30,7 +30,7 @@ pub(crate) fn write_key_file(file: &Path, provider: &Provider, more: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_does_what_its_claims_allow_while_keys_change_and_the_provider_is_away() {
+async fn token_claims_are_enforced_through_key_rotation_and_a_provider_outage() {
     let home = tempfile::tempdir().unwrap();
     let provider = Provider::start(Some(home.path())).await;
     let file = home.path().join("keys.toml");

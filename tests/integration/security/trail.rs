@@ -1,5 +1,5 @@
-//! The trail of changes: each node's has every change of the cluster once and in order, through kills, restores and floods of
-//! denials, and says what it lacks.
+//! Tests the trail (the change log that each node writes to files). Each node's trail has every change of the cluster
+//! once and in order, despite kills, restores and floods of denied requests, and marks any gap.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -227,7 +227,7 @@ fn story(lines: &[Value]) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restores_and_recoveries_have_a_line_and_what_they_lost_stays() {
+async fn the_trail_records_restores_and_recoveries_and_keeps_the_lost_changes() {
     let mut cluster = Cluster::form_each(1, Settings::default(), with_trail).await;
     let data = cluster.nodes[0].data.clone();
     let backups = data.with_extension("backups").display().to_string();
@@ -264,7 +264,7 @@ async fn restores_and_recoveries_have_a_line_and_what_they_lost_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_older_than_the_level_or_has_left_history_is_a_stated_gap() {
+async fn the_trail_marks_gaps_before_its_feature_level_and_for_collected_history() {
     let settings = Settings { history: Some((1_000, 2)), ..Settings::default() };
     let mut cluster = Cluster::form_each(1, settings, |_, node| node.max_level = Some(9)).await;
     grant(&cluster, "early").await;
@@ -324,7 +324,7 @@ async fn no_flood_of_denials_pushes_a_change_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_taken_from_the_end_under_a_running_node_is_copied_again() {
+async fn a_running_node_rewrites_trail_files_that_were_deleted_emptied_or_moved() {
     let cluster = Cluster::form_each(1, Settings::default(), with_trail).await;
     let node = &cluster.nodes[0];
     grant(&cluster, "payment").await;

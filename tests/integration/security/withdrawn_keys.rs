@@ -1,4 +1,5 @@
-//! Keys and grants that are taken away stop counting: at their issuer, and for streams that are open.
+//! Tests that withdrawn keys and grants stop working: the signing keys of a token issuer, and the keys and grants
+//! behind streams that are already open.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! A node with a damaged file does not start, and says so in the words that the runbook has its readers look for.
+//! Tests that a node with a damaged file refuses to start, with the message that the runbook tells operators to look
+//! for.
 
 use std::fs;
 

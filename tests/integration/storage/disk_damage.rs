@@ -1,5 +1,5 @@
-//! Damage stays where it is: on the disk of one node, or in one directory of backups. And a backup that reports success can be
-//! restored, and is not older than it looks.
+//! Tests that file corruption does not spread from one node's disk, or from one backup directory. A backup that reports
+//! success can be restored, and is marked if it may be stale.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
@@ -71,7 +71,7 @@ async fn await_damage(cluster: &Cluster, index: usize, file: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_with_a_damaged_file_hands_over_and_gives_it_to_nobody() {
+async fn a_leader_with_a_damaged_file_hands_over_and_does_not_spread_the_damage() {
     let mut cluster = Cluster::form_with(3, Settings { keep_entries: Some(1), ..Settings::default() }).await;
     let home = tempfile::tempdir().unwrap();
     let damaged = cluster.leader().await;
@@ -115,7 +115,7 @@ async fn a_leader_with_a_damaged_file_hands_over_and_gives_it_to_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn files_that_nobody_reads_are_scrubbed() {
+async fn scrubbing_finds_damage_in_unread_files() {
     let flags = ["--scrub-interval-ms", "100", "--metrics-listen", "127.0.0.1:0"].map(str::to_owned).into();
     let cluster = Cluster::form_with(1, Settings { flags, ..Settings::default() }).await;
     fill(&cluster.client(0)).await;
@@ -145,7 +145,7 @@ async fn files_that_nobody_reads_are_scrubbed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damage_after_the_hash_is_found_by_whoever_gets_the_file() {
+async fn damage_after_a_snapshot_is_detected_by_a_backup_or_a_joining_node() {
     for by_backup in [true, false] {
         let mut cluster = Cluster::form(1).await;
         let home = tempfile::tempdir().unwrap();
@@ -217,7 +217,7 @@ async fn a_backup_does_not_share_the_damage_of_earlier_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_cut_off_makes_a_backup_only_if_told_to_and_it_is_not_the_default() {
+async fn a_cut_off_node_backs_up_only_with_stale_and_restore_prefers_a_current_backup() {
     let mut cluster = Cluster::form(3).await;
     let home = tempfile::tempdir().unwrap();
     let directory = home.path().join("backups");

@@ -1,5 +1,5 @@
-//! A full disk is no outage. The nodes' data lies on small file systems in memory, which takes root; the tests say so where
-//! they cannot run.
+//! Tests that a full disk causes no outage. The nodes' data is on small in-memory file systems, which needs root; the
+//! tests print a notice where they cannot run.
 
 use std::cell::RefCell;
 use std::fs::{self, File};

@@ -1,4 +1,4 @@
-//! What was acknowledged stays: through `kill -9` of each node in turn under load, and of all nodes at once.
+//! Tests that acknowledged writes survive `kill -9` of each node in turn under load, and of all nodes at once.
 
 use tonic::Code;
 
@@ -111,7 +111,7 @@ async fn a_leader_that_comes_back_at_once_leads_in_a_new_term() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_lost_what_it_acknowledged_does_not_take_the_leader_along() {
+async fn a_follower_that_lost_acknowledged_entries_does_not_disrupt_the_leader() {
     let mut cluster = Cluster::form(3).await;
     let leader = cluster.leader().await;
     let reverted = cluster.others(&[leader])[0];

@@ -1,5 +1,5 @@
-//! History: states that are no longer kept are refused by every node alike, those that are kept are right across schema
-//! changes, and space is freed.
+//! Tests the retention of history (old snapshots of the data): all nodes refuse the same expired snapshots, retained
+//! snapshots are correct across schema changes, and disk space is freed.
 
 use std::path::Path;
 use std::time::Duration;

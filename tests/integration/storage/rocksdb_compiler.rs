@@ -1,4 +1,5 @@
-//! The compiler script `build/rocksdb/c++` on a few small files: units, their cache, and files that cannot share a unit.
+//! Tests the compiler wrapper `build/rocksdb/c++`, which compiles many source files as one unit (a unity build), on a
+//! few small files: the units, their cache, and files that cannot share a unit.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Disks that are slow or stall: they are named, reads go on, and a leader with such a disk is replaced.
+//! Tests slow and stalled disks: the node reports them, reads continue, and a leader with such a disk is replaced.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

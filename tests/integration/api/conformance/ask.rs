@@ -1,4 +1,5 @@
-//! Every way to ask whether an assertion holds: checks, bulk checks, expanded trees and both lookups.
+//! Verifies an assertion of a conformance case with every query method: checks, bulk checks, expanded trees and both
+//! lookups.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! One file of cases: a schema, relationships, and assertions with their contexts. It knows nothing of nodes.
+//! Parses one file of conformance cases: a schema, relationships, and assertions with their contexts. This module does
+//! not talk to nodes.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Who is in an expanded tree, once the usersets in its leaves were expanded too. It knows nothing of nodes.
+//! Decides, for the conformance tests, whether a subject is in an expanded permission tree, once the usersets in its
+//! leaves were expanded too. This module does not talk to nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! A restore gives the latest state, or the cause, although objects are damaged, keys change and old sites come back.
+//! Tests continuous backups under failures: damaged backup objects, changed encryption keys, and an old cluster that
+//! comes back after a restore. A restore gives the latest state, or an error with the cause.
 
 use std::fs;
 use std::path::Path;

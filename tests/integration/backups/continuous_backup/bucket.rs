@@ -1,4 +1,5 @@
-//! Backups in a real server of S3's protocol, on the loopback address. `QUORATE_RCLONE` names its program.
+//! Tests continuous backups to a bucket of a real S3-compatible server on the loopback address. `QUORATE_RCLONE` names
+//! the server's program.
 
 use std::fs;
 use std::path::Path;

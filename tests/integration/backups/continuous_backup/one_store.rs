@@ -1,4 +1,5 @@
-//! One store comes back into the running cluster, and lets nobody in who was suspended then or is today.
+//! Tests restoring one store from a backup into the running cluster. The restored store must deny every subject that
+//! was suspended (blocked from all access) at the restored time, or is suspended today.
 
 mod same_store;
 
@@ -70,7 +71,7 @@ async fn restore(cluster: &Cluster, place: &Place, noon: &str, name: &str) -> Va
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn from_a_backup_that_was_taken_after_its_deletion() {
+async fn a_store_is_restored_from_a_backup_taken_after_its_deletion() {
     for language in ["spicedb", "openfga"] {
         let cluster = Cluster::form(1).await;
         let place = Place::directory();
@@ -95,7 +96,7 @@ async fn from_a_backup_that_was_taken_after_its_deletion() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn from_a_continuous_backup() {
+async fn a_store_is_restored_from_a_continuous_backup() {
     let cluster = Cluster::form(1).await;
     let place = Place::directory();
     let shipper = place.ship(&cluster, &[]);
@@ -113,7 +114,7 @@ async fn from_a_continuous_backup() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_its_last_suspensions_although_history_has_passed_its_deletion() {
+async fn a_store_is_restored_with_its_last_suspensions_after_its_history_is_collected() {
     let flags = ["--history-retain-ms=3000", "--history-retain-entries=1"].map(str::to_owned).to_vec();
     let cluster = Cluster::form_with(1, Settings { flags, ..Settings::default() }).await;
     let place = Place::directory();
@@ -161,7 +162,7 @@ async fn its_deletion_in_an_earlier_cluster_does_not_stand_for_the_last_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_incomplete_store_decides_nothing() {
+async fn a_store_that_is_still_being_restored_refuses_queries() {
     let cluster = Cluster::form(1).await;
     let home = tempfile::tempdir().unwrap();
     let schema = home.path().join("schema.zed");

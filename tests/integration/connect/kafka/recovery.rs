@@ -1,5 +1,6 @@
-//! A database that moves to a new server, and the states in which a Kafka source makes no progress: each test does what
-//! `sources list` says, and sees a revocation arrive. The parent module has a broker that is away, and lost messages.
+//! Tests the recovery of a Kafka source (the topics that a connector reads) that makes no progress, or whose database
+//! moves to a new server. Each test follows the advice of `sources list`, and sees a revocation arrive. The parent
+//! module tests an unreachable broker and lost messages.
 
 use futures::future::join_all;
 use krafka::Record;

@@ -1,4 +1,5 @@
-//! `quorate connect verify` for a Kafka source: against PostgreSQL, and against exported rows.
+//! Tests `quorate connect verify` for relationships that come from Kafka topics: it compares them with PostgreSQL, and
+//! with exported rows.
 
 use std::time::{Duration, SystemTime};
 

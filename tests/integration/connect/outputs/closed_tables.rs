@@ -1,4 +1,6 @@
-//! Permission tables whose output cannot follow the cluster: their functions fail, and work again when the cause is gone.
+//! Tests the closing of permission tables, which an output (`quorate connect out`) keeps in PostgreSQL. While the
+//! output cannot follow the cluster, the tables are closed: their SQL functions fail. They work again when the cause is
+//! gone.
 
 use super::*;
 use crate::harness::Fault;
@@ -242,7 +244,7 @@ async fn rows_for_each_subject_follow_bans_and_pardons_that_expire() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_first_relationship_of_an_object_brings_what_a_default_allows() {
+async fn the_first_relationship_of_an_object_adds_the_rows_of_an_attribute_default() {
     let Some(tenant) = Tenant::new().await else { return };
     let rule = "view = (viewer + public) - banned\nattribute public: bool = true";
     tenant.tables.bench.write("schema.zed", &format!("use attributes\n{}", VIEWERS.replace("view = viewer", rule)));

@@ -1,5 +1,6 @@
-//! A weak read can return the zookie of a write that a holder lacks. Whatever asks for full consistency beside that zookie, or
-//! in its place, must not get the holder's older state.
+//! Tests zookies at a holder (a node that answers fully consistent reads by itself, under a read lease). A weakly
+//! consistent read can return the zookie of a write that the holder lacks. A request for full consistency, together
+//! with that zookie or in its place, must not get the holder's older state.
 
 use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, join_all};

@@ -1,5 +1,6 @@
-//! What an auditor expects in the file besides one line for each change: reasons, long lists, exports and the past, the
-//! life of the process and of its keys, and a chain through all of that.
+//! Tests that the audit log is complete. Besides one line for each change, it has reasons, all items of long lists,
+//! exports and queries about the past, starts and stops of the process, changes of keys, and a hash chain through all
+//! lines.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! A restored store has the records of the original, no history, and a warning about what its deleted copies knew.
+//! Tests that a restored store equals the original: names, ids, schema versions, attributes and limits come back, but
+//! the history does not. The restore warns about suspensions that only a deleted copy of the store had.
 
 use std::fs;
 
