@@ -1,5 +1,5 @@
-//! The clients: changes, repeated while their outcome is unknown, and checks in every mode on any node. Their requests
-//! and answers are the history by which the invariants are checked.
+//! The simulated clients. They send changes, retry them while the outcome is unknown, and send checks in every
+//! consistency mode to any node. Their requests and answers form the history against which the invariants are checked.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

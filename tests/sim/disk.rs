@@ -1,4 +1,4 @@
-//! The disk of a node's log. A crash may lose the writes that were not synced, from the end on.
+//! The simulated disk under a node's Raft log. A crash may lose any suffix of the writes that were not synced.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,7 +1,9 @@
-//! Enforcement points of a cluster: each follows the default store at some node, goes elsewhere when that falls silent, and
-//! restarts now and then; and a client that waits for all of them. `src/core/enforcement/simulation/` has their rules alone.
+//! Simulates enforcement points ("points": processes, such as sidecars, that answer checks from their own replica), and
+//! a client whose writes wait for all of them. Each point follows the default store at one node, switches when that
+//! node stops answering, and restarts now and then. `src/core/enforcement/simulation/` tests their rules without a
+//! cluster.
 //!
-//! The invariant: after a write was answered as enforced, no point answers from a state without it.
+//! The invariant: after a write was acknowledged as enforced, no point answers from a state without that write.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The requests of the clients and their answers. The invariants are checked by these and the log alone.
+//! Records the history of a simulation run: the clients' requests and answers, and the nodes' wall clocks. The
+//! invariants are checked against this history and the Raft log alone.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,9 +1,11 @@
-//! Runs with local reads: every fifth. Their learners are a region of their own, mostly far away, and their clocks differ only
-//! as much as leases allow.
+//! Simulates local reads, in every fifth run: holders (nodes with a read lease) answer fully consistent reads without
+//! the leader. In these runs the learners are a separate region, mostly far away, and clocks differ only as much as
+//! leases allow.
 //!
-//! Random faults seldom meet the few milliseconds in which a rule of leases matters, and a holder that was given up is out for
-//! seconds. So each of these runs begins with one scripted history, while only the clients of the registers work. Then leases
-//! are given anew, and it goes on like any other run, with some more kinds of faults.
+//! Random faults seldom hit the few milliseconds in which a lease rule matters, and a holder that writes stopped
+//! waiting for gets no lease for seconds. So each of these runs begins with one scripted scenario, during which only
+//! the clients of `registers.rs` work. Then leases are granted again, and the run continues like any other, with some
+//! more kinds of faults.
 
 use futures::FutureExt;
 use quorate_raft::simulation::LoggedEntry;

@@ -1,4 +1,5 @@
-//! The streams that carry the log between nodes: the product's own on both sides, over the simulated network.
+//! Runs the streams that replicate the Raft log between nodes over the simulated network, with the product's own code
+//! at both ends.
 //!
 //! Each direction keeps its order, and breaks with its first lost message. The other direction goes on until the caller
 //! notices, so appends of a broken stream may arrive after those of the next one. Without a stream, an append is a call.

@@ -1,5 +1,5 @@
-//! Nodes with `cluster.peers` lose their volumes while clients work, and no operator helps. They still have `cluster.form`, as
-//! if somebody had forgotten to take it away.
+//! A simulation scenario: nodes with `cluster.peers` lose their volumes while clients work, and must rejoin without an
+//! operator. They still have `cluster.form`, as if an operator had forgotten to remove it.
 
 use quorate_raft::ReplicaStatus;
 use rand::RngExt;

@@ -5,7 +5,7 @@
 //! - `QUORATE_SIM_SEEDS=5000 cargo test --test sim`: so many more; `QUORATE_SIM_FIRST=1000` begins there.
 //! - `QUORATE_SIM_FIRST=1000000000000 cargo test --test sim`: the seeds from there on test liveness under permanent faults.
 //! - `QUORATE_SIM_SEED=123 cargo test --test sim`: one seed, with its trace.
-//! - `QUORATE_SIM_MUTANTS= cargo test --test sim`: against bugs on purpose, each of which must be found; with `lease,rows`,
+//! - `QUORATE_SIM_MUTANTS= cargo test --test sim`: against deliberate bugs, each of which must be found; with `lease,rows`,
 //!   against those whose names have such a word. `QUORATE_MUTANT` and a seed give one run against one bug.
 //!
 //! A run is a function of its seed: all of a process's randomness comes from it (`entropy.c` is preloaded), its one thread

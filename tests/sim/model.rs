@@ -1,4 +1,5 @@
-//! The oracle: the meaning of the committed log, as simple as possible and without the product's own code for it.
+//! The simulation's oracle: a reference model that replays the committed log to compute the expected states and
+//! answers. It is as simple as possible, and does not use the product's own code for that.
 
 use std::collections::{BTreeMap, BTreeSet};
 

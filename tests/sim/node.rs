@@ -1,4 +1,5 @@
-//! A node: the product's replica, views and use cases over a simulated disk, network and clock, in a runtime of its own.
+//! A simulated node: the product's Raft replica, views (read-only snapshots) and services over a simulated disk,
+//! network and clock, in its own runtime.
 //!
 //! A crash drops the runtime with everything in it. A paused node does not run; afterwards its clock jumps, like that
 //! of a stopped process. The parts are assembled as in `quorate::node`.
@@ -39,7 +40,7 @@ use crate::volumes::copy_directory;
 const LINEAGE: Lineage = Lineage(0x51e);
 /// How long expired tuples are kept.
 pub const GRACE: Duration = Duration::from_millis(1000);
-/// The ceiling on staleness that the nodes are configured with.
+/// The maximum staleness that the nodes are configured with.
 pub const CEILING: Duration = Duration::from_millis(1500);
 
 /// A wall clock that faults can move.

@@ -1,4 +1,5 @@
-//! Observes the nodes while they run, and checks what must hold at every moment.
+//! Inspects the simulated nodes while they run, collects the committed log, and checks the invariants that must hold at
+//! every moment.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use crate::invariants::election_safety::Elections;
 use crate::invariants::log_matching::LogMatching;
 use crate::invariants::read_leases::Leases;
 
-/// A broken promise.
+/// A violation of an invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     pub invariant: &'static str,

@@ -1,8 +1,9 @@
-//! Registers, for runs with local reads: each is one user, who is let in once and shut out once, while many linearizable reads
-//! ask about that. Each read is followed at once by one at a holder of a lease, and so is each acknowledgement.
+//! The workload that tests linearizability in runs with local reads. A register is one user's access, which is granted
+//! once and revoked once while many linearizable reads query it. Each read and each acknowledged write is followed at
+//! once by a read at a holder (a node with a read lease).
 //!
-//! The means differ, so that every kind of entry must be noticed by a check that would answer early, and every kind of read
-//! must wait. `invariants/linearizable_registers.rs` judges them without the log.
+//! The ways to grant, revoke and read vary, so that a check that would answer early must notice every kind of log
+//! entry, and every kind of read must wait. `invariants/linearizable_registers.rs` judges the results without the log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,16 +36,16 @@ const WRITERS: usize = 2;
 /// Reads are about the last registers.
 const RECENT: usize = WRITERS + 1;
 
-/// How a user is let in.
+/// How a user is granted access.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Grant {
     Direct,
     ByGroup,
-    /// To an object whose type has a floor: checks ask for no consistency.
+    /// To an object whose type has a floor (a minimum consistency level): checks ask for no consistency.
     UnderFloor,
 }
 
-/// How a user is shut out.
+/// How a user's access is revoked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Revocation {
     Deletion,
@@ -53,7 +54,7 @@ pub enum Revocation {
     Suspension,
 }
 
-/// How a client finds out which it is.
+/// How a client finds out whether the user has access.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reading {
     Check,

@@ -1,5 +1,5 @@
-//! Relationships that are renewed at about the time when the cluster removes them as expired. So a removal meets what
-//! was renewed after its leader had looked. The changes of the other clients hardly ever cause that.
+//! A simulated workload that renews relationships at about the time when the cluster removes them as expired. A removal
+//! then races with a renewal written after the leader's scan, which the other clients hardly ever cause.
 
 use std::sync::Arc;
 use std::time::Duration;

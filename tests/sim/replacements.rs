@@ -1,5 +1,6 @@
-//! Schemas and models that replace a certain version. Two writers name the same version at once, through any nodes, so
-//! that both are validated and only apply can tell which comes second.
+//! A simulated workload of schema and model writes that name the version they replace. Two writers name the same
+//! version at once, through any nodes, so that both pass validation and only the state machine can tell which comes
+//! second.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! An operator who rolls schemas out in steps, under load and faults, and takes some of them back.
+//! A simulated operator who rolls schema versions out in steps (a canary release), under load and faults, and rolls
+//! some of them back.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! One run: forms a cluster, works on it under faults, heals it, and checks the results.
+//! One simulation run: forms a cluster, runs clients against it under faults, ends the faults, and checks the
+//! invariants.
 
 use std::collections::BTreeMap;
 use std::path::Path;

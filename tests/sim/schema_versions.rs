@@ -1,4 +1,5 @@
-//! The oracle's part about versions of the schema: which are kept, and which answers whom during a rollout.
+//! The part of the oracle (the simulation's reference model) that tracks schema versions: which are stored, and which
+//! version answers a given check during a rollout.
 
 use quorate_core::model::{Revision, RolloutBy, SchemaVersionId, TimestampMs, TupleFilter};
 use quorate_state_machine::{ChangeReleases, ReleaseChange};
@@ -113,7 +114,7 @@ impl Versions {
     }
 }
 
-/// Which version answered whom, at all indexes of a run.
+/// Which schema version answered which checks, at all indexes of a run.
 #[derive(Default)]
 pub struct ActiveSchemas {
     /// Whether the active schema excludes banned users.

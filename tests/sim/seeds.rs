@@ -1,4 +1,4 @@
-//! Runs the seeds, each in its own process, two at a time.
+//! Runs the simulation's seeds, each in its own process, two at a time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;

@@ -1,5 +1,6 @@
-//! Reads need no disk: while every node but the leader takes long for each fsync, and writes keep coming, each node gets a
-//! read index in time. Some runs try this at their end, when nothing else is wrong.
+//! A simulation scenario that checks that reads do not wait for disks. While fsync is slow on every node but the
+//! leader, and writes keep coming, each node must get a read index in time. Some runs end with this, when no other
+//! fault is active.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,9 @@
-//! Connectors that take a source over from each other, and send its rows through any node. The source repeats older
-//! states of rows, several rows give the same relationship, and some both give and fail.
+//! Simulates connectors that take over a source (an external system whose rows become relationships) from each other,
+//! and send its rows through any node. The source repeats older versions of rows, several rows yield the same
+//! relationship, and some rows yield a relationship although one of their values is invalid.
 //!
-//! The invariant: at every stored position, the relationships are those of the newest rows up to there.
+//! The invariant: at every stored position in the source, the relationships are those of the newest rows up to that
+//! position.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

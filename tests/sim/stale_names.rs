@@ -1,5 +1,6 @@
-//! DNS lags behind while clients work: the names of two nodes swap, and a third name leads to the node of a second cluster.
-//! An empty node has that stale name in its `cluster.peers`. Connections stay where they are when DNS is right again.
+//! A simulation scenario with stale DNS while clients work: the names of two nodes swap, and a third name resolves to a
+//! node of a second cluster. An empty node has that stale name in its `cluster.peers`. Open connections keep their
+//! hosts when DNS is correct again.
 
 use rand::RngExt;
 use rand::seq::SliceRandom;

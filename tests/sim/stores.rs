@@ -1,5 +1,5 @@
-//! Other stores than the default one: created as soon as the cluster can, used like it, and some deleted during the
-//! run.
+//! A simulated workload on stores other than the default one. They are created as soon as the cluster supports stores,
+//! are used like the default store, and some are deleted during the run.
 
 use std::sync::Arc;
 use std::time::Duration;

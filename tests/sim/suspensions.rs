@@ -1,5 +1,6 @@
-//! Suspensions: a client suspends the users of the checks for a moment, and the oracle says who is suspended at an index.
-//! The client also tries it below the feature level, where nothing may come of it.
+//! Simulates suspensions (blocks that deny one subject everything). A client briefly suspends the users that the checks
+//! ask about, and the oracle (the reference model) computes which users are suspended at each index. The client also
+//! tries before the cluster's feature level supports suspensions, when the request must have no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! A wrong time gets into the log, and is repaired: all clocks jump, an operator confirms that, and they return. Some runs try
-//! this at their end. The answers before and after must be the oracle's, also from a member that was down during the repair.
+//! A simulation scenario that repairs a wrong time in the log: all clocks jump, an operator confirms the jump, and the
+//! clocks return. Some runs end with this. The answers before and after must match the oracle (the reference model),
+//! also on a member that was down during the repair.
 
 use std::sync::Arc;
 use std::time::Duration;

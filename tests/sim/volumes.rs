@@ -1,6 +1,7 @@
-//! What operators do to the volumes of members while clients work: they put an old image back, start a copy elsewhere,
-//! replace a member by an empty node, or lose volumes. A run has one of these at most, after its other faults: an old image is
-//! only found by the leader that the node acknowledged to, and a copy only while its original answers.
+//! Simulates an operator's actions on members' volumes while clients work: restoring an old disk image, starting a copy
+//! elsewhere, replacing a member by an empty node, or losing volumes. A run has at most one of these, after its other
+//! faults. The reason: an old image is detected only by the leader that got the node's acknowledgements, and a copy
+//! only while its original answers.
 
 use std::fs;
 use std::path::Path;

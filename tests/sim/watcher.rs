@@ -1,4 +1,5 @@
-//! Watchers: each resumes elsewhere, from the last token that it received, when its node dies or falls silent.
+//! Simulated clients of the Watch API. When its node dies or stops answering, each resumes at another node from the
+//! last token that it received.
 
 use std::time::Duration;
 

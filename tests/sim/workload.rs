@@ -1,4 +1,5 @@
-//! The requests of the clients: schemas that replace each other, changes with and without a key, and queries.
+//! Generates the random requests of the simulated clients: schemas that replace each other, changes with and without an
+//! idempotency key, and queries.
 
 use quorate_core::caveat::CaveatContext;
 use quorate_core::model::{

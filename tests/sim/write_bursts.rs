@@ -1,5 +1,6 @@
-//! Commit indexes arrive: after a burst of writes at the leader, every node applies the last one soon, although nothing there
-//! waits for it and no further entry carries its commit index. Some runs try this at their beginning, on a steady network.
+//! A simulation scenario that checks that the commit index reaches all nodes. After a burst of writes at the leader,
+//! every node must soon apply the last write, although no request there waits for it and no later entry carries its
+//! commit index. Some runs begin with this, on a steady network.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! All machines lose their power, some boot with a wrong clock, and NTP corrects that before they reach each other. Some runs
-//! try this at their end. A suspension must last until its end, a new one must be accepted, and a node whose clock was always
-//! right distrusts nothing.
+//! A simulation scenario: all machines lose power, some boot with a wrong clock, and NTP corrects it before they reach
+//! each other. Some runs end with this. A suspension (a block on a subject) must last until its end, a new one must be
+//! accepted, and a node whose clock was always right must not distrust it (suspect a clock jump).
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! What the manifests may say. Cargo keeps a crate from naming what it does not depend on; these rules keep the dependencies
-//! from growing in the wrong direction.
+//! Checks the Cargo manifests of the workspace. Cargo keeps a crate from using a crate that it does not depend on;
+//! these rules keep the dependencies from growing in the wrong direction.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The layers inside the core, which is one crate: which of them may import which, and a reader of a file's imports.
+//! Checks the layering of the modules inside the core crate: defines which module may import which, and extracts a
+//! file's imports.
 
 use crate::lexer::{Placed, Token, tokens};
 

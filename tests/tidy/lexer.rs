@@ -1,4 +1,5 @@
-//! Rust sources as words and marks: enough to see paths and braces, with comments, strings and character literals left out.
+//! Splits Rust source into words and punctuation for the tidy checks: enough to see paths and braces. Comments, strings
+//! and character literals are left out.
 //!
 //! This is no Rust parser: it need not understand what it skips.
 

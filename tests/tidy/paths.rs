@@ -1,4 +1,5 @@
-//! Paths of sources and links between pages, as texts name them: a reader must find what they point to.
+//! Finds the source paths and Markdown links in comments and documentation, so that the tidy checks can verify that
+//! their targets exist.
 
 /// Top-level directories. A path that begins with one is complete; any other is the end of one.
 const DIRECTORIES: [&str; 8] = ["benches", "build", "deploy", "docs", "jepsen", "proto", "src", "tests"];

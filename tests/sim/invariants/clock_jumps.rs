@@ -1,5 +1,5 @@
-//! A jump leaves nothing behind: when all clocks jump years ahead and return, no entry of the log has such a time, and no
-//! suspension ends by it.
+//! Invariant: a temporary clock jump has no lasting effect. When all clocks jump years ahead and return, no log entry
+//! has the wrong time, and no suspension (a block on a subject) expires because of it.
 
 use quorate_raft::simulation::LoggedEntry;
 use quorate_state_machine::{CommandBody, SuspensionChange};

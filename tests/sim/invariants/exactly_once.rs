@@ -1,7 +1,7 @@
 //! Exactly once: an acknowledged change is in the log once, at the index in its answer, and took effect; a refused one
 //! had no effect; one with unknown outcome has at most one.
 //!
-//! The attempts at a change with a key are one change: together they have one effect, and every answer names it.
+//! The attempts at a change with an idempotency key have one effect together, and every answer names that effect.
 //! Another change under the same key is refused.
 
 use std::collections::BTreeMap;

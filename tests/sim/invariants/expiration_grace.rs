@@ -1,5 +1,5 @@
-//! Nothing is removed before it has expired, by one wrong clock or by a few: a majority of the voters' clocks must have
-//! reached the time that a removal names, plus the grace period.
+//! Invariant: a minority of wrong clocks cannot remove a relationship before it has expired. A majority of the voters'
+//! clocks must have reached the time that a removal names, plus the grace period.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! A node that lost acknowledged entries is fenced, and stays so; a crash, a power cut or a partition fences nobody.
+//! Invariant: a node that lost acknowledged entries is fenced (it neither votes nor answers), and stays fenced. A
+//! crash, a power cut or a partition fences no node.
 
 use quorate_raft::{Fence, ReplicaStatus, Role};
 

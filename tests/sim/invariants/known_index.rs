@@ -1,4 +1,5 @@
-//! What was known at each moment: the index that the answer to a later request must not be below.
+//! Computes, for each moment of a run, the highest log index that any client had seen. The invariants use it as a
+//! floor: a lower bound on the index of the answer to a later request.
 
 use crate::history::{Mode, Op, OperationResult};
 

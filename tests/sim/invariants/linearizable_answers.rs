@@ -1,17 +1,18 @@
-//! Answers are linearizable, also where zookies go back. With local reads, a check may name an index that a holder of a lease
-//! has not applied, and a later check at that holder a lower one. So this takes the place of "no lower than any earlier
-//! answer":
+//! Invariant: answers are linearizable, even where the indexes in their zookies decrease. With local reads, a holder (a
+//! node with a read lease) answers fully consistent checks by itself. A check may then name an index that a holder has
+//! not applied, and a later check at that holder a lower one. So two rules replace "no lower than any earlier answer":
 //!
 //! 1. a check under a lease names at least the index of every write that was acknowledged when it began (`no_new_enemy.rs`);
 //! 2. each fully consistent check is also right for the lowest index of all that began after it had ended (here).
 //!
-//! Place each check at the lowest index of itself and of all those after it. By 2 its answer is right there, and by 1 that is
-//! behind every earlier write. These places never go back, and later writes have higher indexes: so they give an order.
+//! Proof: place each check at the lowest index among itself and all later checks. By rule 2 its answer is right there,
+//! and by rule 1 that position is after every earlier write. These positions never decrease, and later writes have
+//! higher indexes, so the positions give a linear order.
 
 use crate::history::{Mode, Op, OperationResult};
 use crate::model::Model;
 
-/// The fully consistent checks that a later one went back behind, each with the lowest index of those.
+/// The fully consistent checks after which another was answered at a lower index, each with the lowest such index.
 pub fn overtaken(history: &[Op]) -> Vec<(&Op, u64)> {
     let is_full = |op: &&Op| matches!(op.did, OperationResult::Check { mode: Mode::Full, .. });
     let checks: Vec<(&Op, u64)> = history.iter().filter(is_full).filter_map(|op| Some((op, op.index()?))).collect();

@@ -1,8 +1,9 @@
-//! Registers are linearizable, by their requests and answers alone: no index and no log is trusted.
+//! Invariant: registers are linearizable, judged by requests and answers alone, without trusting any index or log. A
+//! register is one user's access, which is changed in two steps: a grant, then a revocation.
 //!
-//! A register has one writer, so its states are in a known order: out, in, out. Each read gets the earliest state with its answer
-//! that is no earlier than the steps and reads which had ended when it began. If that state needs a step which had not begun when
-//! the read ended, no other choice helps.
+//! A register has one writer, so its states are in a known order: denied, allowed, denied. Each read is assigned the
+//! earliest state that matches its answer and is no earlier than the steps and reads that had ended when the read
+//! began. If that state needs a step that had not begun when the read ended, no valid order exists.
 
 use crate::registers::{Read, Register};
 

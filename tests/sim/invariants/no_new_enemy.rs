@@ -1,5 +1,5 @@
-//! No new enemy: an answer is right for the state that it names, by the schema of that state and a time that its node
-//! may have had. That state is never older than the request demanded.
+//! Invariant against Zanzibar's "new enemy" problem: an answer is right for the state that its zookie names, under the
+//! schema of that state and at a time that its node may have had. That state is never older than the request demanded.
 //!
 //! | mode | the index named |
 //! |---|---|

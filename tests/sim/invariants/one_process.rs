@@ -1,4 +1,5 @@
-//! A member is one process: a copy of its volume that runs elsewhere knows that it is a copy, and never takes its place.
+//! Invariant: only one process acts as each member. A node started from a copy of a running member's volume detects
+//! that it is a copy, and never replaces the member.
 
 use quorate_raft::Fence;
 

@@ -1,5 +1,6 @@
-//! Only the named is replaced: a schema or model that names its predecessor comes into force right after that one, or
-//! not at all. It is refused for that reason only if another one has come into force since.
+//! Invariant: a schema write that names its predecessor is a compare-and-swap. The schema or model becomes active
+//! directly after the named version, or not at all. The write fails that precondition only if another version has
+//! become active since.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
-//! Leases are covered, whether or not a client happens to ask: no node has a usable read lease while it lacks an index that any
-//! node has taken for stable. And only a node of a named region that does not lead keeps one.
+//! Invariant of read leases, which let a node (the holder) answer fully consistent reads by itself. No node has a
+//! usable lease while it lacks an index that any node considers stable (applied by all holders). Only a node that is
+//! not the leader, in a region configured for local reads, keeps a lease. This is checked on the nodes' state, even if
+//! no client reads.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Staleness: the state of a bounded answer has everything that a client knew before the bound.
+//! Invariant: an answer with bounded staleness includes everything that any client had seen before the bound. A node's
+//! ceiling is its configured maximum staleness.
 //!
 //! | mode | the index named |
 //! |---|---|

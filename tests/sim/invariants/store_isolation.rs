@@ -1,4 +1,5 @@
-//! Stores apart: no answer in one store depends on the data of another, and none is of a state without the store.
+//! Invariant: stores are isolated. No answer in one store depends on the data of another, and no answer is from a state
+//! in which the store does not exist.
 //!
 //! The right answers of a store follow from its own entries alone. An answer that these do not explain, and that
 //! another store would have given, comes from there.

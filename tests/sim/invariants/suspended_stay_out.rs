@@ -1,6 +1,7 @@
-//! The suspended stay out: after a suspension was answered as enforced, every node denies its subject or has no answer,
-//! in every mode and about every state, for as long as it lasts. A node that was waited out is exempt if its clock is more
-//! than 5% slower than that of the node that waited.
+//! Invariant: after a suspension (a block that denies one subject everything) was acknowledged as enforced, every node
+//! denies the subject or gives no answer, in every consistency mode and for every snapshot, while the suspension lasts.
+//! An unresponsive node that the write waited out (by a timeout) is exempt if its clock is more than 5% slower than
+//! that of the waiting node.
 
 use std::collections::BTreeMap;
 
