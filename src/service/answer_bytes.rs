@@ -1,4 +1,4 @@
-//! The memory that the items of streams take while they wait for their reader, roughly.
+//! Estimates the memory that an item of a response stream takes while the item waits for the client to read it.
 
 use quorate_core::engine::FoundSubject;
 use quorate_core::model::{ObjectId, Tuple, TupleUpdate};

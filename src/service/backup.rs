@@ -1,4 +1,5 @@
-//! Backups as a use case: what a node provides of its state.
+//! The types through which a node serves backups: the request, the stream of files, and the progress of continuous
+//! backups.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;

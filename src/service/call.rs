@@ -1,4 +1,5 @@
-//! The parameters of a request besides its content: its store, its deadlines, and what its headers ask of the state.
+//! `Call`, the parameters of a request besides its message: the store, the deadlines, and the freshness, schema version
+//! and past time that its headers ask for.
 
 use std::time::Instant;
 

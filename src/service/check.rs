@@ -1,4 +1,5 @@
-//! Checks: one query, or many at once. All queries of a request are answered from one view.
+//! Answers permission checks, single or in bulk. All checks of a request are answered from one view (read-only
+//! snapshot).
 
 pub(crate) mod decision_log;
 

@@ -1,5 +1,6 @@
-//! Administration as a use case: what a node offers its operator. The node implements it. Only `quorate.v1` serves it, so
-//! the node answers with that API's messages.
+//! `ClusterAdmin`, the trait through which the API administers a cluster: init, join, status, changes of members and
+//! settings. The node implements it. Only `quorate.v1` serves these calls, so the node answers with that API's
+//! messages.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

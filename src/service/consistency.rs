@@ -1,4 +1,5 @@
-//! The requirement on a view that follows from a consistency mode and from this cluster's history.
+//! Converts the consistency mode and the zookies of a request into a `Requirement`: how fresh the snapshot that answers
+//! must be. Also handles zookies of other clusters, and zookies of writes that were lost in a restore.
 
 use quorate_consistency::{Requirement, Zookie, ZookieOrigin};
 use quorate_convert::{Consistency, ZookieList};

@@ -1,7 +1,7 @@
 //! Relationship counters: a filter is registered once under a name, and its matches are counted on request.
 //!
-//! Counting reads the matches at one state, in pieces: it delays nobody else for long, and ends when the caller
-//! disconnects. If time runs out, the answer is that counting is still under way.
+//! Counting reads the matches at one snapshot, in pieces, so that it delays no other request for long, and ends when
+//! the caller disconnects. If time runs out, the answer is that counting is still under way.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The cursor of a stream: the position, the state and the request to continue with. This file is its only codec.
+//! Encodes and decodes cursors (pagination tokens). A cursor holds the position to continue at, the snapshot, the
+//! lineage (the identity of the cluster), and a digest of the request. This file is the only codec of cursors.
 //!
 //! ```text
 //! 0x80 + version 2 (u8) | lineage (u64) | revision (u64) | digest of store + request (16 bytes) | place | crc32c (u32)
@@ -26,7 +27,7 @@ const AFTER_CANDIDATES: u8 = 2;
 const AFTER_DELETION: u8 = 3;
 const AFTER_CHANGES: u8 = 4;
 const DIGEST_BYTES: usize = 16;
-/// Room for most cursors.
+/// A buffer size that fits most cursors.
 const USUAL_BYTES: usize = 128;
 const CHECKSUM_BYTES: usize = 4;
 /// Bytes of the number of candidates, which only the checksum follows.

@@ -1,4 +1,5 @@
-//! Evaluates checks on one read context, on the calling thread: with or without explanations, one or many at once.
+//! Evaluates checks on the calling thread, against one read context (snapshot, time and schema): with or without
+//! explanations, one or many at once.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,12 +1,14 @@
-//! Runs evaluations on threads of their own, not on those that serve the network: evaluation is synchronous, recursive
-//! and reads a disk. The stacks are large enough for the deepest evaluation that the engine's budget allows.
+//! The thread pool that evaluates checks and lookups, apart from the threads that serve the network: evaluation is
+//! synchronous, recursive and reads a disk. The stacks are large enough for the deepest evaluation that the engine's
+//! budget allows.
 //!
 //! Most single checks need none of that, only a few reads in memory. While the network threads have time
 //! ([`EvaluationPool::has_time`]), a check is tried there first, within a budget of microseconds.
 //!
 //! There are limits for running evaluations, for waiting ones (the next one is refused at once), and for the waiting
-//! time (after it, the work is shed). Each applies to the [`Client`] of the calling task by its share: `fair_queue.rs` has the
-//! order, and `load_shedding.rs` the waiting time. The work of a change is never shed.
+//! time (after it, the work is shed). Each limit applies to the [`Client`] (store and API key) of the calling task by
+//! its fair share: `fair_queue.rs` has the order, and `load_shedding.rs` the waiting time. Work for a write is never
+//! shed.
 //!
 //! Work whose deadline has passed or whose caller has gone is dropped before it
 //! begins; work that may take long must check its [`CancelToken`] for that. The threads have a lower priority than all
@@ -392,7 +394,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_waits_past_its_deadline_is_late_and_never_runs() {
+    async fn a_job_queued_past_its_deadline_fails_and_never_runs() {
         let pool = EvaluationPool::new(1, LONG);
         let (release, gate) = mpsc::channel::<()>();
         let (started, has_started) = oneshot::channel();
@@ -424,7 +426,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn work_is_told_when_nobody_waits_for_it_any_more() {
+    async fn a_job_is_cancelled_at_its_deadline_or_when_its_caller_leaves() {
         let pool = EvaluationPool::new(1, LONG);
         let until_nobody_waits = |cancel_token: &CancelToken| {
             while cancel_token.waits() {
@@ -441,7 +443,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_full_queue_refuses_only_the_new_reads_of_who_filled_it() {
+    async fn a_full_queue_refuses_only_new_reads_of_the_client_that_filled_it() {
         let pool = EvaluationPool::new(1, LONG);
         let noisy = Client::new("noisy", "app");
         let taken = pool.admitted.try_claim(&noisy, 1 + WAITING).expect("free");
@@ -457,7 +459,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_waits_for_too_long_is_shed_though_no_thread_is_free() {
+    async fn a_job_that_waits_too_long_is_shed_even_while_no_thread_is_free() {
         let pool = EvaluationPool::new(1, Duration::from_millis(50));
         let (release, gate) = mpsc::channel::<()>();
         let (started, has_started) = oneshot::channel();
@@ -488,7 +490,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn threads_give_way_to_those_of_a_process_that_gives_way_itself() {
+    fn the_nice_value_of_pool_threads_is_relative_to_that_of_the_process() {
         let own = || rustix::process::getpriority_process(None).expect("readable");
         let thread = std::thread::spawn(move || {
             rustix::process::nice(4).expect("anyone may give way");

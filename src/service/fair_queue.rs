@@ -1,13 +1,14 @@
-//! The order in which evaluations get a thread: start-time fair queueing by CPU time (Goyal et al., 1996), first among stores, and
-//! within a store among keys. The changes of a store queue apart from its reads.
+//! Orders the evaluations that wait for a thread: start-time fair queueing by CPU time (Goyal et al., 1996), first
+//! among stores, and within a store among API keys. The writes of a store queue apart from its reads.
 //!
 //! Each store and key has a virtual time, which grows by the CPU time of its jobs, and the lowest goes next. The cost of a job is
-//! known only at its end, so the job is charged an estimate when it begins. Who was idle starts at the virtual time of those that
-//! wait, and so saves up nothing.
+//! known only at its end, so the job is charged an estimate when it begins. A store or key that was idle starts at the
+//! virtual time of the waiting ones, and so saves up no credit.
 //!
 //! A job cannot be interrupted. So that long ones keep nobody waiting, a client without a running job may use a spare thread.
 //!
-//! Invariant: the state is proportional to the jobs that wait or run. Reads no clock, and must not know what a job is.
+//! Invariant: memory is proportional to the jobs that wait or run. The queue reads no clock, and is generic over its
+//! jobs.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::Hash;
@@ -75,7 +76,7 @@ impl<J> FairQueue<J> {
         Some(&mut keys.members.get_mut(&client.key)?.inner.backlog)
     }
 
-    /// Whose job may begin now. The search passes only members with running jobs, and those are few.
+    /// The client to run next. The search passes only members with running jobs, and those are few.
     fn next(&self) -> Option<(&Group, &Arc<str>)> {
         let is_spare = self.running >= self.threads;
         // Half of the spare threads are kept for stores without any, so that many keys gain a store little.

@@ -1,4 +1,5 @@
-//! Floors as use cases: reading and replacing them. Their effect on a request is determined with its read context.
+//! Reads and replaces the floors of a store. A *floor* is the minimum consistency level of queries about an object
+//! type. `backend/read_context.rs` applies the floors to requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::backend::{Backend, proposal_result};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FloorsAnswer {
     pub floors: Arc<Floors>,
-    /// A state at which they were in force.
+    /// A snapshot at which the floors were in force.
     pub zookie: Zookie,
     /// Whether anybody is suspended in the store.
     pub has_suspensions: bool,

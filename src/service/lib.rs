@@ -1,6 +1,6 @@
-//! The use cases, as every API offers them: check, tuples, schema, administration.
+//! The service layer: the use cases that all APIs share, such as checks, tuples, schemas and administration.
 //!
-//! Must not know a transport. Dependencies come in through three traits: views
+//! This crate knows no transport. Dependencies come in through three traits: views, which are read-only snapshots
 //! ([`ViewSource`](quorate_consistency::ViewSource)), the log ([`Propose`](quorate_raft::Propose)) and, for
 //! administration, [`ClusterAdmin`].
 //!

@@ -1,4 +1,5 @@
-//! Decides how long the work of a client may wait for its turn.
+//! Load shedding for the evaluation pool: decides how long the work of a client (a store and API key) may wait for a
+//! thread.
 //!
 //! The queue is fair, so the work of a client below its share leaves it soon. A client whose queue empties now and then has room
 //! for bursts: its work may wait for long. A client whose queue does not empty for that long is over its share, and the waiting

@@ -1,7 +1,9 @@
-//! Lookups and expansion. A lookup streams its results in batches, all from one view. Each batch runs on the pool, and
-//! the next one begins when the reader has room. So a slow reader holds no thread, a reader that has gone ends the
-//! lookup after the current batch, and never more than a few batches are in memory. What needs next to no time is found
-//! before the first batch, on the thread that serves the request: see [`batches`].
+//! Looks up the resources of a subject and the subjects of a resource, and expands permissions into trees.
+//!
+//! A lookup streams its results in batches, all from one view (read-only snapshot). Each batch runs on the evaluation
+//! pool, and the next one begins when the client has room for it. So a slow client holds no thread, a disconnect ends
+//! the lookup after the current batch, and never more than a few batches are in memory. Results that are very cheap are
+//! found before the first batch, on the thread that serves the request: see [`batches`].
 
 mod batches;
 mod filter;

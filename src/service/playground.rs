@@ -1,8 +1,10 @@
-//! Validates files that a client sends, for the console's playground. Reads no store and no file, and keeps nothing.
+//! Validates the schema and test files that a client sends, for the web console's playground. Reads no store and no
+//! file, and keeps nothing.
 //!
-//! Any key that may read can ask, so a node works on one request at a time, for at most a second. A step that cannot be
-//! interrupted, such as compiling a schema, keeps the turn until it ends, although the client has its answer by then.
-//! Proofs get a part of the time that is left, so they end as not judged before the call would fail.
+//! Any API key that may read can call this, so a node works on one request at a time, for at most a second. A step that
+//! cannot be interrupted, such as compiling a schema, blocks other requests until it ends, although its client has an
+//! answer by then. Schema proofs get a part of the remaining time, so they end as "not judged" before the call would
+//! fail.
 
 use std::path::Path;
 use std::sync::Arc;

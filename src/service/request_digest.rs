@@ -1,8 +1,9 @@
-//! The text of a client's request, which is the same in all versions. Its digest identifies a repeated write, and the
-//! next page of a read, on any node.
+//! Serializes a request to a canonical JSON text, which is the same in all versions of Quorate. The digest of that text
+//! lets any node recognize a repeated write, or the request that a cursor belongs to.
 //!
-//! Invariant: the names and their order are defined here, and not taken from the model, which may change. Fields that
-//! are added to requests later are omitted from the text when unset, so that older requests keep their digest.
+//! Invariant: the field names and their order are defined here, and not taken from the core's types, which may change.
+//! Fields that are added to requests later are omitted from the text when unset, so that older requests keep their
+//! digest.
 
 use quorate_core::model::{
     self, PreconditionKind, RelationName, StoreId, SubjectRelationFilter, TupleFilter, UpdateKind,

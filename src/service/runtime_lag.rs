@@ -1,12 +1,14 @@
-//! Event-loop lag of the network threads: a timer that fires late means overload.
-//! The timer fires when one of them polls for events, as it also does for messages. It runs only while somebody asks.
+//! Detects overload of the network threads by their event-loop lag: a timer that fires late means overload.
+//!
+//! The timer fires when one of the threads polls for events, as it also does for messages. The timer runs only while
+//! `has_time` keeps being called.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 const TIMER_INTERVAL: Duration = Duration::from_millis(5);
-/// How late it may be: far less than a heartbeat may, and more than a short burst makes it.
+/// The tolerated delay: far less than a heartbeat may, and more than a short burst makes it.
 const LATE_TIMER: Duration = Duration::from_millis(20);
 
 /// Measures whether the network threads have time.
@@ -17,7 +19,7 @@ pub(crate) struct RuntimeLag {
     last: AtomicU64,
     /// Whether it was late then.
     late: AtomicBool,
-    /// Whether anybody has asked since.
+    /// Whether `has_time` was called since.
     asked: AtomicBool,
     runs: AtomicBool,
 }

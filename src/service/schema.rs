@@ -1,4 +1,5 @@
-//! The schema: written whole, validated against the one that it replaces and against the data.
+//! Reads and replaces the schema of a store. A new schema is written whole, and validated against the schema that it
+//! replaces and against the stored relationships.
 
 mod excess_values;
 mod orphans;
@@ -378,7 +379,7 @@ mod tests {
 
     /// What has not expired for apply prevents the change; what has expired by every clock does not.
     #[tokio::test]
-    async fn a_clock_that_is_ahead_does_not_say_what_has_expired() {
+    async fn a_clock_that_is_ahead_expires_no_tuple_for_a_schema_change() {
         const HOUR_MS: u64 = 3_600_000;
         let schema = |viewers| {
             format!("use expiration\ndefinition user {{}}\ndefinition document {{ relation viewer: {viewers} }}")

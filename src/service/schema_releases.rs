@@ -1,4 +1,6 @@
-//! Versions beside the active schema: kept for trials, released for clients to name, and rolled out in steps.
+//! Manages schema versions other than the active one. A version can be *kept* (stored as a candidate, for
+//! trials), *released* (clients may name it in requests), and *rolled out* (it decides a share of the requests, as a
+//! canary).
 //!
 //! Each change is one entry of the log, so that all nodes decide alike from that index on.
 

@@ -1,4 +1,4 @@
-//! The text of a schema or model: as a client writes it, as it is stored, and as it is shown.
+//! Converts the text of a schema or OpenFGA model between three forms: as a client writes it, as stored, and as shown.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
-//! The versions of the schema: those that were in force, as far as history shows them, and those that are kept beside
-//! it. They can be listed, read and compared.
+//! Lists, reads and compares the versions of a store's schema: those that were active, as far as history is kept, and
+//! those that are *kept* (stored beside the active one, as candidates or for clients to name).
 //!
-//! A version exists as long as a state can be read in which it was in force, or kept. Each is looked up in such a
-//! state, so it makes no difference if one node has removed it and another has not.
+//! A version exists as long as a snapshot can be read in which it was active or kept. Each version is looked up in such
+//! a snapshot, so it makes no difference if one node has removed it and another has not.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Stores as use cases: listing, finding, creating and deleting them.
+//! Lists, finds, creates and deletes stores. A *store* is one schema with its relationships: a namespace for a tenant
+//! or an application. An *incomplete* store is still being filled by a restore, and decides nothing until then.
 
 mod read_only;
 mod records;
@@ -307,7 +308,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_store_knows_what_is_in_another() {
+    async fn stores_are_isolated_from_each_other() {
         const TUPLE: &str = "document:a#viewer@user:b";
         let (node, services) = TestNode::start();
         node.raise(FeatureLevel::STORES);

@@ -1,4 +1,4 @@
-//! The writing end of a stream of answers: a bounded queue, with a slot that is reserved for the final error.
+//! The channel behind a streaming response: a bounded queue, with a slot that is reserved for the final error.
 //!
 //! Invariant: a stream ends without an error only if its writer said that it is complete. If it ends by an error, by
 //! its deadline, by a reader that reads nothing or by a panic, the reader gets an error.
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reader_that_goes_ends_what_is_under_way() {
+    async fn dropping_the_reader_ends_the_writers_waits() {
         let (sender, reader) = StreamSender::<usize>::new(1, patient());
         drop(reader);
         assert_eq!(sender.reserve().await.err(), Some(None));

@@ -1,5 +1,5 @@
-//! Suspensions as use cases: suspending subjects, resuming them, and the list. Their effect on a query is determined
-//! with its read context.
+//! Suspends and resumes subjects, and lists suspensions. A *suspension* denies one subject everything, whatever its
+//! relationships say. Queries get the suspensions with their read context (`backend/query_state.rs`).
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;

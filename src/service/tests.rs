@@ -1,5 +1,5 @@
-//! Streams that are cut short by their reader or their deadline end with an error, never as if they were complete. All
-//! others are complete, even if few of the relationships that they read match.
+//! Tests the response streams of the services. A stream that is cut short by its reader or its deadline ends with an
+//! error, never as if it were complete. All others are complete, even if few of the relationships that they read match.
 
 use std::time::{Duration, Instant};
 

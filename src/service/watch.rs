@@ -1,8 +1,8 @@
-//! Watch: streams the changes, transaction by transaction, in the order of the log, on any node.
+//! Serves watches: streams the changes of a store, transaction by transaction, in the order of the log, on any node.
 //!
 //! Invariants: a transaction is sent whole or not at all; between the start and the last token, none is sent twice and
 //! none is missing; the token of a message says that everything up to it was sent. A waiting watcher only costs a task.
-//! One that reads nothing keeps its place but no data, and gets an error after a while.
+//! A watcher that reads nothing keeps its position but no data, and gets an error after a while.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

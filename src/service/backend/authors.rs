@@ -1,4 +1,5 @@
-//! Adds the author of a call to each command that is proposed for it.
+//! Attaches the author of a call (the caller, and the reason given for the write) to each Raft command that the call
+//! proposes.
 
 use quorate_core::model::Error;
 use quorate_raft::current_author;

@@ -1,8 +1,8 @@
-//! Which writes are refused while the disks of the voters are nearly full, or past the limit of a store: those that can only
-//! grant access.
+//! Refuses writes that can only grant access, while the voters' disks are nearly full or a store is at its limit of
+//! relationships. The remaining space (the *disk reserve*) is kept for writes that revoke access.
 //!
-//! A new relationship can also take access away, as a ban or an attribute does, so this takes the schema. In doubt a write
-//! goes on: a refused revocation is worse than a few more bytes.
+//! A new relationship can also revoke access, as a ban or an attribute does, so the decision needs the schema. In doubt
+//! a write is accepted: a refused revocation is worse than a few more bytes.
 
 use quorate_consistency::Requirement;
 use quorate_core::model::{Effect, Error, ErrorCode, Tuple, TupleUpdate, UpdateKind};
@@ -159,7 +159,7 @@ mod tests {
         }";
 
     #[test]
-    fn what_can_take_access_away_is_told_from_what_only_grants() {
+    fn may_revoke_distinguishes_restrictions_from_grants() {
         let schema = quorate_core::schema::read(Language::Spicedb, SCHEMA).expect("valid");
         let revokes = |text: &str| may_revoke(&schema, &[Tuple::unqualified(key(text))]);
         for relation in ["doc:a#banned", "doc:a#org", "org:a#blocked", "gang:a#member", "doc:a#signer", "doc:a#level"] {

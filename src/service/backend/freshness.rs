@@ -1,10 +1,10 @@
-//! Applies the freshness that a request requires to its call.
+//! Copies the freshness that a request requires (zookies, a staleness bound, or full consistency) into its `Call`.
 //!
 //! Invariant: a call whose zookie names a state that a restore has lost is refused, whatever else the request asks for.
-//! Every other zookie of this cluster becomes [`Call::at_least`], below which no read context lies.
+//! Every other zookie of this cluster becomes [`Call::at_least`], the oldest revision that the call may read.
 //!
-//! Zookies of other clusters are counted and, if the node is set to, refused here. That covers edges: they forward every query
-//! with such a zookie.
+//! Zookies of other clusters are counted and, if the node is set to, refused here. That covers edges (Quorate's
+//! sidecars): they forward every query with such a zookie to a node.
 
 use quorate_consistency::Requirement;
 use quorate_convert::{RequiredFreshness, StalenessBound};
@@ -20,7 +20,7 @@ const FOREIGN: &str = "the request has a zookie of another cluster, and this clu
                        names (reads.foreign_zookies is refuse); send the request to the cluster that issued the zookie";
 
 impl Services {
-    /// The call with the requirement, as far as this cluster's history goes.
+    /// Returns `call` with the required freshness. A zookie of another cluster asks for full consistency.
     pub fn with_freshness(&self, call: Call, required: &RequiredFreshness) -> Result<Call, Error> {
         let call = Call { staleness: required.staleness, is_full: required.is_full, ..call };
         let Some(zookies) = &required.zookies else { return Ok(call) };
@@ -50,7 +50,7 @@ impl Backend {
     }
 }
 
-/// The bound as a requirement of its own.
+/// Converts a staleness bound to a requirement on the view; `None` if there is no bound.
 pub(super) fn staleness_requirement(bound: StalenessBound) -> Option<Requirement> {
     match bound {
         StalenessBound::None => None,

@@ -1,8 +1,8 @@
 //! Writes with an idempotency key, which can be repeated and take effect once.
 //!
-//! Repetitions are detected where the log is applied. This file adds the digest of the request, and the one case that
-//! the log does not see: a repetition that this node would refuse by today's schema, although the first one took effect
-//! under yesterday's.
+//! The state machine detects repetitions when it applies the Raft log. This file adds the digest of the request, and
+//! handles the one case that never reaches the log: a repetition that this node would refuse under the current schema,
+//! although the first attempt took effect under an earlier schema.
 
 use quorate_consistency::{Requirement, Zookie};
 use quorate_core::model::{Error, ErrorCode, IdempotencyKey, Revision, StoreId};
@@ -180,7 +180,7 @@ mod tests {
 
     /// The schema that allowed the first one is not in force any more.
     #[tokio::test]
-    async fn a_repetition_that_would_be_refused_today_gets_the_answer_of_then() {
+    async fn a_repeated_write_gets_its_first_answer_even_if_the_schema_now_refuses_it() {
         let (node, services) = TestNode::start();
         let begin = services.schemas.write_schema(call(), schema(SCHEMA, "schema")).await.expect("valid");
         let create = write(UpdateKind::Create, TUPLE, "write");
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_refused_may_be_tried_again_under_its_key() {
+    async fn a_refused_write_can_be_retried_with_the_same_idempotency_key() {
         let (node, services) = TestNode::start();
         services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let filter = TupleFilter { resource_type: TypeName::new("group").ok(), ..TupleFilter::default() };
@@ -249,7 +249,7 @@ mod tests {
 
     /// The digest of a request is the same in all versions: it may be repeated at a node with another one.
     #[test]
-    fn the_digest_stays_what_it_is() {
+    fn the_digest_of_a_keyed_write_is_stable() {
         let request = write(UpdateKind::Create, TUPLE, "k");
         let asked = RepeatableWrite::Tuples { updates: &request.updates, preconditions: &[], metadata_json: "" };
         let found = keyed(request.key.clone(), asked).expect("it has a key");

@@ -1,7 +1,8 @@
-//! What all services share: the node's views, log and changes, the compiled schemas, and the evaluation pool.
+//! The `Backend` that all services share: the node's views (read-only snapshots of a store), its Raft log and
+//! changelog, the compiled schemas, and the thread pool for evaluations.
 //!
 //! A service reads through a [`ReadContext`] (`read_context`, `past`, `query_state`, `stability`), and writes by
-//! proposing a command (`authors`, `disk_reserve`, `idempotency`). Must not know any service.
+//! proposing a command (`authors`, `disk_reserve`, `idempotency`). This module does not depend on any service.
 
 mod authors;
 mod disk_reserve;

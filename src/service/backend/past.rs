@@ -1,6 +1,7 @@
-//! The state that a call asks for, which may be one of the past.
+//! Determines which snapshot a call reads, from its consistency mode and from the time in `quorate-at`, if any.
 //!
-//! Invariant: a call is exempt from floors only if it names one exact state, by a time or by a zookie.
+//! Invariant: a call is exempt from floors (the minimum consistency levels of object types) only if it names one exact
+//! snapshot, by a time or by a zookie.
 
 use quorate_consistency::Requirement;
 use quorate_core::model::{Error, ErrorCode, Revision, TimestampMs};

@@ -1,5 +1,8 @@
-//! The read context of a query about permissions. Later suspensions count in it, and so do the relationships that
-//! the client sends with the query, for this query alone.
+//! Builds the read context (snapshot, time and schema) of a check, lookup or expansion.
+//!
+//! Beyond the snapshot, the context includes suspensions (blocks that deny a subject everything) made after that
+//! snapshot, the connectors' sources that are *silent* (not known to be current for too long), and the contextual
+//! relationships that the client sends for this query alone.
 
 use std::sync::Arc;
 
@@ -173,7 +176,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_query_brings_along_counts_for_it_alone() {
+    async fn contextual_relationships_count_for_their_query_only() {
         let (_, services) = TestNode::start();
         services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
         let updates = vec![update(UpdateKind::Touch, "document:plan#viewer@group:eng#member")];

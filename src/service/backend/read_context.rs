@@ -1,8 +1,9 @@
-//! The read context of an answer: the store, the state at one revision, the time, and the schema. Each is determined
-//! once, and only here; use cases then work with the [`ReadContext`].
+//! Builds the read context of a request: the store, a view (a read-only snapshot at one revision), the time, and the
+//! schema. Each is determined once, and only here; the services then work with the [`ReadContext`].
 //!
-//! A view is checked against the floors that this node had applied when the view was ready, not when the request began
-//! to wait. So an answer at an index meets every floor that was set up to this index.
+//! A floor is the minimum consistency level of an object type, and can *raise* the level of a request. A view is
+//! checked against the floors that this node had applied when the view was ready, not when the request began to wait.
+//! So an answer at an index meets every floor that was set up to this index.
 
 use std::sync::Arc;
 
@@ -41,7 +42,7 @@ pub(crate) struct ReadContext {
     pub(crate) time_bounds: TimeBounds,
     /// The floor that made the request stricter.
     pub(crate) raised: Option<RaisedFloor>,
-    /// Who is suspended, in this state.
+    /// The subjects that are suspended in this state.
     pub(crate) suspended: SuspendedSubjects,
     /// The sources that no answer about permissions may depend on.
     pub(crate) silent: SilentSources,
@@ -199,6 +200,7 @@ impl Backend {
         self.unraised_read_context(call, requirement, ReadPath::Leader).await
     }
 
+    /// A read context whose consistency no floor makes stricter.
     async fn unraised_read_context(
         &self,
         call: Call,

@@ -1,9 +1,10 @@
-//! How a linearizable read gets its view, and when it may answer, in a cluster whose nodes may hold read leases.
+//! Gets the view (read-only snapshot) for a linearizable read, and delays the answer until it is safe, in a cluster
+//! whose nodes may hold read leases. A revision is *stable* once every node that may hold a lease has applied it.
 //!
 //! Invariant: a read context that meets `FullyConsistent` is handed out only when its revision is stable, so no use case
-//! has to think of leases. There are two exceptions. A check gets it at once, and waits afterwards for what it has read
-//! ([`PendingCheck`]). And whoever reads beside a view sees the latest state, and must wait for that
-//! ([`Backend::await_stable_state`]).
+//! has to think of leases. There are two exceptions. A check gets its context at once, and afterwards waits until the
+//! data that it has read is stable ([`PendingCheck`]). And code that reads outside a view sees the latest state, and
+//! must wait until that state is stable ([`Backend::await_stable_state`]).
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -22,7 +23,7 @@ use crate::Call;
 /// The way to a linearizable view.
 #[derive(Clone, Copy)]
 pub(crate) enum ReadPath<'a> {
-    /// By a read index, whatever lease this node has: for all that the cluster itself decides by.
+    /// By a read index, whatever lease this node has: for the cluster's own decisions.
     Leader,
     /// Under this node's lease if it has one, else by a read index: for the reads of clients.
     Local,

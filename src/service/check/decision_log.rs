@@ -1,7 +1,8 @@
-//! Notes the decisions of checks for the audit log, with the paths that allowed those of chosen types.
+//! Records the decisions of checks for the audit log. For the resource types that the operator has chosen, an allowed
+//! check also gets its *path*: the relationships that allowed it.
 //!
-//! A path comes from the state that the decision came from. It never changes an answer: if it cannot be found in time,
-//! the line says so.
+//! A path comes from the same snapshot as the decision. The search for a path never changes an answer: if the path
+//! cannot be found in time, the audit line says so.
 
 use quorate_audit::PATH_LIMITS;
 use quorate_core::engine::{Budget, CancelToken, CheckItem};

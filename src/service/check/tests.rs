@@ -1,4 +1,4 @@
-//! Checks of single items and of many, as the APIs request them.
+//! Tests single and bulk checks, as the APIs request them.
 
 use quorate_core::caveat::CaveatContext;
 use quorate_core::model::{CaveatUse, Decision, Lineage, TimestampMs, UpdateKind};

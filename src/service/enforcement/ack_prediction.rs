@@ -1,6 +1,9 @@
-//! Foresees that a write will wait for a point. The node learns that only some time after it has sent the change, and a
-//! second message to each point costs as much as the first one. So after writes that were awaited, the point is asked
-//! to confirm the next changes together with them.
+//! Predicts that a write will wait for the acknowledgement of an enforcement point (a process, such as a sidecar, that
+//! answers checks from its own replica).
+//!
+//! The node learns that a write waits only after it has sent the change, and a second message to each point costs as
+//! much as the first. So after writes that waited, the node asks for an acknowledgement in the same message as each of
+//! the next few changes.
 
 use quorate_core::model::Revision;
 

@@ -1,5 +1,8 @@
-//! The enforcement points of a store, as others than the points see them: their list and modes, a digest of their
-//! relationships for a comparison, and waiting until all of them decide by a write.
+//! Serves the calls of operators and clients about the enforcement points of a store. A *point* is a process, such as a
+//! sidecar, that answers checks from its own replica.
+//!
+//! The calls list and remove points, set whether their decisions are enforced (the *mode*), compute a digest to compare
+//! a point's relationships with, and wait until all points have applied a write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,8 @@
-//! Enforcement points that disconnected without leaving: their lease still runs, so writes wait for them. A write that
-//! changes nothing that such a point holds need not wait, and the node that sent the point its changes can confirm
-//! that.
+//! Keeps writes from waiting needlessly for an enforcement point (a process that answers checks from its own replica)
+//! that has disconnected without unregistering.
+//!
+//! The lease of such a point still runs, so writes wait for the point. But a write that changes nothing in the point's
+//! replica need not wait. The node that fed the point keeps reading the changelog, and confirms such writes for it.
 
 use std::sync::Arc;
 use std::time::Duration;

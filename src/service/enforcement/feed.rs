@@ -1,13 +1,15 @@
-//! The messages to an enforcement point: the relationships that its questions need at one state, then every change to
-//! them, in the order of the log.
+//! Streams relationships to an enforcement point (a process, such as a sidecar, that answers checks from its own
+//! replica). The point gets a snapshot of the relationships that its *questions* (the permissions that it answers)
+//! need, then every change to them, in the order of the log.
 //!
 //! Invariants: the messages are complete. A `Loaded`, `Changes` or `Progress` at an index says that nothing up to it is
 //! missing; and if a schema change needs relationships that were not sent, all of them are sent again. A change that
-//! affects a point's answers is noted in its account before the entry counts as read, since writes only wait for the
-//! point because of such changes.
+//! affects a point's answers is noted in the point's *account* (the node's bookkeeping for that point) before the entry
+//! counts as read, since writes only wait for the point because of such changes.
 //!
-//! A point of an earlier build skips messages about suspensions, and would let the suspended in. While anybody is
-//! suspended, it is sent the floor `fully_consistent` for every type instead: it asks a node then, or has no answer.
+//! A point of an earlier build skips messages about suspensions (blocks that deny a subject everything), and would
+//! admit suspended subjects. While any subject is suspended, such a point is instead sent the floor (minimum
+//! consistency level) `fully_consistent` for every type: the point then asks a node, or has no answer.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

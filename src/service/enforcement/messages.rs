@@ -1,4 +1,5 @@
-//! What an enforcement point and its node tell each other.
+//! The messages between a node and an enforcement point (a process, such as a sidecar, that answers checks from its own
+//! replica). The *questions* of a point are the permissions that it answers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ pub struct Follow {
     pub questions: Vec<Question>,
     /// The state that the point already has.
     pub held: Option<PointPosition>,
-    /// What its key allows.
+    /// The limits that the point's API key sets.
     pub bounds: PointLimits,
     /// Whether the point answers only from what it was sent, and has a node answer the rest with full consistency.
     pub keeps_to_scope: bool,

@@ -1,5 +1,8 @@
-//! Enforcement points as use cases: a point follows a part of the relationships (`feed`) and is registered (`session`);
-//! clients wait until all points decide by a write, and an operator lists and removes points (`administration`).
+//! The service for enforcement points. A *point* is a process, such as a sidecar, that answers checks from its own
+//! replica.
+//!
+//! A point receives a part of the relationships (`feed`), and registers and renews a lease (`session`). Clients wait
+//! until all points have applied a write, and an operator lists and removes points (`administration`).
 
 mod ack_prediction;
 mod administration;

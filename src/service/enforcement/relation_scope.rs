@@ -1,4 +1,5 @@
-//! The relationships that some questions need at one state, and the schema that they are evaluated under.
+//! Determines which relations an enforcement point (a process that answers checks from its own replica) must replicate
+//! for its *questions* (the permissions that it answers), and reads the relationships of those relations in pages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

@@ -1,4 +1,5 @@
-//! The messages of an enforcement point: it registers, confirms changes, and renews its lease.
+//! Handles the messages that an enforcement point (a process that answers checks from its own replica) sends to its
+//! node: the point registers, confirms changes, and renews the lease under which it may allow requests.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -175,6 +176,7 @@ impl PointSession {
         Some((index, age))
     }
 
+    /// Raises the revision that the point's feed must reach at once to at least `index`.
     fn want(&self, index: Revision) {
         self.wanted.send_if_modified(|wanted| {
             let is_more = index > *wanted;

@@ -1,4 +1,5 @@
-//! The messages to enforcement points, from a node in memory.
+//! Tests the stream from an in-memory node to enforcement points (processes that answer checks from their own
+//! replicas).
 
 use std::sync::Arc;
 
@@ -70,7 +71,7 @@ const VIEWER: &str = "document:a#viewer@user:b";
 const MEMBER: &str = "group:g#member@user:b";
 
 #[tokio::test]
-async fn a_point_is_told_what_its_queries_need_and_nothing_else() {
+async fn a_point_receives_only_the_relationships_that_its_queries_need() {
     let (_, services) = TestNode::start();
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     for text in [VIEWER, MEMBER, "document:a#owner@user:c"] {
@@ -146,7 +147,7 @@ async fn a_schema_that_needs_more_brings_everything_anew_and_another_one_does_no
 }
 
 #[tokio::test]
-async fn a_point_goes_on_from_what_it_has_of_this_cluster() {
+async fn a_point_resumes_from_its_state_of_this_cluster() {
     let (_, services) = TestNode::start();
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let index = write(&services, UpdateKind::Touch, VIEWER).await;
@@ -190,7 +191,7 @@ async fn a_point_discards_a_state_of_another_history() {
 }
 
 #[tokio::test]
-async fn a_key_is_for_its_types_and_no_point_is_registered_without_a_cluster() {
+async fn following_is_limited_to_the_keys_types_and_registering_needs_a_cluster() {
     let (_, services) = TestNode::start();
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let of = |question: &str| {
@@ -229,7 +230,7 @@ async fn a_key_is_for_its_types_and_no_point_is_registered_without_a_cluster() {
 }
 
 #[tokio::test]
-async fn a_digest_is_of_what_a_point_needs_at_that_index() {
+async fn a_scope_digest_covers_the_relationships_of_a_point_at_one_index() {
     let (_, services) = TestNode::start();
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let index = write(&services, UpdateKind::Touch, VIEWER).await;

@@ -1,4 +1,4 @@
-//! The queue with jobs of known cost, without threads or clocks.
+//! Tests the fair queue of evaluations with jobs of known cost, without threads or clocks.
 
 use super::*;
 

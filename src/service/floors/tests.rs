@@ -1,4 +1,5 @@
-//! Floors on every read of the services: the requirement for the view, and the floor in the answer.
+//! Tests that every kind of read obeys floors (the minimum consistency levels of object types), and that the answer
+//! names the floor that *raised* the consistency of its request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The relationships that a resource has lost, each with the write that deleted or replaced it, as far as history has them.
+//! Lists the deleted or replaced relationships of a resource, each with the write that did it, as far as history is
+//! kept.
 
 use std::cmp::Reverse;
 use std::ops::ControlFlow;

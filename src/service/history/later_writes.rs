@@ -1,8 +1,11 @@
-//! Finds the writes after those of an undo, and which of them the undo must respect.
+//! For the undo of a write, finds the later writes, and decides which of them the undo must respect.
 //!
 //! Example: write A deletes a grant, write B deletes the grant again, and B is undone. An undo of A may now restore the grant:
 //! neither B nor its undo counts any more, including their updates that changed nothing. So undoing writes newest first
 //! restores the state before them. The cluster's removal of expired relationships never counts.
+//!
+//! An *intent* is the record that a write asked for something that was already so, as B did. An *operation* is a group
+//! of writes that are undone together.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

@@ -1,4 +1,5 @@
-//! The suspensions of a subject that were resumed or shortened, each with who did that, as far as history has them.
+//! Lists the suspensions of a subject (blocks that deny it everything) that were ended early or shortened, each with
+//! the author of that change, as far as history is kept.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

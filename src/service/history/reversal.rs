@@ -1,4 +1,5 @@
-//! The reversal of one change of a write: of a tuple, or of the value of a single attribute, whichever tuple has it.
+//! For an undo, computes how to reverse one change of a write: the tuples before the write, after it, and after the
+//! undo. The unit is one tuple, or the value of a single-valued attribute, whichever tuple holds that value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,7 @@ use super::later_writes::{LaterWrites, previous};
 use super::states::stored_values;
 use super::undo_request::{UndoResult, Undone};
 
-/// What stands in one place at several times. Each list has at most one tuple, unless an attribute has several values.
+/// The tuples of one key at several times. Each list has at most one tuple, unless an attribute has several values.
 pub(super) struct Reversal {
     /// The updates of the write in this place.
     updates: Vec<TupleUpdate>,

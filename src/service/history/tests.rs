@@ -1,4 +1,4 @@
-//! Queries by time, the log of relationships and undo, on a node whose clock the tests set.
+//! Tests queries about a past time, the log of relationships, and undo, on a node whose clock the tests set.
 
 mod intents;
 mod rules;
@@ -178,7 +178,7 @@ fn results<const N: usize>(expected: [(&str, UndoResult); N]) -> Result<Vec<(Str
 }
 
 #[tokio::test]
-async fn every_time_has_the_state_and_the_expirations_of_then() {
+async fn a_query_by_time_sees_the_state_and_the_expirations_at_that_time() {
     let world = World::at(FeatureLevel::PROVENANCE).await;
     for (millis, updates) in [
         (10, vec![touch("ada")]),
@@ -292,7 +292,7 @@ async fn writes_have_records_from_their_level_on() {
 }
 
 #[tokio::test]
-async fn an_undo_takes_back_only_what_nobody_has_changed_since() {
+async fn an_undo_does_not_override_later_changes() {
     use UndoResult::{AsBefore, ChangedSince, Deleted, Restored};
     let world = World::at(FeatureLevel::PROVENANCE).await;
     world.write([touch("ada"), touch("bob"), touch("cy"), world.until("dan", 900), world.until("eve", 5)]).await;
@@ -389,7 +389,7 @@ async fn the_writes_of_an_operation_are_taken_back_as_one_and_no_others() {
 }
 
 #[tokio::test]
-async fn a_time_has_the_suspensions_of_then() {
+async fn a_query_by_time_sees_the_suspensions_at_that_time() {
     let world = World::at(FeatureLevel::PROVENANCE).await;
     let check = async |millis| world.check(world.call_at(millis, true), &Consistency::default(), "ada").await;
     world.write([touch("ada")]).await;
@@ -405,7 +405,7 @@ async fn a_time_has_the_suspensions_of_then() {
 }
 
 #[tokio::test]
-async fn an_undo_leaves_what_a_source_owns() {
+async fn an_undo_skips_relations_that_a_source_owns() {
     let world = World::at(FeatureLevel::PROVENANCE).await;
     let wrong = world.write([touch("ada"), update(UpdateKind::Touch, "payment:5#clerk@user:bob")]).await;
     let source = SourceName::new("crm").expect("valid");

@@ -1,5 +1,5 @@
-//! How far an undo in several parts has come. It goes through its writes up to three times, so that it has restored every
-//! ban before it restores a grant.
+//! The cursor of an undo that takes several calls (*parts*). An undo makes up to three passes over its writes, so that
+//! it has restored every ban before it restores a grant.
 
 use quorate_core::model::{Error, ErrorCode, Revision};
 

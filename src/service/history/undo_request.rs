@@ -17,7 +17,7 @@ pub struct Undo {
     pub cursor: Option<String>,
 }
 
-/// What becomes of a relationship that the write changed.
+/// The result of the undo for one relationship that the write changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum UndoResult {
     /// It is written as it was before.

@@ -1,4 +1,5 @@
-//! How a lookup gets on: what needs next to no time is found where the request arrived, and the rest on the pool.
+//! Runs a lookup in batches. Results that are very cheap are found *inline*, on the network thread that received the
+//! request, and the rest on the evaluation pool.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

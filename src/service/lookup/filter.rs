@@ -1,4 +1,5 @@
-//! Filters: a permission of one subject as a condition for the application's own database.
+//! Turns a permission of one subject into a *filter*: a condition with which an application selects the permitted
+//! objects in its own database. This is not the relationship filter of reads and deletions.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Pages of a lookup of subjects, and their cursors. As with resources, a cursor names one state and one request.
+//! Paginates a lookup of subjects. As in a lookup of resources, a cursor is valid for one snapshot and one request.
 
 use futures::future::BoxFuture;
 use quorate_consistency::{AnswerTypes, Zookie};

@@ -1,4 +1,5 @@
-//! The assertions of a model: stored for test tools, and not evaluated here. Only their queries are validated.
+//! Stores and reads the assertions of an OpenFGA model. They are kept for test tools, and not evaluated here; only
+//! their queries are validated.
 
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};

@@ -1,9 +1,9 @@
-//! The changes to relationships, in the order of the log and without gaps.
+//! Serves OpenFGA's `ReadChanges`: the changes to relationships, in the order of the log and without gaps.
 //!
 //! A new reader gets all changes since the store's creation, if history goes back that far; otherwise the current
-//! relationships as if just written, and then what follows. So the changes always add up to the relationships. Whoever
-//! asks for those since a time gets all of them, or an error; also an error if wrong times from before a repair of the
-//! log's time would decide.
+//! relationships as if just written, and then the later changes. So the changes always add up to the relationships. A
+//! reader that asks for the changes since a time gets all of them, or an error. It also gets an error if the result
+//! would depend on wrong timestamps from before a repair of the log's clock.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Checks.
+//! Answers OpenFGA's `Check` and `BatchCheck` under an authorization model.
 
 use std::collections::{BTreeSet, HashMap};
 

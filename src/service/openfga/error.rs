@@ -1,4 +1,5 @@
-//! Why a request failed, as finely as OpenFGA's clients distinguish. Messages that they show are the same as OpenFGA's.
+//! The errors of the OpenFGA service, as finely as OpenFGA's clients distinguish them. Messages that those clients show
+//! are the same as OpenFGA's.
 
 use quorate_core::engine::CheckError;
 use quorate_core::model::{Error, ErrorCode, ModelUlid, RelationName, StoreUlid, TimestampMs, TupleKey, TypeName};

@@ -1,4 +1,5 @@
-//! Expands a relation on an object by one level: computed relations are named, but not expanded.
+//! Serves OpenFGA's `Expand`: expands a relation on an object by one level. Computed relations are named, but not
+//! expanded.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;

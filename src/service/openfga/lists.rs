@@ -1,4 +1,5 @@
-//! Lists: complete, or ended by an error. OpenFGA cuts them off after a thousand results or three seconds, silently.
+//! Serves OpenFGA's `ListObjects` and `ListUsers`. A list is complete, or ends with an error, whereas OpenFGA silently
+//! cuts it off after a thousand results or three seconds.
 
 use futures::future::BoxFuture;
 use quorate_consistency::AnswerTypes;

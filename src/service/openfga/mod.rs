@@ -1,11 +1,12 @@
-//! The use cases of OpenFGA's clients, for stores in its language. Models are never removed. A request names one or is
-//! evaluated under the latest, and stored relationships count as far as that model accepts them.
+//! The service behind OpenFGA's API, for stores whose schemas are OpenFGA authorization models. Models are never
+//! removed. A request names a model or is evaluated under the latest, and stored relationships count as far as that
+//! model accepts them.
 //!
-//! `model_context` determines the read context of an answer, and `validation` checks names and relationships against a
-//! model; the other files are the use cases. The caller has split the texts of the protocol into names. The log index
-//! orders everything: models and changes have the index of the entry that wrote them.
+//! `model_context` determines the snapshot and the model of a request, and `validation` checks names and relationships
+//! against a model; the other files serve the calls. The API layer has already parsed the protocol's strings into
+//! names. The log index orders everything: models and changes have the index of the entry that wrote them.
 //!
-//! # Which state answers
+//! # Default consistency
 //!
 //! Clients hold no token, may reach another node each time, and must see their own writes. No staleness bound ensures
 //! that, so [`CONSISTENCY`] asks for all that was acknowledged before the request began. That costs a confirmation by

@@ -1,4 +1,5 @@
-//! The read context of an answer: the state, the model, and the relationships that the client sends along.
+//! Determines the data that an OpenFGA request is evaluated against: the snapshot, the authorization model, and the
+//! contextual tuples that the client sends.
 
 use std::sync::Arc;
 

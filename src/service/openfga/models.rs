@@ -1,4 +1,5 @@
-//! Models: never changed or removed, read by their ids, and listed from the newest on.
+//! Writes, reads and lists OpenFGA's authorization models. A model is never changed or removed; lists begin with the
+//! newest.
 
 use futures::future::BoxFuture;
 use quorate_consistency::Requirement;

@@ -1,4 +1,4 @@
-//! Reads by filter: the stored relationships, whether a model accepts them or not.
+//! Serves OpenFGA's `Read`: the stored relationships that match a filter, whether a model accepts them or not.
 
 use std::ops::ControlFlow;
 

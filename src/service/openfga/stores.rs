@@ -1,5 +1,5 @@
-//! Stores of this language. Several may have the same display name, with spaces in it; beside that, each has a unique
-//! name for operators.
+//! Creates, finds, lists and deletes the stores of OpenFGA's API. Several stores may have the same display name, which
+//! may contain spaces; each store also has a unique name for operators.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -1,4 +1,4 @@
-//! What OpenFGA's clients rely on, and where it differs from the other APIs.
+//! Tests the behaviour that OpenFGA's clients rely on, and where it differs from the other APIs.
 
 mod schema;
 
@@ -119,7 +119,7 @@ fn told(page: &Page<Change>) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_write_says_what_is_to_be_there() {
+async fn a_write_is_validated_against_the_model_and_the_stored_tuples() {
     const ANNE: &str = "doc:1#viewer@user:anne";
     let world = World::new(MODEL).await;
     assert_eq!(world.change(&[], &[], false).await, Err(OpenfgaError::NothingToWrite));
@@ -357,7 +357,7 @@ async fn a_context_that_does_not_fit_a_later_model_has_no_effect() {
 }
 
 #[tokio::test]
-async fn changes_are_told_without_gaps_from_whenever_on() {
+async fn read_changes_has_no_gaps_from_any_start() {
     let world = World::new(MODEL).await;
     let first = world.changes("", 9).await;
     assert!(first.items.is_empty() && !first.cursor.is_empty());

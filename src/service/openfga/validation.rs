@@ -64,6 +64,7 @@ pub(super) fn tuple(schema: &Schema, tuple: &Tuple) -> Result<(), OpenfgaError> 
     })
 }
 
+/// The error for a tuple that the model does not accept.
 fn unfit(tuple: impl ToString, cause: String, by_condition: bool) -> OpenfgaError {
     OpenfgaError::InvalidTuple { tuple: tuple.to_string(), cause, by_condition }
 }

@@ -1,7 +1,8 @@
-//! Writes: validated by a model here, and by the stored relationships where the log is applied.
+//! Serves OpenFGA's `Write`. This file validates a write against a model; the state machine checks it against the
+//! stored relationships when it applies the log entry.
 //!
-//! A named model never changes, so a write that it accepts stays valid. If the latest model is used, apply refuses the
-//! write when a later one came in between; then the write is validated again.
+//! A named model never changes, so a write that it accepts stays valid. If the latest model is used, the state machine
+//! refuses the write when a later model came in between; then the write is validated again.
 
 use foldhash::{HashSet, HashSetExt as _};
 use futures::future::BoxFuture;
@@ -186,6 +187,7 @@ impl WriteContent {
     }
 }
 
+/// The updates and options of a write, for the digest that detects a repetition.
 fn asked(write: &Write) -> WriteContent {
     let deletes = write.deletes.iter().cloned().map(Tuple::unqualified).map(|it| (UpdateKind::Delete, it));
     let writes = write.writes.iter().cloned().map(|it| (UpdateKind::Create, it));

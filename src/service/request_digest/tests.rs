@@ -1,4 +1,5 @@
-//! Compares texts with the first versions' (`golden.txt`): a change would turn a repetition into another request.
+//! Compares the canonical texts of requests with `golden.txt`. If a text changed between versions, a repeated request
+//! would count as a different one.
 
 use std::collections::BTreeMap;
 
@@ -108,7 +109,7 @@ fn pages(golden: &mut Golden) {
 }
 
 #[test]
-fn what_is_asked_for_is_written_as_ever() {
+fn request_texts_match_the_golden_file() {
     let lines = GOLDEN.lines().filter(|line| !line.starts_with('#'));
     let mut golden = Golden(lines.filter_map(|line| line.split_once(' ')).collect());
     writes(&mut golden);

@@ -1,5 +1,6 @@
-//! Finds the relationships that a schema change would orphan: one walk over the relationships of each affected type,
-//! however many guards there are.
+//! Finds the relationships that a schema change would orphan (leave stored, but no longer allowed). A *guard* describes
+//! relationships that must not exist for the change. The search scans each affected type once, however many guards
+//! there are.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -116,6 +117,7 @@ impl Search<'_> {
         Ok(())
     }
 
+    /// Counts a tuple for each guard that matches it, unless the tuple has expired.
     fn look(&mut self, Tuple { key, qualifiers }: Tuple, guards: &FilterIndex<'_>) {
         let Orphans { by_guard, expired_by, incomplete: _ } = &mut self.found;
         let expired = qualifiers.expired(self.now).then_some(qualifiers.expires_at).flatten();

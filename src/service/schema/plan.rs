@@ -1,4 +1,4 @@
-//! A preview of a schema change: validated like a write, on a view, without writing.
+//! Previews a schema change (a *plan*): validates it like a write, against a snapshot, and writes nothing.
 
 use std::sync::Arc;
 
@@ -97,7 +97,7 @@ fn unfitting(details: &Details) -> String {
     )
 }
 
-/// What a new model no longer accepts, for people.
+/// Describes, for a message, what a new model no longer accepts.
 fn unaccepted(details: &Details) -> String {
     let detail = |name| detail(details, name);
     let object_type = detail("resource_type");
@@ -121,7 +121,7 @@ mod tests {
     use crate::testing::{SCHEMA, TestNode, call, update};
 
     #[tokio::test]
-    async fn a_plan_finds_what_a_write_would_and_writes_nothing() {
+    async fn a_plan_finds_the_same_obstacles_as_a_write_and_writes_nothing() {
         let (node, services) = TestNode::start();
         let with_caveat = format!("caveat odd(num int) {{ num % 2 == 1 }} {SCHEMA}");
         services.schemas.write_schema(call(), with_caveat.clone()).await.expect("valid");

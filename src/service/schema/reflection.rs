@@ -1,4 +1,5 @@
-//! The schema as data: what it defines, how it differs from another one, what depends on what.
+//! Schema reflection: lists the definitions of a schema, its differences from another schema, and the dependencies
+//! between its relations and permissions.
 
 use futures::future::BoxFuture;
 use quorate_consistency::Zookie;

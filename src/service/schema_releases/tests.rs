@@ -1,4 +1,4 @@
-//! Versions beside the active schema, on one node.
+//! Tests, on one node, how schema versions other than the active one are stored, released to clients and rolled out.
 
 use quorate_core::model::{ObjectRef, TimestampMs, UpdateKind};
 
@@ -43,7 +43,7 @@ fn naming(version: SchemaVersionId) -> Call {
 }
 
 #[tokio::test]
-async fn a_candidate_is_in_force_for_nobody_until_it_is_released() {
+async fn a_candidate_decides_no_check_until_it_is_released() {
     let (node, services) = started().await;
     touch(&services, "document:a#viewer@user:b").await.expect("valid");
     let kept = services.releases.keep_schema(call(), strict()).await.expect("valid").version;
@@ -88,7 +88,7 @@ async fn a_candidate_is_in_force_for_nobody_until_it_is_released() {
 }
 
 #[tokio::test]
-async fn what_was_in_force_can_be_released_and_outlives_history() {
+async fn a_formerly_active_version_can_be_released_and_outlives_history() {
     let (node, services) = started().await;
     touch(&services, "document:a#viewer@user:b").await.expect("valid");
     let first = services.versions.schema_versions(call(), None, 1).await.expect("there").versions[0].id;

@@ -1,4 +1,5 @@
-//! Answers given checks by the active schema and by another one, all at one revision.
+//! Evaluates given checks under the active schema and under another schema, all at one revision, and returns the
+//! differences.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! A difference between two schemas: one check with both answers.
+//! The record of one check that two schemas answer differently, in a shadow test or a comparison: the check and both
+//! answers.
 
 use quorate_consistency::Zookie;
 use quorate_core::engine::{Budget, CheckItem, ExplanationLimits};

@@ -1,7 +1,9 @@
-//! Shadows: a part of a store's checks is also evaluated under another schema. The answer neither waits for that nor
-//! depends on it. Differences are counted, and some are kept with both explanations.
+//! Shadow tests (*shadows*): a sample of a store's live checks is also evaluated (*tried*) under a second schema. The
+//! client's answer neither waits for that nor depends on it. Differences are counted, and some are kept with both
+//! explanations.
 //!
-//! The log determines that schema, so it is the same on all nodes, whatever restarts. Each node has its own results.
+//! The Raft log determines the second schema, so it is the same on all nodes, also after restarts. Each node has its
+//! own results.
 //!
 //! Read in this order: this file (which checks) → `worker` (when) → `stats` (the results) → `difference`. `compare`
 //! evaluates given checks, such as those in a file.

@@ -1,4 +1,5 @@
-//! The results of one shadow on this node: counts, and some of the differences. Bounded, whatever clients ask.
+//! Collects this node's results of one shadow test (live checks evaluated again under a second schema): counts, and
+//! some examples of differences. Memory is bounded, whatever clients ask.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

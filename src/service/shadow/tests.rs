@@ -1,4 +1,5 @@
-//! A shadow finds what another schema would do, changes no answer, and is the same on every node.
+//! Tests shadow tests (live checks evaluated again under a second schema): they find the differences, change no answer,
+//! and are the same on every node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,7 +69,7 @@ fn kinds(report: &ShadowReport) -> Vec<(String, DecisionChange)> {
 }
 
 #[tokio::test]
-async fn what_would_be_denied_is_counted_and_explained_and_the_answer_stays() {
+async fn a_shadow_counts_and_explains_denials_without_changing_the_answer() {
     let (_, services) = started().await;
     assert_eq!(services.shadows.shadow_report(call()).await, Ok(ShadowReport::default()));
     let tried = services.shadows.start_shadow(call(), mistaken(), RolloutShare::WHOLE).await.expect("valid");
@@ -94,7 +95,7 @@ async fn what_would_be_denied_is_counted_and_explained_and_the_answer_stays() {
 }
 
 #[tokio::test]
-async fn each_check_of_a_bulk_is_tried_and_what_has_no_answer_is_not() {
+async fn a_shadow_tries_each_item_of_a_bulk_check_except_failed_ones() {
     let (_, services) = started().await;
     services.shadows.start_shadow(call(), mistaken(), RolloutShare::WHOLE).await.expect("valid");
     let asked = ["document:a#view@user:tom", "document:a#absent@user:tom", "document:b#view@user:tom"];
@@ -126,7 +127,7 @@ async fn another_shadow_begins_anew_and_a_version_can_be_one() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_tried_is_refused_with_the_reason() {
+async fn an_invalid_shadow_is_refused_with_the_reason() {
     let (node, services) = TestNode::start();
     let start = |other, share| services.shadows.start_shadow(call(), other, share);
     let early = start(mistaken(), RolloutShare::WHOLE).await.expect_err("not all could apply it");
@@ -182,7 +183,7 @@ fn a_part_is_taken_evenly_whatever_pattern_checks_come_in() {
 }
 
 #[test]
-fn only_what_a_client_would_notice_differs() {
+fn answers_differ_only_if_a_client_would_notice() {
     use Decision::{Allowed, Denied};
     let open = |name: &str| Decision::Conditional { missing: vec![name.to_owned()] };
     let error = || Error::new(ErrorCode::UnknownRelation, "no such");

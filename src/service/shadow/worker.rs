@@ -1,5 +1,6 @@
-//! Tries checks with another schema, on a thread of its own that starts with the first of them. The thread works for at
-//! most a quarter of the time, and hardly at all while others wait for a processor, which it notices by waking late.
+//! The background thread of shadow tests, which evaluates (*tries*) sampled checks again under a second schema. The
+//! thread starts with the first such check. It works for at most a quarter of the time, and hardly at all while other
+//! threads wait for a processor, which it notices by waking late.
 //! Checks beyond that are dropped, and counted.
 //!
 //! A thread that answers a check only puts it into a lock-free queue, and wakes nobody: that would cost more than most

@@ -1,4 +1,7 @@
-//! Rows of a source: validated by the schema here, and by their stored state where the log is applied.
+//! Stores the rows that a connector sends from a source (a database, topic or file whose rows become relationships).
+//!
+//! This file validates the rows against the schema; the state machine checks them against the stored rows when it
+//! applies the log entry. The *remainder* of a row is the part that is known although some of the row is unusable.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

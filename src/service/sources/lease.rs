@@ -1,4 +1,5 @@
-//! The holder of a source: a source is registered once, and one connector at a time may send its rows.
+//! Registers a source (a database, topic or file that a connector reads), and gives out its lease: only one connector
+//! at a time, the *holder*, may send the source's rows.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The marks of values that a source has, and that could not be read.
+//! Adds *marks* to the rows of a source (a database, topic or file that a connector reads). A mark is stored in place
+//! of an attribute value that could not be read, so that the attribute counts as unknown and not as absent.
 //!
 //! Invariant: where a schema reads an absent value as a default or by `has`, a value that a row has lost is never just absent.
 //! Other attributes get no marks here: they are unknown without one. So a schema that begins to read absence is refused while a

@@ -1,8 +1,10 @@
-//! Sources of relationships, for connectors and their operators.
+//! The service for sources, used by connectors and operators. A *source* is a database, topic or file whose rows a
+//! connector turns into relationships; a row *gives* those relationships.
 //!
-//! Read in this order: `lease` (who may send rows), `ingest` (incoming rows), `row_validation` and `marks`
-//! (what they give by the schema), `reconcile` (rows that were not sent again), `retry` (rows that wait or failed),
-//! `wait` (checks that must see a commit), `silence` (a bound on the delay), `rows` and this file (what is stored).
+//! Read in this order: `lease` (which connector may send rows), `ingest` (incoming rows), `row_validation` and `marks`
+//! (which relationships the schema lets a row give), `reconcile` (rows that the source no longer has), `retry` (rows
+//! that wait or failed), `wait` (checks that must see a commit), `silence` (a bound on the delay), `rows` and this file
+//! (listing stored rows and sources).
 
 mod ingest;
 mod lease;

@@ -1,6 +1,8 @@
-//! Reconciling a source: finds what its connector did not send again. It is checked again where the log is applied.
+//! Reconciles the stored rows with their source (a database, topic or file that a connector reads). The connector sends
+//! all rows again; then a *sweep* removes the rows that were not sent, and *strays*: relationships that other writers
+//! left in the source's relations. The state machine checks each removal again when it applies the log entry.
 //!
-//! The cursor has the next position. Without it, more is searched than necessary, but nothing else is removed.
+//! The cursor has the sweep's next position. Without it, more is searched than necessary, but nothing else is removed.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

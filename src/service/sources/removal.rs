@@ -1,4 +1,5 @@
-//! Removing a source, with all that is stored about it.
+//! Removes a source (a database, topic or file that a connector reads) and all that is stored about it, in several log
+//! entries.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

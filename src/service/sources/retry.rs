@@ -1,4 +1,5 @@
-//! Rows that wait for a schema, or that failed, and rows that were deleted long ago.
+//! Maintains the stored rows of a source (a database, topic or file that a connector reads): retries rows that failed
+//! or that wait for a schema that accepts them, and forgets rows that were deleted long ago.
 
 use std::sync::Arc;
 

@@ -1,7 +1,9 @@
-//! Notes for the audit log which rows of a source changed which relationships.
+//! Records for the audit log which rows of a source (a database, topic or file that a connector reads) changed which
+//! relationships.
 //!
-//! What an entry changed is in the changelog. Which row did it follows from what the rows give now, and from what they
-//! gave before, which is read before the entry is proposed. Nothing here fails a call.
+//! The changelog has the relationships that a log entry changed. Each is attributed to a row by the relationships that
+//! the rows give now, and those that they gave before, which are read before the entry is proposed. Nothing here fails
+//! a call.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! What a row gives under the schemas of its store, also if some of it is unusable.
+//! Decides which relationships a row of a source (a database, topic or file that a connector reads) produces (*gives*)
+//! under the schemas of its store, also if a part of the row is unusable.
 //!
 //! Invariant: unusable input never lifts a restriction. An attribute with an unusable value is unknown. Any other
-//! relationship that is lost may be a ban, so its row then gives only what can take access away.
+//! relationship that is lost may be a ban, so its row then gives only the relationships that can take access away.
 
 use std::cell::OnceCell;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The stored rows of a source.
+//! Reads the stored rows of a source (a database, topic or file that a connector reads), in pages.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

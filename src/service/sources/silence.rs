@@ -1,4 +1,6 @@
-//! The maximum silence of a source: an operator sets it, and the connector reports when the source was current.
+//! Handles the *maximum silence* of a source (a database or topic that a connector reads): how long the source may go
+//! without being known to be current, before queries that depend on it fail. An operator sets the limit, and the
+//! connector reports when the source was current.
 
 use futures::future::BoxFuture;
 use quorate_consistency::Requirement;

@@ -1,4 +1,5 @@
-//! What connectors and operators can rely on, on a single node.
+//! Tests the service for sources (databases, topics or files whose rows connectors turn into relationships), on a
+//! single node.
 
 mod marks;
 
@@ -148,7 +149,7 @@ async fn a_wait_ends_only_when_the_commit_is_stable() {
 }
 
 #[tokio::test]
-async fn a_wait_includes_what_a_commit_took_away() {
+async fn waiting_for_a_commit_includes_its_revocations() {
     let (node, services) = TestNode::start();
     node.raise(FeatureLevel::INGESTION);
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
@@ -191,7 +192,7 @@ async fn a_wait_includes_what_a_commit_took_away() {
 }
 
 #[tokio::test]
-async fn what_a_source_owns_is_its_own_and_the_answer_names_it() {
+async fn only_a_source_writes_its_relations_and_the_refusal_names_it() {
     let (node, services) = TestNode::start();
     node.raise(FeatureLevel::INGESTION);
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
@@ -233,7 +234,7 @@ async fn one_connector_holds_a_source_until_it_is_silent_or_releases_it() {
 }
 
 #[tokio::test]
-async fn a_reconcile_removes_what_no_row_gives_and_asks_before_it_removes_much() {
+async fn a_reconcile_removes_stray_relationships_and_asks_before_removing_many() {
     let (node, services) = TestNode::start();
     node.raise(FeatureLevel::INGESTION);
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");

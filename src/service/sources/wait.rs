@@ -1,7 +1,9 @@
-//! Waiting until a commit of a source decides checks: with all that it granted, and all that it took away.
+//! Waits until checks reflect a commit of a source (a database or topic that a connector reads): all its grants, and
+//! all its revocations.
 //!
-//! After a source had to be read again, the rows that it does not have any more keep their relationships until they are
-//! removed, and somebody may have to confirm that. So the position alone does not say that a revocation has arrived.
+//! After a source had to be read again, rows that the source no longer has keep their relationships until they are
+//! removed, and an operator may have to confirm that removal. So the connector's position alone does not show that a
+//! revocation has arrived.
 
 use futures::future::BoxFuture;
 use quorate_consistency::{Requirement, Zookie};
@@ -85,12 +87,14 @@ fn lacks(state: &SourceState, version: u64, position_only: bool) -> Option<Strin
     }
 }
 
+/// The message for a source whose rows must all be read, for the first time or again.
 fn due(state: &SourceState) -> String {
     let is_new = state.reasons.contains(&ReconcileReason::New);
     let what = if is_new { "its rows were never read" } else { "all its rows have to be read again" };
     format!("{what}; see whether its connector runs")
 }
 
+/// The message for a source whose connector has not reached the awaited version.
 fn behind(state: &SourceState) -> String {
     let trouble = &state.progress.trouble;
     match state.progress.position.as_str() {

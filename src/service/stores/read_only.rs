@@ -1,4 +1,5 @@
-//! The target of a migration as a read-only store, and its promotion. Apply enforces both.
+//! Makes a store read-only for all API keys but that of the migration that fills it, and *promotes* it (makes it
+//! writable again). The state machine enforces both.
 
 use futures::future::BoxFuture;
 use quorate_core::model::{Error, ErrorCode, StoreId, StoreRecord, StoreRef};

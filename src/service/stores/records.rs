@@ -1,7 +1,9 @@
-//! The records of a store, on their way from a backup into a new store.
+//! Reads and encodes the records (schemas, models, relationships) that `quorate store restore` copies from a backup
+//! into a new store.
 //!
-//! Floors and suspensions are not among them: a restore merges those of several states. Sources are not, since their rows
-//! have no history, and so need not match the relationships of the state that is copied.
+//! Floors (minimum consistency levels) and suspensions are not among the records: a restore merges those of several
+//! snapshots. Nor are the sources of connectors, since their rows have no history, and so need not match the
+//! relationships of the snapshot that is copied.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

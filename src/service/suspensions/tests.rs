@@ -1,4 +1,5 @@
-//! Suspensions through the use cases of a node in memory: queries, earlier states, and the messages to points.
+//! Tests suspensions (blocks that deny a subject everything) on an in-memory node: their effect on queries, on earlier
+//! snapshots, and on the stream to enforcement points such as sidecars.
 
 use futures::{StreamExt as _, stream};
 use quorate_core::caveat::CaveatContext;
@@ -96,7 +97,7 @@ async fn a_later_page_is_refused() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_suspended_is_refused_and_what_looks_misspelled_is_named() {
+async fn suspend_refuses_invalid_requests_and_reports_unknown_subjects() {
     let (node, old) = TestNode::start();
     node.raise(FeatureLevel::WRITE_TIMES);
     let refused =
@@ -123,7 +124,7 @@ async fn what_cannot_be_suspended_is_refused_and_what_looks_misspelled_is_named(
 }
 
 #[tokio::test]
-async fn the_list_comes_in_pages_and_a_resumption_names_what_remains() {
+async fn suspensions_are_listed_in_pages_and_resume_reports_the_remaining_ones() {
     let (_, services) = start().await;
     let many = (0..limits::SUSPENDED_PER_CALL).map(|n| ObjectRef::new("user", &format!("a{n}")).expect("valid"));
     services.suspensions.suspend(call(), false, many.collect(), terms()).await.expect("valid");
@@ -175,7 +176,7 @@ async fn told(events: &mut PointStream, count: usize) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_point_is_told_who_is_suspended_in_the_order_of_the_log() {
+async fn a_point_receives_suspensions_in_the_order_of_the_log() {
     let (_, services) = start().await;
     let held = suspend(&services, "tom").await;
     suspend(&services, "eve").await;
@@ -206,7 +207,7 @@ async fn a_point_that_knows_no_suspensions_gets_the_strictest_floor_while_there_
 }
 
 #[tokio::test]
-async fn whoever_may_not_resume_shortens_no_suspension_at_any_level() {
+async fn extend_shortens_no_suspension_at_any_feature_level() {
     for level in [FeatureLevel::SUSPENSIONS, FeatureLevel::SUSPENSION_EXTENSIONS] {
         let (node, services) = TestNode::start();
         node.raise(level);

@@ -1,7 +1,8 @@
-//! The lines of one change. Values of caveats and transaction metadata never appear.
+//! Formats one change of the cluster as lines of the *trail* (the change log that nodes write to files for auditing).
+//! Values of caveats and transaction metadata never appear.
 //!
-//! Invariant: lines depend on the record and the changelog only, since the trails of nodes are compared. So a later version
-//! must word the same record in the same way, and cut it into the same parts.
+//! Invariant: lines depend only on the change's stored record and its tuple updates, since the trails of nodes are
+//! compared. So a later version must word the same record in the same way, and cut it into the same parts.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,7 @@ pub(super) fn time_text(time: TimestampMs) -> String {
     format!("{:.6}", stamp.unwrap_or(jiff::Timestamp::MAX))
 }
 
-/// A line with nothing but its place.
+/// A line with only its event, its time and its position in the trail.
 pub(super) fn bare(
     event: TrailEvent,
     time: TimestampMs,

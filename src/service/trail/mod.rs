@@ -1,5 +1,6 @@
-//! The trail of changes: turns what apply has recorded into lines. `reader` finds the changes after a position, and what is
-//! missing; `lines` words them. Reads the state only, and must not know where lines go.
+//! Produces the lines of the *trail* (the change log that nodes write to files for auditing) from the records that the
+//! state machine keeps. `reader` finds the changes after a position, and the gaps; `lines` formats them. This module
+//! only reads the node's state, and does not write the lines anywhere.
 
 mod lines;
 mod reader;

@@ -1,7 +1,9 @@
-//! Reads the trail from a position on: each change once and in order, and a gap where the state no longer has one.
+//! Reads the *trail* (the cluster's change log, for auditing) from a position on: each change once and in order, and a
+//! gap where the node's database (the *state*) no longer has a change.
 //!
-//! A state may come from earlier clusters, by restores and recoveries. Its entries up to each founding belong to the lineage
-//! before that founding, so every node names a change alike, whenever it reads it:
+//! Each restore or recovery is a *founding*: it starts a cluster with a new *lineage* (identity) from an earlier
+//! cluster's state. Entries up to a founding belong to the lineage before it, so every node names a change alike,
+//! whenever it reads it:
 //!
 //! ```text
 //! state      A: 1 … 100 | restore | B: 101 …

@@ -1,4 +1,5 @@
-//! From commands to lines: what is recorded, from which level on, and where a reader goes on.
+//! Tests the *trail* (the cluster's change log): which commands get lines, from which feature level on, and where a
+//! reader resumes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -53,7 +54,7 @@ fn positions(lines: &[TrailLine]) -> Vec<(TrailEvent, u64, u64)> {
 }
 
 #[test]
-fn only_what_took_effect_has_a_line_and_no_line_has_values() {
+fn only_effective_commands_get_a_line_and_no_line_has_caveat_values() {
     let node = node_at(FeatureLevel::TRAIL);
     let mut updates = touches("a", 1);
     let caveat = CaveatUse { name: "on_call".into(), context_json: r#"{"pin":"SECRET"}"#.into() };
@@ -99,7 +100,7 @@ fn a_reader_goes_on_after_any_line() {
 }
 
 #[test]
-fn what_is_older_than_the_level_or_than_history_is_a_gap() {
+fn changes_older_than_the_feature_level_or_than_history_are_a_gap() {
     use TrailEvent::{Cluster, Gap, Write};
     let node = node_at(FeatureLevel::PROVENANCE);
     node.apply(write(touches("a", 1)).into());

@@ -1,6 +1,7 @@
-//! What a write must respect of attributes: one value, or a set of limited size.
+//! Enforces the limits of attributes (stored values of an object) on writes: an attribute has one value, or a set of
+//! limited size.
 //!
-//! Apply knows no schema, so the node that validates a write marks the updates that replace a value.
+//! The state machine knows no schema, so the node that validates a write marks the updates that replace a value.
 
 use std::ops::ControlFlow;
 

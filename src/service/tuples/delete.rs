@@ -1,4 +1,5 @@
-//! Deletion by filter. The matches are determined where the log is applied, so that none is missed before the deletion.
+//! Deletes the tuples that match a filter. The state machine determines the matches when it applies the log entry, so
+//! that no tuple written before the deletion is missed.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Exports: all tuples, or those that match a filter, in large pages from one view. A cursor continues at the same
-//! state, on any node.
+//! Exports all tuples, or those that match a filter, in large pages from one view (read-only snapshot). A cursor
+//! continues at the same snapshot, on any node.
 
 use futures::future::BoxFuture;
 use quorate_consistency::{AnswerTypes, RaisedFloor, Zookie};

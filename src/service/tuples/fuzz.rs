@@ -1,4 +1,4 @@
-//! Tests cursors from arbitrary text.
+//! Fuzzes the decoding of cursors with arbitrary text.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -1,11 +1,11 @@
-//! Imports: a stream of new tuples, however long, with CREATE semantics.
+//! Imports a stream of new tuples, however long, with CREATE semantics.
 //!
-//! What fits into one entry of the log is all or nothing. A longer stream becomes several entries, each all or nothing,
+//! The tuples that fit into one log entry are written atomically. A longer stream becomes several entries, each atomic,
 //! in the order of the stream: if one is refused, those before it stay, and the error has the number of their tuples. A
 //! single entry would block all other writes, and memory, for as long as the client sends.
 //!
-//! An entry that is refused for lack of space only grants. The import goes on, since later ones may have bans, and fails
-//! at its end.
+//! An entry is refused for lack of space only if it can only grant access. The import then goes on, since later entries
+//! may have bans, and fails at its end.
 
 use std::hash::BuildHasher as _;
 use std::time::Duration;

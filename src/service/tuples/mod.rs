@@ -1,4 +1,4 @@
-//! Tuples: write, delete, read, import, export.
+//! The service that writes, deletes, reads, imports and exports tuples (relationships).
 
 pub(super) mod attributes;
 mod delete;

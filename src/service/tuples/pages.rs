@@ -1,5 +1,5 @@
-//! Sends the tuples of one view in pages, however slow the reader is. Never more than a few pages are in memory, and no
-//! page has expired tuples.
+//! Streams the tuples of one view (read-only snapshot) in pages, for reads and exports. However slow the client is,
+//! never more than a few pages are in memory, and no page has expired tuples.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

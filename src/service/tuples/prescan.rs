@@ -1,9 +1,11 @@
-//! A filter that fixes neither a resource nor a subject may have to read everything that is stored. Where the log is
-//! applied, everybody would wait for that. So its matches are searched for here, before a change is proposed. Those
-//! that are found quickly are left to apply, which finds them as quickly.
+//! Finds the matches of the filters in deletions and preconditions before the change is proposed to Raft (a *prescan*).
 //!
-//! Apply checks only a limited number of later writes, so a finished scan is moved to the newest revision before which
-//! no write matched its filters.
+//! A *wide* filter, such as one that fixes neither a resource nor a subject, may have to read everything that is
+//! stored. In the state machine, that would block all other writes. Matches that are found quickly are left to the
+//! state machine, which finds them as quickly.
+//!
+//! The state machine checks only a limited number of writes after the prescan, so a finished scan is moved to the
+//! newest revision before which no write matched its filters.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -294,7 +296,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn of_long_names_a_few_are_enough() {
+    async fn a_prescan_keeps_fewer_witnesses_if_their_names_are_long() {
         let (node, services) = TestNode::start_with(Services::new(limits()).with_near_rows(1));
         node.raise(FeatureLevel::PRESCANNED_CHANGES);
         services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
@@ -311,7 +313,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_would_remove_too_much_holds_up_nobody() {
+    async fn a_deletion_of_too_many_tuples_is_refused_before_it_is_proposed() {
         use UpdateKind::{Delete, Touch};
         let (node, services) = TestNode::start_with(Services::new(limits()).with_near_rows(1));
         node.raise(FeatureLevel::PRESCANNED_CHANGES);
@@ -389,7 +391,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_look_holds_until_something_is_written_that_it_is_about() {
+    async fn a_prescan_advances_until_a_write_matches_its_filter() {
         let (node, services) = TestNode::start();
         let begun = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid").zookie.revision;
         let touch = async |text: &str| {

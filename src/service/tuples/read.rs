@@ -1,4 +1,4 @@
-//! Reads by filter: tuples one by one, each with a cursor, all from one view.
+//! Reads the tuples that match a filter, each with a cursor, all from one view (read-only snapshot).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Writes, deletes and reads against a node in memory.
+//! Tests writes, deletions, reads, imports and exports of tuples, on an in-memory node.
 
 use std::sync::Arc;
 
@@ -236,7 +236,7 @@ const LIMITED_SCHEMA: &str = "
     }";
 
 #[tokio::test]
-async fn what_limits_a_tuple_is_validated_kept_and_replaced() {
+async fn caveats_and_expirations_are_validated_stored_and_replaced() {
     let (_, services) = TestNode::start();
     services.schemas.write_schema(call(), LIMITED_SCHEMA.to_owned()).await.expect("valid");
     let write = |update| services.tuples.write_tuples(call(), writes(vec![update]));
@@ -265,7 +265,7 @@ async fn what_limits_a_tuple_is_validated_kept_and_replaced() {
 }
 
 #[tokio::test]
-async fn what_has_expired_is_not_read_and_stands_in_the_way_of_a_create() {
+async fn an_expired_tuple_is_not_read_but_blocks_a_create() {
     let (node, services) = TestNode::start();
     services.schemas.write_schema(call(), LIMITED_SCHEMA.to_owned()).await.expect("valid");
     let far = u64::MAX - 5;
@@ -398,7 +398,7 @@ async fn a_delete_stops_at_its_limit_only_where_that_is_allowed() {
 }
 
 #[tokio::test]
-async fn a_deletion_in_steps_goes_on_behind_what_it_removed() {
+async fn a_deletion_in_steps_continues_after_its_cursor() {
     let (node, services) = with_schema().await;
     write_documents(&services, 9).await;
     let step = async |cursor| {

@@ -1,5 +1,5 @@
-//! What writes and deletions share: limits that need no state, checks of names against a schema, and the errors for
-//! refusals by apply.
+//! Validation that tuple writes and deletions share: limits that need no stored data, checks of names against a schema,
+//! and the errors for commands that the state machine refuses.
 
 use quorate_core::model::{
     Error, ErrorCode, ObjectId, Precondition, PreconditionKind, SourceName, SubjectRelationFilter, TupleFilter,
@@ -216,7 +216,7 @@ mod tests {
 
     /// A request can have a thousand, and can be a write or a deletion.
     #[test]
-    fn a_precondition_that_does_not_hold_is_told_by_its_filter() {
+    fn the_error_of_a_failed_precondition_describes_its_filter() {
         let filter = TupleFilter {
             resource_id: ObjectId::new("a").ok(),
             relation: RelationName::new("owner").ok(),

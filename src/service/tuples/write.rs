@@ -1,8 +1,9 @@
-//! Writes: validated against a schema here, against the data where the log is applied.
+//! Writes tuples. This file validates a write against the schema; the state machine checks it against the stored data
+//! when it applies the log entry.
 //!
-//! A write is proposed with the revision of the schema that validated it. If apply finds another one in force, the
-//! write is validated and proposed again. So apply never compiles a schema, and no write gets in that its schema
-//! forbids.
+//! A write is proposed with the revision of the schema that validated it. If the state machine finds another schema
+//! active, the write is validated and proposed again. So the state machine never compiles a schema, and no write gets
+//! in that its schema forbids.
 
 use std::sync::Arc;
 
@@ -199,6 +200,7 @@ fn others(read_context: &ReadContext) -> Result<Vec<(String, Arc<ReadySchema>)>,
     Ok(others)
 }
 
+/// Refuses a written tuple that one of the `others`, further versions of the schema, does not accept.
 fn check_beside(others: &[(String, Arc<ReadySchema>)], request: &WriteTuples) -> Result<(), Error> {
     let written = || request.updates.iter().filter(|update| update.kind != UpdateKind::Delete);
     for (name, ready) in others {
@@ -243,6 +245,7 @@ fn check_shape(request: &WriteTuples) -> Result<(), Error> {
     validation::check_precondition_filters(&request.preconditions)
 }
 
+/// The error for a relationship that one write updates twice.
 fn twice(key: &TupleKey) -> Error {
     let message = format!("`{key}` is updated twice; a write can update each relationship only once");
     Error::new(ErrorCode::DuplicateUpdate, message)

@@ -1,4 +1,4 @@
-//! The messages to watchers, from a node in memory.
+//! Tests the messages that an in-memory node sends to watchers.
 
 use quorate_core::model::SubjectFilter;
 
@@ -16,7 +16,7 @@ async fn write(services: &Services, text: &str) -> Zookie {
 }
 
 #[tokio::test]
-async fn more_transactions_than_are_read_at_once_are_all_told_in_order() {
+async fn a_watch_sends_all_transactions_in_order_across_batches() {
     let (_, services) = TestNode::start();
     let start = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid").zookie;
     let count = 2 * TRANSACTIONS_AT_ONCE + 3;
@@ -35,7 +35,7 @@ async fn more_transactions_than_are_read_at_once_are_all_told_in_order() {
 }
 
 #[tokio::test]
-async fn a_reader_that_takes_nothing_is_told_and_can_go_on() {
+async fn a_stalled_watcher_gets_an_error_and_can_resume() {
     let (_, services) = TestNode::start_impatient();
     let start = services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let count = 2 * MESSAGES_AHEAD;
@@ -78,7 +78,7 @@ async fn checkpoints_go_on_while_nothing_changes() {
 }
 
 #[tokio::test]
-async fn types_and_filters_leave_what_is_of_both() {
+async fn a_watch_sends_only_tuples_that_match_both_types_and_filters() {
     let (_, services) = TestNode::start();
     services.schemas.write_schema(call(), SCHEMA.to_owned()).await.expect("valid");
     let of_user = |name: &str| TupleFilter {

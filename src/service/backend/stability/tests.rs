@@ -1,4 +1,5 @@
-//! Reads that wait for the stable index, and checks that need not.
+//! Tests which reads wait for the stable index (an index that every possible holder of a read lease has applied), and
+//! which checks may answer earlier.
 
 mod property;
 
@@ -173,7 +174,7 @@ fn every_other_read_uses_the_lease_and_waits_for_its_revision() {
 }
 
 #[tokio::test]
-async fn what_the_cluster_decides_by_asks_the_leader_and_waits() {
+async fn content_change_checks_and_write_validation_ask_the_leader_and_wait() {
     let (node, services) = with_plan().await;
     let keyed = WriteTuples {
         updates: vec![update(UpdateKind::Touch, "document:other#owner@user:amy")],

@@ -1,4 +1,5 @@
-//! Undo after writes that changed nothing, and within the limits of attributes.
+//! Tests that undo respects *intents* (records that a later write asked for something that was already so, such as the
+//! deletion of an absent grant), and the limits of attributes.
 
 use std::ops::ControlFlow;
 
@@ -215,7 +216,7 @@ async fn a_write_that_changed_nothing_keeps_an_undo_from_giving_and_never_from_t
 }
 
 #[tokio::test]
-async fn the_same_holds_for_a_write_between_plan_and_apply() {
+async fn an_undo_respects_intents_written_between_plan_and_apply() {
     for case @ [before, wrong, later, expected] in CASES.iter().filter(|case| !case[2].contains(',')) {
         let world = World::with_rules(FeatureLevel::UNDO_INTENTS).await;
         world.write(updates(before)).await;
@@ -227,7 +228,7 @@ async fn the_same_holds_for_a_write_between_plan_and_apply() {
 }
 
 #[tokio::test]
-async fn an_undo_that_finds_nothing_to_do_speaks_against_a_later_one() {
+async fn an_undo_without_effect_keeps_a_later_undo_from_granting() {
     // What stands before, two writes that are taken back in their order, and what stands then.
     for case @ [before, first, second, expected] in [
         ["", "doc:a#viewer@user:u", "-doc:a#viewer@user:u", ""],
@@ -310,7 +311,7 @@ fn an_undo_that_ignores_intents_is_caught() {
 }
 
 #[tokio::test]
-async fn the_steps_of_a_deletion_do_not_speak_against_each_other() {
+async fn the_steps_of_a_deletion_do_not_block_each_others_undo() {
     for has_cursors in [true, false] {
         let world = World::at(FeatureLevel::INTENTS).await;
         let since = world.write(["ada", "bob", "cy"].map(touch)).await.encode();

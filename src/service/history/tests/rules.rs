@@ -1,4 +1,6 @@
-//! The two rules of undo, as stories: writes and undos in some order, and what stands and remains in the end.
+//! Tests the two rules of undo: it admits nobody new, and it revokes or reports every grant of the write. Each case is
+//! a *story*: a sequence of writes and undos, with the relationships that are stored and reported as remaining in the
+//! end.
 
 use quorate_core::model::{CaveatUse, Precondition, PreconditionKind};
 use quorate_state_machine::RemoveExpired;
@@ -337,7 +339,7 @@ impl World {
 }
 
 #[tokio::test]
-async fn an_undo_lets_nobody_new_in_and_names_what_remains() {
+async fn an_undo_admits_no_new_subject_and_reports_remaining_grants() {
     for [story, stored, remaining] in STORIES {
         let (world, named) = World::tell(story, false).await;
         world.assert_has(stored, story).await;
@@ -346,7 +348,7 @@ async fn an_undo_lets_nobody_new_in_and_names_what_remains() {
 }
 
 #[tokio::test]
-async fn the_same_holds_after_more_later_writes_than_are_listed() {
+async fn an_undo_admits_no_new_subject_after_more_later_writes_than_it_lists() {
     let others: Vec<String> = (0..30).map(|n| format!("doc:z{n}#viewer@user:*")).collect();
     for (later, is_restored) in [("-doc:a#banned@user:u", false), ("-doc:a#banned@user:v", true)] {
         let story = format!(

@@ -1,4 +1,5 @@
-//! OpenFGA models as schemas: `quorate schema` and the clients of the other protocols, in a store that has models.
+//! Tests OpenFGA models as schemas: the use of a store with models by `quorate schema` and by clients of other
+//! protocols.
 
 use std::sync::Arc;
 
@@ -137,7 +138,7 @@ async fn a_key_is_let_pass_where_no_node_may_keep_it() {
 }
 
 #[tokio::test]
-async fn a_text_in_the_other_language_is_told_apart_from_a_mistake() {
+async fn a_schema_in_the_other_language_gets_its_own_error() {
     const SCHEMA: &str = "definition user {}";
     let world = World::new().await;
     let broken = MODEL.replace("or owner", "or author");
@@ -161,7 +162,7 @@ async fn a_text_in_the_other_language_is_told_apart_from_a_mistake() {
 
 /// No relationship prevents a new model, and the plan names those that it no longer accepts.
 #[tokio::test]
-async fn a_plan_says_what_will_count_for_nothing() {
+async fn a_plan_reports_the_tuples_that_a_new_model_would_ignore() {
     let world = World::new().await;
     world.write(MODEL, "k").await;
     let writes = ["owner", "viewer"].map(|relation| Tuple::unqualified(key(relation))).to_vec();

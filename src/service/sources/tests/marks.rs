@@ -1,4 +1,5 @@
-//! A value that a row has lost never counts as absent.
+//! Tests *marks*, which stand in for attribute values that a connector could not read: such a value never counts as
+//! absent.
 
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::CheckItem;

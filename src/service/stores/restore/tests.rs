@@ -1,4 +1,4 @@
-//! A store is read, and filled into another: every kind of record arrives, at both feature levels.
+//! Tests the restore of a store into a new one: every kind of record arrives, at both feature levels.
 
 use quorate_core::model::{CaveatUse, CounterName, ModelUlid, RolloutBy, TupleFilter};
 

@@ -1,5 +1,6 @@
-//! For random schemas and writes: a check that answers early has the same answer at the stable index, and at each index
-//! up to the applied one.
+//! Property test with random schemas and writes: a check that answers without waiting for the stable index (an index
+//! that every possible holder of a read lease has applied) has the same answer at that index, and at each index up to
+//! the applied one.
 
 use quorate_consistency::Zookie;
 use quorate_core::model::{Lineage, StoreId, SubjectFilter, SubjectRef};
