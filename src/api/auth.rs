@@ -278,7 +278,7 @@ mod tests {
     use crate::tests::TestAdmin;
 
     #[test]
-    fn the_header_decides() {
+    fn admission_follows_the_authorization_header() {
         let keyring = Arc::new(Keyring::new(&["key"], None).expect("one key"));
         let cases = [
             (None, Err(Code::Unauthenticated)),
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_known_is_told_from_one_that_is_not() {
+    fn known_keys_are_recognized_whatever_their_scope() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         let (writer, entry) = KeyEntry::generate("writer", &[Scope::Write]);
         std::fs::write(file.path(), entry.to_toml()).expect("writable");
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_is_not_let_in_is_recorded_without_the_key() {
+    async fn a_refused_caller_is_recorded_without_the_key() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("audit.log");
         let options = AuditOptions::of_file(path.clone());

@@ -1,7 +1,7 @@
-//! What is known about a call once its key was admitted: who makes it, and what the key is limited to.
+//! `CallInfo`, the request extension that holds the authenticated caller and the restrictions of the caller's API key.
 //!
-//! Invariant: only admission attaches this to a request, and it has no default. A handler that gets a request without it
-//! refuses the call.
+//! Invariant: only *admission* (the check of the key, in `auth.rs`) attaches a `CallInfo` to a request, and it has no
+//! default. A handler that gets a request without one refuses the call.
 
 use std::sync::Arc;
 

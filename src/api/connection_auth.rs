@@ -1,6 +1,6 @@
-//! Updates the state of a connection by its requests: whether it is in use, and whether the client has authenticated.
-//! Until then, only a few calls may be open on it at the same time: each could occupy memory with an answer that the
-//! client does not read.
+//! The middleware that tracks, from its requests, whether a connection is in use and whether its client has
+//! authenticated (is *proved*). Until the client has, only a few calls may be open on the connection at the same time:
+//! each could occupy memory with an answer that the client does not read.
 
 use http::{HeaderMap, Request, Response};
 use quorate_runtime::security::{ConnectionHandle, UnauthenticatedCall};
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_key_that_is_known_proves_who_it_is() {
+    async fn a_known_key_authenticates_its_connection() {
         let (over, _client) = connect().await;
         for (key, proved) in [(None, false), (Some("other"), false), (Some("key"), true)] {
             assert_eq!(ask(&over, key).is_none(), proved, "{key:?}");
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn between_nodes_a_good_answer_does_and_a_refusal_does_not() {
+    async fn a_peer_connection_is_authenticated_by_a_successful_answer_only() {
         let (over, _client) = connect().await;
         ask_as_node(&over, Status::failed_precondition("another cluster").into_http()).await;
         assert!(!over.handle().is_proved());
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stranger_holds_on_to_so_many_answers_and_no_more() {
+    async fn an_unauthenticated_connection_is_closed_at_too_many_open_calls() {
         let (mut over, _client) = connect().await;
         for _ in 0..2 * MAX_UNAUTHENTICATED_CALLS {
             drop(ask(&over, None));

@@ -1,5 +1,5 @@
-//! Messages that a client compressed with S2, which the gRPC library does not know and AuthZed's Go clients use by
-//! default. The services get them uncompressed. The library itself handles gzip.
+//! The middleware that decompresses requests in the S2 format, which the gRPC library does not know and AuthZed's Go
+//! clients use by default. The library itself handles gzip.
 //!
 //! Invariant: neither the compressed nor the decompressed message exceeds the service's maximum message size.
 
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_cannot_be_read_or_is_too_large_is_refused() {
+    async fn damaged_or_oversized_messages_are_refused() {
         // A block that claims to contain 32 MiB.
         let bomb = [b"\xff\x06\x00\x00S2sTwO", &[0, 9, 0, 0, 0, 0, 0, 0, 0x80, 0x80, 0x80, 0x10, 0][..]].concat();
         let too_long = u32::try_from(limits::MESSAGE_BYTES + 1).expect("it fits").to_be_bytes();

@@ -1,5 +1,6 @@
-//! The middleware that passes the past of a query, or the author of a write, from the metadata to the service. It runs
-//! after the key was admitted, and requires the further scopes that some calls need.
+//! The middleware that reads from the metadata which past time a query is about, or the author of a write, and passes
+//! that to the service. It runs after the API key was accepted, and requires the further key scopes that some calls
+//! need.
 
 use futures::TryFutureExt as _;
 use http::{HeaderMap, Request, Response};

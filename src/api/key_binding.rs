@@ -1,5 +1,6 @@
-//! Keys that are bound to types and calls: which calls they can make at all, by the table of calls, and how handlers
-//! limit checks, watches, errors and expanded trees to their types.
+//! Enforces the *binding* of an API key: its restriction to certain object types and calls. This file decides which
+//! calls such a key can make at all (by `methods/table.rs`), and limits checks, watches, errors and expanded trees to
+//! the key's types.
 
 use quorate_core::model::{Error, ErrorCode, KeyBinding, SubjectRef};
 use quorate_runtime::security::Scope;

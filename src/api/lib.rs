@@ -1,7 +1,8 @@
-//! The public API: the authzed protocol, the cluster protocol, health and reflection over gRPC; the first as JSON over
-//! HTTP; and the web console.
+//! The public API of a node: SpiceDB's protocol (`authzed`), OpenFGA's and Quorate's own, with health and reflection,
+//! over gRPC; the JSON gateway, which offers calls over HTTP; and the web console.
 //!
-//! Converts, authenticates, maps errors; decides nothing. Must not know storage or replication.
+//! This crate converts messages, authenticates and maps errors; the service layer makes the decisions. It does not use
+//! storage or replication directly.
 
 pub use connection_auth::proving_nodes;
 pub use key_binding::{ServedCall, served_calls};

@@ -1,4 +1,5 @@
-//! How middleware is put before a service. `middleware_stack.rs` says which middleware a request passes.
+//! The `Middleware` trait, and the tower layer that puts a middleware before a service. `middleware_stack.rs` says
+//! which middleware a request passes.
 
 use std::any::Any;
 use std::task::{Context, Poll};

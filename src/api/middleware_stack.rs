@@ -1,4 +1,4 @@
-//! What a request passes on its way to a service. From the outside inwards:
+//! Assembles the middleware that a request passes on its way to a service. From the outside inwards:
 //!
 //! | step | gRPC | JSON | in |
 //! |---|---|---|---|

@@ -1,4 +1,5 @@
-//! A server on which each key has services of its own, isolated from those of other keys.
+//! A gRPC server on which each API key has services of its own, isolated from those of other keys. The test server uses
+//! it.
 //!
 //! Health, reflection and the refusal of requests without a key work as on every node. An implementation of [`PerKey`]
 //! decides which services a key has, and for how long.

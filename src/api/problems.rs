@@ -1,10 +1,11 @@
-//! The problems of a cluster, from the status of its members: one list for the console and for `quorate cluster status`.
+//! Derives the problems of a cluster, such as voters that are down, from the status of its members: one list for the
+//! console and for `quorate cluster status`.
 //!
-//! Whatever a node warns of is a problem. Otherwise, a state that passes by itself within seconds is none: a script that
-//! runs every minute must not raise false alarms.
+//! Every warning of a node is a problem. Otherwise, a condition that passes by itself within seconds is not one: a
+//! script that runs every minute must not raise false alarms.
 //!
-//! Works on messages, since members may run other versions, and since the command line evaluates the answers that it gets
-//! itself by the same rules.
+//! The rules work on the status messages of the API, since members may run other versions, and since the command line
+//! applies the same rules to the answers that it collects itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -371,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_and_nothing_else() {
+    fn each_cluster_state_gives_exactly_its_problems() {
         let leader = || Some(node_status(1, State::Leader));
         let follower = |id| Some(node_status(id, State::Follower));
         let late = || Some(StatusResponse { state_age_ms: Some(LATE_MS), ..node_status(3, State::Follower) });

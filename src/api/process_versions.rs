@@ -1,4 +1,5 @@
-//! Finds the version of one of our own processes in its calls, so that the status can name those that are older than the node.
+//! Reads the version of a connector or backup process from the `user-agent` of its calls, so that the cluster's status
+//! can name the processes that are older than the node.
 
 use std::net::SocketAddr;
 

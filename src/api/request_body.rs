@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_its_client_breaks_off_is_no_fault_of_the_node() {
+    async fn a_body_that_its_client_breaks_off_is_aborted() {
         for lost in [Status::internal("reset"), Status::unknown("broken pipe"), Status::cancelled("gone")] {
             let half = [Ok(Frame::data(Bytes::from_static(b"half"))), Err(lost)];
             let body = Body::new(StreamBody::new(futures::stream::iter(half)));
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_ends_without_the_end_of_its_stream_broke_off() {
+    async fn a_body_without_an_end_of_stream_is_aborted() {
         // A stream body never reports its end, like an HTTP/2 body whose connection was closed.
         let broken = aborted_if_broken(pieces(2, 9)).collect().await;
         assert_eq!(broken.expect_err("it has no end").code(), Code::Aborted);

@@ -62,6 +62,7 @@ fn usable(value: Option<&HeaderValue>) -> Option<HeaderValue> {
     value.filter(|value| is_request_id(value)).cloned()
 }
 
+/// A new random request id.
 fn fresh() -> HeaderValue {
     let id: u128 = rand::random();
     let digits: [u8; 32] = std::array::from_fn(|at| b"0123456789abcdef"[(id >> (4 * at)) as usize % 16]);

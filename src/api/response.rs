@@ -1,7 +1,7 @@
-//! Headers and trailers of answers. For clients of SpiceDB: the request's id and the count of its work, the version on
-//! request, and an explanation for unknown calls. For diagnosis of a cluster: the node that answered, and its applied
-//! index when the request arrived, which shows whether a read had to wait. For clients of OpenFGA: its error numbers.
-//! Also how middleware reads the status of an outgoing answer.
+//! Adds headers and trailers to gRPC responses. Clients of SpiceDB get the request's id, the count of its operations,
+//! the version if they ask for it, and an explanation for unknown calls. Clients of OpenFGA get its error numbers. For
+//! diagnosis, a response names the node that answered, and its applied index when the request arrived, which shows
+//! whether a read had to wait. This file also lets middleware read the status of an outgoing response.
 //!
 //! Requests are not split and sent to other nodes, so each counts as one operation, without any cached ones.
 
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_asks_for_the_version_finds_that_of_a_release_with_ours_behind_it() {
+    async fn the_version_header_has_a_release_number_followed_by_quorates_version() {
         let body = Full::new(tonic::codegen::Bytes::from_static(b"message"));
         let body = body.with_trailers(std::future::ready(Some(Ok::<_, std::convert::Infallible>(HeaderMap::new()))));
         let response = annotate(answer(&[], Body::new(body)), true, None);
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_served_says_so_and_what_says_more_is_left_alone() {
+    fn an_unknown_call_gets_an_explanation_unless_it_has_a_message() {
         let silent = annotate(answer(&[(STATUS, NOT_SERVED)], Body::empty()), false, None);
         assert!(silent.headers()[MESSAGE].to_str().expect("text").contains("does not have"));
         let told = annotate(answer(&[(STATUS, NOT_SERVED), (MESSAGE, "why")], Body::empty()), false, None);

@@ -128,7 +128,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_stream_of_snappy_and_what_may_be_passed_over_is_read() {
+    fn snappy_streams_and_skippable_chunks_are_accepted() {
         let padding = [0xfe, 2, 0, 0, 9, 9];
         let identifier = b"\xff\x06\x00\x00sNaPpY";
         let stream = [identifier, &SHORT[10..], &padding, identifier, &SHORT[10..]].concat();
@@ -136,7 +136,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_is_too_much_is_refused_before_there_is_memory_for_it() {
+    fn oversized_output_is_refused_before_it_is_allocated() {
         let exactly = lines().len();
         assert!(decompress(LINES, exactly).is_ok());
         assert_eq!(decompress(LINES, exactly - 1), Err(S2Error::TooLarge { max_bytes: exactly - 1 }));
@@ -147,7 +147,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_is_no_such_stream_or_damaged_says_so() {
+    fn invalid_streams_are_reported_as_damaged() {
         let mut turned = LINES.to_vec();
         turned[14] ^= 1;
         let mut unknown = SHORT.to_vec();

@@ -1,5 +1,5 @@
-//! The public servers: one listener for all gRPC services, and one each for the JSON gateway and the console, from the
-//! first connection to the end of the last.
+//! Runs the public servers of a node: one listener for all gRPC services, and one each for the JSON gateway (the HTTP
+//! API) and the web console, from the first connection to the end of the last.
 
 use std::sync::Arc;
 use std::time::Duration;

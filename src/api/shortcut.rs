@@ -1,6 +1,6 @@
-//! A shortcut to the services that answer checks, which get most calls: that of SpiceDB's clients, and that of
-//! OpenFGA's. The router would wrap the bodies of the request and of the answer twice more, copy the service for each
-//! call, and search for it by the path.
+//! Routes gRPC requests directly to the two services that answer checks (SpiceDB's and OpenFGA's), which get most
+//! calls. The general router would wrap the bodies of the request and of the answer twice more, copy the service for
+//! each call, and search for it by the path.
 //!
 //! Their most frequent calls take the *short path*: they run on their connection's task, and a plain check goes to its handler
 //! without tonic's streams and buffers.

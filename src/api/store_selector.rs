@@ -1,5 +1,6 @@
-//! The store of a call: the one named in its metadata, else the one that its key is bound to, else the default one.
-//! Also the schema version that the call names.
+//! Selects the store of a call: the one named in its metadata, else the one that its API key is *bound* (restricted)
+//! to, else the default one. Also reads the schema version that the call names. A call *reaches* the store that is
+//! selected.
 //!
 //! Invariant: a key that is bound to stores can access no others, whatever the call names, and does not learn whether
 //! others exist. Calls of one key that name no store never write to one store and read from another.
@@ -205,6 +206,7 @@ async fn look_up_among(
     }
 }
 
+/// The store that the header `quorate-store` names, if any.
 fn named(metadata: &MetadataMap) -> Result<Option<StoreRef>, Error> {
     let headers: &HeaderMap = metadata.as_ref();
     let mut values = headers.get_all(&STORE_HEADER).iter();
@@ -248,7 +250,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_key_reaches_what_it_is_bound_to_and_any_other_all() {
+    async fn a_bound_key_reaches_only_its_stores_and_an_unbound_key_all() {
         let (node, services) = TestNode::start();
         node.raise(FeatureLevel::new(4));
         let mut ids = Vec::new();

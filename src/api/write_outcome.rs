@@ -1,5 +1,6 @@
-//! Gives the error of a write its [`Effect`], in the details and in words: a node without a leader, a limit, a deadline or a
-//! fault can end a write at any step, and the code that fails there does not know that it serves a write.
+//! Adds to the error of a failed write its [`Effect`] (whether anything was written), in the details and in the
+//! message. A missing leader, a limit, a deadline or a fault can end a write at any step, and the code that fails there
+//! does not know that it serves a write.
 //!
 //! Invariant: the effect is `none`, and "nothing was written" is added, only if the reason of the error promises that, and
 //! no part of the call took effect.

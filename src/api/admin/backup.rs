@@ -1,4 +1,4 @@
-//! `quorate.v1.BackupService`.
+//! The gRPC handlers of `quorate.v1.BackupService`: stream a full backup or the log, and track the progress of backups.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -138,6 +138,7 @@ fn to_lineage(text: &str) -> Result<Lineage, Error> {
     text.parse().map_err(invalid)
 }
 
+/// Validates the name of a backup location.
 fn to_place(text: String) -> Result<String, Error> {
     let limit = limits::BACKUP_LOCATION_BYTES;
     if (1..=limit).contains(&text.len()) && !text.contains(char::is_control) {

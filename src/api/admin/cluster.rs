@@ -1,4 +1,5 @@
-//! `quorate.v1.ClusterService`.
+//! The gRPC handlers of `quorate.v1.ClusterService`: form a cluster, report its status, and change its members and
+//! settings.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -285,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_that_is_none_is_no_answer() {
+    fn a_missing_or_undecodable_member_report_is_a_failure() {
         let node_status = |report| from_report(MemberReport { node_id: NodeId(2), report });
         let status = wire::StatusResponse { node_id: 2, ..wire::StatusResponse::default() };
         assert_eq!(node_status(Ok(status.encode_to_vec())).status, Some(status));

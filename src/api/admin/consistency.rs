@@ -102,6 +102,7 @@ fn to_floors(language: Language, floors: Vec<wire::Floor>) -> Result<BTreeMap<Ty
     Ok(by_type)
 }
 
+/// Converts the minimum consistency level that a request sets for the type `name`.
 fn to_floor(name: &TypeName, least: Option<Least>) -> Result<Floor, Error> {
     let bound = match least {
         Some(Least::FullyConsistent(true)) => return Ok(Floor::FullyConsistent),

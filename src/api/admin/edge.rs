@@ -1,4 +1,5 @@
-//! `quorate.v1.EdgeService`.
+//! The gRPC handlers of `quorate.v1.EdgeService`, which feeds, lists and waits for enforcement points. A *point* is a
+//! process, such as an edge (Quorate's sidecar), that answers checks from its own partial replica.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -70,7 +71,7 @@ impl EdgeService for Edge {
         let follow = Follow { questions, held, bounds, keeps_to_scope, knows_suspensions: scope.knows_suspensions };
         // A point that disconnects in the middle has made no error.
         let words = words.take_while(|word| std::future::ready(word.is_ok()));
-        let words = words.filter_map(|word| std::future::ready(word.ok())).map(to_word).boxed();
+        let words = words.filter_map(|word| std::future::ready(word.ok())).map(to_point_message).boxed();
         let events = self.services.enforcement.follow(call, follow, words).await.map_err(to_status)?;
         let services = Arc::clone(&self.services);
         let responses = events.map(move |event| from_event(&services, event?));
@@ -199,7 +200,7 @@ fn from_modes(modes: &EnforcementModes) -> wire::PointModes {
     wire::PointModes { index: modes.since.index(), modes: modes.by_type.iter().map(mode).collect() }
 }
 
-fn to_word(request: wire::FollowRequest) -> Result<PointMessage, Error> {
+fn to_point_message(request: wire::FollowRequest) -> Result<PointMessage, Error> {
     const SECOND: &str = "an enforcement point can send its scope only once; start a new stream to change it";
     const EMPTY: &str = "a message of the enforcement point is empty, or from a newer version";
     match request.message {

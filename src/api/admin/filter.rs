@@ -1,4 +1,5 @@
-//! `quorate.v1.FilterService`: a permission as a condition for the application's own database.
+//! The gRPC handler of `quorate.v1.FilterService`: returns a permission as a condition with which an application
+//! selects the permitted objects in its own database.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! `quorate.v1.HistoryService`: who wrote relationships, and taking a write back.
+//! The gRPC handlers of `quorate.v1.HistoryService`: list relationships with the writes that created or deleted them,
+//! undo a write, and read the *trail* (the cluster's change log).
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! `quorate.v1.KeyService`.
+//! The gRPC handler of `quorate.v1.KeyService`: reports the use of API keys on this node, and the other nodes'
+//! addresses.
 
 use std::sync::Arc;
 

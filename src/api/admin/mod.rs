@@ -1,4 +1,5 @@
-//! Administration, `quorate.v1`, over the node's interface for operators.
+//! The gRPC handlers of Quorate's own protocol, `quorate.v1`: administration, and the features that other protocols
+//! lack.
 
 mod backup;
 mod cluster;

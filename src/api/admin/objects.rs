@@ -1,4 +1,5 @@
-//! `quorate.v1.ObjectService`.
+//! The gRPC handler of `quorate.v1.ObjectService`: deletes all relationships that have an object as resource or
+//! subject.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! `ValidateFiles` of `quorate.v1.SchemaPlanService`.
+//! Handles `ValidateFiles` of `quorate.v1.SchemaPlanService`, with which the console's playground validates a schema
+//! and its tests, and converts the report to messages.
 
 use quorate_convert::from_explanation;
 use quorate_core::model::{Decision, Language, limits};

@@ -1,4 +1,5 @@
-//! `quorate.v1.SchemaPlanService` and `quorate.v1.SchemaVersionService`.
+//! The gRPC handlers of `quorate.v1.SchemaPlanService`, which previews schema changes, and of
+//! `quorate.v1.SchemaVersionService`, which lists, compares, releases and rolls out schema versions.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! `quorate.v1.SchemaShadowService`.
+//! The gRPC handlers of `quorate.v1.SchemaShadowService`: start, stop and report a *shadow* test, which evaluates live
+//! checks again under a second schema without affecting clients.
 
 use std::sync::Arc;
 

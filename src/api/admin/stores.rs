@@ -1,4 +1,5 @@
-//! `quorate.v1.StoreService`.
+//! The gRPC handlers of `quorate.v1.StoreService`: create, list, restore, limit and delete stores. A *store* is one
+//! schema with its relationships.
 
 use std::sync::Arc;
 

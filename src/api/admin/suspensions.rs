@@ -1,4 +1,5 @@
-//! `quorate.v1.SuspensionService`.
+//! The gRPC handlers of `quorate.v1.SuspensionService`: suspend and resume subjects, and list suspensions.
+//! A *suspension* denies one subject everything; its *origin* is the operator or system that made it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Makes the audit log's line for a call: the middleware that decides which calls get one, the caller from connection
-//! and headers, and the outcome from the answer.
+//! The middleware that writes calls to the audit log, one JSON *line* each. It decides which calls get a line, takes
+//! the caller from the connection and the headers, and takes the outcome from the response.
 //!
 //! Invariant: a change whose client got an answer has a line, or, if lines are not required, was counted as lost. A
 //! change that its client cancelled has a line that says so. A check whose line is required is not answered without it.
@@ -506,7 +506,7 @@ mod tests {
 
     /// `/dev/full` refuses all data, like a full disk.
     #[tokio::test]
-    async fn nobody_is_told_of_an_effect_that_is_not_recorded_and_nothing_more_is_begun() {
+    async fn an_unrecorded_change_has_an_unknown_outcome_and_later_changes_are_refused() {
         let recorder = recorder("/dev/full".into());
         let unknown = to_status(Error::new(ErrorCode::OutcomeUnknown, "")).code();
         assert_eq!(change(&recorder, Ok(())).await, unknown, "it took effect, and has no line");
@@ -518,7 +518,7 @@ mod tests {
 
     /// A call without effect may be answered without a line.
     #[tokio::test]
-    async fn a_refusal_that_is_not_recorded_is_told_as_it_is() {
+    async fn an_unrecorded_refusal_keeps_its_status() {
         let recorder = recorder("/dev/full".into());
         assert_eq!(change(&recorder, Err(ErrorCode::PreconditionFailed)).await, Code::FailedPrecondition);
     }
@@ -539,7 +539,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_refused_for_want_of_a_line_has_one_in_the_end() {
+    async fn a_change_refused_during_an_audit_failure_is_recorded_later() {
         let directory = tempfile::tempdir().expect("a directory");
         let home = directory.path().join("home");
         let away = directory.path().join("away");
@@ -568,7 +568,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outcome_is_what_the_client_was_told() {
+    fn the_recorded_outcome_follows_the_status_of_the_response() {
         let of = |error: Error, fails_without_effect| {
             let headers = to_status(error).into_http::<()>().headers().clone();
             CallOutcome::from_headers(&headers, fails_without_effect)

@@ -1,5 +1,5 @@
-//! The content of a request, as recorded in the audit log. Long lists are truncated, with the number of omitted items;
-//! those of changes go on in further lines.
+//! Summarizes the content of a request for its line in the audit log. Long lists are truncated, with the number of
+//! omitted items; the lists of writes continue in further lines.
 //! Metadata are not recorded, and values of caveats only as far as the operator allows.
 
 use std::fmt::Display;
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_qualifies_a_relationship_is_named_and_its_values_are_not_told() {
+    fn a_summary_names_caveat_and_expiration_but_no_caveat_values() {
         let text = tuple(&relationship(1, Some("by_pin")));
         assert_eq!(text, "document:1#viewer@user:tom[by_pin][expires at 7 ms]");
         let long = TruncatedList::from_items([1, 2], |_| "x".repeat(quorate_audit::LIST_BYTES));
@@ -165,13 +165,13 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_tells_what_is_set() {
+    fn the_summary_of_a_filter_has_only_the_fields_that_are_set() {
         let set = TupleFilter { resource_type: TypeName::new("document").ok(), ..TupleFilter::default() };
         assert_eq!(json!(read(&set)), json!({ "read": { "resource_type": "document" } }));
     }
 
     #[test]
-    fn of_a_check_and_a_schema_no_value_is_told() {
+    fn summaries_omit_the_context_of_a_check_and_the_text_of_a_schema() {
         let key = relationship(1, None).key;
         let item = CheckItem {
             resource: key.resource,

@@ -6,7 +6,7 @@
 //! the incoming bytes that make the list invalid, without changing any length. This file has the stream and the search
 //! in a block of headers; `frames.rs` finds the blocks.
 //!
-//! Must not reject anything: unknown data passes unchanged, and the HTTP library reports its errors.
+//! This module never rejects input: unknown data passes unchanged, and the HTTP library reports its errors.
 
 use std::io;
 use std::pin::Pin;

@@ -1,4 +1,5 @@
-//! The protocol of SpiceDB, `authzed.api.v1`, over the services.
+//! Serves SpiceDB's gRPC protocol, `authzed.api.v1`, on top of the service layer. This file builds the `Call` of a
+//! request: its store, deadlines and required freshness.
 
 mod convert;
 mod experimental;

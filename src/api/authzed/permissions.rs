@@ -1,4 +1,5 @@
-//! `authzed.api.v1.PermissionsService`.
+//! The gRPC handlers of SpiceDB's `authzed.api.v1.PermissionsService`: checks, lookups, and reads and writes of
+//! relationships.
 
 use std::sync::Arc;
 use std::time::Instant;

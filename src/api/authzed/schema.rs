@@ -1,4 +1,4 @@
-//! `authzed.api.v1.SchemaService`.
+//! The gRPC handlers of SpiceDB's `authzed.api.v1.SchemaService`: read, write, compare and reflect on the schema.
 
 use std::sync::Arc;
 

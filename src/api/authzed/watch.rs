@@ -1,4 +1,4 @@
-//! `authzed.api.v1.WatchService`.
+//! The gRPC handler of SpiceDB's `authzed.api.v1.WatchService`, which streams the changes to relationships.
 
 use std::sync::Arc;
 

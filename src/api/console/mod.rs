@@ -1,7 +1,7 @@
 //! The web console: read-only pages for a browser. They are part of the binary, load nothing from other servers, and
 //! use the calls of the JSON gateway on this node, with the key that the user typed in.
 //!
-//! This file has the routes: the files for everybody, and the few calls that the pages make for clients with a key.
+//! This file has the routes: the static files, which are public, and the few API calls of the pages, which need a key.
 
 mod files;
 mod protection;

@@ -1,4 +1,4 @@
-//! The console as a browser sees it, but tested without a browser: access to its routes, and the content of its files.
+//! Tests the web console without a browser: access to its routes, and the content of its files.
 
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ async fn ask(
 const BEARER: (&str, &str) = ("authorization", "Bearer a key");
 
 #[tokio::test]
-async fn files_are_for_everybody_and_answers_for_whoever_has_a_key() {
+async fn console_files_are_public_and_calls_need_a_key() {
     let console = console();
     for asset in ASSETS.iter() {
         let (status, headers, body) = ask(&console, Method::GET, asset.path, &[]).await;
@@ -115,7 +115,7 @@ async fn every_answer_is_protected_and_no_other_site_gets_one() {
 
 /// The browser tests show that the console works; this test checks the security properties by itself.
 #[test]
-fn the_files_lead_nowhere_else() {
+fn console_files_have_no_external_urls_or_markup_sinks() {
     // The runbooks have addresses in their commands. They are plain text, and the page shows them as that.
     for asset in ASSETS.iter().filter(|asset| !asset.kind.starts_with("text/plain")) {
         let text = std::str::from_utf8(asset.bytes).expect("text");

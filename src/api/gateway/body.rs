@@ -1,4 +1,5 @@
-//! The bodies of requests: one message, or a sequence of messages.
+//! Reads and parses the request bodies of the JSON gateway (the node's HTTP API): one message, or a sequence of
+//! messages.
 //!
 //! Limits: no message is longer than the gRPC side accepts, each must arrive in time, and all of them together use no
 //! more than their share of the memory. Long texts are parsed outside of the network threads.
@@ -267,7 +268,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_bodies_together_are_bounded_and_give_back_what_they_took() {
+    async fn bodies_share_a_memory_limit_and_release_their_memory() {
         let message = quorate_convert::descriptors().get_message_by_name("authzed.api.v1.ZedToken").expect("it exists");
         let memory = MemoryBudget::new(1 << 20);
         let text = format!(r#"{{"token":"{}"}}"#, "x".repeat(200 << 10));

@@ -1,4 +1,5 @@
-//! Messages between the gateway and the services of this process: dynamic on this side, generated on the other.
+//! The tonic codec with which the JSON gateway (the node's HTTP API) calls the gRPC services of this process. The
+//! gateway uses dynamic protobuf messages, and the services use generated types.
 //!
 //! An interrupted or invalid body is an item too: it ends the call as a broken connection would, so that half a request
 //! is never taken for a whole one.

@@ -1,6 +1,8 @@
-//! Messages as proto3 JSON, made from the descriptors: names in lowerCamelCase, enums by name, 64-bit numbers as text.
+//! Parses and writes messages as proto3 JSON for the HTTP API, using the protobuf descriptors: names in lowerCamelCase,
+//! enums by name, 64-bit numbers as text.
 //!
-//! Unknown fields are refused: a misspelled filter must not become a wider filter. Repeated fields are refused, too.
+//! Unknown fields are refused: a misspelled filter must not become a wider filter. A field that occurs twice is
+//! refused, too.
 //! Answers include empty values, as SpiceDB's do, but omit absent messages, for which SpiceDB writes `null`.
 
 use prost_reflect::{DeserializeOptions, DynamicMessage, MessageDescriptor, ReflectMessage as _};
@@ -148,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn encodings_are_told_by_their_name() {
+    fn the_refusal_of_a_wrong_encoding_names_that_encoding() {
         let of = |bytes: &[u8]| readable(bytes).map(<[u8]>::to_vec).map_err(|refused| refused.message().to_owned());
         for text in ["", "{", "{}", "\u{feff}{}"] {
             assert_eq!(of(text.as_bytes()), Ok(text.trim_start_matches('\u{feff}').as_bytes().to_vec()), "{text:?}");

@@ -1,8 +1,8 @@
-//! A check of a message's JSON text before parsing: for repeated names, for deeper nesting than the services accept,
-//! and for the memory that the message will need.
+//! Scans the JSON text of an HTTP request before it is parsed: for repeated names, for deeper nesting than the services
+//! accept, and for the memory that the message will need.
 //!
 //! Repeated names are refused, because a proxy may check the first value and a server use the last. The parser checks
-//! whether values fit their fields. The survey is cheap, however large the message would be.
+//! whether values fit their fields. The scan is cheap, however large the message would be.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nests_too_deeply_for_the_services_is_known_before() {
+    fn the_scan_refuses_nesting_that_the_services_cannot_decode() {
         let request = quorate_convert::descriptors()
             .get_message_by_name("authzed.api.v1.CheckPermissionRequest")
             .expect("it exists");

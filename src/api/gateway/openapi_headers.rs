@@ -1,4 +1,4 @@
-//! Metadata in the OpenAPI description, as headers of requests and of answers.
+//! Describes Quorate's gRPC metadata as request and response headers in the OpenAPI document of the HTTP API.
 //!
 //! Which call takes which name follows from `headers/names.rs`, so a generated client offers only what a call obeys.
 

@@ -1,4 +1,5 @@
-//! The routes of the gateway: the calls, the health of the node, and their description.
+//! Builds the router of the JSON gateway (the node's HTTP API): the API calls, the health check, and the OpenAPI
+//! document.
 
 use axum::Router;
 use axum::body::Body;

@@ -1,5 +1,5 @@
-//! The paths of calls in the gateway: SpiceDB's own, and those of Quorate under `/quorate`. Each is a POST with the
-//! request as its body.
+//! Maps the HTTP paths of the JSON gateway to gRPC methods: SpiceDB's own paths, and those of Quorate under `/quorate`.
+//! Each call is a POST with the request as its body.
 
 use http::uri::PathAndQuery;
 use prost_reflect::MethodDescriptor;

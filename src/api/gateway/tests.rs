@@ -1,4 +1,4 @@
-//! Requests through the whole of the gateway, and the services behind it, on a node in memory.
+//! Tests the JSON gateway (the node's HTTP API) together with the services behind it, on an in-memory node.
 
 mod authzen;
 mod openfga;
@@ -190,7 +190,7 @@ async fn malformed_requests_are_refused() {
 }
 
 #[tokio::test]
-async fn nothing_is_read_for_whoever_has_no_key() {
+async fn the_body_is_not_read_without_a_valid_key() {
     let site = Site::start().await;
     for path in ["/v1/permissions/check", "/v1/relationships/importbulk"] {
         for (headers, code) in
@@ -207,7 +207,7 @@ async fn nothing_is_read_for_whoever_has_no_key() {
 }
 
 #[tokio::test]
-async fn what_the_services_cannot_decode_is_the_callers_fault() {
+async fn a_context_nested_too_deeply_is_a_bad_request() {
     let site = Site::start().await;
     for levels in 25..45 {
         let mut request: Value = serde_json::from_str(&check("view")).expect("JSON");

@@ -1,4 +1,5 @@
-//! Contextual relationships of a query, in metadata. `authzed.api.v1` has no field for them.
+//! Reads contextual relationships (unstored ones that count for one query) from gRPC metadata, since `authzed.api.v1`
+//! has no field for them.
 
 use http::{HeaderMap, HeaderName};
 use prost::Message as _;

@@ -1,8 +1,9 @@
-//! `quorate-await` on a write: the answer waits until every enforcement point and node enforces the write. The protocols have
-//! no field for this.
+//! Handles the header `quorate-await` on a write: the answer waits until every node and every enforcement point (a
+//! process, such as a sidecar, that answers checks from its own replica) enforces the write. The protocols have no
+//! field for this.
 //!
-//! If the deadline comes first, `required` fails the call, and `enforced` says so only in the metadata of a successful answer,
-//! which some clients drop.
+//! If the deadline comes first, the value `required` fails the call. With the value `enforced`, the call succeeds, and
+//! only its metadata, which some clients drop, says that the wait was incomplete.
 
 use http::{HeaderMap, HeaderValue};
 use quorate_consistency::Zookie;

@@ -1,7 +1,8 @@
-//! The metadata by which a query is about the past, and by which a write gives its reason.
+//! Parses the metadata with which a query asks about the past (such as `quorate-at`), and with which a write gives its
+//! reason.
 //!
-//! Servers ignore metadata that they do not know. So an answer about the past repeats the metadata that made it one, and
-//! a call that cannot be about the past is refused.
+//! Servers ignore metadata that they do not know. So an answer about the past echoes that metadata, to show that it was
+//! obeyed, and a call that cannot be about the past is refused.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use quorate_core::model::{Author, Error, ErrorCode, TimestampMs, limits};

@@ -1,5 +1,5 @@
-//! Idempotency keys in the metadata of writes, and the mark of repetitions in the answer. The protocol has no field for
-//! either.
+//! Reads the idempotency key from the metadata of a write, and marks the answer to a repeated write. The protocol has
+//! no field for either.
 
 use http::HeaderMap;
 use quorate_core::model::{Error, ErrorCode, IdempotencyKey};

@@ -1,5 +1,5 @@
 //! The metadata that Quorate adds to requests and answers, since the protocols of SpiceDB and OpenFGA have no fields for
-//! them. One subject a file.
+//! them. Each file handles one feature.
 
 mod contextual_tuples;
 mod enforcement;

@@ -1,4 +1,5 @@
-//! The names of Quorate's own metadata in requests, and what each call does with them, by its row in the table of calls.
+//! Lists the names of Quorate's own request metadata, and decides whether a call obeys, ignores or refuses each name,
+//! by the call's row in `methods/table.rs`.
 //!
 //! Invariant: a name is ignored only by a call to which it cannot matter. Otherwise the answer would be older, of another
 //! store or less enforced than the client has asked for, and the client would not know. So misspelled names are refused, too.

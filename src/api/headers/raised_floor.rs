@@ -1,5 +1,5 @@
-//! `quorate-consistency-raised`: the answer reports when a floor raised the consistency of the request, to what level,
-//! and the object type of the floor.
+//! Adds the response header `quorate-consistency-raised` when a floor (the minimum consistency level of an object type)
+//! made a request stricter than it asked for. The header names the level and the object type.
 
 use quorate_service::RaisedFloor;
 use tonic::Response;
@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_raised_says_so() {
+    fn only_a_raised_consistency_gets_the_header() {
         let by = TypeName::new("tenant/payment").expect("valid");
         let raised = RaisedFloor { to: Floor::FullyConsistent, by };
         let found = respond((), Some(&raised));

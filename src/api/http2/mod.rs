@@ -4,7 +4,7 @@
 //! A short call runs on its connection's task, without a task or a timer of its own, unless it turns out to take long. Every other
 //! call gets a task at once.
 //!
-//! Must not know which calls exist, nor who may make them: that is the [`Handler`]'s part.
+//! This module does not know which calls exist, or who may make them: the [`Handler`] decides that.
 
 mod call;
 mod connection;

@@ -1,4 +1,4 @@
-//! One connection in memory, with a handler whose paths say how it behaves.
+//! Tests the HTTP/2 server on one in-memory connection, with a handler whose behaviour the request path selects.
 
 pub(super) mod frames;
 

@@ -1,5 +1,5 @@
-//! The served calls with their static properties, from one table. A call is looked up once, when its request arrives, and
-//! the result is attached to the request.
+//! Looks up the static properties of a gRPC method, such as the key scope that it needs, in the table in `table.rs`. A
+//! method is looked up once, when its request arrives, and the result is attached to the request.
 
 mod table;
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! The table of served calls: one row for each, with all that the middleware must know about the call.
+//! The table of served gRPC methods: one row for each, with all that the middleware must know about the call, such as
+//! the *scope* (`read`, `write`, `admin`, …) that an API key needs for it.
 //!
 //! Invariant: a call without a row is refused, and a row has no default for its scope, its stores or its types. So a new
 //! call is closed until its row says who may make it. Likewise it refuses the metadata that its row does not list, wherever

@@ -1,4 +1,4 @@
-//! The table against the protocols, and against rules that no row may break.
+//! Tests the table of gRPC methods against the protobuf definitions, and against rules that no row may break.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ fn needed(path: &str) -> Scope {
 
 /// A new call must get a row in the table.
 #[test]
-fn every_call_has_a_place() {
+fn every_served_call_has_one_row_in_the_table() {
     let pool = quorate_convert::descriptors();
     let mut served = BTreeSet::new();
     for service in pool.services() {

@@ -1,4 +1,4 @@
-//! Tuples, queries and pages: conversion between the messages of `openfga.v1` and the types of the product.
+//! Converts tuples, queries and pages between the messages of `openfga.v1` and the types of the services.
 
 use std::fmt::Display;
 

@@ -1,5 +1,6 @@
-//! Errors of the use cases as statuses. OpenFGA has error numbers outside of gRPC's codes, which a status cannot hold.
-//! So they are in internal metadata, and the code that writes the answer moves them to where clients expect them.
+//! Converts errors of the OpenFGA service to gRPC statuses. OpenFGA has error numbers outside of gRPC's codes, which a
+//! status cannot hold. So the number travels in internal metadata, and the code that writes the answer moves it to
+//! where clients expect it.
 
 use std::collections::HashMap;
 
@@ -254,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn whose_key_is_refused_is_told_why() {
+    fn a_refused_key_gets_the_matching_error_code_of_openfga() {
         for (code, shown) in [
             (ErrorCode::Unauthenticated, "bearer_token_missing"),
             (ErrorCode::PermissionDenied, "unauthenticated"),

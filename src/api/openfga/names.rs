@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_one() {
+    fn an_object_needs_a_type_and_an_id_and_is_no_wildcard() {
         assert_eq!(object("document:2021-budget").expect("valid").to_string(), "document:2021-budget");
         assert_eq!(object("document:*"), Err(InvalidName::WildcardObject));
         for bad in ["", "document", "document:", ":1", "document:1#viewer", "a:b:c"] {

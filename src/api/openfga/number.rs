@@ -138,7 +138,7 @@ mod tests {
 
     /// The expected values are in the format of OpenFGA's source.
     #[test]
-    fn each_number_is_shown_as_there() {
+    fn each_error_number_has_the_name_and_the_codes_of_openfga() {
         let cases: [(ErrorNumber, &str, u16, Code); 15] = [
             (AuthErrorCode::BearerTokenMissing.into(), "bearer_token_missing", 401, Code::Unauthenticated),
             (AuthErrorCode::Forbidden.into(), "forbidden", 401, Code::Unauthenticated),

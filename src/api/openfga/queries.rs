@@ -1,4 +1,4 @@
-//! Queries: checks, lists, trees.
+//! Handles the query calls of `openfga.v1`: `Check`, `BatchCheck`, `Expand`, and the lists of objects and users.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -128,6 +128,7 @@ fn validate_batch(checks: &[BatchCheckItem], max_checks: usize) -> Result<(), St
     }
 }
 
+/// Converts one item of a batch check to a query.
 fn to_asked(item: BatchCheckItem) -> Result<CheckQuery, Status> {
     let CheckRequestTupleKey { user, relation, object } = item.tuple_key.unwrap_or_default();
     Ok(CheckQuery {

@@ -1,5 +1,5 @@
-//! Finds the store of a request, and converts metadata: the new id and the consistency that a request asks for, and the
-//! state and the model of an answer.
+//! Finds the store of an OpenFGA request, and handles Quorate's metadata. A request can ask for a consistency, and for
+//! the id of a new store or model; an answer names the snapshot and the model that it is based on.
 
 use std::sync::Arc;
 
@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_says_nothing_sees_everything() {
+    fn the_default_consistency_is_fully_consistent() {
         let mut metadata = MetadataMap::new();
         for (preference, expected) in [
             (ConsistencyPreference::Unspecified, Consistency::FullyConsistent),

@@ -1,4 +1,5 @@
-//! Stores and their models.
+//! Handles the calls of `openfga.v1` that create, read, list and delete stores, and that write and read authorization
+//! models.
 
 use std::sync::Arc;
 

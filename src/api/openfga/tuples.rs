@@ -1,4 +1,4 @@
-//! Tuples: writes, reads, and changes.
+//! Handles the tuple calls of `openfga.v1`: `Write`, `Read` and `ReadChanges`.
 
 use std::sync::Arc;
 

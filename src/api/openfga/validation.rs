@@ -1,5 +1,5 @@
-//! Validation of requests before any lookup. The messages are those of OpenFGA's servers, since clients show them and
-//! tests compare them.
+//! Validates the fields of OpenFGA requests, before any store or model is looked up. The messages are those of
+//! OpenFGA's servers, since clients show them and tests compare them.
 
 use std::cell::{Cell, RefCell};
 use std::marker::PhantomData;
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_take_what_they_say() {
+    fn patterns_accept_valid_texts_and_reject_others() {
         let long = |text: &str, times| text.repeat(times);
         let cases: Vec<(Pattern, Vec<String>, Vec<String>)> = vec![
             (

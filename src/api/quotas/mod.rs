@@ -1,8 +1,8 @@
 //! Limits on the use of this node, for each key and for all together: requests per second, concurrent requests,
 //! watches, and memory for request bodies.
 //!
-//! A request reserves its places before its body is read, and releases them when its answer has been sent. Without a
-//! free place it is refused at once, because waiting in a queue of unknown length helps nobody. Each limit that all
+//! A request reserves its permits before its body is read, and releases them when its answer has been sent. Without a
+//! free permit it is refused at once, because waiting in a queue of unknown length helps nobody. Each limit that all
 //! clients share is a [`FairLimit`], so only a client that is over its share is refused.
 
 mod memory;
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_in_a_second_are_told_when_to_come_again() {
+    fn a_rate_limited_request_gets_a_retry_delay() {
         let rate = RateLimits { rate: NonZeroU32::new(2), ..RateLimits::default() };
         let quotas =
             Quotas::new(RequestLimits { node: RateLimits::default(), store: RateLimits::default(), watches: 1 });
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_wait_for_too_long_is_refused_before_it_is_read() {
+    fn a_request_that_would_wait_too_long_is_refused_before_it_is_read() {
         let quotas = Quotas::new(RequestLimits {
             node: RateLimits { concurrent: NonZeroU32::new(1), ..RateLimits::default() },
             store: RateLimits::default(),

@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn each_store_has_the_same_for_itself() {
+    fn each_store_has_its_own_rate_limit() {
         assert!(StoreRates::new(RateLimits::default()).is_none(), "nothing is bounded");
         let each = RateLimits { rate: NonZeroU32::new(2), ..RateLimits::default() };
         let rates = StoreRates::new(each).expect("bounded");

@@ -1,4 +1,4 @@
-//! Behaviour that clients of SpiceDB rely on, beyond the definition of the protocol.
+//! Tests behaviour that clients of SpiceDB rely on, beyond the definition of the protocol.
 
 use quorate_wire::authzed::v1::check_debug_trace::{Permissionship as Step, Resolution};
 

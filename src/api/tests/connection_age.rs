@@ -1,7 +1,7 @@
-//! Connections end at their age, and nothing that runs on them suffers.
+//! Tests that the server closes connections at their maximum age without losing calls or watches.
 //!
-//! A client of tonic cancels calls that it was about to send when it hears that a connection ends. gRPC's own libraries
-//! send them on the next connection; here, the test does.
+//! A tonic client cancels the calls that it was about to send when it learns that a connection ends. gRPC's own
+//! libraries send them on the next connection; here, the test does.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -1,4 +1,4 @@
-//! Compressed requests of clients, in each encoding.
+//! Tests compressed gRPC requests, in each encoding.
 
 use http::{HeaderMap, Response};
 use http_body_util::{BodyExt as _, Full};
@@ -43,7 +43,7 @@ async fn a_message_that_cannot_be_decoded_is_refused_with_the_name_of_its_type()
 }
 
 #[tokio::test]
-async fn what_the_go_client_compresses_is_answered_by_every_service() {
+async fn every_service_accepts_the_s2_compression_of_the_go_client() {
     let (_, server) = Server::member().await;
     server.schema().write_schema(wire::WriteSchemaRequest { schema: SCHEMA.to_owned() }).await.expect("valid");
     let viewer = write(Operation::Create, "document:plan", "viewer", "user:tom");
@@ -65,7 +65,7 @@ async fn what_the_go_client_compresses_is_answered_by_every_service() {
 }
 
 #[tokio::test]
-async fn an_encoding_that_nobody_knows_is_refused_with_those_that_are_known() {
+async fn an_unknown_encoding_is_refused_with_the_supported_ones() {
     let (_, server) = Server::member().await;
     for path in ["authzed.api.v1.SchemaService/ReadSchema", "grpc.health.v1.Health/Check"] {
         let (headers, _) = call(&server, path, "lzma", &[]).await;

@@ -1,4 +1,4 @@
-//! A filter has the same meaning in all calls.
+//! Tests that a relationship filter has the same meaning in all calls.
 
 use quorate_wire::authzed::v1::precondition::Operation as Condition;
 use quorate_wire::authzed::v1::subject_filter::RelationFilter;

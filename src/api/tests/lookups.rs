@@ -1,4 +1,4 @@
-//! Lookups and trees, as clients see them.
+//! Tests lookups and expanded permission trees through the gRPC API.
 
 use super::*;
 

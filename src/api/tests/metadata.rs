@@ -1,4 +1,5 @@
-//! All calls with all names of Quorate's own metadata.
+//! Tests every call with every name of Quorate's own metadata: a call must read or refuse each name that can matter to
+//! it.
 
 use std::collections::BTreeSet;
 

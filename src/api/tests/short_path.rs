@@ -1,4 +1,5 @@
-//! The same generated requests, valid and invalid, on the short path and on tonic's: answers and audit lines must be equal.
+//! Sends the same generated requests, valid and invalid, on the *short path* (the fast path for checks, in
+//! `shortcut.rs`) and through tonic: answers and audit lines must be equal.
 //!
 //! A timeout of more than an hour keeps a call off the short path, and changes nothing else.
 

@@ -1,4 +1,5 @@
-//! Conversion between the messages of connectors and the use cases.
+//! Converts between the messages of `quorate.v1.ConnectorService` and the types of the service layer. A *source* is a
+//! database, topic or file whose rows a connector turns into relationships.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,8 @@
-//! `quorate.v1.ConnectorService`.
+//! The gRPC handlers of `quorate.v1.ConnectorService`, through which connectors send the rows of their *sources*
+//! (databases, topics or files whose rows become relationships), and operators manage the sources.
 //!
-//! Invariant: with the calls for connectors, a key that is bound to sources can access no others. One that is bound to
-//! types can access only sources whose relations are all of these types.
+//! Invariant: with the calls for connectors, an API key that is bound (restricted) to sources can access no others. A
+//! key that is bound to types can access only sources whose relations are all of these types.
 
 mod convert;
 

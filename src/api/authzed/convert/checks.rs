@@ -1,4 +1,4 @@
-//! Checks: from decisions to messages.
+//! Converts the decisions of checks to the response messages of SpiceDB's protocol, `authzed.api.v1`.
 
 use quorate_convert::{
     ProofRecipient, from_context, from_decision, from_explanation, from_missing, from_object, from_subject,
@@ -95,7 +95,7 @@ mod tests {
         Zookie { lineage: Lineage(3), shard: 0, revision: Revision::new(4), store: StoreId::DEFAULT };
 
     #[test]
-    fn a_conditional_decision_says_what_it_lacks() {
+    fn a_conditional_decision_lists_the_missing_context() {
         let recipient = ProofRecipient { binding: &KeyBinding::unlimited(), form: ProofForm::Trace };
         let missing = vec!["one".to_owned(), "two".to_owned()];
         let answer =

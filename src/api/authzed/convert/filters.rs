@@ -1,4 +1,4 @@
-//! Filters and preconditions.
+//! Converts the relationship filters and preconditions of `authzed.api.v1` to the types of the services.
 
 use quorate_core::model::{
     Error, ErrorCode, Language, ObjectId, Precondition, PreconditionKind, RelationName, SubjectFilter,

@@ -1,4 +1,4 @@
-//! Lookups and expansion: from messages to queries, and from results to messages.
+//! Converts the lookup and expand requests of `authzed.api.v1` to queries, and their results to messages.
 
 use quorate_convert::{
     from_object, from_subject, to_consistency, to_permission, to_resource, to_resource_query, to_subject_query,

@@ -1,4 +1,4 @@
-//! The schema as data: filters in, shapes out.
+//! Converts the filters and the results of schema reflection between `authzed.api.v1` and the types of the services.
 
 use quorate_convert::{from_caveat, from_definition, from_schema_change};
 use quorate_core::schema::{MemberRef, Reflection, ReflectionFilter, SchemaChange};

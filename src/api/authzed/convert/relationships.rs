@@ -1,5 +1,5 @@
-//! Reads, writes, deletions, imports, exports and counters of relationships: requests from messages to the types of the
-//! services, and answers back.
+//! Converts the requests of `authzed.api.v1` that read, write, delete, import, export and count relationships to the
+//! types of the services, and the answers back to messages.
 
 use quorate_consistency::Zookie;
 use quorate_convert::{from_tuple, to_consistency, to_json_text, to_tuple};

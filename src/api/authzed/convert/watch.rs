@@ -1,4 +1,4 @@
-//! Watches and their events.
+//! Converts the watch requests of `authzed.api.v1` to the types of the services, and watch events to messages.
 
 use prost_types::Struct;
 use quorate_convert::{from_json_text, from_tuple};
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kinds_are_what_is_told_besides_tuples() {
+    fn watch_kinds_select_schema_changes_and_checkpoints() {
         let kinds = |given: &[i32]| to_kinds(given).map(|k| (k.schema, k.checkpoints)).map_err(|e| e.code);
         assert_eq!(kinds(&[]), Ok((false, false)));
         assert_eq!(kinds(&[0]), Ok((false, false)));
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_keeps_its_limits_and_a_creation_is_told_as_a_touch() {
+    fn a_watched_update_keeps_its_expiration_and_a_create_becomes_a_touch() {
         use wire::relationship_update::Operation;
         let mut tuple = update(UpdateKind::Touch, "document:a#viewer@user:b").tuple;
         tuple.qualifiers.expires_at = Some(TimestampMs(1_700_000_000_000));

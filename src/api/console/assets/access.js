@@ -1,5 +1,5 @@
-// The page of lists: who has a permission on an object, and on which objects a subject has it. A row opens to the way that
-// leads there.
+// The console's page of lookups: the subjects that have a permission on an object, and the objects on which a subject
+// has it. A row expands to show why.
 
 import { code, count, fillWith, h, quiet } from "./dom.js";
 import { check, decisionOf } from "./explain.js";

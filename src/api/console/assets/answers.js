@@ -1,4 +1,4 @@
-// The playground's call, and its answer as the page shows it: a verdict, findings in lines, a check, a comparison.
+// Sends the playground's files to the node, and renders the answer: a verdict, findings by line, a check, a comparison.
 
 import { call, TIMEOUT_MS } from "./api.js";
 import { code, count, counted, h, quiet, quoted } from "./dom.js";

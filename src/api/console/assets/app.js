@@ -1,4 +1,5 @@
-// The frame: the key, the pages, and the state of the cluster that all pages share.
+// The console's entry point: holds the API key, switches between pages, and keeps the cluster status that all pages
+// share.
 
 import { accessPage } from "./access.js";
 import { keyring } from "./api.js";

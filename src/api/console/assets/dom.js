@@ -1,4 +1,4 @@
-// Elements out of values. Text is only ever set as text, so no name can become markup.
+// Helpers that build DOM elements. Text is only ever set as text, so no name can become markup.
 
 const SVG = "http://www.w3.org/2000/svg";
 

@@ -1,4 +1,5 @@
-// What the playground holds: its parts, the file that they make, and how it gets into a link and out of files.
+// The draft (the content of the playground): its parts, the file that they make, and its conversion to a link and from
+// files.
 //
 // A draft is `{ openfga, name, schema, schemaFile, relationships, assertions, invariants, check, compares, files }`. `name` is that
 // of the opened file, and `schemaFile` the one under which it names its schema, if any. `files` are those that it names besides,

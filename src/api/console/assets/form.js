@@ -1,4 +1,4 @@
-// The forms of questions: their fields, the state that they ask about, and their values in the page's address.
+// The console's query forms: their fields, the snapshot that they ask about, and their values in the page's URL.
 
 import { call, collect } from "./api.js";
 import { alarm, fillWith, h } from "./dom.js";

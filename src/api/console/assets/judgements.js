@@ -1,4 +1,5 @@
-// What a node says about a claim for all data, as one of four answers; and how an example gets into the draft.
+// Shows the prover's result for a claim about a schema, as one of four answers, and copies an example into the
+// playground.
 
 import { code, h, quoted } from "./dom.js";
 import { mayBeValueType } from "./values.js";

@@ -1,4 +1,5 @@
-// The enforcement points of the store: the state that each uses, and whether its decisions are enforced.
+// Shows the store's enforcement points (processes, such as sidecars, that answer checks from their own replicas): the
+// snapshot that each uses, and whether its decisions are enforced.
 
 import { call, TIMEOUT_MS } from "./api.js";
 import { alarm, code, count, h, morph, number, quiet, span, wideTable } from "./dom.js";

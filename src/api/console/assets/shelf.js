@@ -1,4 +1,5 @@
-// The drafts that this tab keeps, for as long as the key: the open one, and the earlier ones that it has replaced.
+// Keeps the playground's drafts in this tab, for as long as the API key: the open draft, and earlier ones that it
+// replaced.
 
 import { keyring } from "./api.js";
 import { example, read, TEXTS } from "./draft.js";

@@ -1,4 +1,5 @@
-// Asks for overviews of the cluster, and evaluates each and the difference of two. Creates no elements.
+// Fetches overviews of the cluster's status, and evaluates each overview and the difference between two. Creates no
+// elements.
 
 import { call, CallError, TIMEOUT_MS } from "./api.js";
 import { number } from "./dom.js";

@@ -1,4 +1,5 @@
-// The values of attributes. They stand in ids, escaped; people read and type them plainly: `string:"R&D team"`.
+// Converts attribute values between their escaped form in object ids and the form that people type:
+// `string:"R&D team"`.
 
 const TYPES = new Set(["bool", "int", "uint", "double", "string", "timestamp", "duration", "ipaddress"]);
 

@@ -242,7 +242,7 @@ mod tests {
 
     /// An edge, which has the errors themselves, must answer the same as a node, which sees only their statuses.
     #[test]
-    fn a_status_says_what_its_error_would() {
+    fn a_status_maps_to_the_same_result_as_its_error() {
         use ErrorCode as E;
         for code in [
             E::InvalidArgument,

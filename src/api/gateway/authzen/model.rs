@@ -1,5 +1,5 @@
-//! Queries for one model of a store. A header names it, as for OpenFGA's own AuthZEN. Of the services, only those of
-//! OpenFGA's protocol can be asked for a model.
+//! Answers AuthZEN queries under the OpenFGA authorization model that a header names, as OpenFGA's own AuthZEN does.
+//! These queries go to the gRPC service of OpenFGA's protocol, the only one whose requests can name a model.
 
 use http::HeaderMap;
 use quorate_convert::from_context;

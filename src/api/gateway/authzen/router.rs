@@ -1,5 +1,5 @@
-//! The paths of AuthZEN: those of the protocol for the store that the key or `quorate-store` names, and the same behind
-//! `/stores/{store}` for clients that can only be given an address.
+//! The HTTP routes of AuthZEN. The protocol's own paths use the store that the API key or `quorate-store` names. The
+//! same paths exist under `/stores/{store}`, for clients that can only be given a URL.
 
 use axum::Router;
 use axum::body::Body;

@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_choice_only_what_was_chosen_is_written() {
+    fn only_the_set_field_of_a_oneof_is_written() {
         let code = Some(check_error::Code::InputError(ErrorCode::ValidationError.into()));
         let error = CheckError { message: "no".to_owned(), code };
         let of = |result| BatchCheckSingleResult { check_result: Some(result) };

@@ -1,4 +1,5 @@
-//! Makes the message of a request from its body, or else its query, and the names in its path.
+//! Builds the protobuf message of an OpenFGA HTTP request from its body (or else its query string) and its path
+//! parameters.
 
 use http::Method;
 use percent_encoding::percent_decode_str;

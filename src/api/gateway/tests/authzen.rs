@@ -1,4 +1,4 @@
-//! AuthZEN obeys the scopes, quotas and audit log that the gRPC calls obey.
+//! Tests that AuthZEN requests obey the same key scopes, quotas and audit log as gRPC calls.
 
 use std::num::NonZeroU32;
 use std::path::Path;

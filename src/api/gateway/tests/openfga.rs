@@ -1,4 +1,4 @@
-//! The requests of OpenFGA's SDKs as JSON over HTTP, and the parts of the answers that they read.
+//! Tests OpenFGA's HTTP API with the requests that its SDKs send, and the parts of the answers that they read.
 
 use http::{Method, StatusCode};
 use quorate_service::FeatureLevel;
@@ -231,7 +231,7 @@ async fn queries_are_answered() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_said_in_the_words_of_the_protocol() {
+async fn errors_have_the_codes_and_messages_of_openfga() {
     let store = Store::create().await;
     let check = json!({ "tuple_key": key("user:anne", "viewer", "document:1") });
     let at = async |path: &str, key: &str, body: Value| {

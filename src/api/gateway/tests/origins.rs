@@ -1,5 +1,5 @@
-//! The requests with which a browser checks whether a page of another origin may call the gateway, and the headers that
-//! it needs in the answer.
+//! Tests CORS in the JSON gateway: a browser's preflight requests, and the headers that the browser needs in the
+//! answer.
 
 use http::{Method, StatusCode};
 

@@ -1,5 +1,5 @@
-//! The limits of a connection, with frames that are written by hand. The clock is paused, so a read times out only when the
-//! server has nothing left to do.
+//! Tests the limits of an HTTP/2 connection with handwritten frames. The clock is paused, so a read times out only when
+//! the server has nothing left to do.
 
 use std::collections::{HashMap, HashSet};
 
