@@ -1,4 +1,5 @@
-//! What a node offers its operator: create a cluster, join one, report the status, write a snapshot.
+//! Implements `ClusterAdmin` for a node: creates or joins a cluster, reports the status with its warnings, changes
+//! members and settings, and takes backups and snapshots.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

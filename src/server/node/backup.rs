@@ -1,4 +1,4 @@
-//! Backups: the state as files, streamed to the client.
+//! Streams a full backup, the files of the node's database, to a client.
 //!
 //! Limits: `MAX_CONCURRENT` backups at a time, with `CHUNKS_AHEAD` chunks of each in memory. The files exist only while the
 //! client reads: if it disconnects, or reads nothing for a while, the backup ends.

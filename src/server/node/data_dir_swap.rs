@@ -1,5 +1,6 @@
-//! Puts the data of a new member into a data directory, or replaces what is there by the data of a newly founded cluster,
-//! so that a crash leaves the old or the new data and never a mixture.
+//! Atomically installs new data in a node's data directory, so that a crash leaves the old or the new data and never a
+//! mixture. The data is that of a new member, or of a *founding*: a new cluster, with a new lineage (identity), whose
+//! data replaces the old data, as in a recovery.
 //!
 //! ```text
 //! founding/        being created; garbage, unless a process is working on it
@@ -7,8 +8,8 @@
 //!   log/ state/ identity
 //! before-LINEAGE/  the previous data
 //! ```
-//! The rename to `founded` decides. The steps after it are finished by the next process that opens the directory,
-//! before it does anything else, and can be repeated from any point.
+//! The rename to `founded` is the commit point. The steps after it are finished by the next process that opens the
+//! directory, before it does anything else, and can be repeated from any point.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -233,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_set_aside_before_is_not_written_over() {
+    fn a_founding_does_not_overwrite_data_that_was_set_aside() {
         let home = tempfile::tempdir().unwrap();
         let data = DataDir::open(home.path()).unwrap();
         fill(home.path(), &DATABASES, "old");

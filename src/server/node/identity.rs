@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_directory_is_nobody_and_stays_what_it_became() {
+    fn a_new_directory_has_no_identity_and_keeps_the_one_written() {
         let dir = tempfile::tempdir().unwrap();
         let data = DataDir::open(dir.path()).unwrap();
         assert_eq!(data.identity().unwrap(), None);

@@ -1,4 +1,5 @@
-//! One node: its data directory, its lifecycle (waiting, then member), its listeners, and an orderly shutdown.
+//! Runs one node: its data directory, its lifecycle (it waits for a cluster, then is a member), its listeners, and an
+//! orderly shutdown.
 
 mod admin;
 mod backup;

@@ -1,4 +1,6 @@
-//! Watches the replica for what the console and the status report: changes of members, feature level and fence, and older edges.
+//! Polls the Raft replica, and records events for the console and the status: changes of members and of the feature
+//! level, and whether this node is *fenced* (neither votes nor answers). Also notes the versions of registered edges
+//! (sidecars).
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -1,5 +1,5 @@
-//! The limit of open files of this process, and the share of connections in it: a node whose clients use up the files
-//! could not open those of its database.
+//! Raises this process's limit of open files, and caps the connections by it: a node whose clients use up the file
+//! descriptors could not open the files of its database.
 
 use quorate_runtime::security::ConnectionLimits;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};

@@ -1,4 +1,4 @@
-//! The listener for the other nodes.
+//! Runs the gRPC server that the other nodes of the cluster call, with its limits on connections and streams.
 
 use std::time::Duration;
 

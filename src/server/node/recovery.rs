@@ -1,4 +1,5 @@
-//! Recovery: a stopped node founds a new cluster from its own data directory, when nothing else is left.
+//! Disaster recovery: *founds* (creates) a new cluster from the data directory of one stopped node, when nothing else
+//! is left.
 
 use std::path::Path;
 
@@ -60,6 +61,7 @@ impl Recovery {
         Box::pin(self.found())
     }
 
+    /// Creates the new cluster, with a random lineage, and installs its data in the directory.
     async fn found(self) -> Result<NodeIdentity, RecoverError> {
         let Self { data, survivor } = self;
         // Never 0, which stands for "none" between nodes.

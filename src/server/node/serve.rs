@@ -1,4 +1,4 @@
-//! Running a node from start to end.
+//! Runs a node from startup to shutdown. A leader that is asked to stop first hands over to another node.
 
 use std::sync::Arc;
 use std::time::Duration;

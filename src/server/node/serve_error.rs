@@ -1,4 +1,4 @@
-//! Why a node does not serve.
+//! `ServeError`: the reasons why a node fails to start, or stops by itself.
 
 use std::error::Error;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! A replica's status as the message of `quorate.v1`.
+//! Converts the status of a Raft replica to the status message of `quorate.v1`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

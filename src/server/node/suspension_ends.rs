@@ -1,5 +1,5 @@
-//! Writes a line into the audit log for each suspension that ends because its time is over. No call causes that, so each
-//! node writes it when it applies the entry.
+//! Writes a line into the audit log for each suspension (a block that denies a subject everything) that expires. No
+//! call causes an expiry, so each node writes the line when it applies the log entry.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use quorate_raft::Replica;
 
 use super::lifecycle::Node;
 
-/// What stands in these lines for a call.
+/// The method name in these lines, which no real call causes.
 const METHOD: &str = "quorate.v1.SuspensionService/Expire";
 
 /// Never ends.

@@ -1,8 +1,9 @@
-//! Copies the trail of changes from the state to the directory `audit.changes`, on a thread of its own, behind apply.
+//! Copies the *trail* (the log of every change of the cluster) from the node's database to files in the directory
+//! `audit.changes`. The copy runs on a thread of its own, and follows the state machine.
 //!
 //! The directory is the only record of how far the copy has come: after a start, and after any error, it goes on after the last
 //! whole line there. So whatever a kill, a power cut or a deletion takes from the end is copied again, and nothing twice.
-//! Nothing waits for this thread, and what history releases before it is copied becomes a gap.
+//! Nothing waits for this thread. Changes that are garbage-collected from history before they are copied become a gap.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, BufRead as _, BufReader};

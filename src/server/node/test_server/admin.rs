@@ -1,4 +1,5 @@
-//! The cluster status of a test server's store: it leads, alone. It joins no node, and no node joins it.
+//! Implements `ClusterAdmin` for the in-memory test server: each store reports itself as the leader of a cluster of
+//! one. It joins no node, and no node joins it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! The store of one key: a log of its own and the tuples that follow from it, both in memory.
+//! The test server's store for one API key: a log of its own, and the tuples that result from that log, both in memory.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! The stores by key. A store is created when its key is first used. Their number is limited, and the least recently
-//! used one is dropped for a new one.
+//! The test server's table of stores, one for each API key. A store is created when its key is first used. The number
+//! of stores is limited, and the least recently used one is dropped for a new one.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

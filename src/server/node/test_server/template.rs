@@ -1,4 +1,5 @@
-//! The state that the store of each key begins with. It is written once, as a client would, and then copied.
+//! Builds the initial data of the test server's stores. The data is written once, as a client would, and then copied
+//! for each API key.
 
 use std::sync::Arc;
 use std::time::Instant;
