@@ -1,5 +1,5 @@
-//! The field `answer` of a line, as writers record it and as the search reads it. As in `request`, the JSON has no tag,
-//! so a variant must stand before those whose fields it includes.
+//! The field `answer` of an audit log line: the result of a call, as servers write it and as the audit search reads it.
+//! The JSON has no tag, so a variant must be declared before any variant whose fields it includes.
 
 use std::borrow::Cow;
 

@@ -1,6 +1,7 @@
-//! A small file that says how much an output has not got yet, so that the next process can write a `gap` line about it.
+//! A small file that counts the audit lines that an output (a file or a collector) has not received yet. After a
+//! restart, the next process reports them in a `gap` line, which counts missing lines.
 //!
-//! It is overwritten in place, with one write of a fixed size, so that a kill cannot tear it.
+//! The file is overwritten in place, with one write of a fixed size, so that a kill cannot tear it.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _};

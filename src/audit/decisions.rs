@@ -1,4 +1,5 @@
-//! The decisions of one call, and the lines that they get. Nodes and edges both use this, so their lines are the same.
+//! Collects the check decisions of one call, and determines which audit lines they get. Nodes and edges (Quorate's
+//! sidecars) both use this, so their lines are the same.
 //!
 //! | a query | gets |
 //! |---|---|
@@ -6,7 +7,8 @@
 //! | in a call of the sample | a place in the line of its call |
 //! | that was denied | a place in the line of its call, if the rate allows that line |
 //!
-//! All other queries are only counted: most calls get no line, and must not pay for its words.
+//! The operator chooses the types. A *path* is the relationships that allowed a query. All other queries are only
+//! counted: most calls get no line, and must not pay for formatting one.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Why lines were not written: as the outputs tell their writer, and as the log tells a call.
+//! The errors of writing audit lines: from an output (a file or a collector) to its writer thread, and from the log to
+//! a call.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The items of a change that its first line has no room for, and the further lines that list them.
+//! Splits a write whose items (such as relationships) do not fit into one audit line over further lines.
 
 use crate::answer::AnswerSummary;
 use crate::line::{Line, Outcome};

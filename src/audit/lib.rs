@@ -1,13 +1,14 @@
-//! The audit log of nodes and edges: who changed what, who was refused, and what was decided, with one JSON object per
-//! line.
+//! The audit log of nodes and edges (Quorate's sidecars): records changes, refused calls and check decisions, with one
+//! JSON object per line.
 //!
 //! A server makes a `line` for a call; for checks, `decisions` says which get one, by the operator's `policy`. The `log`
 //! puts it into a bounded `queue` for each output, from which a separate thread (`writer`) takes it to a `file` or a
 //! `collector`. `request` and `answer` have the shapes of what lines say about calls, and `stored_line` reads lines back.
-//! The lines of files form a `chain`. Must not know how calls are served.
+//! The lines of files form a hash `chain`. This crate does not depend on how calls are served.
 //!
-//! Invariant: a line reaches an output, or still waits for it, or is counted, in the metrics and in a `gap` line there;
-//! by the next process, if the `backlog` of this one was left.
+//! Invariant: a line reaches an output, or still waits for it, or is counted as lost, in the metrics and in a `gap`
+//! line in that output. Lines that still wait when a process ends are counted by the next process, if it finds the
+//! `backlog` file.
 
 mod answer;
 mod backlog;

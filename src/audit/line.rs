@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_too_long_keeps_who_and_what_became_of_it() {
+    fn an_oversized_line_drops_the_request_but_keeps_key_and_index() {
         let bytes = line("x".repeat(MAX_LINE_BYTES)).to_bytes();
         assert!(bytes.len() < 1024);
         let read: Value = serde_json::from_slice(&bytes).expect("JSON");

@@ -1,4 +1,5 @@
-//! An audit log: which calls get a line, and which outputs they wait for.
+//! `AuditLog`, through which a server writes audit lines: decides which calls get a line, and for which output (a file
+//! or an OpenTelemetry collector) a call waits.
 //!
 //! Each output has its own queue, so that a slow collector costs the file no line. Calls wait only for the first
 //! output: the file, or, if there is none and their line is required, the collector.
@@ -287,7 +288,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_change_is_in_the_file_when_it_is_told_so() {
+    async fn the_line_of_a_change_is_in_the_file_when_write_returns() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("audit.log");
         let audit_log = audit_log(path.clone(), true);
@@ -303,7 +304,7 @@ mod tests {
 
     /// `/dev/full` refuses all data, like a full disk.
     #[tokio::test]
-    async fn what_cannot_be_written_stops_changes_only_where_lines_are_required() {
+    async fn a_write_failure_stops_changes_only_if_lines_are_required() {
         for required in [false, true] {
             let audit_log = audit_log("/dev/full".into(), required);
             let slot = audit_log.reserve_slot().await.expect("nothing is known yet");
@@ -333,7 +334,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_waited_is_written_once_it_can_be() {
+    async fn queued_lines_are_written_once_the_file_is_writable_again() {
         let directory = tempfile::tempdir().expect("a directory");
         let home = directory.path().join("home");
         let away = directory.path().join("away");

@@ -1,4 +1,5 @@
-//! The metrics of an audit log and of a trail of changes. Nodes and edges register them under their own prefixes.
+//! The metrics of the audit log and of the *trail* (the cluster's change log). Nodes and edges register them under
+//! their own prefixes.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

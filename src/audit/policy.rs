@@ -1,4 +1,5 @@
-//! What the operator wants in the audit log, besides changes.
+//! The operator's settings for the audit log: which reads and checks are recorded besides changes, and which caveat
+//! values may appear.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! The lines of the kind `process`: what happens to the process that writes the log, and whom it lets in.
+//! The audit lines of the kind `process`: events of the process that writes the log, such as its start, and changes of
+//! its credentials (API keys, token issuers, certificates, rules).
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,7 @@ pub(crate) const PROCESS: &str = "process";
 pub struct Credential {
     /// `key`, `issuer`, `certificate` or `rules`.
     pub r#type: &'static str,
-    /// What tells it from the others of its type.
+    /// The name that distinguishes it from other credentials of its type.
     pub name: String,
     /// Its rights and fingerprints. Nothing secret.
     pub details: Value,

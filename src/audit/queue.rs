@@ -1,4 +1,4 @@
-//! The bounded queue of lines to one output, and what happens when it is full.
+//! The bounded queue of audit lines for one output (a file or a collector), and its behaviour when full.
 //!
 //! A call whose line matters waits for a slot in the queue and for its line to be written, for a bounded time. Others
 //! never wait, and reads may use only half of the queue. Lines that find no slot are lost, counted and reported.

@@ -1,4 +1,5 @@
-//! A rate limit for lines that anybody can cause: a rate per second, a burst, and a count of the lines refused.
+//! A rate limit for audit lines that any caller can cause, such as refusals: a rate per second, a burst, and a count of
+//! the suppressed lines.
 
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,5 @@
-//! The field `what` of a line: the request, as writers record it and as the search reads it.
+//! The field `what` of an audit log line: a summary of the request, as servers write it and as the audit search reads
+//! it.
 //!
 //! The JSON has no tag, so a reader takes the first variant whose fields are there, and ignores further fields. A
 //! variant must therefore stand before those whose fields it includes. Names of fields never change.

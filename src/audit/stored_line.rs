@@ -1,4 +1,4 @@
-//! A line as it is read from a file, which any version may have written.
+//! Parses a line of an audit file, which any version of Quorate may have written.
 //!
 //! Invariant: a line with a time and a kind is never dropped. A field of an unknown shape is absent from the typed
 //! fields, stays in the JSON, and marks the line.
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_about_a_call_is_read() {
+    fn the_line_of_a_call_survives_the_round_trip() {
         let text = |text: &str| Some(text.to_owned());
         let token = Some(TokenHolder { issuer: "issuer".to_owned(), subject: "shop".to_owned() });
         let caller = Caller {

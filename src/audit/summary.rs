@@ -1,4 +1,5 @@
-//! How lines write queries, relationships and lists. Values of caveats appear only as far as the operator allows.
+//! Formats queries, relationships and truncated lists for audit lines. Values of caveats appear only as far as the
+//! operator allows.
 
 use quorate_core::caveat::CaveatContext;
 use quorate_core::engine::CheckItem;

@@ -1,6 +1,7 @@
-//! One line of the trail of changes, as it is written and read.
+//! The format of one line of the *trail*: the log of every change of the cluster, which nodes write to files for
+//! auditing.
 //!
-//! Invariant: but for gaps, a line is a function of the replicated state. So all nodes have equal lines at one
+//! Invariant: except for gaps, a line is a function of the replicated state. So all nodes have equal lines at one
 //! [`TrailPosition`], whatever their settings and clocks.
 
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ pub const TRAIL_KIND: &str = "trail";
 /// The cause of a gap without changes, which says that the cluster has lost the changes in the lines before it.
 pub const HISTORY_REPLACED: &str = "history_replaced";
 
-/// What a line of the trail tells.
+/// The kind of event that a line of the trail records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TrailEvent {

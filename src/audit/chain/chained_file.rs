@@ -1,7 +1,7 @@
-//! An open file whose lines get links as they are appended.
+//! Appends lines to an audit file, and ends each with a *link*: the line's number and hashes in the hash chain.
 //!
-//! Invariant: the chain moves only with lines that are in the file, and what a failed write leaves there is either
-//! removed or taken into the chain.
+//! Invariant: the chain advances only with lines that are in the file. The bytes that a failed write leaves there are
+//! either removed or taken into the chain.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};

@@ -1,4 +1,4 @@
-//! The field `chain`, which is the last one of each line, and its encoding:
+//! Encodes and parses a *link* of the audit log's hash chain: the field `chain`, which is the last one of each line:
 //!
 //! ```text
 //! {"time":…,"chain":{"id":"9f…","line":7,"previous":"41…","hash":"c0…"}}

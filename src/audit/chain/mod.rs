@@ -1,11 +1,12 @@
-//! The numbers and hashes that tie the lines of audit files together.
+//! The hash chain that makes audit files tamper-evident: each line has a number, its own hash and that of the line
+//! before.
 //!
 //! `link` has the field that ends each line. A `chained_file` adds it, and after a restart goes on from the `tail` of
 //! its file. `segments` is a directory of such files that is kept by age. The `verifier` reads lines back and makes a
-//! `report`. Must not know what lines say, but for their time and kind.
+//! `report`. This module reads nothing of a line's content but its time and kind.
 //!
-//! Invariant: what a writer does by itself (rotation, retention, restarts, torn lines) is stated in a later link, so the
-//! verifier needs no settings to tell it from tampering.
+//! Invariant: a writer's own actions (rotation, retention, restarts, torn lines) are stated in a later link, so the
+//! verifier needs no settings to distinguish them from tampering.
 
 mod chained_file;
 mod link;

@@ -1,4 +1,5 @@
-//! What a verification of audit files has found.
+//! The result of verifying the hash chains of audit files: findings, such as missing or changed lines, and chain
+//! summaries.
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ impl fmt::Display for LineLocation {
     }
 }
 
-/// What is the matter at a place.
+/// The kind of a finding at one line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FindingKind {
     /// Lines before this one are in none of the files.

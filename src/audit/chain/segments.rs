@@ -1,4 +1,4 @@
-//! A directory of chained files that are never renamed, and are removed by age.
+//! Writes hash-chained audit lines to a directory of files (*segments*) that are never renamed, and are removed by age.
 //!
 //! A file is named after the number of its first line. A new one begins at a size, and with each day in UTC.
 //!

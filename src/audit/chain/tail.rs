@@ -1,4 +1,5 @@
-//! Finds the last chained line of a file, by reading it backwards.
+//! Finds the last hash-chained line of an audit file, by reading the file backwards, so that a writer can continue the
+//! chain.
 
 use std::fs::File;
 use std::io;

@@ -1,4 +1,5 @@
-//! Random histories of writers, and single acts of tampering with their files. A failure names its seed.
+//! Tests the audit hash chain with random histories of writers, and single acts of tampering with their files. A
+//! failure names its seed.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;

@@ -1,4 +1,4 @@
-//! Verifies the chains of audit files, which may come in any order and from several writers.
+//! Verifies the hash chains of audit files, which may come in any order and from several writers.
 //!
 //! While it reads, the verifier only joins lines into runs, in which each follows the one before it. Untouched files
 //! have one run each, so memory does not grow with their size. At the end it sorts the runs of each chain by number, and

@@ -1,4 +1,5 @@
-//! The settings of a collector, and an audit log with a collector of this process, which accepts, rejects, or is away.
+//! Tests the audit log's output to OpenTelemetry: its settings, and an in-process collector that accepts, rejects, or
+//! is down.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -101,7 +102,7 @@ fn line(kind: Kind, request_id: &str) -> [Line; 1] {
 }
 
 #[tokio::test]
-async fn a_collector_that_is_away_costs_the_file_nothing_and_learns_what_it_missed() {
+async fn an_unavailable_collector_costs_the_file_no_line_and_learns_of_its_gap() {
     let collector = Collector::default();
     let directory = tempfile::tempdir().expect("a directory");
     collector.0.lock().error = Some(Code::Unavailable);
@@ -125,7 +126,7 @@ async fn a_collector_that_is_away_costs_the_file_nothing_and_learns_what_it_miss
 }
 
 #[tokio::test]
-async fn what_a_collector_rejects_is_counted_and_fails_a_call_that_requires_its_line() {
+async fn a_rejected_line_is_counted_and_fails_a_call_that_requires_it() {
     let collector = Collector::default();
     let options = AuditOptions { collector: collector.start().await, ..AuditOptions::default() };
     let log = AuditLog::open(options).expect("it opens");
@@ -190,7 +191,7 @@ async fn attempts_become_rarer_and_wait_as_long_as_the_collector_asks() {
 }
 
 #[tokio::test]
-async fn what_waits_when_a_process_stops_is_a_gap_of_the_next() {
+async fn lines_unsent_at_a_stop_are_reported_as_a_gap_by_the_next_process() {
     let directory = tempfile::tempdir().expect("a directory");
     let away = Collector::default();
     away.0.lock().error = Some(Code::Unavailable);
