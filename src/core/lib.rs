@@ -1,8 +1,10 @@
-//! Decides who may do what: names and tuples, conditions, the schema language, and the evaluation of plans over a view
-//! of the relationships. No disk, no network, no async: it works over any store of relationships.
+//! The core of authorization: names and tuples, caveats, the schema languages, and the engine that evaluates a compiled
+//! schema over a snapshot of the relationships. It uses no disk, network or async, and works over any store of
+//! relationships.
 //!
 //! Layers, from the top: `engine → schema → caveat → model`. The engine reads relationships from `store`, which has the
-//! traits and a store in memory. `enforcement` is separate: the rules for when an enforcement point may answer.
+//! traits and a store in memory. `enforcement` is separate: the rules for when an enforcement point (a process, such as
+//! an edge, with its own copy of the data) may answer.
 
 pub mod caveat;
 pub mod enforcement;

@@ -1,4 +1,5 @@
-//! The arguments of a caveat that is called: values that are typed already, wherever they come from.
+//! The typed value of one argument of a caveat that a permission calls, such as `level` in `cleared(level)`. The value
+//! comes from a stored attribute, from the request's context, or from a constant of the schema.
 
 use std::cmp::Ordering;
 

@@ -1,5 +1,6 @@
-//! The syntax tree of an expression, with macros already recognised. Every node has its position in the text and the
-//! depth of the tree below it, which is limited, so that code that walks a tree cannot run out of stack.
+//! The syntax tree of a caveat's CEL expression, with macros such as `all` already recognised. Every node has its
+//! position in the text and the depth of the tree below it, which is limited, so that code that walks a tree cannot run
+//! out of stack.
 
 use std::sync::Arc;
 

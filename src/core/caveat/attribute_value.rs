@@ -1,4 +1,6 @@
-//! The values of attributes, which stand in object ids. Must not know which attributes there are.
+//! Encodes the value of an attribute as an object id, and decodes it. An attribute is stored as a relationship whose
+//! subject is the value, as in `doc:a#level@int:3`. The encoded form is the value's *spelling*, and `spell` produces
+//! it. This module does not know which attributes a schema has.
 //!
 //! Invariant: a value has one spelling, so two ids of one type are equal exactly if `==` holds for their values. That
 //! is what lets an index of relationships find a value.
@@ -109,7 +111,7 @@ impl ValueType {
         }
     }
 
-    /// The id for a value as people and databases write it.
+    /// Encodes a value, written as people and databases write it, as an object id.
     pub fn spell(self, plain: &str) -> Result<String, ValueError> {
         let invalid = || ValueError::Invalid { of: self, text: plain.chars().take(80).collect() };
         let id = self.parse(plain).and_then(|value| self.spelling(&value)).ok_or_else(invalid)?;

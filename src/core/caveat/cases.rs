@@ -1,4 +1,5 @@
-//! Tests of the expressions in `cases.txt`, whose answers are those of SpiceDB, and of limits and error positions.
+//! Tests the caveat evaluator on the expressions in `cases.txt`, whose expected results are SpiceDB's. Also tests
+//! limits and the positions of errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -81,7 +82,7 @@ fn expressions_answer_as_in_spicedb() {
 /// Answers that differ from SpiceDB's, because SpiceDB's result from an oversight or from another language's number
 /// format.
 #[test]
-fn some_answers_are_our_own() {
+fn some_results_deliberately_differ_from_spicedb() {
     for (parameters, expression, request, expected) in [
         // A literal is a map like any other. In SpiceDB, the evaluation fails.
         ("a map<string>", "{'x': '1'}.isSubtreeOf(a)", r#"{"a": {"x": "1", "y": "2"}}"#, "true"),
@@ -104,7 +105,7 @@ fn some_answers_are_our_own() {
 
 /// A schema with an invalid constant pattern cannot be written. A computed invalid pattern fails when it is reached.
 #[test]
-fn constant_patterns_that_are_none_are_told_of() {
+fn invalid_constant_patterns_are_reported() {
     for (expression, is_bad) in [
         ("a.matches('(')", true),
         ("true || a.matches('^\\\\p{L}+$') && matches(a, 'a{1001}')", true),

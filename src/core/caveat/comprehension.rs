@@ -1,6 +1,6 @@
-//! The macros that walk a list or the keys of a map. `all` and `exists` are chains of `&&` and `||` over the elements.
-//! The others build a result, and fail as soon as one element fails. Missing parameters are reported as in SpiceDB,
-//! where a missing condition hides those that were missing before it.
+//! Evaluates the CEL macros that iterate over a list or the keys of a map. `all` and `exists` are chains of `&&` and
+//! `||` over the elements. The others build a result, and fail as soon as one element fails. Missing parameters are
+//! reported as in SpiceDB, where a missing condition hides those that were missing before it.
 
 use super::ast::ComprehensionKind;
 use super::evaluate::{EvaluationResult, Evaluator, MissingParameters, Stop, decides, either};

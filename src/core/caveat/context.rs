@@ -1,5 +1,5 @@
-//! Contexts: the JSON objects that give a caveat's parameters their values, from a relationship or from a request. Must
-//! not know types: [`super::Caveat`] checks a context against the parameters.
+//! Contexts: the JSON objects that give a caveat's parameters their values, from a relationship or from a request. This
+//! module does not depend on parameter types: [`super::Caveat`] checks a context against the parameters.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stronger_context_wins() {
+    fn merging_contexts_keeps_the_values_of_the_first() {
         let context = |text| CaveatContext::from_json_text(text).unwrap();
         let merged = context(r#"{"a": 1, "b": 2}"#).merge(&context(r#"{"b": 3, "c": 4}"#));
         assert_eq!(merged.to_json_text(), r#"{"a":1,"b":2,"c":4}"#);

@@ -1,4 +1,4 @@
-//! Differences in the meaning of expressions between the schema languages.
+//! The two dialects of caveat expressions: SpiceDB's and OpenFGA's, which give some expressions different meanings.
 
 /// The rules that an expression follows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -1,4 +1,5 @@
-//! Three-valued evaluation. As in SpiceDB, operands are evaluated from the left, and the first failure decides; without
+//! Evaluates a caveat's expression, in three-valued logic: true, false, or unknown because parameters are missing. As
+//! in SpiceDB, operands are evaluated from the left, and the first failure decides; without
 //! a failure, the result is the set of all missing parameters. In `&&` and `||`, an operand that decides the result has
 //! precedence, then missing parameters, then failures. So an answer that is reached without a parameter holds for every
 //! value of the parameter.

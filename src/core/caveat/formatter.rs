@@ -1,5 +1,5 @@
-//! Writes an expression as text, in the form that SpiceDB shows: one space around operators, texts in double quotes,
-//! only necessary parentheses, and a new line after `&&` and `||` once a line has 80 characters.
+//! Formats a caveat's expression as text, in the form that SpiceDB shows: one space around operators, strings in double
+//! quotes, only necessary parentheses, and a new line after `&&` and `||` once a line has 80 characters.
 //!
 //! Recursion is bounded by the depth of the tree.
 

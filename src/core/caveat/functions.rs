@@ -1,4 +1,5 @@
-//! The functions that expressions call, with known arguments. Invalid arguments result in an error with its reason.
+//! Implements the built-in functions of caveat expressions, on arguments that are already evaluated. An invalid
+//! argument results in an error that states the reason.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Fuzz tests: compiling any expression ends, and a valid one evaluates to an answer or an error.
+//! Fuzz tests for caveats: the compiler terminates on any expression, and a valid one evaluates to a result or an
+//! error.
 
 use std::collections::HashSet;
 

@@ -1,6 +1,6 @@
-//! Converts the JSON of a context to typed values, as SpiceDB does: numbers may be written as text, and types without a
-//! JSON form are text. An error says what was expected and what was found. OpenFGA refuses numbers that their type cannot
-//! hold; SpiceDB takes the nearest one.
+//! Converts the JSON of a caveat's context to typed values, as SpiceDB does: numbers may be written as text, and types
+//! without a JSON form are text. An error says what was expected and what was found. OpenFGA refuses numbers that their
+//! type cannot hold; SpiceDB takes the nearest one.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;

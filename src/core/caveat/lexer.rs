@@ -1,4 +1,5 @@
-//! Splits the text of an expression into tokens. Drops blanks and `//` comments. Must not know the grammar.
+//! Splits a caveat's CEL expression into tokens, and drops whitespace and `//` comments. The grammar is left to the
+//! parser.
 
 use super::error::CompileError;
 use super::literal;

@@ -1,4 +1,5 @@
-//! Literals of texts, bytes and whole numbers, with their escapes. Must not know the text around them.
+//! Parses the string, bytes and integer literals of caveat expressions, with their escapes. This module does not depend
+//! on the expression around a literal.
 
 use std::sync::Arc;
 

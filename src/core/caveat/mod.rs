@@ -2,8 +2,8 @@
 //! expression is compiled once against typed parameters and then evaluated to one of three values: true, false, or
 //! unknown because the named parameters are missing.
 //!
-//! Nothing here may be true by mistake: a failed evaluation is an error, and an answer without some parameter holds for
-//! every value of that parameter. Must not know schemas, relationships, storage or the wire.
+//! A caveat must never be true by mistake: a failed evaluation is an error, and an answer without some parameter holds
+//! for every value of that parameter. This module does not depend on schemas, relationships, storage or wire formats.
 
 mod argument;
 mod ast;

@@ -1,4 +1,5 @@
-//! Arithmetic and comparison of values. Overflows and types that an operator does not accept are errors.
+//! Evaluates the arithmetic and comparison operators of caveat expressions. An overflow is an error, and so is an
+//! operand of a type that the operator does not accept.
 
 use std::cmp::Ordering;
 use std::sync::Arc;

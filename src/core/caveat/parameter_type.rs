@@ -1,5 +1,5 @@
-//! The types that a caveat's parameters may have, as a schema writes them. Must not know how their values are
-//! represented.
+//! The types that a caveat's parameters may have, as a schema writes them. This module does not depend on how values
+//! are represented.
 
 use std::fmt;
 

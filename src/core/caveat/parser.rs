@@ -1,5 +1,5 @@
-//! Parses an expression: precedence climbing over the tokens, within a bounded depth. Calls that are macros become
-//! nodes of their own. Must not know types or parameters.
+//! Parses a caveat's CEL expression by precedence climbing, within a bounded depth. Macro calls become nodes of their
+//! own. The parser does not depend on types or parameters.
 
 use std::sync::Arc;
 

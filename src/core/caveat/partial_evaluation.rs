@@ -1,7 +1,10 @@
-//! Evaluates a caveat with some parameters left open, as far as what remains only compares them with known values.
+//! Partially evaluates a caveat, for database filters: some parameters are left *open* (without a value), and the
+//! result is a formula over them. For example, `level <= clearance` with `clearance` = 3 becomes `level <= 3`. This
+//! works only if the remaining expression compares open parameters with known values.
 //!
-//! A caveat has three results, so "not true" is not "false": a formula says when the result is the one that was asked for.
-//! A part that lacks context or fails has neither result, whatever the open parameters are.
+//! A caveat can be true, false or unknown, so "not true" is not "false": the caller asks for one result, and the
+//! formula says when the caveat has that result. A part that lacks context or fails has neither result, whatever the
+//! open parameters are.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Translates patterns from the syntax of RE2, as Go reads it, to that of the `regex` crate, with the same meaning. Refuses
-//! syntax that only one of the two has. Compiles the result, within limits of size.
+//! Translates the regular expressions of caveats from the syntax of RE2, as Go reads it, to that of the `regex` crate,
+//! with the same meaning. Refuses syntax that only one of the two has. Compiles the result, within limits of size.
 
 use regex::{Regex, RegexBuilder};
 
@@ -554,7 +554,7 @@ mod tests {
     }
 
     #[test]
-    fn what_re2_does_not_know_is_refused() {
+    fn patterns_that_re2_rejects_are_refused() {
         let bad = [
             "(",
             ")",
@@ -607,7 +607,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_large_costs_much_or_is_refused() {
+    fn large_patterns_cost_more_steps_or_are_refused() {
         assert!(Pattern::compile("^[\\pL\\pN ]{1,200}$", Pattern::MAX_COMPUTED_BYTES).is_err());
         let plain = compile("^ab$").unwrap();
         let repeated = compile("((a{10}){10}){10}|(b{500}){2}").unwrap();

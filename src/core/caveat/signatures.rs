@@ -1,4 +1,4 @@
-//! The table of operators and functions with their types, by which the checker resolves calls.
+//! The type signatures of the operators and functions of caveat expressions, by which the type checker resolves calls.
 
 use std::sync::Arc;
 
@@ -428,7 +428,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_function_is_called_what_it_is_found_by() {
+    fn function_names_round_trip() {
         let converting = ["bool", "bytes", "double", "duration", "dyn", "int", "string", "timestamp", "uint", "type"];
         let of_texts = ["size", "contains", "startsWith", "endsWith", "matches"];
         let of_times = [

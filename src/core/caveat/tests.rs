@@ -1,3 +1,3 @@
-//! Tests that span the files of this directory, by subject.
+//! Declares the tests that cover several caveat modules at once.
 
 mod property;

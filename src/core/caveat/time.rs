@@ -1,4 +1,5 @@
-//! Timestamps and durations: their texts, their arithmetic, their parts. Must not know values.
+//! Parsing, formatting, arithmetic and fields (such as the hour) of timestamps and durations in caveat expressions.
+//! This module does not depend on the evaluator's `Value` type.
 
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime};

@@ -1,4 +1,5 @@
-//! The type checker: turns a syntax tree into the form that is evaluated, or reports a type error.
+//! Type-checks a caveat's expression: turns the syntax tree into the typed tree that is evaluated, or reports a type
+//! error.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

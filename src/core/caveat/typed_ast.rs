@@ -1,4 +1,5 @@
-//! The checked form of an expression, which is evaluated. Names are resolved to indexes, calls to functions.
+//! The type-checked tree of a caveat's expression, which the evaluator runs. Names are resolved to indexes, calls to
+//! functions.
 
 use std::sync::Arc;
 

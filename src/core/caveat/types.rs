@@ -1,4 +1,5 @@
-//! The types that the checker uses, and which of them are compatible. Must not know syntax.
+//! The types of the caveat type checker, and which of them are compatible. This module does not depend on the syntax
+//! tree.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! The values that expressions compute with. Lists, maps and texts are shared, so that a value is cheap to copy. Shared
-//! contents carry their weight, which bounds the work on them.
+//! The runtime values of caveat expressions. Lists, maps and strings are shared, so that a value is cheap to copy.
+//! Shared contents carry their *weight* (the approximate number of steps to visit all of them), which bounds the work
+//! on them.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

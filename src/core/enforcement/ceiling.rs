@@ -1,5 +1,6 @@
-//! The maximum staleness (*ceiling*) of an enforcement point. A lease only makes awaited writes wait for the point. The ceiling
-//! limits how long the point may lack any other write.
+//! Tests whether an enforcement point (a process, such as an edge, that answers checks from its own copy of the data)
+//! is within its maximum staleness, the *ceiling*. The point's lease only protects *awaited* writes, which wait for all
+//! points. The ceiling limits how long the point may lack any other write.
 
 use std::time::Duration;
 

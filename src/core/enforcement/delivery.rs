@@ -1,5 +1,6 @@
-//! The node's side, between an enforcement point and the leader: which entries were sent to the point, and so from which index
-//! the point answers.
+//! Tracks, on a node, which log entries were sent to one enforcement point (a process, such as an edge, that answers
+//! checks from its own copy of the data), and which index the point has confirmed. From these the node derives the
+//! index that the point *decides by*: the point's answers are the same as from the data at that index.
 //!
 //! Example: an edge holds only `document#view`, and index 41 changes an invoice. The edge answers the same with and without
 //! that entry, so the node confirms index 41 on its behalf, even if the edge is silent or has stopped.
@@ -75,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_asks_a_point_about_what_does_not_concern_it() {
+    fn a_point_need_not_confirm_entries_that_do_not_concern_it() {
         let mut told = DeliveryState::from(5);
         told.read(7);
         assert_eq!(told.decides_by(), 0, "it may still answer from an earlier state");
@@ -91,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_point_is_asked_once_what_was_sent_to_it() {
+    fn a_point_is_asked_once_to_confirm_an_examined_entry() {
         let mut told = DeliveryState::from(5);
         assert!(told.is_unasked(5) && !told.is_unasked(6), "the sixth is yet to be read");
         told.read(6);

@@ -1,7 +1,9 @@
-//! The leader's side: what each registered point has confirmed, and until when it may hold a lease.
+//! The leader's table of enforcement points (processes, such as edges, that answer checks from their own copy of the
+//! data): the log index that each point has confirmed, and until when it may hold a lease. A point whose lease has
+//! certainly expired is *fenced*: it allows nothing until it registers again, so writes stop waiting for it.
 //!
-//! All of this is in memory. What must outlive a leader is in the log: which points are registered, and which are
-//! fenced.
+//! The table is in memory. The facts that must outlive a leader are in the log: which points are registered, and which
+//! are fenced.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -196,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_is_granted_by_who_leads_and_only_to_who_is_registered() {
+    fn a_renewal_needs_a_confirmed_leader_and_a_registered_point() {
         let mut leases = LeaseTable::default();
         let one = point(1, 5);
         leases.follow(2, [one], at(0));

@@ -1,19 +1,20 @@
-//! The revocation barrier: when an enforcement point may allow something, and when a write that waits for all points
-//! may be answered. Both sides as state machines without clock, disk and network, so that a simulation and a model
-//! checker run what the product runs.
+//! The revocation barrier: a lease protocol that decides when an enforcement point may allow a request, and when a
+//! write that waits for all points may be acknowledged. Both sides are state machines without clock, disk and network,
+//! so that a simulation and a model checker run the product's own code.
 //!
 //! An *enforcement point* (or point) is a process that answers checks from its own copy of the data, such as an edge. Example:
 //! a revocation commits at index 40. One edge confirms that index; another is cut off, so the write waits until the lease of
 //! that edge has expired. Only then is the write answered as *enforced*.
 //!
-//! The guarantee: from then on, no point allows anything that the state of the write denies.
+//! The guarantee: from then on, no point allows anything that the data at the write's index denies.
 //!
 //! - An [`EnforcementPoint`] allows something only under a lease, and confirms the oldest state that its answers can still be
 //!   from.
 //! - The node that sends changes to a point tracks with [`DeliveryState`] which entries concern it, and confirms all others for
 //!   it.
-//! - The leader's [`LeaseTable`] tracks by which state each registered point decides, and until when it may hold a lease. A
-//!   write waits until each point decides by the write's index, or can hold no lease any more.
+//! - The leader's [`LeaseTable`] tracks the index that each registered point *decides by* (answers from, at least), and
+//!   until when it may hold a lease. A write waits until each point decides by the write's index, or can hold no lease
+//!   any more.
 //! - A [`Relay`] stands between the two: a point that serves downstream points.
 //!
 //! Only the wait for a silent point depends on a clock.

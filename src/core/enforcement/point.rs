@@ -1,7 +1,11 @@
-//! The enforcement point's side: its lease, and the states that it answers from.
+//! Decides whether an enforcement point (a process, such as an edge, that answers checks from its own copy of the data)
+//! may answer. Tracks the point's lease, and the log indexes that running checks read, so that the point *confirms* an
+//! index to the cluster only when no check uses older data. A *fenced* point has lost its registration, and allows
+//! nothing.
 //!
-//! A check takes a [`CheckGuard`] when it begins, reads the newest view, and asks again right before it returns "allowed".
-//! That takes some atomic operations; only renewals and new states take a lock.
+//! A check takes a [`CheckGuard`] when it begins, reads the newest view (a snapshot of the data), and calls
+//! `may_answer` right before it returns "allowed". That takes some atomic operations; only renewals and new states take
+//! a lock.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};

@@ -1,5 +1,6 @@
-//! The process that used an enforcement point's directory before the current one. Writes need not wait for a predecessor that
-//! has stopped. But a directory may be a copy, and then the predecessor may still run.
+//! Identifies the *predecessor* of an enforcement point, such as an edge: the process that used the point's directory
+//! before. Writes that wait for all points need not wait for a predecessor that has stopped. But a directory may be a
+//! copy, and then the predecessor may still run.
 
 use crate::mutant::Mutant;
 

@@ -1,9 +1,12 @@
-//! An enforcement point that serves downstream points, such as the edge of a data centre with an edge on each gateway below it.
-//! The relay grants their leases, and confirms indexes to the leader for all of them.
+//! The lease state of a *relay*: an enforcement point (a process that answers checks from its own copy of the data)
+//! that serves downstream points, such as the edge of a data centre with an edge on each gateway below it. The relay
+//! grants their leases, and *confirms* log indexes to the leader for all of them: it promises that none answers from
+//! older data.
 //!
 //! Invariants: a relay confirms an index only when each downstream point has confirmed it or has no lease; and no lease that a
-//! relay grants outlasts its own. So a leader that fences the relay has waited for all its points. This also covers the leases
-//! of an earlier registration, since the relay may return to the leader that granted its earlier lease.
+//! relay grants outlasts its own. So a leader that fences (unregisters) the relay has waited for all its points. This
+//! also covers the leases of an earlier registration, since the relay may return to the leader that granted its earlier
+//! lease.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

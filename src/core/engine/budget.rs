@@ -1,5 +1,5 @@
-//! The limits of one check, and the meter that enforces them. Exceeding a limit is an error, never an answer; so is
-//! work that nobody waits for.
+//! The limits of one permission check (depth, tuples read, caveat steps), and the meter that enforces them. A check
+//! that exceeds a limit or is cancelled returns an error, never a decision.
 
 use super::CheckError;
 use super::cancel_token::CancelToken;
@@ -28,7 +28,7 @@ pub struct Budget {
     pub max_steps: u64,
     /// How many steps the evaluations of all caveats may take together.
     pub max_caveat_steps: u64,
-    /// Who waits for the answer.
+    /// Stops the check once its caller has left or its deadline has passed.
     pub cancel_token: CancelToken,
 }
 

@@ -1,6 +1,6 @@
-//! Who waits for an answer, and whether anyone still does: work that nobody waits for is stopped.
+//! A cancellation token with a deadline, which stops an evaluation once its caller has left or the deadline has passed.
 //!
-//! The only place in the engine that reads a clock. It never affects what an answer is, only whether there is one.
+//! The clock never affects the content of an answer, only whether there is one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! Why a check or a lookup has no answer.
+//! The errors of checks and lookups, and their conversion to public error codes.
 
 use crate::caveat::{ContextParseError, EvaluationError};
 use crate::model::{Error, ErrorCode, ObjectId, ObjectRef, RelationName, SuspensionStart, TypeName};

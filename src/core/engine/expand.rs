@@ -1,9 +1,9 @@
 //! Expands a permission on an object into a tree: operators over the subjects that tuples name.
 //!
 //! Permissions and arrows are expanded down to relations; a userset in a relation is not expanded. Caveats are not
-//! evaluated, so relationships with a caveat are shown, and calls are left out; expired relationships are not shown. A
-//! tree cannot show a cycle, so a permission that leads back to itself is an error, as is a tree that is too deep or too
-//! large to be sent.
+//! evaluated, so relationships with a caveat are shown, and calls (caveats over attributes, used as operands) are left
+//! out; expired relationships are not shown. A tree cannot show a cycle, so a permission that leads back to itself is
+//! an error, as is a tree that is too deep or too large to be sent.
 
 use std::collections::HashSet;
 use std::ops::ControlFlow;
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_to_a_permission_is_a_part_of_it() {
+    fn an_expansion_includes_tuples_written_to_the_permission() {
         let expected = "doc:one#open+(doc:one#open[user:kim] doc:one#bbb[user:amy])";
         assert_eq!(expanded(&bench(), "doc:one#open").unwrap(), expected);
     }
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_expired_is_left_out_and_what_is_conditional_is_shown() {
+    fn an_expansion_omits_expired_tuples_and_shows_conditional_ones() {
         let schema = SchemaText::with_users().caveat("big", "n", "n > 5").definition("doc").relation("viewer", "user");
         let mut bench = Fixture::new(schema, &[]);
         let key = |user: &str| crate::engine::testbed::tuple(&format!("doc:one#viewer@user:{user}"));

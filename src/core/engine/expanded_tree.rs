@@ -1,4 +1,4 @@
-//! The tree that the expansion of a permission gives.
+//! The result of expanding a permission: a tree of unions, intersections and exclusions, with subjects as leaves.
 
 use crate::model::{ObjectRef, RelationName, SubjectRef};
 

@@ -1,5 +1,6 @@
-//! Explains the result of a check: the path that suffices if it is allowed, what was tried if it is denied, what the
-//! answer depends on if it is conditional. This file only has the types of that tree.
+//! The types of a check's explanation, a tree of relations, permissions and relationships. The tree shows one
+//! sufficient path for an allow, the paths that were tried for a denial, and the undecided caveats for a conditional
+//! answer. A `Proof` here explains one relation or permission, and is unrelated to the schema prover.
 
 use std::fmt;
 

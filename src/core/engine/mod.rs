@@ -1,7 +1,8 @@
-//! Evaluation: a schema compiled into a plan, and checks over one view of the tuples.
+//! The evaluation engine: answers checks, lookups, expansions and database filters from a *plan* (a compiled schema)
+//! and a *view* (a read-only snapshot of one store's tuples).
 //!
-//! Synchronous and without clocks: an answer is a function of plan, view and request. A clock only decides when nobody
-//! waits for the answer any more. Knows nothing of Raft, of RPC or of the origin of the view.
+//! The engine is synchronous and deterministic: an answer is a function of plan, view and request. A clock only decides
+//! when to stop working. The engine does not depend on Raft, on RPC or on the origin of the view.
 
 mod budget;
 mod cancel_token;

@@ -1,5 +1,5 @@
-//! The reference evaluator: computes, for every relation and permission of every object, the whole set of its subjects,
-//! each with its value in Kleene's three-valued logic.
+//! The reference evaluator, against which tests compare the engine: computes, for every relation and permission of
+//! every object, the whole set of its subjects, each with its value in Kleene's three-valued logic.
 //!
 //! It shares neither code nor method with the engine: sets instead of queries, iteration instead of search, three
 //! values instead of two queries. A set says for each of its subjects whether it is certainly in the set or depends
@@ -10,8 +10,8 @@
 //! from its own opposite. In addition, [`ReferenceEvaluator::stratified`] says whether a node can meet an exclusion in a cycle
 //! at all.
 //!
-//! A call is the set of all subjects for which it holds. Where it is unknown, a subject is in the set for excluding and
-//! not in the one for granting.
+//! A *call* (a caveat over attributes) is the set of all subjects for which it holds. Where it is unknown, a subject is
+//! in the set for excluding and not in the one for granting.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ use crate::schema::{
 
 pub type ObjectMember = (ObjectRef, RelationName);
 
-/// A spot, and whether its set is used for excluding.
+/// A member of an object (a *spot*), and whether its set is used for excluding.
 type Role = (ObjectMember, bool);
 
 #[derive(Debug, Clone, PartialEq, Eq)]

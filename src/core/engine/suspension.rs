@@ -1,5 +1,6 @@
-//! What suspensions do to answers. They come before the evaluation of a check, and after that of a list or a tree, so
-//! the evaluation itself knows nothing of them.
+//! Applies suspensions (blocks that deny one subject everything) to the results of queries. A check tests for a
+//! suspension before the evaluation; a lookup of subjects or an expansion excludes suspended subjects afterwards. So
+//! the evaluation itself does not depend on suspensions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

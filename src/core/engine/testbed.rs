@@ -1,4 +1,4 @@
-//! Schemas, tuples and views for the tests of the engine, short enough to be read at a glance.
+//! Test helpers for the engine: short notations for schemas and tuples, and a `Fixture` that runs checks over them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};

@@ -1,4 +1,4 @@
-//! Tests that span the files of this folder, by subject.
+//! Declares the tests that cover several modules of the engine at once.
 
 mod attribute;
 mod attribute_property;

@@ -1,9 +1,10 @@
-//! Sorted relationships in a B⁺-tree whose nodes are shared between states. A change copies those nodes on its path
-//! from the root that another state shares, and changes the others in place.
+//! A copy-on-write B⁺-tree of relationships, for the in-memory graph. Its nodes are shared between *states* (immutable
+//! versions of the graph). A change copies those nodes on its path from the root that another state shares, and changes
+//! the others in place.
 //!
-//! Within a group, the order is that of the store: relationships of one resource's relation by the names of their
-//! subjects, and those of one subject by the ids of their resources. The groups are ordered by number, which no reader
-//! sees. So a search compares numbers, and texts only within a group that spans several leaves.
+//! A *group* is the relationships of one resource's relation, ordered by the names of their subjects, or those of one
+//! subject, ordered by the ids of their resources. Both orders are the same as in the store. The groups are ordered by
+//! number, which no reader sees. So a search compares numbers, and texts only within a group that spans several leaves.
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;

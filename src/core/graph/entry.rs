@@ -1,4 +1,5 @@
-//! A relationship as numbers: sixteen bytes, stored once for each direction.
+//! The in-memory graph's encoding of a relationship: sixteen bytes of numbers, stored once by resource and once by
+//! subject.
 
 use crate::model::Revision;
 

@@ -1,5 +1,6 @@
-//! Maps object ids to numbers, assigned in order of arrival. One writer extends both tables while any number of readers
-//! use them: a slot is written once, after everything that it refers to.
+//! Maps object ids to numbers and back, for the in-memory graph. Numbers are assigned in order of arrival. One writer
+//! extends both tables while any number of readers use them: a slot is written once, after everything that it refers
+//! to.
 //!
 //! Neither table grows in one step: with ten million ids, that would block the writer. Texts are stored in pieces. The
 //! hash table moves a few slots to a larger one with every new id, and both are searched until all have moved.
@@ -224,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_follow_each_other_without_a_gap() {
+    fn id_slots_follow_each_other_without_a_gap() {
         let mut row = 0;
         let mut piece = 0;
         let mut slot = 0;

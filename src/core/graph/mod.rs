@@ -2,10 +2,10 @@
 //! checks need no disk, key codec or lock.
 //!
 //! # What absence means
-//! A look-up in a view of the graph has one of three results: the relationship exists; it does not exist; or
-//! [`StoreError::NotInMemory`](crate::store::StoreError), *not held*, which says nothing about the relationship. Then
-//! the caller asks the store itself, or has no answer. *Not held* is never treated as absence: an unloaded `banned`
-//! does not mean "not banned".
+//! A look-up in a view (a read-only snapshot) of the graph has one of three results: the relationship exists; it does
+//! not exist; or [`StoreError::NotInMemory`](crate::store::StoreError), *not held*, which says nothing about the
+//! relationship. Then the caller asks the store itself, or has no answer. *Not held* is never treated as absence: an
+//! unloaded `banned` does not mean "not banned".
 //!
 //! [`RelationSet`] lists the relations that are held, each with all of its relationships. So each of these is answered
 //! completely, or refused before the visitor is called:

@@ -1,4 +1,5 @@
-//! The states that can be read: the latest, and a few before it.
+//! The readers' side of the in-memory graph of relationships: keeps the latest *state* (an immutable version of the
+//! graph) and a few before it, and returns a view (a read-only snapshot) at a given revision.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

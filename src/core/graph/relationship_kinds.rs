@@ -1,5 +1,5 @@
-//! The kinds of relationships: their types and relations, without the two ids. A store has only the few kinds that its
-//! schemas allow, so adding one copies them all.
+//! Numbers the *kinds* of relationships in the in-memory graph. A kind is a relationship without its two ids, such as
+//! `document#viewer@user`. A store has only the few kinds that its schemas allow, so adding one copies the whole table.
 
 use std::hash::BuildHasher;
 

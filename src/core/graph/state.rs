@@ -1,5 +1,5 @@
-//! Everything that the graph holds at one revision, and the set of relations that it holds. Cloning a state only increments a
-//! few reference counters.
+//! One version (a *state*) of the in-memory graph: its relationships at one revision, indexed by resource and by
+//! subject, and the set of relations that it holds. Cloning a state only increments a few reference counters.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,6 +30,7 @@ fn bytes_of(Qualifiers { caveat, expires_at: _ }: &Qualifiers) -> usize {
     QUALIFIED_BYTES + caveat.as_ref().map_or(0, |caveat| caveat.name.len() + caveat.context_json.len())
 }
 
+/// One version of the graph, which never changes once it is published.
 #[derive(Debug, Clone)]
 pub(super) struct State {
     pub(super) scope: Arc<RelationSet>,

@@ -1,4 +1,5 @@
-//! The graph against the store in memory, in small worlds whose trees have many levels.
+//! Shared helpers for the tests of the in-memory graph. The tests compare the graph with `MemoryStore`, on little data
+//! in B-trees of many levels.
 
 mod histories;
 mod kinds;

@@ -1,4 +1,5 @@
-//! The graph at one revision, as the engine reads it. Reading what is not held fails before the visitor is called.
+//! Implements the engine's read interface over the in-memory graph at one revision (a *view*). Reading data that the
+//! graph does not hold fails before the visitor is called.
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;

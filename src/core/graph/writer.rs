@@ -1,4 +1,5 @@
-//! Updates a graph in log order. There is one writer, which holds the next state.
+//! Updates the in-memory graph of relationships in log order. The only writer builds the next *state* (version of the
+//! graph), and then publishes it to readers.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

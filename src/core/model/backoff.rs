@@ -1,4 +1,5 @@
-//! A pause between attempts that doubles up to a limit. It only computes: the caller sleeps, and adds jitter.
+//! Exponential backoff: computes a pause between attempts that doubles up to a limit. The caller sleeps, and adds
+//! jitter.
 
 use std::time::Duration;
 

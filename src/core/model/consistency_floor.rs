@@ -1,4 +1,5 @@
-//! Floors: the minimum consistency for answers about the objects of a type, whatever a request asks for.
+//! Defines *floors*. A floor is the minimum consistency level for queries about the objects of one type, whatever level
+//! a request asks for: fully consistent, or a maximum staleness.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Revision, TypeName};
 
-/// The minimum consistency of an answer. Floors have a total order: of two different ones, one is stricter.
+/// A floor: the minimum consistency of an answer. Floors have a total order: of two different ones, one is stricter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Floor {
     /// Linearizable.

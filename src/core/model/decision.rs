@@ -1,4 +1,4 @@
-//! The answer to a check.
+//! The result of a permission check: allowed, denied, or conditional on missing caveat parameters.
 
 /// The result of a check. It has no variant for errors: a check that cannot keep its promises fails, and gives no
 /// decision.

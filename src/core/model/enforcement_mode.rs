@@ -1,5 +1,6 @@
-//! Which system decides at the enforcement points of an application: still an old one, or already this one. Set for
-//! each type of resource, and for a share of the subjects at a time. Pure: every enforcement point decides the same.
+//! The modes (off, shadow, enforce) for moving an application from another authorization system to Quorate. The mode
+//! says whose decision counts at an enforcement point, such as an edge. It is set for each resource type, and for a
+//! share of the subjects at a time. The choice is a pure function, so every enforcement point makes the same one.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -92,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_of_the_subjects_is_one_step_ahead_of_the_others() {
+    fn subjects_outside_the_share_stay_in_the_previous_mode() {
         let document = TypeName::new("document").expect("valid");
         let subjects: Vec<ObjectRef> =
             (0..1000).map(|n| ObjectRef::new("user", &n.to_string()).expect("valid")).collect();

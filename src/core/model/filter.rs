@@ -1,4 +1,5 @@
-//! Filters over tuples, as reads, deletes and preconditions use them. A counter is a filter with a name.
+//! Relationship filters: patterns that select tuples for reads, deletes and preconditions. A *counter* is a named
+//! filter whose tuples are counted.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! An index of filters: finds those that match a tuple without testing each.
+//! An index of relationship filters, which finds the filters that match a tuple without testing every filter.
 
 use std::collections::HashMap;
 
@@ -122,7 +122,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_finds_what_asking_each_finds(filters in prop::collection::vec(filter(), 0..12), key in key()) {
+        fn the_index_agrees_with_a_linear_search(filters in prop::collection::vec(filter(), 0..12), key in key()) {
             let qualifiers = Qualifiers::default();
             let index = FilterIndex::new(filters.iter().enumerate());
             let asked = filters.iter().enumerate().filter(|(_, filter)| filter.matches_qualified(&key, &qualifiers));

@@ -1,4 +1,4 @@
-//! Escapes texts that SpiceDB's language does not take as ids, such as e-mail addresses.
+//! Escapes strings that SpiceDB does not accept as object ids: `bea@example.com` becomes `bea=40example=2Ecom`.
 
 use std::fmt::Write as _;
 
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_escaping_can_have_made_is_unescaped() {
+    fn only_validly_escaped_ids_are_unescaped() {
         for (id, expected) in [
             ("bea=40example=2Ecom", Some("bea@example.com")),
             ("a=3Db=40c", Some("a=b@c")),

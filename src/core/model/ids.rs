@@ -1,4 +1,5 @@
-//! The ids of clusters and of their nodes. Each is stored and sent as its bare number, except for a lineage in JSON.
+//! The ids of nodes and of clusters. A cluster's id is its *lineage*, a random number that it gets when it is founded.
+//! Each id is stored and sent as its bare number, except for a lineage in JSON.
 
 use std::fmt;
 use std::num::ParseIntError;

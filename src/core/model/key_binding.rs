@@ -1,4 +1,5 @@
-//! The binding of a key in one of its scopes: the resource types and the calls that it is limited to.
+//! Enforces the *binding* of an API key: the resource types and the API calls that the key is limited to in one of its
+//! scopes, such as `read` or `write`.
 //!
 //! Invariant: a request that exceeds the binding is refused as a whole. It is never narrowed, since a part of an export
 //! or of a deletion would look like all of it. Subjects can have any type.

@@ -1,4 +1,4 @@
-//! The languages that schemas are written in.
+//! Names the two schema languages: SpiceDB's and OpenFGA's.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,8 @@
-//! Every bound of the public interface, in one place. The values are SpiceDB's defaults where it has one.
+//! Every size, count and time limit of the public interface, in one place. The values are SpiceDB's defaults where it
+//! has one.
+//!
+//! A *floor* is the minimum consistency level of an object type; a *source* is a database or topic that a connector
+//! reads; a *point* is an enforcement point, such as an edge.
 
 /// Longest object type, prefixes included, in bytes.
 pub const TYPE_NAME_BYTES: usize = 128;

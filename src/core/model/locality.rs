@@ -1,4 +1,4 @@
-//! The location of a node, as its operator configured it.
+//! The region and zone of a node, as its operator configured them.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,12 +1,12 @@
-//! Names: object types, relations and object ids, each valid by construction. A thread shares the texts of names that come
-//! again and again.
+//! Validated string types for object types, relations, object ids and other names. A cache in each thread shares the
+//! memory of names that recur.
 //!
 //! A new name follows the grammar of the authzed.api.v1 wire protocol, so that whatever SpiceDB accepts is accepted
 //! here. A name from a disk or from another node was accepted before, by the grammar of its language. It is only
 //! checked for what the store relies on: no name is empty, is longer than its kind may be, or contains a NUL byte.
 //!
-//! A short name lies in the value itself. Apply copies, hashes and compares each name of an entry several times, and would miss
-//! the cache for most of them.
+//! A short name is stored inline. Applying a log entry copies, hashes and compares each of its names several times, and
+//! would otherwise miss the CPU's cache for most of them.
 
 use std::borrow::Borrow;
 use std::cell::RefCell;
@@ -522,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_plain_and_bounded() {
+    fn locality_names_are_plain_and_bounded() {
         for good in ["n", "eu-north.1", "Rack_7", &"r".repeat(63)] {
             assert!(LocalityName::new(good).is_ok(), "{good}");
         }

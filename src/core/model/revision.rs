@@ -1,4 +1,5 @@
-//! Positions in the replicated log, and the store (tenant) that a tuple belongs to.
+//! Defines `Revision`, an index of the replicated log, and `StoreId`, the number of the store (tenant) that a tuple
+//! belongs to.
 
 use std::fmt;
 

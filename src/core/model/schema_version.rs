@@ -1,5 +1,6 @@
 //! Versions of a store's schema: their names, the versions that are kept beside the active one, and which version
-//! decides a check during a rollout. Pure: everybody with the same record decides the same.
+//! decides a check during a *rollout* (a canary release to a share of the subjects or resources). That choice is a pure
+//! function, so every process with the same record makes the same one.
 
 use std::fmt;
 use std::str::FromStr;
@@ -251,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_grows_and_is_about_as_large_as_it_says() {
+    fn a_rollout_share_grows_monotonically_and_matches_its_percentage() {
         let objects: Vec<ObjectRef> = (0..10_000).map(|n| object(&format!("user:{n}"))).collect();
         let [some, more] = ["10%", "25%"].map(|share| rollout(RolloutBy::Subject, share));
         assert!(objects.iter().all(|object| !some.has(object) || more.has(object)), "whoever was in stays in");
@@ -264,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_is_evaluated_for_whom_or_what_the_rollout_says() {
+    fn a_rollout_divides_checks_by_subject_or_by_resource() {
         let [by_subject, by_resource] = [RolloutBy::Subject, RolloutBy::Resource].map(|by| rollout(by, "50%"));
         let one = |wanted| (0..).map(|n| object(&format!("user:{n}"))).find(|it| by_subject.has(it) == wanted).unwrap();
         let inside = one(true);

@@ -1,5 +1,6 @@
-//! Rows of the user's own databases and topics, from which relationships follow: their names and versions, and what their
-//! connector found out about them.
+//! Types that describe a *source*: a database or topic whose rows a connector turns into relationships. Has the names
+//! and versions of rows, the connector's status report (*findings*), and the *maximum silence*: how long the source may
+//! go without being known to be current, before queries that depend on it fail.
 
 use std::fmt;
 
@@ -165,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn single_rows_of_small_sources_may_go() {
+    fn a_few_rows_of_a_small_source_may_be_removed() {
         for (gone, all, may) in
             [(0, 0, true), (1, 1, false), (1, 2, false), (1, 3, true), (1, 10, true), (4, 10, true), (5, 10, false)]
         {
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn findings_travel_with_a_position() {
+    fn findings_are_stored_inside_a_json_read_position() {
         let findings =
             SourceFindings { compared_at: 1 << 41, compared_rows: 7, differences: 2, unconfirmed: 1, incomplete: true };
         let with = findings.within(br#"{"lsn":"0/1","step":3}"#.to_vec());

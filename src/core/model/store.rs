@@ -1,4 +1,6 @@
-//! Stores: tenants with separate data. Each has its own relationships, schemas, floors and counters.
+//! The record of a *store*, and references to one by name or id. A store is a tenant with its own relationships,
+//! schemas, counters and floors (minimum consistency levels). An *incomplete* store is still being filled, and answers
+//! no checks.
 
 use std::fmt;
 use std::str::FromStr;

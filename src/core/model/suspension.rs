@@ -1,4 +1,5 @@
-//! Suspended subjects: every query about one is denied, whatever relationships say.
+//! Types for suspensions. A *suspension* blocks one subject: every query about it is denied, whatever its relationships
+//! say.
 //!
 //! Only the subject of a query is compared with the suspensions. Relationships are never filtered: without the one that bans
 //! it, a suspended subject would get what `viewer - banned` gives to `user:*`.

@@ -1,7 +1,9 @@
-//! The suspensions of a cluster: those in force, and those that ended so recently that a readable state has them.
+//! Keeps a cluster's *suspensions* (blocks that deny one subject everything) by revision: those in force, and those
+//! that ended so recently that a readable snapshot still has them.
 //!
-//! A suspension holds in the states `from <= revision < to`. So every node gives the same answer at the same index,
-//! whatever has ended since. Copies share what they have in common: a change costs little, however many there are.
+//! A suspension holds in the snapshots `from <= revision < to`. So every node gives the same answer at the same index,
+//! whatever has ended since. Clones of the history share their common parts, so a change costs little, however many
+//! suspensions there are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -379,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn many_subjects_come_in_pages_of_which_the_last_says_so() {
+    fn suspended_subjects_are_paged_and_the_last_page_is_marked() {
         let many = (0..=limits::SUSPENDED_PER_CALL).map(|n| (user(&format!("u{n}")), start(1)));
         let pages = SuspensionUpdate::pages(Revision::new(1), &SuspendedSubjects::new(many.collect::<SubjectMap<_>>()));
         let shapes: Vec<_> = pages.iter().map(|page| (page.kind, page.subjects.len())).collect();

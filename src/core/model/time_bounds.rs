@@ -1,4 +1,5 @@
-//! The time of an answer, which is not one moment while a jump of the clock is distrusted.
+//! The current time as an interval, for evaluating expirations. It is one moment, except after a jump of the system
+//! clock, while the node does not know whether the old or the new time is right.
 
 use super::TimestampMs;
 

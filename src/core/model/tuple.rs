@@ -1,4 +1,5 @@
-//! Tuples: `resource#relation@subject`, with their qualifiers, and the timestamps at which they expire.
+//! Defines tuples (relationships): `resource#relation@subject`, with optional *qualifiers* (a caveat and an
+//! expiration). Also the timestamp type of expirations.
 
 use std::fmt;
 use std::time::Duration;

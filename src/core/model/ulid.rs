@@ -1,4 +1,4 @@
-//! Permanent ids for clients and operators: ULIDs, made by whoever proposes the thing.
+//! ULIDs, the permanent public ids of stores and OpenFGA models. The proposer of a store or model generates its id.
 
 use std::fmt;
 

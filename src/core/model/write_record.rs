@@ -1,4 +1,5 @@
-//! What is kept of a write beside its relationships: when it was made, through which key, and why.
+//! The *write record*, which is stored beside the relationships of a write: its time, its API key and the caller's
+//! reason.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +17,7 @@ pub struct Author {
 }
 
 impl Author {
-    /// The operation of the writes that a move copies from another system. What was asked there in vain is not known here.
+    /// The operation of the writes that a migration copies from another system, whose no-op writes are unknown.
     pub const MOVE: u64 = u64::MAX;
 }
 

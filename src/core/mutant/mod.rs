@@ -1,4 +1,4 @@
-//! Deliberate bugs, which prove that the tests can fail.
+//! Switches for *mutants*: deliberate bugs, which prove that the tests can fail.
 //!
 //! Example: with `QUORATE_MUTANT=skip-wait`, a debug build has [`Mutant::SkipWait`], and a chaos run must report a stale read.
 //! A unit test turns a bug on for its thread, with `Mutant::during`. Both need the feature `testing`, which no release has:

@@ -1,4 +1,4 @@
-//! All deliberate bugs, by subject.
+//! Lists all *mutants* (deliberate bugs that tests switch on and must detect), grouped by component.
 
 /// Declares the enum, and a list for each subject.
 macro_rules! mutants {

@@ -1,4 +1,4 @@
-//! The default of an attribute: the value that it has where nothing is stored.
+//! Parses and holds the default of an attribute in a schema: the value that the attribute has where nothing is stored.
 //!
 //! Invariant: a default could also be stored. So it has the limits of stored values, and one form however it is written.
 

@@ -1,4 +1,5 @@
-//! The types of attributes, and the calls with which permissions read them.
+//! The schema's types for attributes (stored values of objects) and for *calls*, the operands with which a permission
+//! reads attributes: `public`, `has(deleted_at)` or `cleared(subject.clearance, level)`.
 
 use serde_json::Value as Json;
 

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_go_and_texts_stay() {
+    fn comments_are_removed_and_strings_are_kept() {
         for (expression, expected) in [
             ("a == 1", "a == 1"),
             ("a // b\n  || c  \n // d", "a\n  || c"),
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_never_closed_is_reported_where_it_begins() {
+    fn an_unclosed_expression_string_or_comment_is_reported_with_its_offset() {
         let cases = [("a", 1), ("{ }", 3), ("a '", 2), ("a '\n' }", 2), ("a '\\", 2), ("a ''' }", 2), ("a /* }", 2)];
         for (text, offset) in cases {
             assert_eq!(extent(text).map_err(|fault| fault.offset), Err(offset), "{text}");

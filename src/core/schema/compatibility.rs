@@ -1,5 +1,6 @@
-//! Guards: the tuples that must not exist for a schema change to be safe. Also whether a change matters to those who still
-//! decide by the previous schema.
+//! Decides whether a schema change is safe for stored data. Computes its *guards*: filters for the tuples that the new
+//! schema would not allow (*orphans*), of which none may exist. Also finds changes that are never allowed, and whether
+//! the previous schema could allow something that the new one does not.
 //!
 //! Invariant: when every stored tuple is allowed by the old schema and none matches a guard, every stored tuple is
 //! allowed by the new one; and a tuple that matches a guard is not allowed by the new one. The property test below
@@ -437,7 +438,7 @@ mod tests {
         }";
 
     #[test]
-    fn only_what_is_added_beside_the_rest_takes_nothing() {
+    fn only_adding_types_caveats_or_comments_certainly_revokes_nothing() {
         // The change, and the same taken back.
         let cases = [
             ("definition user {}", "definition user {}", [false, false]),

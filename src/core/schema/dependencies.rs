@@ -304,7 +304,7 @@ mod tests {
 
     /// What SpiceDB 1.54 answered for the same queries.
     #[test]
-    fn what_can_be_computed_from_a_subject_is_what_spicedb_finds() {
+    fn computable_permissions_match_those_of_spicedb() {
         let schema = spicedb::parse(SCHEMA).expect("valid");
         let cases = [
             (
@@ -342,7 +342,7 @@ mod tests {
 
     /// The same.
     #[test]
-    fn what_a_permission_depends_on_is_what_spicedb_finds() {
+    fn dependencies_of_a_permission_match_those_of_spicedb() {
         let schema = spicedb::parse(SCHEMA).expect("valid");
         let cases = [
             (("team", "p1p"), "team#member"),

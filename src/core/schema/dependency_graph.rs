@@ -1,5 +1,6 @@
-//! Which members of a schema are computed from which, and with what sign. This is the only answer to "can this
-//! relationship take access away?"; connectors, undo and the disk reserve all use it.
+//! The dependency graph of a schema: which *members* (relations and permissions) are computed from which, and with what
+//! *sign* (granting or excluding). This is the only answer to "can this relationship take access away?". Connectors,
+//! undo and the disk reserve (space kept free for writes that revoke access) all use it.
 //!
 //! In `view = viewer - banned`, `view` follows `viewer` with the same sign and `banned` with the opposite sign. If `banned`
 //! allows `group#member`, then `view` follows `group#member` with the opposite sign too.

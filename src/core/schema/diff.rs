@@ -1,4 +1,4 @@
-//! The changes from one schema to another, as data.
+//! Computes the list of changes between two schemas, such as an added relation or a removed caveat parameter.
 //!
 //! Compares the texts, not their meaning: `a + b` and `b + a` differ, but parentheses that change nothing do not. For a
 //! caveat, the text of the expression counts, including its spaces, as in SpiceDB. The order of changes is fixed.

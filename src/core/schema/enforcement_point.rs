@@ -1,6 +1,7 @@
-//! Which relations the answers to some questions can depend on, found without looking at data. Whoever has all relationships
-//! of these relations answers the questions as a node does. A key can limit the questions and the number of its enforcement
-//! points.
+//! Finds, from the schema alone, the relations that an enforcement point (a process, such as an edge, that answers
+//! checks from its own copy of the data) must replicate for its *questions*: the permissions that it serves, such as
+//! `document#view`. With all relationships of these relations, the point answers as a node does. An API key can limit
+//! the questions and the number of its enforcement points.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Fuzz tests: reading any text ends, with a schema or with an error that can be shown.
+//! Fuzz tests for the schema parsers: parsing any text terminates, with a schema or with an error that can be shown.
 
 use super::{openfga, spicedb};
 

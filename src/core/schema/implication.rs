@@ -1,4 +1,5 @@
-//! `type: A => B`: whoever has A on an object of the type also has B on it. Invariants and assumptions have this form.
+//! Defines and validates an *implication*, `type: A => B`: every subject that has A on an object of the type also has B
+//! on it. The invariants and assumptions for the schema prover have this form.
 //!
 //! Each language reads the two sides in its own syntax; the rules for their names are here.
 

@@ -1,9 +1,9 @@
 //! The intermediate representation of a schema: Zanzibar's namespace configuration (Zanzibar paper, section 2.3) with
 //! the operators of the schema languages.
 //!
-//! A [`Schema`] that a front end returns is valid: every name that a rewrite refers to exists on its definition, the
-//! left side of an arrow is a relation without wildcards, no permission is only an alias of itself, and no rewrite is
-//! nested more than [`REWRITE_DEPTH`](crate::model::limits::REWRITE_DEPTH) deep.
+//! A [`Schema`] that a front end (the parser and compiler of one language) returns is valid: every name that a rewrite
+//! refers to exists on its definition, the left side of an arrow is a relation without wildcards, no permission is only
+//! an alias of itself, and no rewrite is nested more than [`REWRITE_DEPTH`](crate::model::limits::REWRITE_DEPTH) deep.
 
 use std::collections::BTreeMap;
 use std::fmt;

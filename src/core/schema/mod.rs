@@ -1,7 +1,7 @@
-//! Schemas: one intermediate representation of userset rewrites, the front ends that produce it, and what requests and
-//! schema changes must respect.
+//! Schemas: one intermediate representation of userset rewrites, the front ends that compile SpiceDB's and OpenFGA's
+//! languages to it, and the validation of requests and schema changes against it.
 //!
-//! Knows nothing of storage or wire formats.
+//! This module does not depend on storage or wire formats.
 
 mod attribute_default;
 mod attributes;

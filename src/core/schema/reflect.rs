@@ -1,4 +1,4 @@
-//! A schema as data, in the shapes that clients receive.
+//! Schema reflection: describes a schema's definitions and caveats in the structures (*shapes*) that clients receive.
 //!
 //! Definitions and caveats are in the order of their names, members in the order of the text, as in SpiceDB.
 

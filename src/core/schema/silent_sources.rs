@@ -1,4 +1,5 @@
-//! Which queries fail because a source has exceeded its maximum silence. Nodes and edges decide that here.
+//! Refuses queries that depend on a *silent source*: a database or topic that a connector reads, and that was not known
+//! to be current for longer than its limit (the *maximum silence*). Nodes and edges both use this module.
 //!
 //! The schema alone says whether a query depends on a source: the missing changes could lead an evaluation anywhere.
 
@@ -63,7 +64,7 @@ mod tests {
         }";
 
     #[test]
-    fn only_what_depends_on_a_silent_source_is_refused() {
+    fn only_queries_that_depend_on_a_silent_source_are_refused() {
         let schema = crate::schema::read(Language::Spicedb, SCHEMA).unwrap();
         let member = TypeRelation {
             object_type: TypeName::new("team").unwrap(),

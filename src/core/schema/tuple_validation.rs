@@ -1,6 +1,7 @@
 //! Checks that the names in a request exist in a schema, and that a tuple may be written under it.
 //!
-//! Pure look-ups. Names and ids are valid by construction, so only the ids that stand for values are checked here.
+//! No stored data is read. Names and ids are valid by construction, so the only ids that are checked here are those
+//! that encode the value of an attribute.
 
 use super::{AllowedSubject, AttributeType, Definition, InvalidTuples, Member, Relation, Schema, TypeRestriction};
 use crate::caveat::{CaveatContext, ValueType};
@@ -389,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_what_they_speak_of() {
+    fn error_details_name_the_definition_and_relation() {
         let key = |relation: &str, who: &str| TupleKey {
             resource: ObjectRef::new("doc", "1").expect("valid"),
             relation: name(relation),

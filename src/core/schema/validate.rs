@@ -1,4 +1,4 @@
-//! The rules that every schema must follow, whichever language it was written in.
+//! Validates a schema by the rules that hold whichever language it was written in.
 //!
 //! The rules are those of SpiceDB when a schema is written:
 //! - every type and every relation that is referred to exists; what an arrow leads to is the exception, since types on
@@ -9,7 +9,7 @@
 //! - the left of an arrow is a relation;
 //! - permissions that are only aliases of each other do not form a cycle.
 //!
-//! Attributes are read by calls alone: none is a userset, or on either side of an arrow.
+//! Attributes are read only by calls, such as `cleared(level)`: none is a userset, or on either side of an arrow.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

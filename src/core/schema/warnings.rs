@@ -1,4 +1,5 @@
-//! What a valid schema may say, but hardly means.
+//! Warns of parts of a valid schema that are probably mistakes, such as an arrow whose target does not exist, or `+`
+//! beside `-` without parentheses.
 
 use std::collections::BTreeSet;
 
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_not_too_many() {
+    fn the_number_of_warnings_is_limited() {
         let many: String = (0..300).map(|number| format!("permission view{number} = parent->veiw\n")).collect();
         assert_eq!(warnings(&many).len(), super::MAX_WARNINGS);
     }

@@ -1,5 +1,5 @@
-//! A view with additional relationships, which a client sends with a request. If one of them is also stored, the
-//! client's version counts.
+//! Overlays a view (a read-only snapshot of one store) with *contextual tuples*: relationships that a client sends with
+//! a request. If one of them is also stored, the client's version counts.
 //!
 //! Rows come in the order of the view below, so reading in pages finds the same as reading all at once.
 

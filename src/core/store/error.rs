@@ -1,4 +1,4 @@
-//! The errors of stores.
+//! The errors of reading and writing a store of relationships: storage failures, corruption and unavailable revisions.
 
 use crate::model::{Error, ErrorCode, Revision};
 

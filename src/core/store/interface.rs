@@ -1,12 +1,13 @@
-//! The interface of every store: consistent views to read from, and batches to write with. One conformance suite tests them
-//! all. Beside the tuples, the state has a catalog of stores, and a key-value table for each store.
+//! The traits that every storage backend implements: *views* (read-only snapshots at one revision) to read from, and
+//! batches to write with. One conformance suite tests all backends. Beside the tuples, a backend holds a catalog of
+//! stores (tenants), and a key-value table for each store.
 //!
 //! Invariants:
 //! - A view at revision `r` shows exactly the effects of batches written at revisions ≤ `r`, whatever is written later.
 //! - A batch is atomic: after a crash, all of it exists or nothing.
 //! - Everything of one store id is invisible to every other.
-//! - Revisions older than `oldest` are refused, whether their data still exists or not: that depends on what was
-//!   committed, and not on how far its removal has come.
+//! - Revisions older than `oldest` are refused, whether their data still exists or not: the refusal depends on
+//!   committed batches, and not on the progress of garbage collection.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;

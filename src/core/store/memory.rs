@@ -1,4 +1,5 @@
-//! The store in memory: the reference that the durable one is compared with, and the store of tests that need no disk.
+//! `MemoryStore`, the in-memory storage backend: the reference that the RocksDB backend is compared with, and the
+//! backend of tests that need no disk.
 //!
 //! Invariant: obvious correctness comes before speed. Every version is kept, and a scan sorts what it finds. It must not
 //! share code with the store that it checks: no key codec, no iterator logic.
@@ -171,6 +172,7 @@ impl StateStore for MemoryStore {
     }
 }
 
+/// The writes of a batch that is not committed yet.
 #[derive(Debug, Default)]
 pub(super) struct Staged {
     /// In the order of writing: a later write of the same tuple at the same revision replaces the earlier one.

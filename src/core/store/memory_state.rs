@@ -1,4 +1,4 @@
-//! What the store in memory holds, and how it is locked.
+//! The data structures of `MemoryStore`, the in-memory storage backend for tests, and their locking.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};

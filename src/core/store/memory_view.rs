@@ -1,4 +1,5 @@
-//! Views of the store in memory.
+//! Implements *views* (read-only snapshots of one store at one revision) for `MemoryStore`, the in-memory backend for
+//! tests.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;

@@ -1,7 +1,7 @@
-//! The traits of a store of tuples, schemas and changes; and the store in memory, which the durable one is tested
+//! The storage traits for tuples, schemas and changes; and an in-memory backend, which the durable one is tested
 //! against.
 //!
-//! Knows nothing of Raft (an index is just a [`Revision`](crate::model::Revision)) and nothing of evaluation.
+//! This module depends neither on Raft (an index is just a [`Revision`](crate::model::Revision)) nor on evaluation.
 
 mod contextual_tuples;
 mod error;

@@ -1,4 +1,5 @@
-//! Look-ups by borrowed names, which remember where a relation names a subject.
+//! Defines a *probe*: a point look-up of one tuple by borrowed names. A `ProbeHint` caches the internal numbers of the
+//! relation and the subject, for the next probe with both.
 
 use crate::model::{ObjectId, ObjectRef, RelationName, SubjectRef, TupleKey, TypeName};
 

@@ -1,4 +1,5 @@
-//! Rules on revisions that hold for every store: what may be read, and where a batch may write. Pure.
+//! Checks the rules that every storage backend has for revisions (log indexes): which revisions may be read, and at
+//! which a batch may write. Does no I/O.
 
 use super::StoreError;
 use crate::model::Revision;

@@ -1,5 +1,5 @@
-//! Schemas as stored; and models, which are schemas that are never deleted, in stores whose language has them. The
-//! newest model is in force, and a request may name any.
+//! The stored form of schemas, and the storage traits for OpenFGA *models*: schemas that are never deleted. The newest
+//! model is the active one, and a request may name any.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Ensures that a store has one writer, and tells the observer of a store what each commit changed.
+//! Ensures that a store has one writer, and reports the changes of each commit to the store's observer, such as the
+//! in-memory graph.
 //!
 //! Entries are applied one after the other, so a store never has two batches at a time. A second one is a bug of the
 //! caller, and panics here rather than interleave with the first.

@@ -1,4 +1,5 @@
-//! What a message shows of a user's text: a position in the text, or a beginning of bounded length.
+//! Helpers for error messages that quote a user's text: the line and column of an offset, and an excerpt of bounded
+//! length.
 
 /// The line and the column of the byte at `offset`. Both count from 1, and the column counts characters.
 pub fn line_and_column(text: &str, offset: usize) -> (usize, usize) {

@@ -1,8 +1,9 @@
-//! Text as people save it: with or without a byte-order mark, in UTF-8 or UTF-16, with the line ends of any system. Reads it as
-//! UTF-8, and says where and why an input is not text. Also explains characters that are invisible or look like others.
+//! Decodes text files as editors save them: with or without a byte-order mark, in UTF-8 or UTF-16, with the line ends
+//! of any system. Converts them to UTF-8, and says where and why an input is not text. Also explains characters that
+//! are invisible or look like others.
 //!
 //! This module depends on no other: it returns UTF-8 with `\n` at the end of lines, or the line and column where it
-//! cannot, and must not know what the text means.
+//! cannot, and does not interpret the text.
 
 use std::fs::File;
 use std::io::{BufRead, Read};

@@ -1,5 +1,5 @@
-//! Text that others have chosen, on its way to a terminal. Control characters can rewrite the screen, and changes of the
-//! writing direction can reorder a line, so both become escapes such as `\u009b`.
+//! Escapes untrusted text before it is printed to a terminal. Control characters can rewrite the screen, and changes of
+//! the writing direction can reorder a line, so both become escapes such as `\u009b`.
 //!
 //! The escapes are those of JSON and CEL. So a JSON document, or a value in quotes, means the same afterwards.
 
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_terminal_would_obey_is_escaped_and_json_means_the_same() {
+    fn control_characters_are_escaped_and_json_keeps_its_meaning() {
         let text = "é\u{1b}[2J\u{7f}\u{9b}\u{202e}\u{2066}\r\n\tב\r";
         assert_eq!(printable(text), r"é\u001b[2J\u007f\u009b\u202e\u2066\u000d\u000a\u0009ב\u000d");
         assert_eq!(printable_lines(text), "é\\u001b[2J\\u007f\\u009b\\u202e\\u2066\r\n\tב\\u000d");

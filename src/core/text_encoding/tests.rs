@@ -1,4 +1,5 @@
-//! Tests that a text is the same however it was saved, and that an error has the position of what is not text.
+//! Tests that a text decodes the same in every supported encoding, and that an error has the position of the invalid
+//! bytes.
 
 use std::io::{self, Read};
 
@@ -65,7 +66,7 @@ fn files_put_together_keep_no_marks() {
 }
 
 #[test]
-fn what_is_not_text_is_told_with_its_place_after_what_precedes_it() {
+fn invalid_bytes_are_reported_with_their_position_after_the_valid_text() {
     let fault = |line, column, odd| Some(EncodingError { line, column, odd });
     for (bytes, text, expected) in [
         (&b"one\r\nf\xfcr"[..], "one\nf", fault(2, 2, EncodingErrorKind::NotUtf8)),
@@ -93,7 +94,7 @@ fn a_long_text_is_read_in_pieces_and_its_lines_counted() {
 }
 
 #[test]
-fn what_is_not_text_is_left_as_it_is_where_bytes_are_wanted() {
+fn bytes_from_file_leaves_invalid_text_unchanged() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("file");
     let read = |bytes: &[u8]| {

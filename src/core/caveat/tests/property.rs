@@ -1,5 +1,5 @@
-//! Properties of random expressions over random contexts: nothing panics, and an answer without some parameters holds
-//! for all their values.
+//! Property tests of random caveat expressions over random contexts: nothing panics, and an answer without some
+//! parameters holds for all their values.
 
 use proptest::prelude::*;
 

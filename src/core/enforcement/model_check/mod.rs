@@ -1,6 +1,8 @@
-//! Searches every state of the lease protocol in small worlds, with stateright: one revocation, and the product's own
-//! [`EnforcementPoint`](super::EnforcementPoint), [`Relay`](super::Relay), [`LeaseTable`](super::LeaseTable) and
-//! [`DeliveryState`](super::DeliveryState). `world` has the steps; this file has the worlds, and what must hold in them.
+//! Model-checks the lease protocol of enforcement points (processes, such as edges, that answer checks from their own
+//! copy of the data) with stateright: no point may allow access after its revocation was reported as enforced. Each
+//! small scenario has one revocation, and runs the product's own [`EnforcementPoint`](super::EnforcementPoint),
+//! [`Relay`](super::Relay), [`LeaseTable`](super::LeaseTable) and [`DeliveryState`](super::DeliveryState). `world` has
+//! the transitions; this file has the scenarios and the properties.
 //!
 //! Clocks stay at one value, and a tick moves all recorded times back instead. So there are finitely many states, and
 //! the search covers runs of any length.

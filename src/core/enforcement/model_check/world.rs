@@ -1,8 +1,9 @@
-//! A state of the model, and the steps that lead to the next. A request and its answer are one step, unless the scenario
-//! delays them; a message that is lost is a step that is not taken.
+//! The state (`World`) and the transitions (`Step`) for model-checking the leases of enforcement points, such as edges.
+//! A request and its answer are one step, unless the scenario delays them; a lost message is a step that is not taken.
+//! To *fence* a point is to end its registration once its lease has expired; the *ceiling* is its maximum staleness.
 //!
-//! A lease lasts for one tick. Whoever holds one has a slow clock, and whoever waits for its end a fast one; a relay
-//! has both.
+//! A lease lasts for one tick. The holder of a lease has a slow clock, and the process that waits for its end a fast
+//! one; a relay (a point that serves other points) has both.
 
 use std::time::Duration;
 
@@ -113,6 +114,7 @@ struct Fencing {
     term: u64,
 }
 
+/// One state of the model.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct World {
     leader: Leader,

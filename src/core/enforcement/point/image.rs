@@ -1,4 +1,5 @@
-//! An [`EnforcementPoint`] as a plain value, which a model checker can copy and compare. Every step runs on a real point.
+//! The lease state of an [`EnforcementPoint`] as a plain value (an *image*), which a model checker can copy and
+//! compare. Every step of the model runs on a real `EnforcementPoint`.
 
 use super::*;
 

@@ -1,7 +1,10 @@
-//! The leader's side: what each registered holder has reported, who is granted a lease, and who is to be fenced.
+//! The leader's side of read leases, which let a node (the *holder*) answer linearizable reads locally. Records each
+//! holder's applied index, grants leases, and finds the silent holders to *fence* (unregister after their lease has
+//! ended). A lease has a *floor*: the index that the holder must apply before it uses the lease.
 //!
-//! A holder is a point of a [`LeaseTable`] of its own. A silent one holds the stable index back until the entry that fences it
-//! is applied; that entry is valid only in the term in which its lease was waited out.
+//! Holders are kept in a [`LeaseTable`] of their own. A silent holder keeps the *stable index* (the index that all
+//! holders have applied) from advancing until the log entry that fences it is applied; that entry is valid only in the
+//! term in which its lease was waited out.
 
 use std::time::Duration;
 

@@ -1,6 +1,8 @@
-//! The holder's side: the leases that one process was granted, and whether one of them is usable.
+//! The holder's side of read leases, which let a node (the *holder*) answer linearizable reads without asking the
+//! leader. Keeps the leases that one process was granted. A lease is usable until it expires, once the node has applied
+//! the lease's *floor*, a log index.
 //!
-//! All of this is in memory: a process that has just started holds nothing, and is another holder than the one before it.
+//! All of this is in memory: a process that has just started has no lease, and counts as a new holder.
 
 use std::time::Duration;
 
@@ -40,6 +42,7 @@ impl Lease {
     }
 }
 
+/// The read leases of one process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct LeaseHolder {
     /// The number under which it asks for leases. None is used again once it was released, so the entry that releases it may

@@ -1,5 +1,6 @@
-//! Read leases: when a node may answer a linearizable read from its own state, and when a write may be answered. Both sides
-//! as state machines without clock, disk and network, so that a model checker runs what the product runs.
+//! Read leases: when a node may answer a linearizable read from its own state, and when a write may be answered. Leader
+//! and lease holder are state machines without clock, disk and network, so that a model checker runs the product's own
+//! code.
 //!
 //! Example: a node in a distant region holds a lease. Each write waits until that node has applied it, so the node can read
 //! locally.
@@ -8,7 +9,8 @@
 //! index that was stable when it began. So nothing may be shown as done before it is stable, by a write or by a read.
 //!
 //! - A holder is registered in the log before it gets a lease, and stays registered until it has dropped the lease, or until a
-//!   leader has waited the lease out and fenced it. It answers from no state before its registration.
+//!   leader has waited the lease out and *fenced* (unregistered) the holder. A holder answers from no state before its
+//!   registration.
 //! - So [`stable_index`] follows from the log and from what holders have reported. It needs no clock and no leadership, and
 //!   what was stable stays so.
 //! - The leader's [`LeaseGrantor`] knows these reports, and until when each holder may have a lease.

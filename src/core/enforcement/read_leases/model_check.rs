@@ -1,7 +1,9 @@
-//! Searches every state of read leases in small worlds, with stateright: one write, and the product's own [`LeaseGrantor`],
-//! [`LeaseHolder`] and [`stable_index`]. Every world begins with local reads off, and may switch them on and off at any time.
+//! Model-checks read leases (which let a node answer linearizable reads locally) with stateright: no read under a lease
+//! may miss a write that an answer has already shown. Each small scenario has one write, and runs the product's own
+//! [`LeaseGrantor`], [`LeaseHolder`] and [`stable_index`]. Local reads begin switched off, and may be switched at any
+//! time.
 //!
-//! Of the log, only what is before the write and what is not counts, so there are two indexes. Clocks stay at one value, and a
+//! The model has only two log indexes: before the write, and from the write on. Clocks stay at one value, and a
 //! tick moves all recorded times back instead; a lease lasts for one tick by the holder's slow clock, and ends within it by
 //! the leader's fast one, but for the margin. So there are finitely many states, and the search covers runs of any length.
 //! A message that is lost is a step that is not taken. Answers are no steps: the write is shown as soon as any node may,
@@ -177,6 +179,7 @@ impl Process {
     }
 }
 
+/// One state of the model.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct World {
     /// Its state is what is committed.

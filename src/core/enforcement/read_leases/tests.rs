@@ -1,4 +1,5 @@
-//! The times and bounds of read leases, to the millisecond.
+//! Unit tests of read leases (which let a node answer linearizable reads locally): when a lease begins and ends, to the
+//! millisecond, and how long the leader counts its holder.
 
 use super::*;
 

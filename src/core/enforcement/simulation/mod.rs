@@ -1,6 +1,7 @@
-//! Simulates the revocation barrier: the points and leaders of the product, with slow messages, machines that pause or
-//! are cut off, processes that restart, and deposed leaders that do not know it. Some points are downstream of another.
-//! Clocks differ by almost as much as they may.
+//! Simulates the revocation barrier: the lease protocol by which a write waits for all enforcement points (processes,
+//! such as edges, that answer checks from their own copy of the data). Runs the product's code with slow messages,
+//! machines that pause or are cut off, processes that restart, and deposed leaders that do not know it. Some points are
+//! downstream of another. Clocks differ by almost as much as they may.
 //!
 //! The invariant: after a write was answered as enforced, no point gives an answer that lacks anything written until
 //! then. It holds with all rules, and breaks without any single one.
@@ -183,7 +184,7 @@ fn no_point_answers_from_before_an_enforced_write() {
 }
 
 #[test]
-fn without_any_one_of_the_rules_one_does() {
+fn dropping_a_barrier_rule_causes_a_stale_answer() {
     let is_missed = |rule: &Mutant| rule.during(|| (0..400).any(|seed| run(seed).stale > 0));
     // Here no relay moves, no directory is copied, and only awaited writes count. `model_check` has all rules.
     let elsewhere = [Mutant::RelayForgetsFollowers, Mutant::SuccessorFromACopy, Mutant::EdgeWithoutCeiling];

@@ -1,4 +1,5 @@
-//! The nodes: one leads, and deposed leaders continue for a while.
+//! The cluster's nodes in the simulation of enforcement points (such as edges). The leader registers points, grants
+//! their leases, acknowledges writes and *fences* (unregisters) silent points. Deposed leaders continue for a while.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! What the points do: they follow, renew their leases, and answer checks that take their time. Some follow a relay instead
-//! of a node, and each holds only a part of the relationships.
+//! The simulated enforcement points (such as edges): they follow the cluster's changes, renew their leases, and answer
+//! slow checks. Some follow a relay (another point) instead of a node, and each holds only a part of the relationships.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,5 +1,6 @@
-//! Checks that share results: of one subject on many resources, or of many subjects on one resource. The walks of lookups ask
-//! for parts of permissions in the same way.
+//! Runs many permission checks that share intermediate results: of one subject on many resources, or of many subjects
+//! on one resource. Lookups also use this to evaluate a `Part`: a *member* (a relation or permission), or a
+//! subexpression of one.
 
 use super::calls::OperandValue;
 use super::evaluation::Evaluation;

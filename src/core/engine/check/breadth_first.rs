@@ -1,9 +1,11 @@
-//! Evaluates pure members: one walk, breadth first, over everything that they reach.
+//! Checks *pure members* by one breadth-first search. A member is a relation or permission; it is pure if it leads only
+//! to unions, as nested groups do. A *node* is a member of one object, such as `group:eng#member`.
 //!
-//! Invariant: what a pure member reaches is pure, so a walk meets no unfinished node and ends with final answers only.
-//! If it finds nothing, every visited node is denied, since each is a union of nodes that were visited too. If it finds
-//! the subject, the nodes on the way there are allowed, and nothing is known of the others. Breadth first, because
-//! subjects are mostly found near the top, and because depth then costs nothing: a chain of groups may have any length.
+//! Invariant: every member that a pure member reaches is pure, so a walk meets no unfinished node and ends with final
+//! answers only. If it finds nothing, every visited node is denied, since each is a union of nodes that were visited
+//! too. If it finds the subject, the nodes on the way there are allowed, and nothing is known of the others. Breadth
+//! first, because subjects are mostly found near the top, and because depth then costs nothing: a chain of groups may
+//! have any length.
 //!
 //! On each level, look-ups come before the reads that lead further down: to find a viewer of a document with viewers,
 //! editors and a parent, the parent is not read.

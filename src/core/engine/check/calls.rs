@@ -1,10 +1,11 @@
-//! Evaluates calls: reads the attributes of the object and of the subject, and passes them to a caveat. Explains a call by
-//! the relationships that it read.
+//! Evaluates *calls* in a check. A call is a caveat used as an operand of a permission, such as
+//! `cleared(subject.clearance, level)`. Reads the attributes of the object and of the subject, and passes them to the
+//! caveat. Explains a call by the relationships that it read.
 //!
 //! Invariant: a parameter gets its value from its argument alone, so no request overrules what is stored. An attribute
 //! without a usable value makes the call *unknown*, whatever its other arguments are: it is then false for granting and
-//! true for excluding, and never open. A default applies only where nothing at all is stored. Only the values of the subject
-//! are kept, and only for that subject.
+//! true for excluding, and never *open* (conditional). A default applies only where nothing at all is stored. Only the
+//! values of the subject are kept, and only for that subject.
 
 use std::ops::ControlFlow;
 

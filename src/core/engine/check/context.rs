@@ -1,4 +1,5 @@
-//! The input of a check besides its query: the time, the parameters of caveats, and who is suspended.
+//! The input of a check besides its query: the time, the values of caveat parameters, and the suspended subjects, which
+//! are denied everything.
 
 use crate::caveat::CaveatContext;
 use crate::model::{SuspendedSubjects, TimeBounds, TimestampMs};

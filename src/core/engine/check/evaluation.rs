@@ -1,4 +1,7 @@
-//! Walks the members that need recursion: a node at a time, depth first, tracked by [`Memo`].
+//! The recursive evaluator of a check, for permissions that lead to an intersection, an exclusion or another operator
+//! that is no union. Visits one *node* (a relation or permission of one object) at a time, depth first, and keeps the
+//! results in a [`Memo`]. A *member* is a relation or permission; a value is *open* if it depends on a caveat that
+//! cannot be evaluated.
 //!
 //! Invariant: an error ends the whole check half way; the evaluation is then dropped with its results.
 

@@ -1,8 +1,9 @@
-//! Finds an explanation after the decision: evaluates the same permissions again, whose values are mostly known, and
-//! keeps only what matters for each value.
+//! Builds the explanation of a check after the decision: evaluates the same permissions again, whose values are mostly
+//! cached, and keeps only the operands and relationships that decided each value. A *node* is a relation or permission
+//! of one object; a `Proof` explains one node.
 //!
-//! If one part suffices and is true, only that is shown; if all are needed or none sufficed, all are. Nodes and depth
-//! are limited; no node is shown twice, which cuts cycles.
+//! If one operand suffices and is true, only that operand is shown; if all are needed or none sufficed, all are. Nodes
+//! and depth are limited; no node is shown twice, which cuts cycles.
 //!
 //! Invariant: an allowed node is never explained by itself. It depends on nodes that were found to be allowed before it
 //! ([`Memo::rank`]), so only those are followed, and every path ends at a relationship that names the subject.

@@ -1,5 +1,6 @@
-//! The results of an evaluation, and the bookkeeping that makes them correct in cycles. Also what the schema and the subject
-//! decide about a node without a read.
+//! Caches the results of one subject's checks, with the bookkeeping that keeps them correct in cycles. Also answers the
+//! nodes that the schema and the subject decide without a read. A *node* is a relation or permission of one object,
+//! such as `group:eng#member`.
 //!
 //! # The correct answer
 //! Nodes are equations over each other: union, intersection and arrows are monotone, exclusion negates its right side.
@@ -188,6 +189,7 @@ impl Memo {
 
 // What is known of a node without reading a tuple.
 
+/// The subject of the checks, with the wildcard and the userset that can match it.
 #[derive(Debug)]
 pub(super) struct Subject {
     /// The subject as given in the query.

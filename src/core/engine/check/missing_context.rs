@@ -1,9 +1,10 @@
-//! Finds what a conditional answer depends on: walks from the query over everything whose value is open, and
-//! collects the missing parameters of the caveats on the way.
+//! Finds the missing caveat parameters that a conditional check depends on. Walks from the query over every *node* (a
+//! relation or permission of one object) whose value is *open* (conditional), and collects the parameters of the
+//! caveats on the way.
 //!
 //! Parts that are true or false contribute nothing, as in SpiceDB: for `a + b` with `a` false, only what `b` depends
-//! on. If a caveat on the way failed, there is no answer at all. The set of seen nodes cuts cycles. Where the walk meets
-//! a node whose names an earlier one has collected, it takes these over: in a lookup, many answers rest on one folder.
+//! on. If a caveat on the way failed, there is no answer at all. The set of seen nodes cuts cycles. The walk reuses the
+//! parameter names that an earlier walk collected for a node: in a lookup, many answers rest on one folder.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::mem;

@@ -1,5 +1,7 @@
 //! Check: does a subject have a relation or permission on a resource?
 //!
+//! A *member* is a relation or permission, and a *node* is a member of one object, such as `document:readme#view`.
+//!
 //! [`request`] has the entry points, and [`batch`] shares results between related checks; [`evaluation`] walks members
 //! that need recursion, [`breadth_first`] those that do not. [`reader`] turns single steps into reads, [`reverse_scan`]
 //! replaces many of them by one scan, [`qualifiers`] evaluates caveats and expirations, [`calls`] attributes, and

@@ -1,4 +1,4 @@
-//! Finds the names of a query in the plan.
+//! Resolves the type, relation and permission names of a query to their numbers in the plan (the compiled schema).
 
 use crate::engine::CheckError;
 use crate::engine::plan::{MemberId, Plan, SubjectKind, TypeId};

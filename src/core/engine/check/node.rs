@@ -1,4 +1,6 @@
-//! Object ids as small numbers, so that a node is a few words and a row costs no allocation once its id was seen.
+//! Defines the `Node` of a check: a relation or permission of one object, asked either as "certainly?" or as
+//! "possibly?" (`TruthBound`). Object ids are interned as small numbers, so that a node is a few machine words, and a
+//! tuple costs no allocation once its id was seen.
 
 use foldhash::HashMap;
 use smallvec::SmallVec;

@@ -1,8 +1,9 @@
-//! Evaluates the qualifiers of tuples in the context of one request: whether a tuple has expired, and whether
-//! its caveat holds.
+//! Evaluates the *qualifiers* of tuples (expiration and caveat) in the context of one request: whether a tuple has
+//! expired, and whether its caveat holds.
 //!
-//! A caveat that cannot be evaluated, because parameters are missing or it fails, is neither true nor false; nor is
-//! a tuple that expires between the bounds of the time. The callers decide what that means for an answer.
+//! A caveat that cannot be evaluated, because parameters are missing or it fails, is *open*: neither true nor false. So
+//! is a tuple that may or may not have expired, since the time is uncertain after a clock jump. The callers decide what
+//! that means for an answer.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -1,8 +1,10 @@
-//! Reads the tuples for single steps: a point look-up, the usersets of a relation, the objects that an arrow leads to. Finds
-//! one of many waiting nodes from the subject's side, instead of asking each.
+//! Reads the tuples for the single steps of a check: a point look-up, the usersets of a relation, the objects that an
+//! arrow leads to. If many *nodes* (relations of objects, such as a hundred groups) wait to be checked, it scans the
+//! subject's own relationships instead of looking up each node.
 //!
 //! Every tuple looked up or visited is counted against the budget. A tuple that its relation does not admit, or that
-//! has expired, is ignored; for any other, the verdict on its caveat is reported. Knows nothing of earlier results.
+//! has expired, is ignored; for any other, the verdict on its caveat is reported. The reader does not use the cached
+//! results of checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

@@ -1,4 +1,5 @@
-//! The entry points: one check, and many over one view.
+//! The entry points for permission checks: one check, a check with an explanation, and a bulk check over one view (a
+//! read-only snapshot of one store).
 
 use foldhash::{HashMap, HashMapExt};
 

@@ -1,6 +1,8 @@
-//! The operands still to check for a candidate of a lookup.
-//! The lookup followed the first operand of each intersection or exclusion. If the subject certainly has that, only the
-//! other operands decide. A check from the top would repeat the walk: for a user in one of a thousand groups, a
+//! The *residual* of a permission: the operands that are still to be checked for a candidate that a lookup has found.
+//! For a user found through `viewer` in `viewer - banned`, only `banned` is left.
+//!
+//! The lookup followed the first operand of each intersection or exclusion. If the subject certainly has that operand,
+//! only the other operands decide. A full check would repeat the walk: for a user in one of a thousand groups, a
 //! thousand relationships.
 
 use std::sync::Arc;

@@ -1,9 +1,10 @@
-//! Reads relationships from the subject's side: all objects on which one relation names the subject, in one scan.
+//! Decides when a check replaces many look-ups by one *reverse scan*, and keeps the result. A reverse scan reads from
+//! the subject's side: all objects on which one relation names the subject.
 //!
 //! Looking one subject up in a hundred groups costs a hundred seeks; reading the subject's groups costs one seek, and a
 //! step for each group. Which is cheaper depends on how many groups the subject has, and only reading them shows that.
-//! So at most twice as many rows are read as objects wait; if that does not suffice, the next attempt comes when four
-//! times as many wait. Wasted reads are thus in proportion to the look-ups that were made anyway.
+//! So at most twice as many rows are read as objects wait to be looked up; if that does not suffice, the next attempt
+//! comes when four times as many wait. Wasted reads are thus in proportion to the look-ups that were made anyway.
 
 use foldhash::HashMap;
 
@@ -96,7 +97,7 @@ mod tests {
     };
 
     #[test]
-    fn what_is_read_in_vain_is_in_proportion_to_what_waits() {
+    fn wasted_reverse_scans_are_proportional_to_pending_look_ups() {
         let bench = Fixture::new(groups(), &[]);
         let relation = member(&bench.plan, &type_name("group"), &relation_name("member")).unwrap();
         let mut held = ReverseScans::default();
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_named_somewhere_is_evaluated_as_if_each_were_asked() {
+    fn a_reverse_scan_decides_as_single_look_ups_do() {
         let schema = SchemaText::with_users()
             .caveat("if_a", "a", "a")
             .definition("folder")
@@ -204,7 +205,7 @@ mod tests {
 
     /// Finding one of many nodes from the subject's side must not skip an exclusion on the way.
     #[test]
-    fn who_is_banned_from_one_of_many_is_not_let_in_by_another() {
+    fn bans_hold_on_a_folder_with_many_parents() {
         let mut tuples: Vec<String> = (0..40).map(|n| format!("folder:low#parent@folder:f{n}")).collect();
         tuples.extend(
             ["folder:f31#viewer@user:tom", "folder:f31#viewer@user:eve", "folder:f31#banned@user:eve"]

@@ -1,5 +1,5 @@
-//! A table of what one evaluation knows. Most evaluations know a handful of things: these stand in a list, which needs no
-//! memory from the allocator, and are found by comparing each. Larger tables come from a pool.
+//! A map for the intermediate results of one check. Most checks have only a few entries: these are stored inline,
+//! without an allocation, and are found by linear search. Larger maps use a hash table from a pool.
 
 use std::hash::Hash;
 
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_has_what_was_put_in_whatever_its_size() {
+    fn a_small_map_keeps_its_entries_at_every_size() {
         for entries in [0, 1, INLINE_ENTRIES, INLINE_ENTRIES + 1, 40] {
             let mut table = SmallMap::default();
             for again in 0..2 {

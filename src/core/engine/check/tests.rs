@@ -1,4 +1,5 @@
-//! Check by example: what each operator means, what cycles and budgets do, and what is never read.
+//! Example tests of permission checks: the meaning of each operator, cycles, budgets, and the reads that a check
+//! avoids.
 
 mod caveat;
 mod explain;
@@ -194,7 +195,7 @@ fn cycles_of_groups_end_in_the_least_fixpoint() {
 
 /// A denial found while an ancestor was under way must not outlive the ancestor's becoming allowed.
 #[test]
-fn a_provisional_denial_is_forgotten_when_its_ground_falls() {
+fn a_provisional_denial_is_forgotten_when_its_ancestor_is_allowed() {
     let schema = SchemaText::with_users()
         .definition("node")
         .relation("next", "node")
@@ -252,7 +253,7 @@ fn a_denial_that_rests_on_a_provisional_one_is_provisional() {
 
 /// What a frame relied on before it reached an exclusion still counts after it.
 #[test]
-fn an_exclusion_does_not_hide_what_was_relied_on_before_it() {
+fn a_denial_stays_provisional_across_an_exclusion() {
     let schema = SchemaText::with_users()
         .definition("node")
         .relation("next", "node")
@@ -278,7 +279,7 @@ fn an_exclusion_does_not_hide_what_was_relied_on_before_it() {
 
 /// A walk that ends early knows nothing of the nodes that it had not finished.
 #[test]
-fn a_walk_that_finds_the_subject_denies_nobody() {
+fn a_walk_that_ends_early_caches_no_denials() {
     let bench = Fixture::new(
         groups(),
         &[
@@ -346,7 +347,7 @@ fn an_exclusion_beside_a_cycle_is_evaluated_when_the_cycle_is_closed() {
 }
 
 #[test]
-fn what_the_schema_rules_out_costs_no_read() {
+fn a_check_that_the_schema_rules_out_costs_no_read() {
     let schema = groups()
         .definition("doc")
         .relation("viewer", "group#member user")
@@ -394,7 +395,7 @@ fn a_failed_item_of_a_bulk_check_leaves_the_others_alone() {
 }
 
 #[test]
-fn items_with_one_subject_share_what_was_found_out() {
+fn bulk_items_with_one_subject_share_results() {
     let bench = Fixture::new(groups(), &["group:aaa#member@group:bbb#member", "group:bbb#member@user:tom"]);
     let items: Vec<_> = ["group:aaa#member@user:tom", "group:bbb#member@user:tom", "group:aaa#member@user:tom"]
         .iter()
@@ -464,7 +465,7 @@ fn a_circle_through_an_exclusion_is_an_error_alone_and_beside_others() {
 }
 
 #[test]
-fn a_check_ends_when_nobody_waits() {
+fn a_check_stops_on_cancellation_or_deadline() {
     let tuples = (0..5_000).map(|n| format!("group:big#member@group:g{n}#member"));
     let mut bench = Fixture::large(groups(), tuples);
     let cancel_token = CancelToken::until(std::time::Instant::now() + std::time::Duration::from_secs(60));

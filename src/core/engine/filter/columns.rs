@@ -1,4 +1,5 @@
-//! Which relations and attributes can be columns, and what the table calls them.
+//! Validates the columns of a database filter (a condition that selects the rows that a subject may see): which
+//! relations and attributes can be columns of the application's table, and the names of those columns in the table.
 
 use std::collections::{BTreeMap, BTreeSet};
 

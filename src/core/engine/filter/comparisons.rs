@@ -1,4 +1,5 @@
-//! A call as a condition on the attributes of the object, where it only compares them with known values.
+//! Translates a *call* (a caveat over attributes, used in a permission) to a condition of a database filter, such as
+//! `level <= 3`. This works if the caveat only compares the object's attributes with known values.
 //!
 //! NULL means that nothing is stored. The attribute then has its default; without one, the whole call is unknown, which
 //! grants nothing and still excludes.

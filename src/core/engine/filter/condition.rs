@@ -1,4 +1,5 @@
-//! A condition over the columns of one table, kept small as it is built.
+//! The condition of a database filter: a tree of `AND`, `OR` and *tests* (comparisons of one column of the
+//! application's table), which is simplified as it is built.
 //!
 //! Invariant: only tests are negated, and each says whether it holds for NULL. So a condition is true or false for every row,
 //! and it means the same in SQL, where a test that is neither counts as false below `AND` and `OR`.

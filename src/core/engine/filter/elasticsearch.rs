@@ -1,4 +1,5 @@
-//! A condition in the query language of Elasticsearch and OpenSearch. A field without a value is NULL.
+//! Writes a database filter (a condition that selects the objects that a subject may see) as a query for Elasticsearch
+//! and OpenSearch. A field without a value counts as NULL.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Why there is no filter.
+//! The errors of building a database filter: a condition that selects the rows that a subject may see.
 
 use crate::engine::{CheckError, LookupError};
 use crate::model::{Error, ErrorCode, RelationName, TypeName, limits};

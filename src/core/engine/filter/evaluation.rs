@@ -1,11 +1,15 @@
-//! Evaluates a permission with the object left open. Operators become `and` and `or`, and what reads a column becomes a test
-//! of it. Everything else is resolved into ids, which is right for any part of a permission, only longer.
+//! Computes a database filter (a condition that selects the rows that a subject may see), by evaluating a permission
+//! for one subject and an unspecified object. Operators become `and` and `or`, and a relation or attribute that is a
+//! column becomes a test of that column. Any other part of the permission becomes a list of ids, which is always
+//! correct, only longer.
 //!
-//! As in a check, a part that is open (it lacks context, say) counts as false where it grants and as true where it excludes.
+//! As in a check, a part that is *open* (undecided, for example for lack of context) counts as false where it grants
+//! and as true where it excludes.
 //!
-//! Cost follows the answer. Nobody knows beforehand which operand has few objects, so the evaluation runs in rounds, and each
-//! round lets a search pass eight times as many objects as the last. An operand with too many is checked only on the
-//! *candidates* that the other operands leave: in `parent->view - secret`, on the documents of the subject's folders.
+//! The cost should be in proportion to the result. Which operand has few objects is not known beforehand, so the
+//! evaluation runs in rounds, and each round lets a search pass eight times as many objects as the last. An operand
+//! with too many is checked only on the *candidates* that the other operands leave: in `parent->view - secret`, on the
+//! documents of the subject's folders.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,6 +57,7 @@ type Within<'w> = Option<&'w BTreeSet<String>>;
 /// A part, and whether its opposite is asked for.
 type Operand<'a> = (Part<'a>, bool);
 
+/// The evaluation of a permission for one subject and an unspecified object, which gives a condition on rows.
 pub(super) struct OpenEvaluation<'a> {
     plan: &'a Plan,
     subject: &'a SubjectRef,

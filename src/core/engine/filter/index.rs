@@ -1,4 +1,6 @@
-//! The columns as relationships: which objects have a value in a column, and the values that a request fixes.
+//! Narrows a database filter by the relationships that its columns mirror: finds the objects with a given value in a
+//! column, such as the documents whose `parent` is one folder. Also validates the *fixed values* of a request: columns
+//! that have one value in all wanted rows, such as the tenant.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,9 +1,10 @@
-//! Filters: a permission of one subject as a condition over the columns of the application's own table.
+//! Builds database filters: a permission of one subject as a condition over the columns of the application's own table,
+//! such as `owner = 'ann' OR parent IN ('a', 'b')`.
 //!
-//! Invariant: if the columns say what the relationships say, the condition is true for exactly the objects that a check
-//! allows, including those that no relationship names. [`evaluation`] evaluates the permission with the object left open, and
-//! [`comparisons`] its calls; [`storage`] spells the values as the table does; [`sql`] and [`elasticsearch`] write the
-//! [`condition`] down.
+//! Invariant: if the columns agree with the relationships, the condition is true for exactly the objects that a check
+//! allows, including those that no relationship names. [`evaluation`] evaluates the permission for an unspecified
+//! object, and [`comparisons`] its caveat calls; [`storage`] converts values to the table's formats; [`sql`] and
+//! [`elasticsearch`] write the [`condition`] down.
 
 mod columns;
 mod comparisons;

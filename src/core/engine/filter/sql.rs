@@ -1,4 +1,5 @@
-//! A condition as SQL with parameters.
+//! Writes a database filter (a condition that selects the rows that a subject may see) as a `WHERE` expression with
+//! parameters, for PostgreSQL, MySQL or SQLite.
 //!
 //! Invariants: each parameter is a string, which every driver can bind and none rounds, and the statement converts it to the
 //! column's type. Strings are compared by bytes, whatever the column's collation. The only values in the statement's text are

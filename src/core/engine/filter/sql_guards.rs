@@ -1,10 +1,12 @@
-//! Tests that a cell is of the type that a comparison assumes.
+//! Builds the *guards* of an SQL permission filter: extra conditions that a cell has the type that a comparison
+//! assumes.
 //!
 //! MySQL and SQLite compare anything with anything: MySQL takes `'Y'` for 0, and an `ENUM` for its position; in SQLite, any
 //! text is greater than any number. PostgreSQL refuses such comparisons, but its `NaN` is greater than any number.
 //!
-//! Invariant: a guard is not true for a cell that cannot be interpreted. Since only tests are negated, a test beside its guard
-//! makes such a cell match no grant and every ban. A guard has no parameters, and none of the characters that mark one.
+//! Invariant: a guard is not true for a cell that cannot be interpreted. A filter negates only comparisons of single
+//! columns, so a comparison beside its guard makes such a cell match no grant and every ban. A guard has no parameters,
+//! and none of the characters that mark one.
 
 use super::sql::SqlDialect::{self, Mysql, Postgresql, Sqlite};
 use super::storage::ColumnType;

@@ -1,8 +1,10 @@
-//! How the application's table stores ids and values, and the conversion between its spelling and the cluster's.
+//! Converts the ids and values of a database filter between the cluster's form and the form in the application's table,
+//! which may store an id as an integer or a UUID, or without a prefix.
 //!
-//! Invariant: a cell has one id, which [`ColumnStorage::to_id`] gives, and no other id grants its row. Since only tests are
-//! negated, a list of grants may shrink and a list of exclusions may grow without a wrong allow. A ban of an id that
-//! the column should not have stays in the condition: the column may have that id all the same.
+//! Invariant: a cell has one id, which [`ColumnStorage::to_id`] gives, and no other id grants its row. A filter negates
+//! only tests of single columns, so a list of grants may shrink and a list of exclusions may grow without a wrong
+//! allow. A ban of an id that the column should not have stays in the condition: the column may have that id all the
+//! same.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;

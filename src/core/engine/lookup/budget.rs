@@ -1,5 +1,5 @@
-//! The limits of a lookup, in total and for one batch. A lookup that exceeds a limit or is cancelled fails, and never returns
-//! a shorter list.
+//! The limits of a lookup of resources or subjects, in total and for one batch of results. A lookup that exceeds a
+//! limit or is cancelled fails, and never returns a shorter list.
 
 use std::time::Instant;
 
@@ -42,12 +42,12 @@ impl Default for LookupBudget {
     }
 }
 
-/// The time of a batch, and who waits for it.
+/// The time and the cancellation token of a batch.
 #[derive(Debug, Clone, Default)]
 pub struct BatchContext {
     /// The batch ignores what has expired by this time. If an earlier batch had a later time, that one counts.
     pub now: TimeBounds,
-    /// Who waits for it.
+    /// Stops the batch once its caller has left or its deadline has passed.
     pub cancel_token: CancelToken,
 }
 

@@ -1,10 +1,12 @@
-//! The walk from a subject to the objects on which it may have the requested relation or permission.
+//! Finds the candidates for a lookup of resources: walks the relationships from a subject to the objects on which it
+//! may have the requested *member* (relation or permission).
 //!
-//! The walk is breadth first and deterministic: with the same view and `walked_at`, every node finds the same candidates in the
-//! same order. Cursors depend on that.
+//! The walk is breadth first and deterministic: with the same snapshot and `walked_at` (the time by which expirations
+//! are judged), every node of the cluster finds the same candidates in the same order. Cursors depend on that.
 //!
-//! Where neither a relation nor an index leads to the objects for which a call holds, the candidates are all objects of the
-//! type that are the resource of a relationship. No other object of the type is known.
+//! Where neither a relation nor an index leads to the objects for which a *call* (a caveat over attributes) holds, the
+//! candidates are all objects of the type that are the resource of a relationship. No other object of the type is
+//! known.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! On which objects of a type does a subject have a permission?
+//! The lookup of resources: lists the objects of a type on which a subject has a permission. A walk over the
+//! relationships finds candidates, and a check decides those that are not certain.
 //!
 //! Each object is returned once. The position of a result counts the candidates of the walk up to it, so continuing
 //! after a position repeats the walk, but none of the checks.

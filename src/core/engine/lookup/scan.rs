@@ -1,4 +1,5 @@
-//! Resumable scans, which read a bounded number of rows at a time.
+//! Resumable scans of tuples for lookups, which read a bounded number of rows at a time. Also `CertainUntil`: the time
+//! until which a candidate of a lookup needs no check.
 
 use std::ops::ControlFlow;
 

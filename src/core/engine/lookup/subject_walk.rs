@@ -1,10 +1,11 @@
-//! The walk from a relation or permission of an object to the subjects that may have it.
+//! Finds the candidates for a lookup of subjects: walks the relationships from a *member* (relation or permission) of
+//! an object to the subjects that may have it.
 //!
 //! If wildcards can take part, the walk also follows the right sides of exclusions: the wildcard may not stand for a
-//! subject found there. If none can, it only follows what grants.
+//! subject found there. Otherwise it follows only the operands that grant.
 //!
-//! A call counts as a wildcard: the walk finds the subjects for which it can have another result than for a subject that
-//! no tuple names, and those are the holders of the attributes that it reads.
+//! A *call* (a caveat over attributes) counts as a wildcard: the walk finds the subjects for which the call can have
+//! another result than for a subject that no tuple names, and those are the holders of the attributes that it reads.
 //!
 //! The [`Residual`] is the part of the permission that the walk has not followed. For `viewer & member`, a walk along `viewer`
 //! leaves only `member` to check.
@@ -84,6 +85,7 @@ struct Turn<'t, 'a> {
     spent: &'t mut LookupMeter,
 }
 
+/// The kind of subject that a walk looks for, and the options of the walk.
 #[derive(Debug)]
 struct Goal {
     kind: SubjectKind,

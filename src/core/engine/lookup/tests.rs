@@ -1,4 +1,4 @@
-//! Lookups by example: what is found, how it is paged, what wildcards exclude, and how it is bounded.
+//! Example tests of lookups of resources and subjects: results, paging, exclusions from wildcards, and limits.
 
 pub(super) mod agreement;
 mod scale;
@@ -182,7 +182,7 @@ fn pages_do_not_shift_when_a_relationship_expires_between_them() {
 /// its whole answer here, but only the part granted by name there; and a name can be returned beside a wildcard that
 /// covers it.
 #[test]
-fn wildcards_name_whom_they_exclude() {
+fn a_wildcard_result_lists_its_excluded_subjects() {
     let cases: [(&[&str], &str, &str); 18] = [
         (&["doc:d#pub@user:*", "doc:d#ban@user:tom"], "minus", "* -tom"),
         (&["doc:d#pub@user:*", "doc:d#pub@user:tom"], "minus", "*; tom"),
@@ -281,7 +281,7 @@ fn a_lookup_fails_when_its_budget_is_spent() {
 }
 
 #[test]
-fn what_expires_between_two_batches_is_not_given() {
+fn a_lookup_omits_results_that_expire_between_batches() {
     let expiring = |text: &str, at: u64| crate::model::Tuple {
         key: crate::engine::testbed::tuple(text),
         qualifiers: crate::model::Qualifiers { expires_at: Some(TimestampMs(at)), ..Default::default() },
@@ -341,7 +341,7 @@ fn what_expires_between_two_batches_is_not_given() {
 }
 
 #[test]
-fn a_lookup_ends_when_nobody_waits_and_loses_nothing_that_it_found() {
+fn a_cancelled_lookup_stops_and_keeps_its_results_so_far() {
     let tuples: Vec<String> = (0..100).map(|n| format!("group:g{n}#member@user:tom")).collect();
     let bench = Fixture::large(groups(), tuples);
     let gone = CancelToken::until(Instant::now() + Duration::from_secs(60));
@@ -407,7 +407,7 @@ fn a_brief_batch_is_the_beginning_of_the_whole_and_often_all_of_it() {
 }
 
 #[test]
-fn who_is_excluded_on_one_way_is_found_on_another() {
+fn a_subject_excluded_on_one_path_is_found_on_another() {
     let tuples = [
         "folder:low#parent@folder:aaa",
         "folder:low#parent@folder:bbb",

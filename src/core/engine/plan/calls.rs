@@ -1,8 +1,10 @@
-//! Calls in a plan: their caveat, their operands, and the attribute that can index them.
+//! Compiles *calls*: caveats that a permission uses as operands, such as `same_team(team, subject.team)`. Records the
+//! caveat, its arguments, and how well the call can *lead* a lookup, that is, supply candidates from an attribute's
+//! index.
 //!
-//! A call whose attributes have no value gives nothing, but still excludes. Which of the two it does depends on the way
-//! from the query to the call, so in a schema with calls each member exists twice, as in
-//! [`inactive_version`](super::inactive_version): for granting and for excluding.
+//! A call whose attributes have no value grants nothing, but still excludes. Whether a call grants or excludes depends
+//! on the path from the query to the call, so in a schema with calls each *member* (relation or permission) exists
+//! twice, as in [`inactive_version`](super::inactive_version): for granting and for excluding.
 
 use std::sync::Arc;
 
@@ -10,6 +12,7 @@ use crate::caveat::{ArgumentValue, Caveat, EqualitySide, ParameterType};
 use crate::model::RelationName;
 use crate::schema::{Argument, AttributeHolder, AttributeRef, AttributeType, Call, Schema};
 
+/// A compiled call: an operand of a permission that attributes decide, such as `cleared(level)`.
 #[derive(Debug)]
 pub(in crate::engine) struct CallPlan {
     pub(in crate::engine) call: Call,

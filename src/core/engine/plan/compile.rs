@@ -1,4 +1,6 @@
-//! Compiles a schema into a plan: replaces names by numbers, flattens rewrites and drops what cannot matter.
+//! Compiles a schema into a *plan*, the form that the engine evaluates: replaces names by numbers, flattens rewrites
+//! and drops operands that cannot matter. A *member* is a relation or permission. `Plan::beside` compiles a schema
+//! version that is not active, for relationships that were written under the active one.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The compiled form of a schema. Immutable; one per schema revision, shared by all requests.
+//! The types of a *plan*: a schema compiled for evaluation, with numbers for its types and *members* (relations and
+//! permissions). A plan is immutable; there is one per schema revision, shared by all requests.
 
 use std::fmt;
 use std::sync::Arc;
@@ -37,6 +38,7 @@ pub(in crate::engine) struct Type {
     pub(super) members: HashMap<RelationName, MemberId>,
 }
 
+/// A relation or permission of a type.
 #[derive(Debug)]
 pub(in crate::engine) struct Member {
     pub(in crate::engine) type_id: TypeId,

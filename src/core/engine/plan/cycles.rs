@@ -1,7 +1,8 @@
-//! Finds the members that can lead to an exclusion that depends on itself, from the schema alone.
+//! Finds the *members* (relations and permissions) that can lead to an exclusion that depends on itself, as in
+//! `view = viewer - parent->view`. Uses the schema alone.
 //!
 //! Whether a check of such a member has an answer depends on where the evaluation begins, and so on earlier results. So
-//! each check of these members must begin without any.
+//! each check of these members must begin without cached results.
 
 use super::compiled_schema::{Expr, Member, each_reference, expr_references};
 use super::ids::MemberId;

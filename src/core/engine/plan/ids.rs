@@ -1,4 +1,5 @@
-//! Numbers that stand for the names of a schema, and the kinds of subjects that they make.
+//! The numeric ids of a compiled schema: for types, for *members* (relations and permissions), and for kinds of
+//! subject.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(in crate::engine) struct TypeId(pub(super) u32);

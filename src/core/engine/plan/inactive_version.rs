@@ -1,13 +1,14 @@
-//! Plans for a schema version that is not active, over relationships that were written under the version that is.
+//! Helps to compile a schema version that is not active, so that it can be evaluated over relationships that were
+//! written under the active version.
 //!
 //! Such a version may not accept a relationship: its type of subject, its caveat, or that it has an expiration or none.
 //! Then the relationship grants nothing, but still excludes, so that nobody escapes a ban by asking for another
 //! version.
 //!
-//! So each member exists twice: for granting and for excluding. For granting, a relation accepts what the version
-//! accepts; for excluding, all that can be stored. The right side of an exclusion switches between the two. The schema
-//! in force shows what can be stored, since it allows every existing relationship. If the version accepts all of that,
-//! each member exists once, as in the plan of the active schema.
+//! So each *member* (relation or permission) exists twice: for granting and for excluding. For granting, a relation
+//! accepts what the version accepts; for excluding, all that can be stored. The right side of an exclusion switches
+//! between the two. The schema in force shows what can be stored, since it allows every existing relationship. If the
+//! version accepts all of that, each member exists once, as in the plan of the active schema.
 //!
 //! If an excluding relationship leads to something that the version does not define, nobody can tell which subjects it
 //! means, so it excludes everyone.

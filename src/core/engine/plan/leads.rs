@@ -1,5 +1,6 @@
-//! How well each part of a plan can lead a list of resources: by the schema, which puts the best parts first, or for one
-//! query.
+//! Chooses the operand of an intersection that *leads* a lookup of resources: the operand that supplies the candidates.
+//! A relation leads better than a caveat that no index serves. Operands are ranked by the schema alone, which sorts the
+//! best first, or for one query.
 
 use super::calls::{CallPlan, Lead};
 use super::compiled_schema::{Arrow, Body, Edge, Expr, Member, Plan};

@@ -1,5 +1,5 @@
-//! A schema compiled for evaluation: names are small numbers, rewrites are flat, and which members can lead to which is
-//! computed before the first tuple is read.
+//! Compiles a schema into a *plan* for evaluation: names are small numbers, rewrites are flat, and which *members*
+//! (relations and permissions) can lead to which is computed before the first tuple is read.
 
 mod calls;
 mod compile;

@@ -1,4 +1,5 @@
-//! Sets of members: which of them each kind of subject can have at all. `reachability.rs` computes them.
+//! Sets of *members* (relations and permissions), and a cache of the *reach* of each kind of subject: the members that
+//! such a subject can have at all under the schema. `reachability.rs` computes the sets.
 
 use std::sync::OnceLock;
 

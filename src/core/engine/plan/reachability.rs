@@ -1,5 +1,5 @@
-//! Computes which members a kind of subject can have at all, from the schema alone. All others are denied without a
-//! read.
+//! Computes the *reach* of a kind of subject, such as `user`: the *members* (relations and permissions) that such a
+//! subject can have at all, from the schema alone. A check denies all other members without a read.
 //!
 //! The reach of a kind is the least set that holds every relation whose tuples can name the kind, and every member
 //! whose rewrite can be satisfied from members of the set: any operand of a union, all operands of an intersection, the

@@ -1,8 +1,10 @@
-//! A reversed plan: from what a subject has to what may follow from it, towards one wanted member.
+//! Reverses a compiled schema for lookups of resources: edges (*leads*) go from each *member* (relation or permission)
+//! to the members that may follow from it, towards one wanted member. For `view = viewer - banned`, `viewer` leads to
+//! `view`.
 //!
 //! Invariant: if a subject has the wanted member on an object, these leads reach it: from a tuple that names the
-//! subject, from the subject as a userset, from the object itself, or from a call. So following one operand of an
-//! intersection is enough, and the right side of an exclusion is never followed, since it grants nothing.
+//! subject, from the subject as a userset, from the object itself, or from a call of a caveat. So following one operand
+//! of an intersection is enough, and the right side of an exclusion is never followed, since it grants nothing.
 
 use std::collections::HashSet;
 use std::sync::Arc;

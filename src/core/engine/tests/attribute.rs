@@ -1,4 +1,5 @@
-//! Attributes by example: checks, lists, defaults, what lists read, explanations, trees.
+//! Example tests of attributes (stored values of objects, which permissions compare): checks, lookups and their cost,
+//! defaults, explanations and expansions.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -129,7 +130,7 @@ fn a_userset_has_no_attributes() {
 }
 
 #[test]
-fn what_has_no_single_value_gives_nothing_and_still_excludes() {
+fn an_attribute_without_a_single_value_grants_nothing_and_still_excludes() {
     assert_eq!(who(&bench("reader & allowed"), "bare"), "");
     assert_eq!(who(&bench("reader - allowed"), "bare"), "");
     assert_eq!(who(&bench("reader - allowed"), "plan"), "bob");
@@ -192,7 +193,7 @@ fn a_relation_or_an_index_leads_a_list_wherever_it_stands() {
 }
 
 #[test]
-fn where_nothing_leads_a_list_goes_through_the_known_objects_and_says_so() {
+fn a_lookup_without_an_index_scans_the_known_objects_and_reports_it() {
     let cases = [
         ("listed + allowed", "ann", "plan wide …"),
         ("parent->allowed", "ann", "memo …"),
@@ -292,7 +293,7 @@ fn a_default_applies_only_where_nothing_is_stored() {
 }
 
 #[test]
-fn has_asks_what_is_stored() {
+fn has_tests_whether_a_value_is_stored() {
     // Whether it grants, and whether it excludes.
     let cases: [(&str, &[&str], [bool; 2]); 7] = [
         ("status", &[], [false, false]),

@@ -1,5 +1,6 @@
-//! The comparisons of [`property`](super::property) for schemas with attributes: calls replace and join
-//! the leaves of its random permissions, so they stand in every position, and objects have no value, one, two, or the mark.
+//! Compares the engine with the reference evaluator, as [`property`](super::property) does, for schemas with
+//! attributes. *Calls* (caveats over attributes) replace and join the leaves of the random permissions, so they stand
+//! in every position. An object has no value, one, two, or the *mark* that stands for a value that could not be read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -227,7 +228,7 @@ proptest! {
     }
 
     #[test]
-    fn so_they_do_beside_the_active_version(case in raw_case(), choices in choices(), traits in raw_traits()) {
+    fn queries_agree_under_an_inactive_version(case in raw_case(), choices in choices(), traits in raw_traits()) {
         let (schema, tuples) = world(&case, &choices);
         let asked = QueriedSchema::beside(schema, &tuples, &traits);
         let [(backend, view), _] = views(&tuples);

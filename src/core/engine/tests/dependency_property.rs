@@ -1,5 +1,5 @@
-//! Compares the dependency graph with the reference evaluator. Each relationship of a random world is left out in turn:
-//! if adding it back turns an allow into anything else, or the reverse, the graph must say so.
+//! Compares the schema's dependency graph with the reference evaluator. Each relationship of a random data set is left
+//! out in turn: if adding it back turns an allow into anything else, or the reverse, the graph must predict that.
 
 use std::collections::BTreeSet;
 

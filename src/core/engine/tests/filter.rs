@@ -1,4 +1,5 @@
-//! What filters look like: which parts stay conditions, what is refused, and how they are written down.
+//! Example tests of database filters (conditions that select the rows that a subject may see): which parts of a
+//! permission become tests of columns, which requests are refused, and the generated SQL and Elasticsearch queries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -121,7 +122,7 @@ fn shown(request: &FilterQuery, json: &str) -> String {
 }
 
 #[test]
-fn what_reads_a_column_stays_a_condition_and_the_rest_becomes_ids() {
+fn columns_become_conditions_and_other_operands_become_ids() {
     for (asked, json, expected) in [
         ("view ann", "{}", "id = ANY({a,b})"),
         (
@@ -153,7 +154,7 @@ fn what_reads_a_column_stays_a_condition_and_the_rest_becomes_ids() {
 }
 
 #[test]
-fn the_answer_says_what_it_left_out_if_that_matters() {
+fn a_filter_names_the_missing_parameters_of_omitted_rows() {
     let left_out = |asked, json| ask(&request(asked), json).unwrap().left_out.map(Vec::from_iter);
     assert_eq!(left_out("view bob parent", "{}"), Some(vec!["office".to_owned()]));
     assert_eq!(left_out("current root end", "{}"), Some(vec!["now".to_owned()]));
@@ -162,7 +163,7 @@ fn the_answer_says_what_it_left_out_if_that_matters() {
 }
 
 #[test]
-fn a_column_must_be_able_to_say_all() {
+fn unsuitable_columns_and_column_names_are_refused() {
     for (column, reason) in [
         ("viewer", "caveat"),
         ("guest", "expire"),

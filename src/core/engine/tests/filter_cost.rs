@@ -1,4 +1,5 @@
-//! The length of filters and the work for them follow the answer. Work is counted in tuples that are looked up or read.
+//! Tests that the length of a database filter, and the work to build it, depend on the rows that the subject may see,
+//! and not on the size of the store. Work is counted in tuples that are looked up or read.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -198,7 +199,7 @@ fn a_row_without_relationships_escapes_no_ban_of_its_column() {
 }
 
 #[test]
-fn a_fixed_value_makes_other_tenants_free() {
+fn with_a_fixed_tenant_other_tenants_add_no_cost() {
     let view = |pages| {
         move |others| {
             in_graph(tuples(&[

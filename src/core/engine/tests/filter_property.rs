@@ -1,7 +1,8 @@
-//! Compares filters with the reference: the random schemas and tuples of [`property`](super::property), with and without
-//! attributes, and a random choice of columns. A real SQLite runs the filter of every query over a table of the objects,
-//! and must select exactly those that the reference allows. Each query is asked once more as if the data were large: in turn
-//! with a fixed value, and compared with the length of the filter without columns.
+//! Compares database filters with the reference evaluator, on the random schemas and tuples of
+//! [`property`](super::property), with and without attributes, and a random choice of columns. A real SQLite runs the
+//! filter of every query over a table of the objects, and must select exactly those that the reference allows. Each
+//! query is asked once more as if the data were large: in turn with a fixed value, and compared with the length of the
+//! filter without columns.
 //!
 //! Where an exclusion is in a cycle with its right side, a filter may be refused or select fewer, as a check may.
 
@@ -266,12 +267,12 @@ proptest! {
     }
 
     #[test]
-    fn so_it_does_beside_the_active_version(case in raw_case(), choices in choices()) {
+    fn sqlite_agrees_with_the_reference_under_an_inactive_version(case in raw_case(), choices in choices()) {
         run(Version::Inactive, &case, &choices, &[])?;
     }
 
     #[test]
-    fn so_it_does_for_a_model(case in raw_case(), choices in choices(), traits in raw_traits()) {
+    fn sqlite_agrees_for_an_openfga_model(case in raw_case(), choices in choices(), traits in raw_traits()) {
         run(Version::Model, &case, &choices, &traits)?;
     }
 }

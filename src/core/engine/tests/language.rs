@@ -1,8 +1,8 @@
-//! Compares the languages: random models that mean the same in both must decide the same. Also tests the rules that
-//! only OpenFGA has.
+//! Compares SpiceDB's and OpenFGA's schema languages: random schemas that mean the same in both must give the same
+//! decisions. Also tests the rules that only OpenFGA has.
 //!
 //! In SpiceDB's language, nothing is both written and computed. So each relation `r` is a permission there, and the
-//! relation `r_w` has what is written to it.
+//! relation `r_w` holds its tuples.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -157,7 +157,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, max_global_rejects: 100_000, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_means_the_same_decides_the_same(
+    fn equivalent_schemas_decide_the_same_in_both_languages(
         definitions in prop::collection::vec(definition(), 4),
         tuples in prop::collection::vec((0..3_usize, prop::option::weighted(0.7, 0..4_usize), 0..4_usize, 0..3_usize), 0..16),
     ) {
@@ -246,7 +246,7 @@ condition near(ip: ipaddress, nets: list<string>, off: bool) {
 
 /// The rules in OpenFGA's source.
 #[test]
-fn openfga_decides_so() {
+fn checks_follow_the_rules_of_openfga() {
     let near = r#"doc:1 viewer User:anne with near {"nets":["::ffff:10.0.0.0/104"],"off":false}"#;
     let cases: &[(&[&str], &str, &str, &str)] = &[
         // A relation is both written and computed.

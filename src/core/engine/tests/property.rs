@@ -1,5 +1,5 @@
-//! Compares the engine with the reference: random schemas, random tuples with cycles, caveats and expirations, and
-//! every possible question, in a random context.
+//! Compares the engine with the reference evaluator: random schemas, random tuples with cycles, caveats and
+//! expirations, and every possible question, in a random context.
 //!
 //! If the reference has an answer, an answer of the engine must be the same, with the same missing parameters if it is
 //! conditional. The engine may refuse to answer only if an exclusion is in a cycle with its right side or the answer
@@ -467,7 +467,7 @@ proptest! {
 
     /// A version that is not active, and accepts some of what is stored.
     #[test]
-    fn what_a_version_does_not_accept_grants_nothing_and_excludes(case in raw_case(), traits in raw_traits()) {
+    fn tuples_that_a_version_does_not_accept_grant_nothing_and_exclude(case in raw_case(), traits in raw_traits()) {
         let schema = schema(&case);
         let tuples = tuples(&case, &schema);
         let asked = QueriedSchema::beside(schema, &tuples, &traits);
@@ -740,7 +740,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_a_query_can_rest_on_is_enough_for_it(case in raw_case()) {
+    fn the_relations_that_a_query_depends_on_suffice_to_answer_it(case in raw_case()) {
         let schema = schema(&case);
         let tuples = tuples(&case, &schema);
         compare_scoped(Arc::new(schema), &tuples, &case.context)?;

@@ -1,4 +1,5 @@
-//! Answers between two times: what they allow is allowed at both, and at any time in between.
+//! Tests checks for which the time is known only within bounds, as after a clock jump: such a check allows only if the
+//! relationships allow at both bounds, and at every time in between.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::model::{Decision, ObjectRef, SuspendedSubjects, TimeBounds, Timestamp
 use crate::store::TupleReader;
 
 #[test]
-fn what_may_have_expired_grants_nothing_and_excludes() {
+fn a_tuple_that_may_have_expired_grants_nothing_and_excludes() {
     let schema = SchemaText::with_users()
         .definition("org")
         .relation("member", "user")

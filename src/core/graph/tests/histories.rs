@@ -1,4 +1,5 @@
-//! Random histories: at each revision, a view of the graph agrees with the store in memory, or does not hold the data.
+//! Applies random sequences of writes to the in-memory graph and to `MemoryStore`. At each revision, the graph must
+//! agree with the store, or report that it does not hold the data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -197,7 +198,7 @@ proptest! {
 
     /// Compares views when they are made, and again after all writes.
     #[test]
-    fn a_view_says_what_the_store_says(history in history(), scope in scope(), fill in 0..4_usize, pack in any::<bool>()) {
+    fn views_agree_with_the_store(history in history(), scope in scope(), fill in 0..4_usize, pack in any::<bool>()) {
         let store = MemoryStore::new();
 let mut fed = Fed::new(scope.clone());
 let universe = universe();

@@ -1,4 +1,4 @@
-//! Kinds are found by their names, however alike those are.
+//! Tests that the in-memory graph distinguishes kinds of relationships (such as `doc#viewer@user`) with similar names.
 
 use super::key;
 use crate::graph::relationship_kinds::{RelationshipKinds, names_of};

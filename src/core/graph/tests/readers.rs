@@ -1,4 +1,4 @@
-//! Readers while the writer writes: each revision is seen as it was, and as a whole.
+//! Tests that readers of the in-memory graph see whole, unchanged revisions while the writer continues.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! What is held, and what is removed.
+//! Tests which relations (the *scope*) and which revisions the in-memory graph holds, and when it drops them.
 
 use std::ops::ControlFlow;
 
@@ -27,7 +27,7 @@ fn an_unloaded_relation_is_not_held_rather_than_empty() {
 }
 
 #[test]
-fn nothing_is_held_before_it_is_published_and_beyond_what_was_fed() {
+fn only_published_revisions_are_readable() {
     let mut fed = Fed::new(RelationSet::all());
     fed.writer.put(rev(5), &plain("doc:a#viewer@user:eve")).unwrap();
     fed.reached.advance(rev(5));
@@ -66,7 +66,7 @@ fn a_graph_without_a_writer_holds_nothing() {
 }
 
 #[test]
-fn who_has_no_room_begins_anew_without_the_largest_relation() {
+fn a_graph_can_be_rebuilt_without_its_largest_relation() {
     let filled = |scope: RelationSet| {
         let mut fed = Fed::new(scope);
         for n in 0..500 {
@@ -160,7 +160,7 @@ fn every_relationship_of_a_partial_graph_can_be_visited() {
 }
 
 #[test]
-fn a_graph_can_hold_less_from_a_state_on() {
+fn narrowing_the_scope_affects_only_later_revisions() {
     let mut fed = Fed::new(RelationSet::all());
     let viewer = key("doc:a#viewer@user:eve");
     let banned = key("doc:a#banned@user:eve");

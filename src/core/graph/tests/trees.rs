@@ -1,4 +1,5 @@
-//! Trees that grow and shrink: a wide group that spans many leaves, and what remains after many deletions.
+//! Tests the in-memory graph's B-trees as they grow and shrink: one object's relationships across many leaves, and bulk
+//! updates and deletions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -97,7 +98,7 @@ fn wide_groups_stay_in_order_while_they_grow_and_shrink() {
 }
 
 #[test]
-fn many_deletions_at_once_leave_what_they_leave_one_by_one() {
+fn bulk_deletions_equal_single_deletions() {
     const COUNT: u64 = 1_500;
     let tuple = |n: u64| {
         let text = match n % 3 {
@@ -143,7 +144,7 @@ fn many_deletions_at_once_leave_what_they_leave_one_by_one() {
 }
 
 #[test]
-fn many_updates_at_once_leave_what_they_leave_one_by_one() {
+fn bulk_updates_equal_single_updates() {
     let tuple = |n: u64, way: u64| {
         let text = match n % 3 {
             0 => format!("doc:wide#viewer@user:n{n}"),

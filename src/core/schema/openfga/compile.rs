@@ -1,4 +1,4 @@
-//! Compiles a model to the representation that is evaluated.
+//! Compiles a parsed OpenFGA model to a `Schema`, the representation that both schema languages share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

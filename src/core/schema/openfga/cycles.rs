@@ -1,5 +1,5 @@
-//! Finds relations that are computed from themselves, and relations that nobody can have. Both take time in proportion
-//! to the size of the model, whatever its shape.
+//! Finds two errors in an OpenFGA model: relations that are computed from themselves, and relations that no subject can
+//! ever have. Both searches take time in proportion to the size of the model, whatever its shape.
 
 use super::model::{Subjects, TextRange, Userset};
 use super::names::{Names, RelationId};

@@ -1,4 +1,4 @@
-//! Errors in a model, with the file that they are in.
+//! The errors of OpenFGA models, each with the file that it is in.
 
 use super::model::{File, TextRange};
 use crate::schema::SchemaError;

@@ -1,4 +1,5 @@
-//! Reads `type: A => B` with the expressions of a model. `nil` stands for nobody, unless the type has such a relation.
+//! Parses an invariant or assumption, `type: A => B`, whose sides are expressions of OpenFGA's language. `nil` stands
+//! for the empty set of subjects, unless the type has a relation of that name.
 
 use super::model::{At, Userset};
 use super::read_dsl::parse_sides;

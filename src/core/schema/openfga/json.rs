@@ -1,4 +1,4 @@
-//! JSON that keeps the positions of its values, unlike the usual trees.
+//! A JSON reader that keeps the position of each value, for errors in OpenFGA models.
 //!
 //! Reads a value only on demand, so that unused values cost nothing, however deep they are.
 

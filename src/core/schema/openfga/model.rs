@@ -1,4 +1,4 @@
-//! An OpenFGA model: what its text and its JSON have in common, with positions.
+//! The syntax tree of an OpenFGA model, with source positions. The DSL and the JSON form are both parsed to this tree.
 
 use crate::caveat::ParameterType;
 use crate::schema::error::position;

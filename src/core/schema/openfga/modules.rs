@@ -1,4 +1,4 @@
-//! Joins the modules of a model. A module may extend types that another one defines.
+//! Joins the modules of an OpenFGA model into one model. A module may extend types that another module defines.
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,4 +1,5 @@
-//! The types, relations and conditions of a model by name. Each name is valid and unique.
+//! Indexes the types, relations and conditions of an OpenFGA model by name, and checks that each name is valid and
+//! unique.
 
 use std::collections::HashMap;
 

@@ -1,5 +1,5 @@
-//! Reads the text of a model by the official grammar: lines and blanks count, `define` stands on a line of its own,
-//! parentheses separate different operators, and the types that can be written come first.
+//! Parses the DSL of an OpenFGA model by the official grammar: line breaks and spaces are significant, `define` stands
+//! on a line of its own, parentheses separate different operators, and directly related types (`[user]`) come first.
 
 use super::model::{At, Condition, File, Model, Origin, Relation, Restriction, Subjects, TypeDefinition, Userset};
 use super::text_cursor::{TextCursor, without_comments};

@@ -1,4 +1,4 @@
-//! Tests of the OpenFGA front end: what it reads, writes and refuses, and what hostile texts do to it.
+//! Shared helpers for the tests of parsing, validating and writing OpenFGA models.
 
 use super::Model;
 use crate::schema::{Member, Rewrite, Schema};

@@ -1,4 +1,5 @@
-//! A cursor for the text of a model, where blanks, lines and names all have a meaning.
+//! The scanner of the parser for OpenFGA's DSL: a position in the text, in which spaces and line breaks are
+//! significant.
 
 use super::model::{At, TextRange};
 use super::validate::{EXPRESSION, EXPRESSION_UNSUPPORTED};

@@ -1,5 +1,5 @@
-//! Writes a model as text, in the form of the official transformer: relations and conditions sorted by name, the types
-//! that can be written to a relation first.
+//! Writes an OpenFGA model in the DSL, as OpenFGA's official transformer does: relations and conditions are sorted by
+//! name, and a relation's directly related types (`[user]`) come first.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,5 @@
-//! Annotations of permissions: finds subject types that a permission can have and that its annotation does not list.
+//! Checks the type annotations of permissions in a SpiceDB schema: finds subject types that a permission can have and
+//! that its annotation does not list.
 //!
 //! The possible types are found without looking at data: every type whose objects or wildcard can be subjects through
 //! relations, permissions and arrows. As in SpiceDB, `self` adds nothing, and operators do not matter: excluded

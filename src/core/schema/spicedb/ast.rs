@@ -1,4 +1,4 @@
-//! The syntax tree that the parser builds. Names are already valid, and have their place in the text.
+//! The syntax tree of a SpiceDB schema. Names are already valid, and carry their position in the text.
 
 use std::ops::Range;
 

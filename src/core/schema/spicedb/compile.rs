@@ -1,5 +1,5 @@
-//! Compiles the syntax tree to the representation, and maps faults back to places in the text. The caveats of a schema are
-//! compiled with it.
+//! Compiles the syntax tree of a SpiceDB schema, with its caveats, to a `Schema`. Maps errors back to positions in the
+//! text.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

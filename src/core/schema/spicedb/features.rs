@@ -1,4 +1,5 @@
-//! Features that a text enables with `use`. Until then, the words of a feature are ordinary names.
+//! The optional features that a SpiceDB schema enables with `use`, such as `use expiration`. Until a feature is
+//! enabled, its keywords are ordinary names.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Feature {

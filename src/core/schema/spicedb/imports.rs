@@ -1,5 +1,5 @@
-//! Imports: joins several files to one schema text. A callback loads the files, so that nothing here reads a disk. Only
-//! the text of a path is checked here; the callback must check what the path leads to.
+//! Resolves the imports of a SpiceDB schema, and joins the files into one text. A callback loads the files, so that
+//! nothing here reads a disk. Only the text of a path is checked here; the callback must check what the path leads to.
 //!
 //! As in SpiceDB, a path is relative to the file that names it and stays below its directory. A file that is imported
 //! several times counts once. Imported text stands before the text that imports it.

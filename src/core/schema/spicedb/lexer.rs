@@ -414,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_reported_where_it_stands() {
+    fn an_invalid_token_is_reported_at_its_position() {
         for (text, column) in [("abc $", 5), ("é \"", 3), ("ab /* ", 4), ("ab\u{a0}", 3)] {
             let mut lexer = Lexer::new(text);
             let error = loop {

@@ -1,7 +1,7 @@
 //! The SpiceDB schema language: text to [`Schema`](super::Schema).
 //!
-//! `lexer` makes tokens, `parser` a tree with positions, `partials` inserts shared members, `compile` makes the representation
-//! and compiles the expressions of caveats. `imports` joins several files to one text, for clients.
+//! `lexer` makes tokens, `parser` a tree with positions, `partials` inserts shared members, `compile` makes the
+//! `Schema` and compiles the expressions of caveats. `imports` joins several files to one text, for clients.
 
 mod annotations;
 mod ast;

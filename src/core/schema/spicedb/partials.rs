@@ -1,4 +1,5 @@
-//! Partials: named groups of members that definitions and other partials include with `...name`.
+//! Expands the *partials* of a SpiceDB schema: named groups of members (relations and permissions) that definitions and
+//! other partials include with `...name`.
 //!
 //! A partial may be defined after its use. Of two partials with the same name, the later one counts from there on, as
 //! in SpiceDB. Included members are shared, not copied. Their total number is limited, since a few lines can include

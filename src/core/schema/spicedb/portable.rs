@@ -1,4 +1,5 @@
-//! A schema's text as SpiceDB's own parser reads it, which accepts less than Quorate's parser.
+//! Rewrites a schema's text for SpiceDB's own parser, which accepts less than Quorate's: ends each statement before a
+//! `}` on the same line. Refuses features that SpiceDB lacks, such as attributes.
 
 use super::features::Feature;
 use super::parse;

@@ -1,4 +1,4 @@
-//! Tests of the SpiceDB front end: what it reads, what it refuses and where, and what hostile texts do to it.
+//! Shared helpers for the tests of parsing and compiling SpiceDB schemas.
 
 use super::parse;
 use crate::schema::{ArrowKind, Member, Rewrite};

@@ -1,5 +1,5 @@
-//! Examples of checks over relationships with conditions: what stays open, which parameters it depends on, and how a
-//! condition that fails affects an answer. Names and values are what SpiceDB gives for the same data.
+//! Tests checks over relationships with caveats: which answers are conditional, on which parameters, and how a caveat
+//! that fails affects an answer. The expected names and values are SpiceDB's for the same data.
 
 use crate::caveat::CaveatContext;
 use crate::engine::testbed::{Fixture, SchemaText, all, and, any, computed, guarded_folders, minus, or, tuple};
@@ -73,7 +73,7 @@ fn operators_carry_open_conditions_on() {
 }
 
 #[test]
-fn what_is_stored_beats_what_is_asked_with() {
+fn stored_context_overrides_request_context() {
     let tuples = [
         r#"doc:x#aaa@user:u with if_a {"a":false}"#,
         r#"doc:y#aaa@user:u with if_ab {"a":true}"#,
@@ -146,7 +146,7 @@ fn a_condition_in_a_cycle_is_met_once() {
 }
 
 #[test]
-fn an_answer_that_hangs_on_a_failed_condition_is_an_error() {
+fn an_answer_that_depends_on_a_failed_caveat_is_an_error() {
     let tuples = [
         r#"doc:x#eee@user:u with fails {"n":0}"#,
         "doc:x#aaa@user:u",
@@ -241,7 +241,7 @@ fn items_of_a_bulk_check_are_evaluated_each_in_its_own_context() {
 
 /// Without open conditions nothing is read twice, not even what both sides of an exclusion lead to.
 #[test]
-fn what_no_condition_limits_is_asked_once() {
+fn a_check_without_caveats_reads_each_relation_once() {
     let schema = SchemaText::with_users()
         .definition("doc")
         .relation("aaa", "user")

@@ -1,4 +1,4 @@
-//! Explanations by example, drawn as trees of text.
+//! Tests the explanations of checks against expected trees, which are drawn as text.
 
 use std::fmt::Write as _;
 
@@ -89,7 +89,7 @@ fn expect(bench: &Fixture, query: &str, lines: &[&str]) {
 }
 
 #[test]
-fn what_is_allowed_shows_the_path_that_suffices() {
+fn the_explanation_of_an_allow_shows_one_sufficient_path() {
     let bench = bench(&[
         "doc:x#par@doc:y",
         "doc:y#viewer@group:g#member",
@@ -233,7 +233,7 @@ fn a_step_that_was_shown_before_keeps_its_condition() {
 }
 
 #[test]
-fn what_hangs_on_a_parameter_says_so_however_little_room_there_is() {
+fn conditional_steps_keep_a_condition_in_a_truncated_explanation() {
     fn all_say_so(proof: &Proof) -> bool {
         let below = proof.steps.iter().filter_map(|step| step.proof.as_ref());
         (proof.verdict != Verdict::Open || proof.condition.is_some()) && { below }.all(all_say_so)
@@ -277,7 +277,7 @@ fn what_hangs_on_a_parameter_says_so_however_little_room_there_is() {
 
 /// An allowed node may also depend on itself; the explanation never shows that.
 #[test]
-fn what_is_allowed_ends_at_a_relationship_that_names_the_subject() {
+fn the_explanation_of_an_allow_ends_at_a_relationship_that_names_the_subject() {
     let schema = || {
         SchemaText::with_users()
             .caveat("if_a", "a", "a")
@@ -382,7 +382,7 @@ fn an_explanation_does_not_turn_an_answer_into_an_error() {
 }
 
 #[test]
-fn what_is_too_large_is_cut_and_says_so() {
+fn a_large_explanation_is_cut_and_marked_as_truncated() {
     let tuples: Vec<String> = (0..300).map(|n| format!("doc:x#viewer@group:g{n}#member")).collect();
     let tuples: Vec<&str> = tuples.iter().map(String::as_str).collect();
     let bench = bench(&tuples);

@@ -1,4 +1,5 @@
-//! How a version that is not active treats relationships that it does not accept.
+//! Tests checks under a schema version that is not the active one: a stored relationship that the version does not
+//! accept grants nothing, but still excludes.
 
 use crate::engine::Plan;
 use crate::engine::testbed::{Fixture, SchemaText, any, computed, minus, or};
@@ -50,7 +51,7 @@ fn another_kind_of_subject_grants_nothing_and_excludes_still() {
 }
 
 #[test]
-fn whom_a_version_does_not_know_is_everyone_where_somebody_is_excluded() {
+fn a_ban_through_a_type_that_the_version_lacks_excludes_everyone() {
     let current = documents("user team#member", "user team#member")
         .relation("parent", "doc drive")
         .permission("safe", minus(computed("viewer"), any("parent", "banned")))
@@ -84,7 +85,7 @@ fn whom_a_version_does_not_know_is_everyone_where_somebody_is_excluded() {
 }
 
 #[test]
-fn what_became_a_permission_excludes_whom_it_names() {
+fn tuples_of_a_relation_that_became_a_permission_still_exclude() {
     let rule = || minus(computed("viewer"), computed("banned"));
     let with = |text: SchemaText| text.permission("view", rule());
     let base = || SchemaText::with_users().definition("doc").relation("viewer", "user").relation("blocked", "user");

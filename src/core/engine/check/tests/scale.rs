@@ -1,4 +1,5 @@
-//! Check at its limits: budgets, depth on a real stack, many groups in cycles, and work that must not multiply.
+//! Tests checks at their limits: budgets, depth on a real stack, many groups in cycles, and work that must not
+//! multiply.
 
 use std::sync::Arc;
 use std::thread;
@@ -53,7 +54,7 @@ fn nesting_is_answered_up_to_the_depth_budget_and_refused_beyond_it() {
 }
 
 #[test]
-fn what_leads_further_is_read_only_where_no_look_up_suffices() {
+fn arrows_and_usersets_are_read_only_if_direct_look_ups_fail() {
     let schema = SchemaText::with_users()
         .definition("folder")
         .relation("viewer", "user")
@@ -77,7 +78,7 @@ fn knot(kind: &str, relation: &str, suffix: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_large_knot_of_groups_is_read_once() {
+fn groups_that_all_contain_each_other_are_read_once() {
     let mut tuples = knot("group", "member", "#member");
     tuples.push("group:k299#member@user:tom".into());
     let bench = Fixture::large(groups(), tuples);
@@ -87,7 +88,7 @@ fn a_large_knot_of_groups_is_read_once() {
 }
 
 #[test]
-fn a_large_knot_under_an_exclusion_is_read_a_few_times() {
+fn dense_cycles_under_an_exclusion_are_read_a_few_times() {
     let mut tuples = knot("folder", "parent", "");
     tuples.extend((0..300).map(|n| format!("folder:k{n}#banned@user:eve")));
     tuples.extend(["folder:k299#viewer@user:tom".into(), "folder:k299#viewer@user:eve".into()]);

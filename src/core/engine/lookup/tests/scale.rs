@@ -1,4 +1,4 @@
-//! What lookups cost where there is much to find: in proportion to it, not to its square.
+//! Tests that the cost of a large lookup grows linearly with the data that it finds, not quadratically.
 
 use super::{all_resources, all_subjects, decision};
 use crate::engine::CancelToken;
@@ -58,7 +58,7 @@ fn conditions_along_a_chain_are_collected_once() {
 
 /// If each of these 3,000 were checked from the top, that would take 300 relationships each.
 #[test]
-fn who_is_found_in_one_of_many_groups_is_not_looked_for_in_all_of_them() {
+fn a_subject_found_in_one_group_is_not_checked_in_all_groups() {
     let schema = groups()
         .definition("org")
         .relation("member", "group#member")
@@ -87,7 +87,7 @@ fn who_is_found_in_one_of_many_groups_is_not_looked_for_in_all_of_them() {
 
 /// The same where each membership ends some day: 300 groups of 10, of which the last one ends first.
 #[test]
-fn who_is_in_a_group_for_a_while_is_found_as_easily_and_not_after_its_end() {
+fn temporary_members_are_found_cheaply_until_they_expire() {
     let schema = groups().definition("org").relation("member", "group#member");
     let mut bench = Fixture::new(schema, &[]);
     bench.view = in_graph((0..300).flat_map(|group| {
@@ -120,7 +120,7 @@ fn who_is_in_a_group_for_a_while_is_found_as_easily_and_not_after_its_end() {
 
 /// Whether tom sees the folder takes more than a batch may read, and the next batch knows nothing of it.
 #[test]
-fn what_many_results_share_is_not_read_anew_for_each() {
+fn a_folder_shared_by_many_results_is_not_read_for_each() {
     let schema = groups()
         .definition("folder")
         .relation("viewer", "group#member")
@@ -137,7 +137,7 @@ fn what_many_results_share_is_not_read_anew_for_each() {
 }
 
 #[test]
-fn what_is_granted_for_a_while_is_found_without_a_check() {
+fn expiring_grants_are_found_without_a_check() {
     let mut bench = Fixture::new(groups(), &[]);
     let granted = |n: u64| qualified(&format!("group:g{n}#member@user:tom until {}", 200 + n % 2));
     bench.view = in_graph((0..1_000).map(granted));

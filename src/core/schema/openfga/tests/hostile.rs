@@ -1,4 +1,4 @@
-//! Texts that no person would write: none panics, none exhausts the stack, none takes long.
+//! Tests the OpenFGA parser on hostile input: it must not panic, exhaust the stack or take long.
 
 use proptest::prelude::*;
 
@@ -43,7 +43,7 @@ fn long_chains_are_validated_in_time() {
 }
 
 #[test]
-fn ways_that_lead_too_far_are_refused() {
+fn too_many_arrow_targets_are_refused() {
     let types: String = (0..1000).map(|n| format!("type t{n}\n  relations\n    define view: [user]\n")).collect();
     let all = (0..1000).map(|n| format!("t{n}")).collect::<Vec<_>>().join(", ");
     let ways = |count: usize| {
@@ -123,7 +123,7 @@ proptest! {
     }
 
     #[test]
-    fn no_soup_of_words_panics(
+    fn random_token_sequences_do_not_panic(
         words in prop::collection::vec(prop::sample::select(WORDS), 0..40),
         spaced in any::<bool>(),
     ) {

@@ -1,4 +1,4 @@
-//! Tests of reading: the meaning of models as text and as JSON.
+//! Tests that valid OpenFGA models, in the DSL and in JSON, are parsed with the right meaning.
 
 use super::{model, schema, top, with_definition};
 use crate::caveat::{CaveatContext, ParameterType};
@@ -101,7 +101,7 @@ fn a_number_that_its_type_cannot_hold_is_refused() {
 }
 
 #[test]
-fn json_means_what_text_means() {
+fn a_json_model_means_the_same_as_its_dsl() {
     let json = r#"{"id": "01J", "schema_version": "1.1", "unknown": [[[1]]], "type_definitions": [
         {"type": "user", "relations": {}, "metadata": null},
         {"type": "doc",

@@ -1,4 +1,4 @@
-//! What is refused, and where.
+//! Tests that invalid OpenFGA models are refused, with the right position in the error.
 
 use super::{model, with_definition};
 use crate::model::ErrorCode;
@@ -105,7 +105,7 @@ fn the_rules_are_those_of_the_server() {
 
 /// Two paths to the same relation are not a loop: a loop has no other entry point.
 #[test]
-fn a_way_in_is_found_whatever_else_leads_there() {
+fn relations_with_an_entry_point_are_accepted() {
     for definition in [
         "[user, doc#top]",
         "aaa or top from aaa",

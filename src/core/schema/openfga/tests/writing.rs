@@ -1,4 +1,4 @@
-//! A model as text, as JSON, and back; and models of several modules.
+//! Tests round trips of OpenFGA models through the DSL and JSON, and the joining of modules.
 
 use super::model;
 use crate::schema::openfga::{Model, ModuleFile};
@@ -21,7 +21,7 @@ condition odd(n: int, of: map<list<string>>) {
 ";
 
 #[test]
-fn what_is_written_is_read_as_the_same() {
+fn a_model_round_trips_through_dsl_and_json() {
     let first = model(WRITTEN);
     assert_eq!(first.to_dsl().expect("it was text"), WRITTEN);
     let json = first.to_json().to_string();
@@ -35,7 +35,7 @@ fn what_is_written_is_read_as_the_same() {
 }
 
 #[test]
-fn only_json_can_say_some_things() {
+fn some_json_models_have_no_dsl_form() {
     let with = |name: &str, userset: &str| {
         model(&format!(
             r#"{{"type_definitions": [{{"type": "{name}", "relations": {{"aaa": {userset}}},
@@ -85,7 +85,7 @@ fn modules_make_one_model() {
 }
 
 #[test]
-fn what_is_wrong_with_a_module_is_told_with_its_file() {
+fn an_error_in_a_module_names_its_file() {
     for (second, expected) in [
         ("module a\nextend type nope\n  relations\n    define x: [user]", "b.fga: schema error at line 2, column 13"),
         (

@@ -1,4 +1,5 @@
-//! What `use attributes` adds to the grammar: attributes and their defaults, `subject.name`, and calls with their arguments.
+//! Parses the syntax that `use attributes` adds to a SpiceDB schema: attributes and their defaults, `subject.name`, and
+//! calls of caveats, such as `cleared(subject.clearance, level)`.
 //!
 //! `attribute`, `subject` and `context` are not keywords: they keep their meaning as names wherever they had one.
 

@@ -1,4 +1,4 @@
-//! The right side of a permission.
+//! Parses the expression of a permission in a SpiceDB schema, such as `viewer + parent->view`.
 //!
 //! Binding, tightest first: arrows, `+`, `&`, `-`. All associate to the left.
 

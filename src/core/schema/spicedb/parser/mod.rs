@@ -1,5 +1,5 @@
-//! A recursive descent parser, from tokens to the syntax tree. This file reads tokens and names; statements (caveats among
-//! them), expressions and calls have their own files.
+//! A recursive descent parser for SpiceDB schemas, from tokens to the syntax tree. This file reads tokens and names;
+//! statements (caveats among them), expressions and calls have their own files.
 //!
 //! Invariants: recursion is bounded by [`limits::REWRITE_DEPTH`](crate::model::limits::REWRITE_DEPTH), and so is the
 //! depth of every returned expression. A hostile text cannot exhaust the stack here or in code that walks the result.

@@ -1,4 +1,4 @@
-//! The statements of a text: features, definitions, caveats, partials, imports, and what stands inside of them.
+//! Parses the statements of a SpiceDB schema, with their bodies: `use`, `definition`, `caveat`, `partial` and `import`.
 
 use super::super::ast::{
     At, Block, CaveatNode, Expr, File, Item, MemberBody, MemberNode, ParameterNode, Statement, StatementKind,

@@ -1,4 +1,5 @@
-//! `use attributes`: what is read and refused, and what the rest of this layer makes of attributes.
+//! Tests schemas with `use attributes`: parsing, errors, and attributes in tuple validation, dependencies and schema
+//! changes.
 
 use super::parse;
 use crate::model::{ErrorCode, Language, ObjectRef, RelationName, SubjectRef, Tuple, TupleKey};
@@ -89,7 +90,7 @@ fn mistakes_are_refused_where_they_stand() {
 }
 
 #[test]
-fn the_feature_decides_what_its_words_mean() {
+fn attribute_syntax_needs_use_attributes() {
     let refusal = |text: &str| parse(text).expect_err(text).message;
     assert!(refusal("use attributes\ndefinition duration {}").contains("`use attributes`"));
     assert!(refusal("definition doc { attribute level: int }").contains("`use attributes`"));

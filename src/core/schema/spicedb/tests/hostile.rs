@@ -1,4 +1,4 @@
-//! Texts that no person would write: none panics, none exhausts the stack, none takes long.
+//! Tests the SpiceDB schema parser on hostile input: it must not panic, exhaust the stack or take long.
 
 use proptest::prelude::*;
 
@@ -144,7 +144,7 @@ proptest! {
     }
 
     #[test]
-    fn no_soup_of_words_panics(
+    fn random_token_sequences_do_not_panic(
         words in prop::collection::vec(prop::sample::select(WORDS), 0..60),
         spaced in any::<bool>(),
     ) {
@@ -154,7 +154,7 @@ proptest! {
     }
 
     #[test]
-    fn no_soup_inside_a_definition_panics(words in prop::collection::vec(prop::sample::select(WORDS), 0..12)) {
+    fn random_definition_bodies_do_not_panic(words in prop::collection::vec(prop::sample::select(WORDS), 0..12)) {
         let soup = words.join(" ");
         for text in [
             format!("definition doc {{\n{soup}\n}}"),

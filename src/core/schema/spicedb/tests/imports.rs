@@ -1,4 +1,4 @@
-//! Imports: how files are joined to one text, and which paths and cycles are refused.
+//! Tests imports in SpiceDB schemas: how files are joined into one text, and which paths and cycles are refused.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ fn a_text_without_imports_stays_as_it_is() {
 }
 
 #[test]
-fn imported_files_stand_before_what_imports_them_each_once() {
+fn imported_files_precede_their_importer_and_appear_once() {
     let files = [
         (
             "root.zed",

@@ -1,4 +1,4 @@
-//! Tests of reading: which texts are accepted, and what they mean.
+//! Tests that valid SpiceDB schemas are accepted, and parsed with the right meaning.
 
 use super::{expression, parse};
 use crate::schema::Member;
@@ -119,7 +119,7 @@ fn partials_are_put_where_they_are_named() {
 }
 
 #[test]
-fn comments_belong_to_what_follows_them() {
+fn comments_attach_to_the_next_declaration() {
     let text = "use self // lost
         // license
 

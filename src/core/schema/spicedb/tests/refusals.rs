@@ -1,4 +1,4 @@
-//! What is refused, and where the error points.
+//! Tests that invalid SpiceDB schemas are refused, with the right message and position.
 
 use super::parse;
 use crate::schema::SchemaErrorKind;
@@ -15,7 +15,7 @@ fn assert_refused(cases: &[Refusal]) {
 }
 
 #[test]
-fn what_breaks_the_grammar_is_refused_where_it_stands() {
+fn syntax_errors_are_reported_at_their_position() {
     use SchemaErrorKind::Parse;
     assert_refused(&[
         ("foo", Parse, 1, 1, "expected `definition` or `caveat`, found `foo`"),
@@ -69,7 +69,7 @@ fn what_breaks_the_grammar_is_refused_where_it_stands() {
 }
 
 #[test]
-fn what_other_languages_have_is_told_by_its_name() {
+fn syntax_of_other_languages_is_refused_with_advice() {
     use SchemaErrorKind::Parse;
     assert_refused(&[
         ("# users\ndefinition user {}", Parse, 1, 1, "found `#`; comments begin with `//`"),
@@ -159,7 +159,7 @@ fn features_are_asked_for_before_they_are_used() {
 }
 
 #[test]
-fn partials_must_be_there_and_not_go_round_in_circles() {
+fn missing_and_cyclic_partials_are_refused() {
     use SchemaErrorKind::{Parse, Type};
     assert_refused(&[
         ("use partial\ndefinition user {\n ...one/two\n}", Parse, 3, 8, "found `/`"),
