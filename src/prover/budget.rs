@@ -1,4 +1,5 @@
-//! The limits of one call, and the meter that enforces them. Steps are counted, so a verdict does not depend on the machine.
+//! The work limits of one call of the schema prover, and the meter that enforces them. Work is counted in steps, not in
+//! time, so a verdict does not depend on the machine.
 
 use quorate_core::engine::CancelToken;
 
@@ -14,7 +15,7 @@ pub struct Budget {
     pub steps_per_query: u64,
     /// How many objects of each type the search for an example may use.
     pub objects_per_type: usize,
-    /// Who waits for the answer. What is left when nobody does stays undecided.
+    /// Stops the work on cancellation or at a deadline. The remaining queries stay undecided.
     pub cancel_token: CancelToken,
 }
 

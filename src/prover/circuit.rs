@@ -1,4 +1,5 @@
-//! Gates and counters on a SAT solver, with its work charged to a meter. The only file that names the solver.
+//! Builds Boolean gates and counters on a SAT solver for the schema prover, and charges the solver's work to the
+//! prover's step budget. This is the only file that names the solver.
 
 use batsat::{Callbacks, ClauseKind, Solver, SolverInterface, SolverOpts, lbool};
 use foldhash::HashMap;

@@ -1,4 +1,5 @@
-//! What a change of a schema allows and denies, member by member.
+//! Compares two schemas for all possible relationships. For each *member* (relation or permission), tries to prove that
+//! the new schema allows nothing more (no *gains*) and nothing less (no *losses*), or finds a counterexample.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -281,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_come_and_go_are_compared_with_nothing() {
+    fn added_and_removed_members_are_compared_with_the_empty_set() {
         let parts = ["viewer; permission gone = owner", "viewer; relation fresh: user"];
         let mut members = compared(FOLDERS, parts, &Budget::default()).members;
         members.retain(|it| it.presence != Presence::Kept);
@@ -293,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn deletions_that_a_write_needs_can_let_somebody_in() {
+    fn deletions_that_a_schema_write_needs_can_grant_access() {
         let text = "definition user {}\ndefinition team { relation member: user; permission view = member }
             definition document { relation viewer: user; relation team: team TEAMS; BANS
                 permission view = viewer - banned; permission edit = viewer; permission share = team.all(view) }";

@@ -1,4 +1,5 @@
-//! The parts of a schema that are probably mistakes, as far as that takes a proof. What is not proved is not reported.
+//! Finds the probable mistakes in a schema (*findings*) that take a proof, such as a permission that no subject can
+//! have, or an operand that never matters. Only proved findings are reported.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,7 @@ const MAX_FINDINGS: usize = 1000;
 /// What was found in a schema.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// First those that let strangers in.
+    /// First the findings that grant access to unintended subjects.
     pub found: Vec<Finding>,
     /// Whether all permissions were looked at.
     pub is_complete: bool,
@@ -439,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn an_arrow_to_people_must_depend_on_who_asks() {
+    fn an_arrow_to_users_whose_target_ignores_the_subject_is_found() {
         let found = |boss: &str, club: &str| {
             let text = format!(
                 "use attributes\nuse self\ndefinition user {{ attribute chief: bool; permission boss = {boss} }}\n\
@@ -458,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn an_arrow_to_a_wildcard_of_people_ignores_who_asks() {
+    fn an_arrow_to_a_wildcard_of_users_is_found() {
         let found = |admin: &str, manage: &str| {
             let text = format!(
                 "definition user {{ relation admin: {admin} }}\ndefinition role {{ relation manage: user:* }}\n\
@@ -478,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn a_budget_that_runs_out_finds_less_and_nothing_else() {
+    fn an_exhausted_budget_gives_a_prefix_of_the_findings() {
         let text = "definition user {}\ndefinition doc { relation owner: user; relation viewer: user; \
                     permission edit = owner - owner; permission view = viewer + owner; permission read = view + owner }";
         let schema = spicedb::parse(text).expect("valid");

@@ -1,4 +1,5 @@
-//! Formulas of modal logic about one object and its neighbours. Equal formulas are stored once.
+//! The schema prover's formulas: modal logic about one object and its *neighbours*, the objects that its relationships
+//! lead to. Equal formulas are stored once.
 //!
 //! Invariants: a formula has a higher number than its operands. Simplification uses only laws that also hold where a value
 //! is undefined, so two negations do not cancel, and `a ∧ ¬a` stays.

@@ -1,8 +1,11 @@
-//! Proves by their shape alone that one formula implies another, for all members of a recursion at once.
+//! Proves by their structure alone, without a solver, that one of the prover's formulas implies another, as `viewer`
+//! implies `viewer + owner`. Handles all *members* (relations and permissions) of a recursion at once. A *pair* is a
+//! premise and a conclusion; the *askers* are the subjects that a proof is about, and a *tier* is a group of them, such
+//! as all objects.
 //!
-//! Most changes add or remove an operand. Induction would prove what follows from that along each path through the types that
-//! inherit from each other, and their paths are exponentially many. Here each pair of formulas is looked at once: it is taken
-//! to hold until a pair that it rests on has failed. A pair that fails claims nothing.
+//! Most schema changes add or remove an operand. Induction would prove what follows from that along each path through
+//! the types that inherit from each other, and their paths are exponentially many. Here each pair of formulas is looked
+//! at once: it is taken to hold until a pair that it rests on has failed. A pair that fails claims nothing.
 //!
 //! # Why the pairs that remain hold
 //! No member here excludes itself, so each path through the equations passes a bounded number of negations. Use induction on

@@ -1,4 +1,6 @@
-//! Proves that no object, in any data, meets some conditions.
+//! The schema prover's main proof method: shows by induction, with a SAT solver, that no object in any data meets some
+//! conditions, such as "has `edit` but not `view`". An object's *neighbours* are the objects that its relationships
+//! lead to, a *label* is a kind of relationship, and a *member* is a relation or permission.
 //!
 //! A *goal* says which formulas hold of an object and which do not. The solver chooses values for the object's own facts,
 //! and for what its neighbours have. Each neighbour that the choice demands is a goal too. If one of them is refuted, the

@@ -1,4 +1,4 @@
-//! Numbers for values, in the order in which they were first met.
+//! An interner for the schema prover: gives equal values the same number, in order of first appearance.
 
 use std::hash::Hash;
 

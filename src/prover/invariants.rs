@@ -1,4 +1,5 @@
-//! Decides invariants of one schema, under assumptions about its data.
+//! Proves or refutes the invariants of one schema, such as `document: edit => view`, under assumptions about its data.
+//! Also finds *vacuous* claims (invariants or assumptions), such as one whose left side no subject can have.
 
 use quorate_core::model::RelationName;
 use quorate_core::schema::{Implication, MAX_WARNINGS, Member, Permission, Rewrite, Schema};

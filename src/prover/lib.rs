@@ -1,20 +1,23 @@
-//! Proofs about schemas, for all relationships: what a change allows, whether invariants hold, which parts do nothing.
+//! The schema prover. Proves, for all possible relationships, which access a schema change adds or removes, whether
+//! invariants hold, and which parts of a schema have no effect. A *member* is a relation or permission, a *world* is a
+//! data set, and an *example* is a counterexample.
 //!
-//! With the subject fixed, a schema speaks only of an object and its neighbours: it is a system of equations in modal
-//! logic, and a check asks for its least solution. Every query here is whether one formula implies another.
+//! With the subject fixed, a schema speaks only of an object and its neighbours (the objects that its relationships
+//! lead to): it is a system of equations in modal logic, and a check asks for its least solution. Every query here is
+//! whether one formula implies another.
 //!
 //! | step | in |
 //! |---|---|
 //! | schemas become equations over shared facts | `translation.rs`, `vocabulary.rs`, `subjects.rs` |
 //! | members that are built alike become one, which settles most queries | `system.rs` |
-//! | the others are proved by their shape, or by induction, one object at a time | `prover.rs`, `inclusion.rs`, `induction.rs`
-//! |
+//! | the others are proved by their shape, or by induction | `prover.rs`, `inclusion.rs`, `induction.rs` |
 //! | after all proofs, small worlds are searched for examples | `schedule.rs`, `search.rs`, `world.rs`, `values.rs` |
 //! | an example is passed on to other queries | `reuse.rs` |
 //! | the engine confirms it | `replay.rs` |
 //!
 //! A false proof is the one fault that matters. The first three steps say why each of their rules is sound, and
-//! `Mutant::PROVER` lets tests break each. Knows no stored data and words no answer; no check runs any of it.
+//! `Mutant::PROVER` lets tests break each. The prover reads no stored data and formats no messages, and permission
+//! checks never run it.
 
 mod budget;
 mod circuit;

@@ -1,4 +1,5 @@
-//! The four answers to a query about all data.
+//! The four results of the schema prover for a query about all data: proved, refuted by a counterexample, no
+//! counterexample in small data sets (*worlds*), or undecided.
 
 use quorate_core::caveat::CaveatContext;
 use quorate_core::model::{CaveatName, ObjectRef, RelationName, SubjectRef, TimestampMs, Tuple, TypeName};
@@ -42,7 +43,7 @@ pub enum Reason {
 pub struct Example {
     /// The object that is asked about.
     pub resource: ObjectRef,
-    /// Who asks. A userset only if no object would do.
+    /// The subject of the check. A userset only if no object would do.
     pub subject: SubjectRef,
     /// All that is stored, values of attributes included, from the resource outwards. They are the fewest among the worlds
     /// that were searched; if the steps ran out, or the change is wide, the fewest that were found.

@@ -1,4 +1,6 @@
-//! Decides one query for every kind of subject: tries to prove it, and searches an example where that fails.
+//! Decides one query ("does A imply B?") for every kind of subject: tries to prove it, and searches for a
+//! counterexample where that fails. Subjects come in *tiers* (objects first, then usersets); a *class* is the kinds of
+//! subject that the query cannot tell apart; a *doubt* is a class without a proof.
 //!
 //! Invariant: a query is proved only if [`Reasoner::doubts`] or [`Prover::proves_by_shape`] has found a proof for each
 //! class of subjects. Running out of steps leaves a class in doubt.
@@ -249,6 +251,7 @@ impl<'a> Prover<'a> {
     }
 }
 
+/// The state of the work on one query: its proofs, and the search for its counterexample.
 struct Reasoner<'p> {
     query: &'p Query,
     translation: &'p Translation<'p>,

@@ -1,4 +1,5 @@
-//! Gives the objects of an example their names, and has the real engine confirm it.
+//! Confirms a counterexample of the schema prover: gives its objects readable names, such as `user:ann`, and runs its
+//! checks in the real evaluation engine.
 
 use std::cell::OnceCell;
 use std::sync::Arc;

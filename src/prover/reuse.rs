@@ -1,4 +1,5 @@
-//! Lets one example serve other queries: as it is, or with one more relationship that leads to its resource.
+//! Reuses the counterexample (*example*) of one prover query for other queries: unchanged, or with one more
+//! relationship that leads to its resource.
 //!
 //! A change near the root of a hierarchy reaches hundreds of permissions, each through one that has an example already. The
 //! engine confirms such an example in a thousandth of the steps that a search would take.

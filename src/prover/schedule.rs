@@ -1,4 +1,5 @@
-//! Shares one budget among many queries: proofs first, examples after.
+//! Shares the schema prover's step budget among many queries: proofs first, then the search for counterexamples
+//! (*examples*).
 //!
 //! A proof is what lets a change pass, and an example only explains why one does not. So no example is searched until each
 //! query has had its attempts at a proof, the cheap ones first.

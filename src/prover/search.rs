@@ -1,4 +1,5 @@
-//! Searches the small worlds for the example with the fewest relationships. Keeps only what the engine has confirmed.
+//! Searches small data sets (*worlds*) with a SAT solver for the counterexample to a prover query that has the fewest
+//! relationships. Keeps only counterexamples that the evaluation engine has confirmed.
 
 use std::cell::Cell;
 

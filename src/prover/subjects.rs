@@ -1,4 +1,6 @@
-//! Who may ask: each type of object and each userset. A query is decided for each kind of subject, or for many at once.
+//! Lists the kinds of subject that the schema prover considers: each object type and each userset. One proof is about
+//! one kind, or about a whole *tier*: all objects, the usersets that a relation accepts, or all other usersets. The
+//! *askers* are the subjects that a proof is about.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
-//! The equations in the form that proofs need: what a member says of the same object is written out, and members that are
-//! built alike are one.
+//! Simplifies the prover's equations, which define the *members* (relations and permissions) of two schemas. References
+//! to members of the same object are inlined (*written out*), and members with the same structure are merged. A *cone*
+//! is some formulas with all that they depend on.
 //!
 //! # Why the solution stays the same
 //! - *Writing out.* Members of one object may refer to each other in a cycle. If no exclusion is on it, their least solution is

@@ -1,7 +1,8 @@
-//! Holds the prover to the truth, by means that share nothing with its encoding.
+//! Tests the schema prover against a brute-force search that shares nothing with the prover's encoding.
 //!
-//! [`generator`] and [`changes`] make schemas, changed copies and claims. [`search`] tries [`worlds`] on them with a fast
-//! [`circuit`], and the core's evaluator confirms what it finds ([`reference`]). [`trial`] compares that with the verdicts.
+//! [`generator`] and [`changes`] make schemas, changed copies and claims. [`search`] tries [`worlds`] (small data sets)
+//! on them with a fast [`circuit`], and the core's evaluator confirms what it finds ([`reference`]). [`trial`] compares
+//! that with the verdicts.
 
 mod changes;
 mod circuit;

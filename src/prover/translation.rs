@@ -1,9 +1,11 @@
-//! Translates two schemas to equations over the same data: one for each member, schema and polarity.
+//! Translates two schemas to the prover's equations over the same data: one for each *member* (relation or permission),
+//! schema and *polarity* (granting or excluding).
 //!
 //! The data is any set of relationships that either schema accepts. Each schema reads them as `Plan::beside` does, and every
 //! rule here mirrors one of `src/core/engine/plan/compile.rs`. For a fixed subject and request, the least solution of the
-//! equations is then what the engine answers. A caveat that fails with an error is open in the engine; an answer that the
-//! engine gives nevertheless is the same whether the caveat holds or not, so one of the two covers it.
+//! equations is then what the engine answers. A caveat that fails with an error is neither true nor false in the
+//! engine; an answer that the engine gives nevertheless is the same whether the caveat holds or not, so one of the two
+//! covers it.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

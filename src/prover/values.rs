@@ -1,5 +1,6 @@
-//! Values that make caveats hold or fail. They are tried from the constants of the schema and their neighbours, so not finding
-//! any proves nothing. Only [`result_for_default`] enters proofs.
+//! Searches for parameter values that make caveats true or false, for the prover's counterexamples. Only the constants
+//! of the schema and values next to them are tried, so finding none proves nothing. Only [`result_for_default`] enters
+//! proofs.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! What formulas speak of: the kinds of relationships, and the facts about an object or the subject.
+//! Numbers the building blocks of the prover's formulas: *labels* (kinds of relationships) and *atoms* (facts about an
+//! object or the subject, such as "the attribute is stored").
 //!
 //! Both schemas use one vocabulary. Soundness rests on one rule: two things get the same number only if they have the same
 //! value in every state of the data. Things with different numbers are taken to be independent, which can only lose proofs.

@@ -1,4 +1,5 @@
-//! All data over a few objects of each type, with or without cycles, as a circuit. A solution is turned into relationships.
+//! Encodes all *worlds* (data sets over a few objects of each type, with or without cycles) as a SAT circuit, for the
+//! prover's search for counterexamples. A solution of the circuit is turned into relationships.
 //!
 //! Nothing here can make a proof wrong, and the engine confirms each example.
 

@@ -1,4 +1,5 @@
-//! Compares the assertions of a validation file with the actual answers.
+//! Runs the assertions of a SpiceDB validation file (YAML with a schema, relationships and expected results), and
+//! reports those that fail.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

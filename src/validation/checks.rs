@@ -1,4 +1,5 @@
-//! Single checks over the relationships of a file: their text form, their explanation, and the relationships that decided them.
+//! Parses, formats and explains single checks over the relationships of a validation file, such as
+//! `document:1#view@user:emil`. Adds the deciding relationships to the report of a failed assertion.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};

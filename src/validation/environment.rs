@@ -1,4 +1,5 @@
-//! What a validation gets from its caller: files, the time, and how long it may take.
+//! The inputs that the validation of a schema or test file gets from its caller: access to files, the time, and a
+//! deadline.
 
 use std::time::{Duration, Instant};
 
@@ -21,17 +22,17 @@ pub struct Environment<'a> {
 }
 
 impl Environment<'_> {
-    /// Who waits for the answer to a query that begins now.
+    /// The cancellation token for a query that begins now.
     pub(crate) fn query(&self) -> CancelToken {
         self.cancel_token.clone().unwrap_or_else(|| CancelToken::until(Instant::now() + QUERY_TIMEOUT))
     }
 
-    /// Who waits for proofs that begin now. They get half of the time that is left, so that their end fails no validation.
+    /// The cancellation token for proofs that begin now. They get half of the time left, so the validation can finish.
     pub(crate) fn proofs(&self) -> CancelToken {
         self.cancel_token.as_ref().map(CancelToken::half).unwrap_or_default()
     }
 
-    /// Fails if nobody waits any more. Call it before each step of which a short text can ask for many.
+    /// Fails if the validation is cancelled. Call it before each step of which a short text can ask for many.
     pub(crate) fn in_time(&self) -> Result<(), ValidationProblem> {
         if self.cancel_token.as_ref().is_none_or(CancelToken::waits) {
             Ok(())

@@ -1,4 +1,6 @@
-//! Where the files come from that a text names. Errors say why a file cannot be used, not which one.
+//! Reads the files that a validated file refers to, such as its schema or its imports, through the trait `Files`.
+//! `SentFiles` implements it for files that came with a request. Errors say why a file cannot be used, but do not name
+//! the file.
 
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
@@ -8,6 +10,7 @@ use quorate_core::text_encoding::{EncodingError, TextReader};
 /// The maximum size of a validation file or a file of tuples, which is read whole.
 pub const FILE_BYTES: usize = 16 << 20;
 
+/// Access to the files that a validated file refers to.
 pub trait Files {
     /// Reads the file at `path`, of at most `max_bytes` bytes.
     fn read(&self, path: &Path, max_bytes: usize) -> Result<String, TextFileError>;
@@ -138,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_short() {
+    fn joined_paths_omit_redundant_dots() {
         for (directory, name, expected) in
             [(".", "./t/a.fga", "t/a.fga"), ("/x/.", "a.fga", "/x/a.fga"), ("x", "a.fga", "x/a.fga")]
         {

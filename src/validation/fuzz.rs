@@ -1,4 +1,4 @@
-//! Fuzz tests: arbitrary text as validation files.
+//! Fuzz tests that validate arbitrary text as a validation file: it must be read or refused.
 
 use std::path::Path;
 

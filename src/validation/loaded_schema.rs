@@ -1,4 +1,4 @@
-//! A valid schema or model with the text that it came from, so that what is said about it gets a file and a line.
+//! A compiled SpiceDB schema or OpenFGA model with its source text, so that errors and warnings get a file and a line.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! A problem with a validated file, or a warning about it, and its location.
+//! An error or a warning about a validated file, with its location and its *evidence*: the data behind a failed
+//! assertion or invariant. Formats it as text or JSON.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! A schema in SpiceDB's language as one text, with its imports, and where each of its lines comes from.
+//! Joins a SpiceDB schema and its imports into one text, and maps each line back to its file, for error messages.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,5 @@
-//! Reads files as the first content of stores, for a server for tests. Assertions and tests in them are not run.
+//! Reads schemas and relationships from files, as the initial data of the stores (tenants) of `quorate serve-testing`.
+//! Assertions and tests in the files are not run.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Whole files with the files that they name: warnings, sections, and the data of stores.
+//! Tests validation on whole files and the files that they refer to: warnings, splitting into sections, and loading the
+//! initial data of stores.
 
 use quorate_core::model::Language;
 

@@ -1,4 +1,4 @@
-//! YAML with line numbers.
+//! Typed access to the values of a YAML document, with the line numbers that validation errors need.
 
 use std::collections::HashSet;
 
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn aliases_count_with_what_they_stand_for() {
+    fn expanded_aliases_count_towards_the_size_and_depth_limits() {
         let refusal = |text: &str| read(text, |_| Ok(())).expect_err("too much").message;
         let wide = format!("- &long {}\n{}", "x".repeat(100_000), "- *long\n".repeat(200));
         assert!(refusal(&wide).contains("stand for more than 16 MiB"));

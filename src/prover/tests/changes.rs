@@ -1,5 +1,5 @@
-//! Changed copies of a schema. Many changes keep its meaning or nearly so: a false proof needs two schemas that differ only in
-//! worlds of some depth.
+//! Makes randomly changed copies of a schema, for the prover's tests. Many changes keep the meaning or nearly so: a
+//! false proof needs two schemas that differ only on data with longer chains of relationships.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

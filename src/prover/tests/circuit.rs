@@ -1,7 +1,9 @@
-//! Evaluates schemas for one subject in a whole batch of worlds at once, far faster than the reference evaluator.
-//! It only proposes worlds: the reference evaluator confirms each that counts, and is compared with it on random ones.
+//! A bit-parallel evaluator for the prover's tests: evaluates schemas for one subject in a whole batch of *worlds*
+//! (small data sets) at once, far faster than the reference evaluator. It only proposes worlds: the reference evaluator
+//! confirms each that counts, and is compared with it on random ones.
 //!
-//! It shares nothing with the prover. Every member of every object is a gate, and the gates are iterated to their fixpoint.
+//! It shares nothing with the prover. Every relation and permission of every object is a gate, and the gates are
+//! iterated to their fixpoint.
 
 use std::ops::Range;
 

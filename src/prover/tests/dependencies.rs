@@ -1,4 +1,5 @@
-//! What the members of a schema depend on, and so for which of them "not judged" is a fair answer.
+//! Finds the *members* (relations and permissions) that exclude themselves, directly or through others. The prover's
+//! tests use them to judge whether a query may be left undecided.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,6 @@
-//! Random schemas and claims, in both languages. Each schema draws which parts of the language it uses, since a small one that
-//! has only recursion finds other faults than one that has everything.
+//! Generates random schemas and *claims* (invariants and assumptions) in both schema languages, for the prover's tests.
+//! Each schema uses a random subset of the language, since a small one that has only recursion finds other bugs than
+//! one that has everything.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

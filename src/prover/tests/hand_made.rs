@@ -1,4 +1,5 @@
-//! The cases of `cases.txt`: each has the verdicts that are written there, and the search agrees.
+//! Runs the hand-written cases of `cases.txt`: the prover must give the verdicts that are written there, and the
+//! brute-force search must agree.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Breaks each rule of the prover in turn. The search must then contradict one of its proofs, or it could not notice that rule.
+//! Breaks each rule of the prover in turn, with a *mutant* (a deliberate bug). The brute-force search must then
+//! contradict one of the prover's proofs; otherwise the tests could not detect a bug in that rule.
 
 use quorate_core::mutant::Mutant;
 use rand::SeedableRng as _;

@@ -1,4 +1,5 @@
-//! Random schemas, with changed copies, claims and warnings. `make proofs` runs many more seeds.
+//! Tests the prover against the brute-force search on random schemas: comparisons with changed copies, invariants and
+//! warnings. `make proofs` runs many more seeds.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

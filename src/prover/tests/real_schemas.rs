@@ -1,5 +1,5 @@
-//! Compares real schemas with changed copies: each within a second, and with a verdict on everything. The bound is on steps,
-//! which do not depend on the machine; the processor time is printed.
+//! Tests the prover's speed: it must compare real schemas with changed copies, each within a second, and with a verdict
+//! on everything. The bound is on steps, which do not depend on the machine; the processor time is printed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

@@ -1,5 +1,6 @@
-//! Puts a world before the reference evaluator of the core, or before the engine, as one schema reads it. A model ignores a
-//! relationship that it does not accept; in SpiceDB's language it grants nothing, but still excludes.
+//! Evaluates a *world* (a small data set) under one schema, with the core's reference evaluator or with the engine, for
+//! the prover's tests. An OpenFGA model ignores a relationship that it does not accept; in SpiceDB's language such a
+//! relationship grants nothing, but still excludes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

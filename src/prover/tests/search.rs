@@ -1,5 +1,6 @@
-//! Looks for worlds in which a subject has one thing and lacks another: all of the smallest worlds, and random larger ones, for
-//! every type of subject and every userset.
+//! The brute-force search that the prover is tested against. Looks for *worlds* (small data sets) in which a subject
+//! has one permission or expression and lacks another: all of the smallest worlds, and random larger ones, for every
+//! type of subject and every userset.
 
 use std::collections::BTreeSet;
 use std::fmt;

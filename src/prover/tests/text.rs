@@ -1,4 +1,5 @@
-//! Writes schemas and claims as text, so that every generated one passes a front end, and a failure can be pasted.
+//! Writes the generated schemas and claims (invariants and assumptions) of the prover's tests as text, so that each
+//! passes through a real parser, and a failing case can be pasted into a file.
 
 use quorate_core::caveat::Caveat;
 use quorate_core::model::Language;

@@ -1,4 +1,5 @@
-//! Holds the verdicts of the prover against the worlds that the search has found, and counts them.
+//! Runs a *trial*: compares the prover's verdicts on one test case with the counterexamples that the brute-force search
+//! has found, and counts the outcomes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

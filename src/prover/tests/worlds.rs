@@ -1,5 +1,6 @@
-//! The worlds over a few objects, as choices: each key has no relationship or one of a few, each attribute and each parameter
-//! of the request one of a few values. A batch holds a world in each bit of a word.
+//! Enumerates and samples *worlds* (data sets over a few objects) for the prover's tests. A world is a list of choices:
+//! each tuple key has no relationship or one of a few, each attribute and each parameter of the request one of a few
+//! values. A batch holds a world in each bit of a machine word.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_known_by_its_name_or_by_what_is_in_it() {
+    fn the_file_kind_is_detected_by_name_or_content() {
         for (name, text, expected) in [
             ("a.fga", "modle", Some(OpenfgaFileKind::Model)),
             ("a.fga", "# core\nmodule core", Some(OpenfgaFileKind::Module)),

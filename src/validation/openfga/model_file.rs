@@ -1,4 +1,4 @@
-//! Loads a model from a file, or from the modules that `fga.mod` lists.
+//! Loads an OpenFGA model from a file, or from the modules that `fga.mod` lists.
 
 use std::path::{Path, PathBuf};
 

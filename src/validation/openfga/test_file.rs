@@ -1,4 +1,5 @@
-//! Parses a file with tests into data with line numbers, before anything is evaluated.
+//! Parses an OpenFGA test file (YAML with a model, tuples and tests) into data with line numbers, without evaluating
+//! it.
 
 use std::collections::HashSet;
 use std::path::Path;

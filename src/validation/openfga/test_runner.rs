@@ -1,4 +1,4 @@
-//! Compares the expected results of tests with the actual ones.
+//! Runs the checks and lookups of an OpenFGA test file, and reports the results that differ from the expected ones.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

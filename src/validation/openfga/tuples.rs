@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn all_forms_say_the_same() {
+    fn yaml_json_lines_and_tables_give_the_same_tuples() {
         let yaml = "- {user: 'user:anne@x.org', relation: viewer, object: doc:1}\n\
                     - user: group:a#member\n  relation: viewer\n  object: doc:1\n  \
                     condition:\n    name: near\n    context: {b: 1, a: [x]}\n";
@@ -243,7 +243,7 @@ group,a,member,viewer,doc,1,near,"{""a"":[""x""],""b"":1}""#;
     }
 
     #[test]
-    fn what_is_no_tuple_is_refused_at_its_line() {
+    fn an_invalid_tuple_is_refused_at_its_line() {
         for (yaml, expected) in [
             ("- user: user:a\n  relation: r", "line 1: a tuple has"),
             ("- user: a\n  relation: r\n  object: doc:1", "line 1: \"a\" is not a user"),

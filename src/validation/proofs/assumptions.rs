@@ -1,4 +1,5 @@
-//! Finds assumptions that the relationships of their own file break: no proof covers such data.
+//! Warns of *assumptions* (rules about the data that proofs of invariants take for granted) that the relationships of
+//! the same validation file violate: no proof covers such data.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

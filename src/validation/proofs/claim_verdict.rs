@@ -1,4 +1,5 @@
-//! The four answers to a claim about all data, kept apart for people and for programs.
+//! Formats the schema prover's verdict on a claim, such as an invariant, as text and as JSON. There are four verdicts:
+//! proved, refuted by a counterexample, no counterexample in small data sets (`Bounded`), and undecided.
 
 use quorate_prover::{Example, ProofResult, Reason};
 use serde_json::{Value, json};

@@ -1,4 +1,5 @@
-//! What a new schema allows and denies beside an old one, for all relationships that either accepts.
+//! Compares a new schema with an old one through the prover, for all relationships that either accepts. Reports for
+//! each *member* (relation or permission) whether subjects can gain or lose it.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! An example that refutes a claim, as texts that `quorate validate` reads again.
+//! Formats a counterexample of the schema prover as relationships, checks and a test that `quorate validate` can read.
 
 use std::collections::BTreeMap;
 

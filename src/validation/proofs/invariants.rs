@@ -1,4 +1,5 @@
-//! The `invariants` and `assumptions` of a file. An invariant that is not proved is a problem, whatever the reason.
+//! Reads the `invariants` and `assumptions` of a validation file, and has the prover decide each invariant, such as
+//! `document: edit => view`. An invariant that is not proved fails the validation, whatever the reason.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! What holds for all data: invariants, the comparison of two schemas, and the warnings that need a proof. The only user of
-//! `quorate-prover`, whose verdicts get their words and their JSON here.
+//! Runs the schema prover for validation: invariants, the comparison of two schemas, and the warnings that need a
+//! proof. This module is the only user of `quorate-prover`, and formats its verdicts as text and JSON.
 
 mod assumptions;
 mod claim_verdict;

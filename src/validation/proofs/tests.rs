@@ -1,4 +1,4 @@
-//! Whole files with invariants, comparisons, and schemas that get warnings.
+//! Tests the prover through whole validation files: invariants, comparisons of schemas, and warnings.
 
 use std::path::Path;
 use std::time::Instant;
@@ -56,7 +56,7 @@ fn an_example_against_an_invariant_is_a_test_that_runs() {
 }
 
 #[test]
-fn a_test_checks_what_arrows_lead_to_and_is_never_without_a_check() {
+fn a_counterexample_test_checks_arrow_targets_and_is_never_empty() {
     for (name, head, invariant, checks) in [
         (
             "a.yaml",
@@ -182,7 +182,7 @@ fn queries_are_answered_and_fail_no_file() {
 }
 
 #[test]
-fn what_only_a_proof_finds_is_a_warning_at_its_place() {
+fn prover_findings_become_warnings_with_positions() {
     let schema = |view: &str| SCHEMA.replace("edit - banned", view);
     let model = MODEL.replace("owner but not banned", "(owner but not banned) and banned");
     for (name, text, expected) in [

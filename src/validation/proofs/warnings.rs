@@ -1,4 +1,5 @@
-//! All warnings about a schema: those that its text shows, and those that the prover finds within a small budget.
+//! Collects all warnings about a schema: those that need no proof, and those that the prover finds within a small
+//! budget. Drops the warnings that a comment silences.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! A schema and relationships in memory, the answers that they give, and the relations of objects that queries name.
+//! Runs checks and lookups for one query of the validation sandbox (a schema with relationships in memory). Also
+//! defines `ObjectRelation`, a relation or permission of one object, which this directory calls a *place*.
 
 use std::fmt;
 use std::ops::ControlFlow;

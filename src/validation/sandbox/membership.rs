@@ -1,5 +1,6 @@
-//! Finds the members of a relation or permission, and the relationships that make them members. Candidates are all
-//! subjects that the relationships below it name.
+//! Lists the subjects (*members*) that have a relation or permission on an object, with the relations that make them
+//! members, for the `validation` block of a validation file. The candidates are all subjects that relationships name on
+//! the way down from that permission. A *place* is a relation or permission of one object.
 
 use std::collections::{BTreeSet, HashSet};
 

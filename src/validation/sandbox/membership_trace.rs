@@ -1,5 +1,6 @@
-//! Finds the relationships that make a subject a member of a relation or permission: follows the branches of the
-//! permission that include it, down to the relations whose tuples name it.
+//! Finds, for validation files, the relationships that make a subject a member of a relation or permission: follows the
+//! branches of the permission that include it, down to the relations whose tuples name it. A *place* is a relation or
+//! permission of one object.
 //!
 //! The engine decides whether the subject has a relation or permission, as for any check. This module evaluates only
 //! the operators between them, to find the branches that contribute.

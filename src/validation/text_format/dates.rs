@@ -1,5 +1,6 @@
-//! Times in the cells of tables: RFC 3339, and what spreadsheets save instead. A date that can mean two days is refused,
-//! whatever the other rows suggest, unless the user names the order: an expiration that is read wrongly grants access for months.
+//! Parses dates and times in imported tables: RFC 3339, and the formats that spreadsheets save. A date that can mean
+//! two days is refused, whatever the other rows suggest, unless the user names the order: an expiration that is read
+//! wrongly grants access for months.
 
 use jiff::civil::{Date, Time};
 use jiff::fmt::strtime;
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn any_other_is_refused_with_what_to_write() {
+    fn ambiguous_and_invalid_dates_are_refused_with_advice() {
         for (text, expected) in [
             ("03/04/2026", "write 2026-03-04 or 2026-04-03"),
             ("3.4.2026 18:00", "write 2026-03-04T18:00:00Z or 2026-04-03T18:00:00Z"),

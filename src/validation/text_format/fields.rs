@@ -1,4 +1,4 @@
-//! The named parts of a relationship: the columns of a table, or the fields of a JSON object.
+//! Assembles a relationship from named parts: the columns of an imported table, or the fields of a JSON object.
 //!
 //! The accepted names are those of the protocol, of `quorate relationship read --json`, of SpiceDB's own tables, and of
 //! OpenFGA's tools. Case and separators do not matter: `resource.objectType`, `resource_object_type` and `Resource
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_finds_its_place() {
+    fn field_names_map_to_the_parts_of_a_relationship() {
         assert!(NAMES.iter().enumerate().all(|(index, (part, _))| *part as usize == index));
         let resource = [("Resource Type", "doc"), ("resource.objectId", "1"), ("RELATION", "viewer")];
         let user = [("subject_object_type", "user"), ("subject-id", " emil ")];
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_wrong_or_left_over_is_named() {
+    fn errors_name_missing_invalid_and_redundant_fields() {
         let whole = [("resource", "doc:1"), ("relation", "viewer"), ("subject", "user:emil")];
         for (parts, expected) in [
             (whole[..2].to_vec(), "missing subject"),

@@ -1,4 +1,4 @@
-//! Fuzz tests: arbitrary text as relationships.
+//! Fuzz tests that parse arbitrary text as a relationship. A parsed relationship must be written back unchanged.
 
 use super::relationship_syntax::{NamingRules, parse_object, parse_relationship, parse_subject, parse_tuple};
 

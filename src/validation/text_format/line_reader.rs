@@ -1,4 +1,4 @@
-//! Files with one relationship (or check) a line, read with bounded memory.
+//! Reads files with one relationship (or check) per line, with bounded memory.
 //!
 //! Blank lines and lines that begin with `//` or `#` are skipped. The lines before an invalid one are returned before
 //! its error, so that the caller knows exactly how far it got.
@@ -19,6 +19,7 @@ pub const LONGEST_LINE: usize = 256 << 10;
 /// Begins a line above and below a text in Markdown.
 pub const FENCE: &str = "```";
 
+/// A value that is parsed from one line of a file.
 pub trait Line: Sized {
     fn parse(text: &str) -> Result<Self, ReferenceError>;
     fn key(&self) -> &TupleKey;

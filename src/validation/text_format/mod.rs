@@ -1,6 +1,6 @@
-//! Relationships as people and other programs write them: references, lines and tables; and which kind of file a text is.
+//! Parses and formats relationships as text: single references, files of lines, and tables. Also detects a file's kind.
 //!
-//! Reads what it is given, and opens no file.
+//! The caller provides the input; this module opens no file.
 
 pub mod dates;
 pub mod fields;

@@ -1,7 +1,8 @@
-//! The values of attributes as people write them: `double:1.5`, `string:"R&D team"`. On the wire they are escaped ids.
+//! Converts the values of attributes between the plain form that people write (`double:1.5`, `string:"R&D team"`) and
+//! the escaped object ids that the API needs (`double:1=2E5`). To *spell* a value is to convert it to its id.
 //!
-//! A text that is an id in some store is changed only once the schema says that it is a value, and the id of a value is never
-//! changed. So whatever was printed can be read again.
+//! A text that is already a valid id in some store is converted only if the schema says that it is a value, and a
+//! value's id is never converted again. So printed output can be parsed again.
 
 use quorate_core::caveat::{ValueError, ValueType};
 use quorate_core::model::{ObjectId, SubjectRef, Tuple};

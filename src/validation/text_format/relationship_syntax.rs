@@ -1,6 +1,6 @@
-//! References as people write them: `document:readme`, `group:eng#member`, `document:readme#viewer@user:emil`. A
-//! relationship may be followed by a caveat and an expiration:
-//! `[weekday:{"zone":"UTC"}][expiration:2030-01-01T00:00:00Z]`.
+//! Parses and formats objects, subjects and relationships (*references*) as text: `document:readme`,
+//! `group:eng#member`, `document:readme#viewer@user:emil`. A relationship may be followed by a caveat and an
+//! expiration: `[weekday:{"zone":"UTC"}][expiration:2030-01-01T00:00:00Z]`.
 
 use std::fmt;
 

@@ -1,7 +1,8 @@
-//! Lists of single subjects: one a line, a column of a table, or JSON objects with a `subject`, one a line.
+//! Parses a list of single subjects, such as the users to suspend: one subject per line, a column of a table, or one
+//! JSON object with a `subject` per line.
 //!
-//! Besides the subject, only `store` and `origin` are read, which identify one of its suspensions. Other columns and fields are
-//! ignored.
+//! Besides the subject, only `store` and `origin` (the system that made a suspension) are read, which identify one of
+//! the subject's suspensions. Other columns and fields are ignored.
 
 use quorate_core::model::ObjectRef;
 use serde_json::Value;
@@ -219,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_name_somebody_else_is_refused_with_its_line() {
+    fn an_ambiguous_subject_is_refused_with_its_line() {
         for (text, expected) in [
             ("user:a\nuser:b,left", "line 2: \"user:b,left\" has several cells"),
             ("user:a // left", "line 1: \"user:a // left\" has a space"),

@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_told_with_its_line() {
+    fn table_errors_are_reported_with_their_line() {
         for (text, expected) in [
             ("a,b,c\n1,2,3\n".to_owned(), "line 1: the first line must name the columns"),
             (format!("{HEADER}\ndoc,,viewer,user,a,\n"), "line 2: missing id of the resource"),

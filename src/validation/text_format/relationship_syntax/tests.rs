@@ -1,4 +1,4 @@
-//! Parsing and formatting of references.
+//! Tests the parsing and formatting of objects, subjects and relationships as text.
 
 use super::*;
 
@@ -22,7 +22,7 @@ fn relationships_read_back_as_written() {
 }
 
 #[test]
-fn what_zed_prints_is_the_same_with_other_dividers() {
+fn the_space_separated_form_of_zed_is_converted() {
     for (text, expected) in [
         ("document:1 viewer user:emil", Some("document:1#viewer@user:emil")),
         ("document:1\tviewer  group:eng#member", Some("document:1#viewer@group:eng#member")),
@@ -47,7 +47,7 @@ fn the_ellipsis_is_the_object_itself() {
 }
 
 #[test]
-fn what_is_not_a_relationship_says_which_part_and_how_to_write_it() {
+fn parse_errors_name_the_invalid_part_and_the_expected_form() {
     for (text, expected) in [
         ("", "write it as resource#relation@subject"),
         ("document:1", "write it as resource#relation@subject"),
