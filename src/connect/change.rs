@@ -1,4 +1,5 @@
-//! Changes of rows: collects the newest state of each row until they are sent together.
+//! Buffers the row changes that a connector has read. Keeps only the newest state of each row, until the changes are
+//! sent to the cluster together.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

@@ -1,5 +1,6 @@
-//! The cluster as connectors see it: the calls of `ConnectorService` for sources, and streams of changes for outputs. The
-//! owner of a connection implements both.
+//! The traits through which connectors and outputs call the cluster. A connector, which imports rows from an external
+//! system, makes the calls of `ConnectorService`. An output, which exports changes to an external system, reads streams
+//! of changes. The owner of the connection to the cluster implements both traits.
 
 use std::future::Future;
 

@@ -1,5 +1,7 @@
-//! What could be derived from a row, and what could not. The nodes decide by the schema what a row with a missing
-//! relationship still gives.
+//! The result of applying a connector's mapping (its rules that convert rows to relationships) to one row: the
+//! relationships that could be built, and the relationships and attribute values that could not, for example because a
+//! column has an invalid value. If a relationship is missing, the nodes decide by the schema which of the row's other
+//! relationships still apply.
 
 use quorate_convert::from_tuple;
 use quorate_core::model::{ObjectRef, RelationName, Tuple};
@@ -16,13 +18,14 @@ pub(crate) struct UnusableAttribute {
     pub(crate) of: AttributeType,
 }
 
+/// The relationships that were derived from one row, and the errors that prevented others.
 #[derive(Debug, Default)]
 pub(crate) struct DerivedRow {
-    /// Those that could be made.
+    /// The relationships that could be built.
     pub(crate) made: Vec<Tuple>,
     /// Those that the row may give.
     pub(crate) uncertain: Vec<Tuple>,
-    /// The marks of attributes whose values depend on a missing row.
+    /// Marks (relationships that flag an attribute's value as unknown) for attributes that depend on a missing row.
     pub(crate) awaited: Vec<Tuple>,
     /// Whether a relationship could not be made because the source left a value out.
     pub(crate) is_unread: bool,

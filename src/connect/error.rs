@@ -1,4 +1,5 @@
-//! What keeps a connector from continuing, and whether a retry helps.
+//! The errors that stop a connector from following its source (the database, topics or file that it reads), classified
+//! by whether a retry helps.
 
 use std::time::Duration;
 

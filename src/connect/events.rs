@@ -1,4 +1,5 @@
-//! Events that a connector reports to a person or a log.
+//! The progress and problem events that a connector reports to a terminal or a log. A *source* is the external system
+//! whose rows the connector reads.
 
 use std::fmt;
 

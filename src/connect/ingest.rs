@@ -1,5 +1,8 @@
-//! Stores the rows of all kinds of sources: each call stores changes of rows together with the position after them.
-//! Must not know where the rows come from; a [`Source`] does.
+//! Writes a connector's row changes to the cluster. Each call stores the changes together with the position after them
+//! in the source (the database or topics that the connector reads). Also runs the *sweep*: after a *reconcile* (a
+//! reload of all rows), the sweep removes the stored rows that the reload did not find.
+//!
+//! This module does not depend on the kind of source; each kind implements [`Source`].
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
@@ -28,12 +31,13 @@ const UNAPPLIED_REPORT_INTERVAL: Duration = Duration::from_secs(600);
 /// The pause between two attempts to derive rows again.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
+/// The checkpoint of a source, which is stored with its rows.
 pub(crate) trait Position: Clone + Send + Sync {
     /// The position after a part of changes that belong together, before the source's own next position.
     fn next_step(self) -> Self;
 }
 
-/// What the sender needs to know about a source.
+/// The parts of storing rows that depend on the kind of source.
 pub(crate) trait Source: Send + Sync {
     type Position: Position;
 
@@ -75,6 +79,7 @@ pub(crate) struct Ingester<'c, C, S: Source> {
     confirmed: bool,
 }
 
+/// The progress of a sweep: the removal of the stored rows that a reload did not find.
 #[derive(Debug, Default)]
 pub(crate) struct SweepProgress {
     cursor: Vec<u8>,

@@ -1,9 +1,10 @@
-//! Relationships that follow the tables of the user's own systems: the mapping file, the sources, and outputs. Must not
-//! know the server's crate: it is a client of the cluster like any other.
+//! Connectors and outputs, which keep the cluster in sync with the user's own systems. This crate does not depend on
+//! the server's crate: it is a client of the cluster like any other.
 //!
-//! A source reads rows, [`mapping`] derives relationships from them, and `source_lease` stores both with the position
-//! after them, so that nothing is lost or applied twice. [`out`] is the other direction: from the cluster to the user's
-//! systems.
+//! A *connector* reads rows from a *source*: a PostgreSQL database, Kafka topics, a file or an identity provider.
+//! [`mapping`] derives relationships from the rows, and `source_lease` stores both with the source's position after
+//! them, so that nothing is lost or applied twice. An *output* ([`out`]) works in the other direction: it copies
+//! changes from the cluster to the user's systems.
 
 pub mod change;
 pub mod cluster_api;

@@ -1,6 +1,7 @@
 //! The metrics of a connector, in the text format that Prometheus scrapes. All names are here.
 //!
-//! They follow from its calls to the cluster and from its events, so they mean the same for every kind of source.
+//! The values are computed from the connector's calls to the cluster and from its events, so they mean the same for
+//! every kind of source (database, topics, file or identity provider).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -247,7 +248,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn waiting_for_another_connector_is_no_failure_but_what_comes_then_is() {
+    fn standby_is_not_counted_as_a_failure_but_a_later_error_is() {
         let metrics = ConnectorMetrics::new("crm");
         let trouble = ConnectorEvent::Trouble(String::new());
         let held = open_source_response::Result::Held(Default::default());

@@ -1,4 +1,5 @@
-//! A sample of a source's rows, and what a mapping would derive from them.
+//! The result of a connector's dry run: a sample of rows, and the relationships that the mapping file would derive from
+//! them.
 
 use quorate_core::model::Tuple;
 

@@ -1,5 +1,5 @@
-//! Keeps following a source despite failures: retries what may work later, and reports what keeps a connector from its
-//! source. Must not know the source.
+//! The retry loop of connectors: restarts a connector after failures that may be temporary, and reports the failure to
+//! the cluster. This module does not depend on the kind of source (the external system that the connector reads).
 
 use std::time::{Duration, Instant};
 

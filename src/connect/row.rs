@@ -260,7 +260,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arrays_have_the_elements_that_the_server_means() {
+    fn postgresql_array_literals_are_parsed_into_elements() {
         let read = |kind, text| elements(kind, text).map(|(elements, lacks_one)| (Json::Array(elements), lacks_one));
         for (kind, text, expected, lacks_one) in [
             (ElementKind::Text, "{}", "[]", false),

@@ -1,4 +1,5 @@
-//! Compares the rows of a source with what the cluster has stored of them.
+//! Compares a row of a connector's source (the external system that it reads) with the cluster's stored copy of that
+//! row. A row *gives* the relationships that are derived from it, and these are compared too.
 
 use std::collections::BTreeSet;
 
@@ -146,7 +147,7 @@ mod tests {
         assert_eq!(text_of_tuples(&[tuple("b", "{\"floor\":2}"), tuple("a", ""), tuple("a", "")]), expected);
     }
     #[test]
-    fn a_row_is_compared_by_what_it_gives() {
+    fn rows_are_compared_by_their_derived_relationships() {
         use row_change::Change;
         let tuple = |id: &str| {
             from_tuple(&Tuple::unqualified(TupleKey {

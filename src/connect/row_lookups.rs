@@ -1,5 +1,6 @@
-//! Lookups between rows: `{user_id -> users.login}`. When a row changes, the rows that look up a value in it give other
-//! relationships, and are derived again in the same step.
+//! Resolves the *lookups* of a connector's mapping file, which are joins between tables: `{user_id -> users.login}` is
+//! the column `login` of the row of `users` whose key is `user_id`. When that row changes, the relationships of all
+//! rows that refer to it are derived again in the same step.
 //!
 //! Kept in memory: the looked up columns, and the rows with lookups. The cluster stores all of it with the rows, so
 //! that it matches the stored position wherever a connector continues. There may be tens of millions of rows, so each
@@ -344,7 +345,7 @@ relationships = ["team:{team}#member@user:{person -> people.login}"]
     }
 
     #[test]
-    fn rows_follow_what_they_look_up() {
+    fn rows_are_derived_again_when_a_looked_up_row_changes() {
         let mut bench = Bench::new();
         let row = |key: &str, given: &str| (key.to_owned(), given.to_owned());
         let waits = "public.people has no row 1 yet";
@@ -364,7 +365,7 @@ relationships = ["team:{team}#member@user:{person -> people.login}"]
     }
 
     #[test]
-    fn what_is_sent_again_or_late_changes_nothing_else() {
+    fn repeated_or_late_changes_do_not_affect_other_rows() {
         let mut bench = Bench::new();
         bench.lookups = RowLookups::repeating();
         let mut change = |table: &str, row: &[&str], part: u64, is_gone: bool| {

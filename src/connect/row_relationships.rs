@@ -1,4 +1,5 @@
-//! Converts a row to what the cluster stores for it: its relationships, or why it has none.
+//! Converts a row that a connector has read to the message that the cluster stores: the row's relationships, or the
+//! reason why it has none. Also divides these messages into calls within the cluster's size limits.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -197,7 +198,7 @@ mod tests {
     use crate::row::ColumnKind;
 
     #[test]
-    fn only_what_depends_on_a_missing_row_waits() {
+    fn only_relationships_that_look_up_a_missing_row_wait() {
         const TEXT: &str = r#"source = "a"
 [tables.documents]
 relationships = [
@@ -262,7 +263,7 @@ relationships = ["photo:{id}#level@int:{level}", "photo:{id}#label@string:{label
     }
 
     #[test]
-    fn calls_are_what_the_cluster_takes() {
+    fn calls_stay_within_the_row_and_byte_limits_of_the_cluster() {
         let row = |id: &str, context: &str| {
             let mut tuple = Tuple::unqualified(TupleKey {
                 resource: ObjectRef::kept("document", id).expect("valid"),

@@ -1,4 +1,6 @@
-//! A source that this connector holds: its position, and the calls that change it.
+//! A connector's lease on a source (the cluster's record of an external system that is imported). Only the holder of
+//! the lease may write the source's rows and position, and it makes these calls through this module. A *reconcile*
+//! sends all rows again; the *sweep* after it removes the stored rows that were not sent.
 
 use std::time::{Duration, Instant};
 
@@ -57,6 +59,7 @@ impl ClusterTime {
     }
 }
 
+/// The lease that lets this connector write one source's rows and position.
 pub struct SourceLease<'c, C> {
     cluster: &'c C,
     source: String,
@@ -76,6 +79,7 @@ pub struct SourceLease<'c, C> {
     pub(crate) can_reload: bool,
 }
 
+/// The result of one call that removes rows that a reload did not send.
 #[derive(Debug)]
 pub enum SweepResult {
     /// Everything that was not sent again is removed.

@@ -1,4 +1,5 @@
-//! Registers a source with the cluster: its name, and the relations that it owns.
+//! Registers a connector's source (the external system that it reads) with the cluster: the source's name, and the
+//! relations that the source owns because its mapping file writes them.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! The common part of database and broker addresses: TLS options and percent-decoding. An address never contains a
-//! password, since other users can see a command line.
+//! Parses the parts that connectors' PostgreSQL and Kafka addresses have in common: TLS options and percent-decoding.
+//! An address never contains a password, since other users can see a command line.
 
 use std::path::PathBuf;
 

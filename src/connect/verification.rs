@@ -1,8 +1,8 @@
-//! Compares the rows of a database with what the cluster has stored of them, while both continue to change. Must not know
-//! how the rows are read, nor how to wait for their changes.
+//! Verifies a connector's work: compares the rows of a database with the relationships that the cluster has stored for
+//! them, while both continue to change. The caller reads the rows, and waits for their changes to arrive.
 //!
-//! A difference may be a change on its way. So further passes look at the differing rows again, and only a difference that
-//! persists is reported. The first pass keeps only digests of the rows.
+//! A difference may be a change that the connector has not stored yet. So further passes look at the differing rows
+//! again, and only a difference that persists is reported. The first pass keeps only digests of the rows.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};

@@ -1,8 +1,9 @@
-//! JSON Lines as a source, for any program that can write a file:
+//! The connector that imports relationships from a JSON Lines file, for any program that can write such a file:
 //! `{"key":"7","version":17,"relationships":["document:a#viewer@user:b"]}`.
 //!
-//! A line is the newest state of a row, which only the writer of the file knows. Since lines have a key and a version,
-//! they may be repeated and in any order. An empty list of relationships means that the row is deleted.
+//! Each line is the newest state of one row. The program that writes the file decides what a row is. Since lines have a
+//! key and a version, they may be repeated and in any order. An empty list of relationships means that the row is
+//! deleted.
 
 mod reader;
 #[cfg(test)]
@@ -192,6 +193,7 @@ fn is_due(opened: &wire::SourceOpened) -> bool {
     matches!(opened.phase(), wire::ReconcilePhase::Due | wire::ReconcilePhase::Sending)
 }
 
+/// One run of the connector, while it holds the lease on the source.
 struct Session<'j, 'c, C> {
     job: &'j JsonLinesConnector,
     lease: SourceLease<'c, C>,

@@ -1,4 +1,4 @@
-//! Reads lines of a file or of standard input, continuing where the last run ended.
+//! Reads the lines of a file or of standard input for the JSON Lines connector, continuing where the last run ended.
 
 use std::fmt;
 use std::fs::Metadata;

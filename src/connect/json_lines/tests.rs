@@ -1,4 +1,5 @@
-//! Files that grow, are replaced, or are read twice; and what lines may say.
+//! Tests the JSON Lines connector with files that grow, are replaced, or are read twice, and with valid and invalid
+//! lines.
 
 use std::io::Write as _;
 
@@ -110,7 +111,7 @@ fn a_line_gives_only_the_relations_of_its_mapping() {
 }
 
 #[test]
-fn lines_go_on_only_where_all_earlier_rows_are_known() {
+fn a_changed_mapping_or_an_unfinished_reload_means_that_rows_are_missing() {
     use wire::{ReconcilePhase as Phase, ReconcileReason as Reason};
     let lacks = |phase: Phase, reason: Option<Reason>, applied: u64| {
         let counts = wire::SourceCounts { applied, ..wire::SourceCounts::default() };

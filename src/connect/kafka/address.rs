@@ -1,5 +1,6 @@
-//! The address of topics: `kafka://user@broker1:9092,broker2:9092/prefix?sslrootcert=ca.pem`, with the prefix that
-//! Debezium gives its topics. An address never contains a password, since other users can see a command line.
+//! Parses the address of a connector's Kafka topics:
+//! `kafka://user@broker1:9092,broker2:9092/prefix?sslrootcert=ca.pem`, with the prefix that Debezium gives its topics.
+//! An address never contains a password, since other users can see a command line.
 
 use std::fmt;
 
@@ -130,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_name_brokers_and_what_their_topics_begin_with() {
+    fn addresses_are_parsed_into_brokers_topic_prefix_login_and_tls() {
         for (text, shown, mechanism, tls) in [
             ("kafka://localhost/crm", "localhost:9092/crm", None, false),
             ("kafka://a.internal:9093,b.internal/crm", "a.internal:9093,b.internal:9092/crm", None, true),

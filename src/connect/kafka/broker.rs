@@ -1,5 +1,5 @@
-//! The connection to brokers, by the crate `krafka`, which only this file names. Offsets are never committed to the
-//! brokers: the cluster stores them.
+//! The Kafka connector's client for the brokers. Wraps the crate `krafka`, which no other file uses. Offsets are never
+//! committed to the brokers: the Quorate cluster stores them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -64,6 +64,7 @@ fn text(path: &std::path::Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
+/// The TLS and SASL settings for `address`.
 fn security(address: &Address) -> AuthConfig {
     let tls = match &address.tls {
         TlsMode::Off => None,

@@ -1,5 +1,6 @@
-//! Converts messages to changes of rows: collects them into batches, each with the position after it. No IO here:
-//! messages in, batches out.
+//! Converts Kafka messages to row changes for the connector, and collects the changes into batches, each with the
+//! offsets after it. Does no IO. A *generation* is the leading part of a row's version, and increases with each
+//! Debezium snapshot (see `version_order`).
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
-//! Reads the values of a row from the JSON of Kafka Connect: the schema of a message defines the format of each field,
-//! and the format determines the value for the mapping. Times and numbers become texts as PostgreSQL writes them.
+//! Decodes a row's column values from the JSON of Kafka Connect. The schema in a message defines the format of each
+//! field, such as days since 1970. The decoded values are the input of the connector's mapping (its rules that convert
+//! rows to relationships). Times and numbers become texts as PostgreSQL writes them.
 
 use std::collections::BTreeMap;
 
@@ -47,6 +48,7 @@ pub(super) enum ValueFormat {
     Unknown,
 }
 
+/// The unit in which a time is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Count {
     Days,
@@ -249,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_those_of_the_database() {
+    fn fields_are_decoded_to_the_text_that_the_database_writes() {
         let schema = |schema: Json| serde_json::from_value::<ConnectSchema>(schema).expect("a schema").form();
         let named = |name: &str| schema(json!({ "type": "int64", "name": name, "version": 1 }));
         let decimal = |scale: &str| {

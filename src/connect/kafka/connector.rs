@@ -1,4 +1,5 @@
-//! Follows topics: first everything that they have, then every message until it is stopped.
+//! The main loop of the Kafka connector: loads all existing messages of the topics, and then follows new messages until
+//! the connector is stopped. The cluster stores the relationships that are derived from the messages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! Rows that were exported from the database behind topics. They get the keys and the types of columns that the cluster has
-//! stored from the messages, so that they give the same relationships.
+//! Derives relationships from an export of the database behind Kafka topics, so that `verify` can compare the export
+//! with the cluster. The exported rows get the key columns and column types that the connector has learned from the
+//! messages, so that equal rows result in equal relationships.
 
 use std::sync::Arc;
 

@@ -1,5 +1,8 @@
-//! Tells changes that Debezium repeats from before a snapshot from those that follow it. A snapshot begins a generation
-//! of versions; a repeated grant that got a version of it would be newer than its own revocation.
+//! Lets the Kafka connector distinguish new changes from changes that Debezium sends again from before a snapshot.
+//!
+//! Each snapshot begins a *generation*: row versions that are newer than all earlier ones. If a repeated grant got a
+//! version in the new generation, the grant would override its own revocation. So a *horizon* records the last commit
+//! before each snapshot, and changes from before the horizon keep their earlier generation.
 //!
 //! A *commit* here is a number that orders transactions: in PostgreSQL the end of the last commit before a change, in a
 //! binlog the change's position.

@@ -1,4 +1,4 @@
-//! Stores batches of messages in the cluster, each with the offsets after it.
+//! Writes the Kafka connector's batches of row changes to the cluster, each with the offsets after it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,7 @@
-//! Reads topics from their beginning. Only the newest message of each row counts: a relationship that was granted and
-//! later revoked must not reappear while the rest is read. So all topics are read twice. The first pass also finds
-//! Debezium's snapshots, which show what is gone.
+//! The Kafka connector's initial load: reads the topics from their beginning. Only the newest message of each row
+//! counts: a relationship that was granted and later revoked must not reappear while the rest is read. So all topics
+//! are read twice. The first pass also finds Debezium's snapshots, since a row that is missing from a later snapshot
+//! has been deleted.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -305,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_snapshot_says_since_when_a_row_must_have_been_seen() {
+    fn the_last_snapshot_sets_the_cutoff_time_for_the_rows_of_each_topic() {
         let mut snapshots = DebeziumSnapshots::default();
         let unfinished = |snapshots: &DebeziumSnapshots| {
             snapshots.unfinished().map(|(position, topics)| (position, topics.cloned().collect::<Vec<_>>()))

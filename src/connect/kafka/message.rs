@@ -1,5 +1,5 @@
-//! Decodes messages. Debezium's envelope is recognized with and without its schema; any other object is the row itself,
-//! as Debezium's `ExtractNewRecordState` and many applications write it.
+//! Decodes Kafka messages into row events for the connector. Debezium's envelope is recognized with and without its
+//! schema; any other object is the row itself, as Debezium's `ExtractNewRecordState` and many applications write it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

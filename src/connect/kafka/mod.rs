@@ -1,5 +1,5 @@
-//! Topics of Kafka as a source: Debezium's events, or plain rows. The cluster stores the offsets, together with the
-//! relationships of the messages.
+//! The Kafka connector: derives relationships from topics with Debezium's change events or with plain rows. The cluster
+//! stores the offsets together with the relationships.
 
 mod address;
 mod broker;

@@ -1,5 +1,5 @@
-//! Reads all partitions as one sequence, in the order in which messages were sent. Otherwise, a grant in one topic
-//! could take effect before a denial in another one, for as long as there is a backlog.
+//! Merges all partitions that the Kafka connector reads into one sequence, in the order in which messages were sent.
+//! Otherwise, a grant in one topic could take effect before a denial in another one, for as long as there is a backlog.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

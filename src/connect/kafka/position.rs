@@ -1,4 +1,6 @@
-//! The position in the topics, as the cluster stores it together with the rows.
+//! The Kafka connector's checkpoint, which the cluster stores together with the rows: the next offset of each
+//! partition, and the state that orders the versions of rows. A *generation* is the leading part of a version (see
+//! `version_order`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -94,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_read_back_as_written() {
+    fn stored_positions_round_trip() {
         let mut position = TopicsPosition::default();
         position.pass("crm.public.folders", 2, 17);
         position.pass("crm.public.folders", 2, 16);

@@ -1,4 +1,5 @@
-//! Shows what a mapping would derive from the last messages of its topics, before anything is written.
+//! A dry run of the Kafka connector: shows the relationships that a mapping file would derive from the last messages of
+//! its topics. Writes nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

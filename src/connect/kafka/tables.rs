@@ -1,5 +1,6 @@
-//! The mapped tables with the columns found in their messages. The types of columns are inferred from the messages and
-//! stored in the cluster, since they may be needed before the next message shows them again.
+//! Tracks the columns of each table in the Kafka connector's mapping file, and binds the table's rules to these
+//! columns. The types of columns are inferred from the messages and stored in the cluster, since they may be needed
+//! before the next message shows them again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

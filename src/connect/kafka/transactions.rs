@@ -1,6 +1,6 @@
-//! Groups messages by the transaction of the database. With `provide.transaction.metadata`, Debezium reports in a
-//! separate topic how many events each transaction has. So the events of a transaction can be stored together, even if
-//! they are in several topics.
+//! Groups the Kafka connector's messages by their database transaction. With `provide.transaction.metadata`, Debezium
+//! reports in a separate topic how many events each transaction has. So the events of a transaction can be stored
+//! together, even if they are in several topics.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};

@@ -1,5 +1,6 @@
-//! Compares a Kafka source with the database behind its topics: Debezium and the database lose changes in ways that no
-//! topic shows. Nothing says how far Debezium lags, so a difference counts once it has lasted for a given time.
+//! Compares the relationships that a Kafka connector has stored with the database behind the topics, since Debezium and
+//! the database can lose changes in ways that no topic shows. Debezium's lag is unknown, so a difference is reported
+//! only after it has lasted for a given time.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -88,7 +89,7 @@ pub async fn verify<C: ConnectorApi>(
     }
 }
 
-/// A key with one spelling for times, booleans and bytes, which Debezium and databases write differently.
+/// Normalizes the times, booleans and bytes in a row key, which Debezium and databases write differently.
 fn spelling(key: String) -> String {
     let Some(parts) = RowKey::stored(&key).parts() else { return key };
     let spell = |part: String| match part.as_str() {
@@ -169,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_has_one_spelling() {
+    fn row_keys_of_the_database_and_of_debezium_normalize_to_the_same_text() {
         for (database, debezium) in [
             ("2030-01-31,7", "2030-01-31T00:00:00Z,7"),
             ("2030-01-31 13:00:00.5+01", "2030-01-31T12:00:00.500000Z"),

@@ -1,11 +1,13 @@
-//! The order of a row's states.
+//! Assigns a version to each row change that the Kafka connector reads, so that an older state of a row never replaces
+//! a newer one. A version consists of a *generation* (an epoch counter) and an order within the generation.
 //!
 //! The events of a row are in one partition, in the order in which they happened. But after a crash, Debezium repeats
 //! the last events. So if an event has a position in the database's log, that position decides.
 //!
-//! In PostgreSQL, it cannot order rows that a snapshot read: a transaction that was open at that time may have changed the
-//! row at an earlier position. So each snapshot begins a new generation, and the log orders the changes within a
-//! generation. Events that are repeated from before a snapshot stay in the generation that they had: see [`Horizons`].
+//! In PostgreSQL, the log position cannot order rows that a snapshot read: a transaction that was open at that time may
+//! have changed the row at an earlier position. So each snapshot begins a new generation, and the log orders the
+//! changes within a generation. Events that are repeated from before a snapshot stay in the generation that they had:
+//! see [`Horizons`].
 //!
 //! In MySQL and MariaDB, all changes of a compressed transaction have one position, so they are also ordered by their
 //! place in the partition. Several servers can write into one log. Another log takes over, and begins a generation, when
@@ -325,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sent_again_is_no_newer_and_what_was_read_hides_no_change() {
+    fn repeated_changes_are_no_newer_and_snapshot_rows_hide_no_concurrent_change() {
         let mut order = VersionOrder::default();
         let mut version = |position, snapshot| postgres_version(&mut order, position, snapshot);
         let first = version(100, SnapshotMarker::Whole);
@@ -353,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_snapshot_has_is_newer_than_the_deletion_of_what_it_lacks() {
+    fn snapshot_rows_are_newer_than_the_deletion_of_rows_missing_from_the_snapshot() {
         let mut order = VersionOrder::default();
         let mut version = |position, snapshot| postgres_version(&mut order, position, snapshot);
         let first = version(100, SnapshotMarker::Whole);
@@ -420,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sent_again_after_an_incremental_snapshot_is_no_newer_than_its_rows() {
+    fn changes_repeated_after_an_incremental_snapshot_are_no_newer_than_its_rows() {
         let mut order = VersionOrder::default();
         let mut version = |position, snapshot, commit| {
             order.version(TOPIC, 0, Some(&origin(position, snapshot, CommitOrder::After(Some(commit)))))
@@ -460,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sent_again_after_a_blocking_snapshot_is_no_newer_than_before() {
+    fn changes_repeated_after_a_blocking_snapshot_keep_their_versions() {
         use SnapshotMarker::{End, No};
         for is_binlog in [false, true] {
             let mut order = VersionOrder::default();
@@ -536,7 +538,7 @@ mod tests {
     }
 
     #[test]
-    fn the_horizons_of_earlier_builds_count() {
+    fn horizons_stored_by_earlier_builds_still_assign_generations() {
         let stored =
             r#"{"generation":3,"server":0,"newest":0,"beside":0,"horizons":[[2,140],[3,180]],"committed":180}"#;
         let mut order: VersionOrder = serde_json::from_str(stored).expect("as they wrote it");

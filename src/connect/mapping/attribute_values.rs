@@ -1,4 +1,5 @@
-//! From the text of a column to the values of an attribute: arrays of PostgreSQL and of JSON, times and intervals.
+//! Converts the text of a column to the values of an attribute (a stored value of an object, such as a user's
+//! department), for a connector's mapping. Handles PostgreSQL arrays, JSON arrays, times and intervals.
 
 use jiff::{Span, SpanRelativeTo};
 use quorate_core::caveat::ValueType;

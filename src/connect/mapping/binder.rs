@@ -1,4 +1,6 @@
-//! A table's mapping, checked against its real columns: derives relationships from rows.
+//! Binds a table's mapping (a connector's rules that convert rows to relationships) to the table's real columns: checks
+//! the column names and resolves them to positions. The resulting `BoundTable` derives the relationships of a row.
+//! A *lookup* is a value that a rule takes from a row of another table, as in `{user_id -> users.login}`.
 
 use std::collections::BTreeSet;
 

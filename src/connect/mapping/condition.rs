@@ -1,9 +1,10 @@
-//! Conditions on columns: expressions in the language of caveats, which refer to columns by name. As in SQL, a
+//! Compiles and evaluates the `when` conditions of a connector's mapping file, which select the rows that a rule
+//! applies to. They are written in CEL, like caveats, and refer to columns by name. As in SQL, a
 //! condition that depends on a column without a value does not hold; `column == null` tests for that. A name that the
 //! language cannot have stands between backquotes.
 //!
-//! Where the language has another opinion than SQL, the expression is rewritten before it is compiled: case does not count
-//! for `citext`, and arrays are asked for their elements.
+//! Where CEL differs from SQL, the expression is rewritten before it is compiled: comparisons of `citext` ignore case,
+//! and `contains` on an array tests for a whole element.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,7 +1,9 @@
-//! The mapping file: which relationships each row of a table gives.
+//! A connector's mapping file: the rules that convert each row of a table to relationships, such as
+//! `folder:{id}#parent@folder:{parent_id}`. A row is said to *give* these relationships.
 //!
 //! A [`Mapping`] is the content of the file. Bound to the real columns of a table, one of its entries becomes a
-//! [`BoundTable`], which derives relationships from rows. Must not know where rows come from.
+//! [`BoundTable`], which derives relationships from rows. This module does not depend on the kind of source (the
+//! database, topics or identity provider that supplies the rows).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

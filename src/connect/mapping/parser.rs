@@ -1,4 +1,5 @@
-//! Reads a mapping file. Rejects everything unknown, and reports each problem with its position.
+//! Parses a connector's mapping file: the TOML rules that convert rows to relationships. Rejects everything unknown,
+//! and reports each problem with its position.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Problems of a mapping file, each with its line and column, and strings that know their position in the file.
+//! Error reporting for a connector's mapping file: errors with their line and column, and strings that carry their
+//! position in the file.
 
 use std::fmt;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! Validates a mapping against the cluster's schema: each relationship that the mapping can give must be allowed.
+//! Validates a connector's mapping file against the cluster's schema: the schema must allow every relationship that the
+//! mapping can derive from a row.
 
 use quorate_core::caveat::ValueType;
 use quorate_core::model::{CaveatUse, ObjectId, ObjectRef, Qualifiers, SubjectRef, TimestampMs, Tuple, TupleKey};

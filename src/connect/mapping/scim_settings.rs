@@ -1,4 +1,5 @@
-//! The section `[scim]` of a mapping file: where an identity provider calls, and what happens to leavers.
+//! Parses the section `[scim]` of a connector's mapping file: the endpoint that an identity provider calls, and the
+//! subject to suspend for a *leaver* (a user whom the provider deactivates or deletes).
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The names of tables.
+//! The name of a database table in a connector's mapping file, with its database schema: `folders` or `hr.staff`.
 
 use std::fmt;
 

@@ -1,5 +1,6 @@
-//! Templates: `folder:{id}#parent@folder:{parent_id}`. Types and relations are fixed, so that they can be checked
-//! against the schema before any row is read; ids consist of texts and columns.
+//! Parses the relationship templates of a connector's mapping file, such as `folder:{id}#parent@folder:{parent_id}`.
+//! Types and relations are fixed, so that they can be checked against the schema before any row is read; ids consist of
+//! texts and columns.
 
 use std::fmt;
 
@@ -286,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_none_says_where_and_what_to_write() {
+    fn invalid_templates_are_reported_with_offset_and_remedy() {
         for (text, column, message) in [
             ("folder:{id}", 1, "is not a relationship"),
             ("folder:{id}#parent@{kind}:{parent_id}", 20, "types and relations are fixed"),
@@ -309,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn what_helps_with_a_value_makes_an_id_of_it() {
+    fn suggested_filters_turn_a_value_into_a_valid_id() {
         for (value, help, id) in [
             ("ada", None, "ada"),
             ("ada  ", Some("|trim"), "ada"),

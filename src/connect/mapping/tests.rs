@@ -1,4 +1,4 @@
-//! Mapping files as people write them, good and bad.
+//! Tests valid and invalid mapping files of connectors, and the relationships that they derive from rows.
 
 use quorate_core::schema::spicedb;
 
@@ -99,7 +99,7 @@ fn ids_that_cannot_be_are_refused_with_the_column() {
 }
 
 #[test]
-fn names_and_ids_are_those_of_the_store() {
+fn ids_are_validated_by_the_schema_language_of_the_store() {
     let text = "source = \"a\"\n[tables.b]\nrelationships = [\"doc-page:{id}#can-view@Group:{mail}#member\"]";
     let mapping = Mapping::parse(text).expect("a model can have these names");
     let in_store = |language, mail| {
@@ -196,7 +196,7 @@ fn null_is_neither_equal_nor_different() {
 }
 
 #[test]
-fn case_counts_only_where_it_does_for_the_database() {
+fn conditions_ignore_case_only_for_citext() {
     for (when, value, expected) in [
         ("it == 'Admin'", "aDMIN", true),
         ("'ADMIN' != it", "admin", false),
@@ -215,7 +215,7 @@ fn case_counts_only_where_it_does_for_the_database() {
 }
 
 #[test]
-fn arrays_are_asked_for_whole_elements() {
+fn conditions_on_arrays_match_whole_elements() {
     let texts = ColumnKind::List(ElementKind::Text);
     let numbers = ColumnKind::List(ElementKind::Int);
     for (when, kind, value, expected) in [
@@ -294,7 +294,7 @@ fn a_value_that_was_left_out_and_is_not_known_is_named() {
 }
 
 #[test]
-fn limits_come_from_columns() {
+fn expirations_and_caveat_contexts_come_from_columns() {
     let mapping = Mapping::parse(MAPPING).expect("valid");
     let of = [
         ("folder", ColumnKind::Text),
@@ -333,7 +333,7 @@ fn limits_come_from_columns() {
 }
 
 #[test]
-fn problems_say_line_column_and_what_to_do() {
+fn mapping_errors_have_line_column_and_remedy() {
     for (text, expected) in [
         ("source = crm", "1:10: this is not TOML"),
         ("[tables.a]\nrelationships = [\"a\"]", "1:1: the name of the source is missing"),
@@ -376,7 +376,7 @@ fn columns_and_conditions_are_validated_against_the_table() {
 }
 
 #[test]
-fn the_schema_must_allow_what_is_mapped() {
+fn validation_refuses_relationships_that_the_schema_does_not_allow() {
     let schema = |guest: &str| {
         let text = format!(
             "use expiration

@@ -1,5 +1,6 @@
-//! Passes changes of the cluster to a target until something fails. Never sends more at once than the target accepts.
-//! Also defines what a target receives, and measures how far it is behind.
+//! The main loop of an output (a process that exports the cluster's changes): passes the changes from a watch stream to
+//! the *target*, a database, file or webhook, until something fails. Never sends more at once than the target accepts.
+//! Also defines the events that a target receives, and measures the target's lag.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -348,7 +349,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_source_wrote_is_left_out_of_what_is_there_and_of_what_changes() {
+    async fn relationships_of_an_excluded_source_are_left_out_of_snapshot_and_changes() {
         let checkpoint =
             |zookie: &str| WatchResponse { updates: vec![], is_checkpoint: true, ..message("", "", zookie) };
         let messages = [

@@ -1,4 +1,5 @@
-//! The file that defines an output. It never contains the target's address or credentials.
+//! Parses the TOML file that defines an output (a process that exports relationships or permissions to another system).
+//! The file never contains that system's address or credentials.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,6 +49,7 @@ pub(super) struct Statements {
     pub(super) clear: StatementTemplate,
 }
 
+/// The file as it is deserialized, before validation.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Written {
@@ -234,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_says_relationships_or_permissions() {
+    fn an_output_file_selects_relationships_or_permissions() {
         let outline = OutputConfig::parse(
             "name = \"search\"\nrelations = [\"document#viewer\", \"folder\"]\nwithout = [\"crm\"]",
         );
@@ -265,7 +267,7 @@ clear = \"DELETE FROM s\"";
     }
 
     #[test]
-    fn what_is_wrong_is_said_at_its_place() {
+    fn output_file_errors_have_line_and_column() {
         for (text, locate, message) in [
             ("name = \"Search\"", (1, 8), "a-z"),
             ("name = \"s\"\nrelation = []", (2, 1), "unknown field"),

@@ -1,4 +1,4 @@
-//! The address of a webhook, and the POST requests to it, with their limits of time and size.
+//! The HTTP client of a webhook output: parses the webhook's URL, and sends POST requests with limits of time and size.
 
 use std::time::Duration;
 
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_names_a_host_and_hides_what_may_be_secret() {
+    fn a_webhook_url_needs_a_host_and_is_shown_without_secrets() {
         for (text, shown) in [
             ("https://hooks.internal/quorate?token=abc", "https://hooks.internal:443/quorate"),
             ("http://127.0.0.1:8080", "http://127.0.0.1:8080/"),

@@ -1,4 +1,5 @@
-//! Changes as lines of JSON, appended to a file: for people's own programs, and as the queue of a webhook.
+//! Appends the cluster's changes to a file as lines of JSON. The file is either an output for users' own programs, or
+//! the delivery queue of a webhook.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, Seek as _, SeekFrom, Write as _};
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_finished_goes_and_a_file_that_was_moved_is_made_anew() {
+    fn the_journal_drops_an_incomplete_line_and_recreates_a_moved_file() {
         let directory = tempfile::tempdir().expect("there is room");
         let path = directory.path().join("changes.jsonl");
         let mut first = journal(&path);

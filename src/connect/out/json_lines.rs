@@ -1,4 +1,5 @@
-//! A file of JSON lines as a target. The lines contain their zookies, so no line is ever written twice.
+//! The output that exports the cluster's changes to a JSON Lines file. The lines contain their zookies, so no line is
+//! ever written twice.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

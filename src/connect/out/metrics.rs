@@ -1,4 +1,5 @@
-//! The metrics of an output, in the text format that Prometheus scrapes. All names are here.
+//! The metrics of an output (a process that exports the cluster's changes to a target system), in the text format that
+//! Prometheus scrapes. All names are here.
 
 use std::sync::{Arc, Mutex};
 use std::time::Instant;

@@ -1,10 +1,10 @@
-//! The direction from the cluster to other systems: writes changes to targets that cannot follow the cluster
-//! themselves. Keeps the order of the log, writes whole transactions if the target supports them, and never sends more
-//! than the target accepts.
+//! Outputs: processes that export the cluster's changes to a *target* (a PostgreSQL database, a file or a webhook) that
+//! cannot follow the cluster itself. Keeps the order of the log, writes whole transactions if the target supports them,
+//! and never sends more than the target accepts.
 //!
 //! [`OutputConfig`] defines what is written, and [`OutputTarget`] where. The target's position is stored in its own
-//! transaction, or in a file next to it, so that the next process loses nothing. [`permissions`] writes who may do what,
-//! instead of the changes themselves.
+//! transaction, or in a file next to it, so that the next process loses nothing. [`permissions`] writes computed
+//! permissions, instead of the changes themselves.
 
 mod change_stream;
 mod config;

@@ -1,5 +1,5 @@
-//! Stores the position of an output whose target cannot store it: a small file that is replaced atomically, and that
-//! only one process uses at a time.
+//! Stores how far an output (a process that exports the cluster's changes) has got, if the target system cannot store
+//! that position. The small file is replaced atomically, and only one process uses it at a time.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_kept_by_one_process_at_a_time() {
+    fn a_position_file_is_locked_by_one_process_at_a_time() {
         let directory = tempfile::tempdir().expect("there is room");
         let path = directory.path().join("search.position");
         let (keep, nothing) = PositionFile::lock::<u32>(&path).expect("free");

@@ -1,5 +1,6 @@
-//! Relationships as rows of the user's PostgreSQL: in our own table, or by the user's statements. The position is
-//! committed together with them.
+//! The output that copies relationships to the user's PostgreSQL: into a table that the output creates, or by SQL
+//! statements that the user has configured. The output's position in the cluster's log is committed in the same
+//! transaction.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! An SQL statement that is run for each relationship. Placeholders such as `{resource_id}` become parameters, never
-//! parts of the text.
+//! Parses a user's SQL statement that a PostgreSQL output runs for each relationship. Placeholders such as
+//! `{resource_id}` become parameters, never parts of the text.
 
 use quorate_convert::to_json_text;
 use quorate_wire::authzed::v1::Relationship;
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_go_wrong_is_said_with_its_place() {
+    fn invalid_placeholders_are_reported_with_their_offset() {
         for (text, at, error_text) in [
             ("DELETE FROM s WHERE d = {resource}", 24, "resource_id"),
             ("DELETE FROM s WHERE d = '{resource_id}'", 25, "without quotes"),

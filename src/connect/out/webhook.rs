@@ -1,4 +1,5 @@
-//! A webhook as a target: signed deliveries of JSON, one after the other, each repeated until it is accepted.
+//! The output that posts the cluster's changes to a webhook: signed JSON deliveries, one after the other, each repeated
+//! until the receiver accepts it.
 //!
 //! Changes are written to a file before the cluster may discard them, and the current delivery is recorded before it is
 //! sent. So a repeated delivery has the same key and the same content, whichever process repeats it.

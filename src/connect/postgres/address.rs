@@ -1,5 +1,5 @@
-//! The address of a PostgreSQL server: `postgresql://user@host:5432/database?sslrootcert=ca.pem`, as libpq reads it. An
-//! address never contains a password, since other users can see a command line.
+//! Parses the address of a PostgreSQL server: `postgresql://user@host:5432/database?sslrootcert=ca.pem`, as libpq reads
+//! it. An address never contains a password, since other users can see a command line.
 
 use std::fmt;
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
-//! The URL by which an application reaches its database, as JDBC, Prisma and SQLAlchemy write it. Unlike an [`Address`], it may
-//! have a password, a schema, and any options of its driver. No error repeats a password.
+//! Parses the URL by which an application reaches its database, as JDBC, Prisma and SQLAlchemy write it. Unlike an
+//! [`Address`], it may have a password, a schema, and any options of its driver. No error repeats a password.
 
 use super::address::Address;
 use super::quoting::identifier;

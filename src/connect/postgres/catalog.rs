@@ -1,5 +1,6 @@
-//! Reads the mapped tables from the database's catalog, and checks whether following them is safe. A publication makes
-//! updates fail in a table without a key, so this is checked before a publication is created.
+//! Reads the definitions of the tables in a connector's mapping file from PostgreSQL's catalog, and checks that
+//! replicating them is safe. A publication makes updates fail in a table without a key, so this is checked before a
+//! publication is created.
 
 use super::column_types::kind_named;
 use super::connection::{APPLICATION_NAME, Connection, Row};

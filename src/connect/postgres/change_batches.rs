@@ -1,5 +1,6 @@
-//! Converts the messages of a replication to changes of rows: transactions are collected into batches, and each batch
-//! ends where a transaction ended. A transaction that is too large for one batch comes in parts.
+//! Converts the messages of PostgreSQL's logical replication to row changes for the connector: transactions are
+//! collected into batches, and each batch ends where a transaction ended. A transaction that is too large for one batch
+//! comes in parts.
 //!
 //! No IO here: bytes in, batches out.
 

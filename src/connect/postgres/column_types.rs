@@ -1,4 +1,5 @@
-//! The column types of PostgreSQL, as far as a mapping must distinguish them, and the binding of a mapping to such columns.
+//! Classifies PostgreSQL's column types, as far as a connector's mapping (its rules that convert rows to relationships)
+//! must distinguish them, and checks a table's mapping against such columns.
 
 use crate::mapping::{BoundTable, Mapping, Problem, TableMapping};
 use crate::row::{Column, ColumnKind, ElementKind};

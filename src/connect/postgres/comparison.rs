@@ -1,11 +1,11 @@
-//! Compares all rows of a database with those of the cluster, again and again, beside the stream of changes: whatever the
-//! stream missed is right after one pass.
+//! The PostgreSQL connector's anti-entropy scan: repeatedly compares all rows of the database with the cluster's
+//! copies, in parallel with the replication stream. One pass repairs any change that the stream missed.
 //!
 //! Each table is compared from both sides, page by page: the rows of the cluster are looked for in the database, which
 //! finds those that are gone or differ; then the keys of the database are looked for in the cluster, which finds those
-//! that are missing; those that the first side has met need no second look. What seems to differ goes to the writer of
-//! the stream, which compares the row again at its own position and repairs it there: see [`StreamJournal`]. So no
-//! repair brings back what the stream has just taken away.
+//! that are missing; those that the first side has met need no second look. Rows that seem to differ go to the task
+//! that writes the stream's changes, which compares them again at its own position and repairs them there: see
+//! [`StreamJournal`]. So a repair never restores a relationship that the stream has just deleted.
 
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;

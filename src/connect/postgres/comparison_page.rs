@@ -1,8 +1,9 @@
-//! One page of a comparison: rows of a table, read in a short transaction of their own, with what tells how they relate to
-//! the stream.
+//! Reads one page of a table's rows for the PostgreSQL connector's background comparison with the cluster. Each page is
+//! read in its own short transaction, together with the WAL position and the visible transactions, which order the page
+//! relative to the replication stream.
 //!
 //! The transaction locks the table before the snapshot of its rows, since a table that is rewritten is empty for older
-//! ones. It ends with the page, so that VACUUM never waits.
+//! snapshots. The transaction ends with the page, so that VACUUM never waits.
 
 use super::catalog::key_index;
 use super::connection::{Connection, Row};

@@ -1,10 +1,11 @@
-//! Requests of the stream to compare tables with the cluster: it has seen something after which it cannot know all
-//! changes of their rows, such as a table that was detached for a moment.
+//! The queue of tables that the PostgreSQL connector must compare with the cluster next. The task that reads the
+//! replication stream adds a table when it may have missed row changes, for example because the table was detached for
+//! a moment.
 //!
 //! The stream calls [`ComparisonRequests::request`]. The comparison takes requests before its regular work, reads the tables
-//! *after* that, and calls [`ComparisonRequest::finish`] once the cluster has what it found. A request that is dropped
-//! before comes back. Until none is left, the stream does not store that it has seen the change: after a crash, the next
-//! process asks again.
+//! only then, and calls [`ComparisonRequest::finish`] once the cluster has stored the repairs. A request that is
+//! dropped unfinished returns to the queue. While any request is left, the stream does not record the table's change as
+//! handled, so after a crash the next process requests the comparison again.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

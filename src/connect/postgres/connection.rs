@@ -1,4 +1,5 @@
-//! One connection to a PostgreSQL server: its protocol (version 3), as far as replication and plain queries need it.
+//! A client connection to a PostgreSQL server. Implements the wire protocol (version 3), as far as replication and
+//! plain queries need it.
 
 use std::io;
 use std::sync::Arc;
@@ -359,7 +360,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_and_refusals_are_read_whatever_is_cut_off() {
+    fn data_rows_and_errors_are_decoded_and_truncated_rows_are_refused() {
         let whole = [0, 3, 0, 0, 0, 1, b'a', 255, 255, 255, 255, 0, 0, 0, 0];
         assert_eq!(row(&whole).expect("valid"), [Some("a".to_owned()), None, Some(String::new())]);
         for end in 0..whole.len() {
@@ -374,7 +375,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_login_that_is_not_made_says_what_to_change() {
+    async fn a_refused_login_method_is_reported_with_a_remedy() {
         for (kind, text) in
             [(5, "SET password_encryption = 'scram-sha-256'; ALTER ROLE \"ada\""), (3, "TLS"), (7, "kind 7")]
         {

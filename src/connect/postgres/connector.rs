@@ -1,5 +1,6 @@
-//! Follows a database: validates the server, the tables and the publication, opens the source, and then stores a
-//! snapshot of the mapped tables, then every change until it is stopped.
+//! The main loop of the PostgreSQL connector. Validates the server, the tables and the publication, and takes the lease
+//! on the source (the cluster's record of this database). Then stores a snapshot of the tables in the mapping file, and
+//! every later change until the connector is stopped.
 //!
 //! The server is allowed to discard only what the cluster has stored. So the slot never holds more than the changes in
 //! progress, the server can shut down at any time, and if this process dies, the next one continues at the cluster's

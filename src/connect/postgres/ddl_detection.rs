@@ -1,11 +1,12 @@
-//! Detects what happens to the mapped tables beside the changes of their rows. The stream does not report it if a table is
-//! replaced, loses or gets a partition with its rows, is not published for a while or only in part; nor if values become
-//! others with their type or their column. So the catalog is compared from time to time, and as soon as the stream describes
-//! a table anew.
+//! Detects DDL on the tables that the PostgreSQL connector reads. The replication stream does not report that a table
+//! is replaced, loses or gains a partition with its rows, or is unpublished for a while or in part; nor that values
+//! change with their type or their column. So the catalog is compared from time to time, and as soon as the stream
+//! describes a table anew.
 //!
-//! Each entry of the catalog has the transaction that wrote it: if it is another one, something happened, even if all is as
-//! before again. Then the stream asks for a comparison of the rows. What is wrong with the tables is listed with the source,
-//! and changes are followed as far as they arrive: revocations in other tables must not wait for a repair.
+//! Each catalog entry has the id of the transaction that wrote it. A new id reveals DDL, even if the DDL was undone
+//! since. The connector then requests a comparison of the table's rows with the cluster. Problems with the tables are
+//! reported in the connector's status, and the changes that still arrive are applied: revocations in other tables must
+//! not wait for a repair.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,6 @@
-//! Stores batches of a database's changes in the cluster.
+//! Writes the PostgreSQL connector's batches of row changes to the cluster. As the connector's only writer, it also
+//! stores the repairs from the background comparison, and runs the *sweep*, which removes stored rows that a new
+//! snapshot lacks.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,8 +1,10 @@
-//! Reads all rows of the mapped tables as of the start of a slot, while the changes since then arrive as well: the server can
-//! forget its log all the time, however long the tables are and however much is written.
+//! The PostgreSQL connector's initial load: reads all rows from the snapshot at the start of a replication slot, while
+//! later changes are streamed in parallel. So the server can keep discarding its WAL, however large the tables are and
+//! however much is written.
 //!
-//! So a row may have changed before it is read. The change is newer, and counts. It waits for the row if it left out a value
-//! that did not change, and for the tables where the row looks something up.
+//! A change may therefore *overtake* its row, that is, arrive before the row is read. The change is newer, and wins.
+//! The change waits for the row if it omits an unchanged value, and for other tables if the row's mapping looks up
+//! values in them.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -254,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_counts_more_than_what_is_read_after_it() {
+    fn a_streamed_change_wins_over_a_snapshot_row_that_is_read_later() {
         let table = table();
         let change = |key: &str, commit: u64, who: Option<ColumnValue>| {
             let values = who.map(|who| vec![ColumnValue::Text(key.to_owned()), who]);

@@ -1,4 +1,5 @@
-//! Finds out when the cluster was current with a database, for a source with a maximum silence.
+//! Measures up to which time the cluster has all changes of a connector's PostgreSQL database. This is needed if the
+//! database has a *maximum silence*: a limit on that lag, beyond which queries that depend on its rows fail.
 //!
 //! Each second, a probe notes the cluster's time, and then asks the database where its log ends. Once the cluster has stored
 //! that position, it has every change from before that time. So a quiet database is current, and a stream that lags or hangs is

@@ -1,4 +1,5 @@
-//! PostgreSQL as a source, by logical replication: a consistent snapshot, and then each change in the order of the commits.
+//! The PostgreSQL connector: derives relationships from tables, by logical replication. Reads a consistent snapshot,
+//! and then each change in commit order.
 
 mod address;
 mod application_url;

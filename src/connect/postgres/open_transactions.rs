@@ -1,4 +1,5 @@
-//! A new replication slot has to wait for all transactions that are open, however long they stay so. Says for which one.
+//! Reports which open transaction blocks the creation of the PostgreSQL connector's replication slot. A new slot has to
+//! wait for all open transactions, however long they stay open.
 
 use std::future::Future;
 use std::time::Duration;
@@ -79,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_open_transaction_is_named_as_far_as_one_may_know_it() {
+    fn a_blocking_transaction_is_described_by_its_visible_details() {
         let row = |texts: [Option<&str>; 6]| texts.map(|text| text.map(str::to_owned)).to_vec();
         let known = [Some("812"), Some("ada"), Some("psql"), Some("crm"), Some("2030-01-31 12:00:00"), None];
         let message = explain(&row(known));

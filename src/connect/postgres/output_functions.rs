@@ -1,4 +1,5 @@
-//! The functions through which applications read an output's permission tables, and how they fail closed.
+//! Makes the permission tables that an output (an export process) keeps in PostgreSQL fail closed. Applications read
+//! these tables through SQL functions.
 //!
 //! To *close* the tables, the output replaces each function by one that raises an error with the reason. That waits for no
 //! reader, takes no longer for a large table, keeps the privileges, and works for the tables of every release. The next

@@ -1,5 +1,5 @@
-//! The state of an output in the user's database: a schema with our own tables, which store the output's position. The
-//! position is committed together with the written data, by one process at a time.
+//! Stores how far an output (a process that exports the cluster's changes) has got, in the output's own schema in the
+//! user's PostgreSQL. This position is committed together with the written data, by one process at a time.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The messages of `pgoutput`, PostgreSQL's own plugin for logical replication (protocol version 1: whole transactions,
-//! in the order of their commits, without those that were rolled back).
+//! Decodes the messages of `pgoutput`, PostgreSQL's own plugin for logical replication (protocol version 1: whole
+//! transactions, in the order of their commits, without those that were rolled back).
 
 use super::error::PostgresError;
 use crate::row::ColumnValue;

@@ -1,4 +1,5 @@
-//! The position in a database, in the form that the cluster stores.
+//! The PostgreSQL connector's checkpoint, in the form that the cluster stores: the WAL position up to which changes are
+//! stored, and a digest of the tables' catalog entries at that position.
 
 use serde::{Deserialize, Serialize};
 
@@ -89,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_read_back_as_written() {
+    fn stored_positions_round_trip() {
         let catalog = CatalogDigest { tables: u64::MAX, entries: 1 };
         let position = DatabasePosition { lsn: 0x1_0000_00AB, step: 3, snapshot: 7, catalog };
         assert_eq!(DatabasePosition::read(&position.to_bytes()), Some(position));

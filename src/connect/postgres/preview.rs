@@ -1,4 +1,5 @@
-//! Shows what a mapping would derive from a database, before anything is written or altered.
+//! A dry run of the PostgreSQL connector: shows the relationships that a mapping file would derive from some rows of
+//! each table. Writes and alters nothing.
 
 use std::sync::Arc;
 

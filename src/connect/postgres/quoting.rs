@@ -1,4 +1,4 @@
-//! Texts and names as they stand in SQL.
+//! Quotes string literals and identifiers for PostgreSQL's SQL.
 
 use crate::mapping::TableName;
 

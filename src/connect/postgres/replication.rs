@@ -1,4 +1,5 @@
-//! A running replication: reads and stores changes at the same time, and confirms to the server what is stored.
+//! The PostgreSQL connector's streaming loop: reads changes from logical replication while earlier ones are written to
+//! the cluster, and confirms the stored position to the server.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -50,6 +51,7 @@ pub(super) struct Replication {
     received: Instant,
 }
 
+/// A write to the cluster in progress. Hands the ingester back when it ends.
 type UnderWay<'c, C> = Pin<Box<dyn Future<Output = (DatabaseIngester<'c, C>, Result<(), ConnectorError>)> + Send + 'c>>;
 
 fn begin<'c, C: ConnectorApi>(mut ingester: DatabaseIngester<'c, C>, work: IngestStep) -> UnderWay<'c, C> {

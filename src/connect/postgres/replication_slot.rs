@@ -1,5 +1,5 @@
-//! The replication slot: the server's record of how far its log was read. A new slot comes with a snapshot of the state
-//! exactly at its start.
+//! Names, finds, creates and starts the PostgreSQL connector's replication slot: the server's record of how far its log
+//! was read. A new slot comes with a snapshot of the state exactly at its start.
 
 use std::time::{Duration, Instant};
 

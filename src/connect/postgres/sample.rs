@@ -1,4 +1,5 @@
-//! A sample of a table's rows, on both sides of a condition, and the types of its columns. Reads only, and for a limited time.
+//! Reads a sample of a PostgreSQL table: rows that match an SQL condition, rows that do not, and the types of the
+//! columns. The command line uses the sample to verify a list filter. The queries are read-only, and have a time limit.
 
 use std::io;
 use std::time::Duration;

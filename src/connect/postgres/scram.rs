@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_challenge_that_is_none_is_refused() {
+    fn a_malformed_challenge_is_refused() {
         let scram = Scram::with_nonce("abc".to_owned());
         for challenge in [
             "",

@@ -1,4 +1,5 @@
-//! How far a source is behind its database, as the database says: also while no connector reads it.
+//! Measures a PostgreSQL connector's lag: the bytes of WAL between the position that the cluster has stored and the end
+//! of the server's log. Asks the database itself, so it also works while no connector runs.
 
 use std::time::Duration;
 
@@ -49,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_says_only_how_far_its_own_sources_are() {
+    fn lag_is_reported_only_for_sources_of_the_same_database() {
         let log = ServerLog { system: "7".to_owned(), database: "crm".to_owned(), end: 100 };
         let source = |lineage: &str, lsn: Lsn| wire::Source {
             lineage: lineage.to_owned(),

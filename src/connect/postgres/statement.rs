@@ -1,4 +1,5 @@
-//! Statements with parameters, by the extended protocol: the value of a parameter never becomes part of the SQL.
+//! Runs PostgreSQL statements with parameters, by the extended protocol: the value of a parameter never becomes part of
+//! the SQL.
 
 use super::connection::{Connection, Row};
 use super::error::PostgresError;
@@ -115,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_have_their_length_and_nulls_none() {
+    fn bind_messages_encode_value_lengths_and_nulls() {
         let mut messages = Messages::default();
         messages.execute(&[Some("ab".to_owned()), None]);
         let bind = b"B\0\0\0\x16\0\0\0\0\0\x02\0\0\0\x02ab\xff\xff\xff\xff\0\0";

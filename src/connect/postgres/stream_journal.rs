@@ -1,7 +1,8 @@
-//! What the stream has changed lately, so that nobody takes an older state of a row for a newer one; and the way of rows
-//! from the comparison to the only writer, which repairs them in the order of the stream.
+//! Coordinates the PostgreSQL connector's replication stream with its background comparison of all rows. Records the
+//! rows that the stream has changed recently, so that a repair never replaces a newer state by an older one. Also
+//! passes differing rows from the comparison to the connector's only writer, which repairs them in stream order.
 //!
-//! A page of a comparison is read beside the stream. When its rows are repaired, the stream may be further:
+//! The comparison reads a page of rows while the stream runs, so the stream may be ahead when the rows are repaired:
 //!
 //! - Rows that the stream has changed since the page was begun are left alone.
 //! - A transaction reaches the stream before others can see it, for as long as its commit waits for a standby. A page that
@@ -78,7 +79,7 @@ pub(super) struct ComparisonSummary {
     pub(super) repairs: Repairs,
 }
 
-/// What a page of the database says about rows that the stream has brought.
+/// Whether a page of rows includes the transactions that the stream has already delivered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PageState {
     /// It has all transactions that were streamed before the page was begun.
@@ -237,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_counts_only_if_it_has_what_was_streamed_before() {
+    fn a_page_is_complete_only_if_it_sees_all_transactions_streamed_before_it() {
         let journal = StreamJournal::default();
         let snapshot = |text: &str| VisibleTransactions::read(text).expect("valid");
         for transaction in [7, 9] {
@@ -284,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_wait_until_the_stream_has_what_their_page_saw() {
+    fn suspect_rows_wait_until_the_stream_reaches_the_position_of_their_page() {
         let journal = StreamJournal::default();
         let (answer, _answered) = oneshot::channel();
         let table = TableName::parse("a").expect("a name");

@@ -1,5 +1,5 @@
-//! The mapped tables of a database: checks them against the mapping, builds the queries for their rows, and restores
-//! rows from what the cluster stored.
+//! The PostgreSQL tables that a connector's mapping file names: checks them against the mapping, builds the queries for
+//! their rows, and rebuilds rows from the values that the cluster has stored.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Reads a database for a comparison with the cluster.
+//! Verifies a connector's work: reads a PostgreSQL database, and compares its rows with the relationships in the
+//! cluster.
 //!
 //! Reads the database's rows as of one moment, and the cluster's once it has everything committed by then. Ignores rows
 //! that changed since.

@@ -1,5 +1,5 @@
-//! The attributes of users and groups that are stored, and how their values are read. All others are dropped, passwords
-//! among them.
+//! Defines the SCIM attributes of users and groups that the connector stores, and parses their values. All others are
+//! dropped, passwords among them.
 
 use serde_json::{Map, Value};
 

@@ -1,5 +1,6 @@
-//! The changed rows of requests that are stored together. Requests share a batch only while it fits into one call, so sharing
-//! never splits a request that would take effect whole by itself.
+//! Collects the rows that several SCIM requests have changed, so that the connector stores them in the cluster
+//! together. Requests share a batch only while it fits into one call, so sharing never splits a request that would be
+//! atomic by itself.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,11 @@
-//! Holds a source for an identity provider: performs the requests that wait on the directory, one after the other, and
-//! answers them when the cluster has stored what they changed. If that fails, the directory is dropped and read again.
+//! The main loop of the SCIM connector, which holds the lease on a source (the cluster's record of one identity
+//! provider). Applies queued requests, one after the other, to the *directory* (the users and groups in memory), and
+//! answers each request once the cluster has stored its changes. If storing fails, the directory is dropped and read
+//! again from the cluster.
 //!
-//! At the first connection and after a restore, nobody knows what the provider has. The source is *incomplete* then, and a
-//! new round begins: whatever the provider writes or asks for by name belongs to it. When somebody confirms that
-//! everything was sent, the rest is removed.
+//! At the first connection and after a restore, the stored rows may differ from the provider's. The source is
+//! then *incomplete*, and a new *round* (a full resync) begins: every row that the provider writes or asks for by name
+//! is marked with that round. When an operator confirms that everything was sent, the unmarked rows are removed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

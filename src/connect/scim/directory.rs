@@ -1,5 +1,6 @@
-//! The users, groups and memberships of a source, in memory. Each change notes the rows that it concerns, so that they
-//! can be stored together.
+//! The SCIM connector's *directory*: an identity provider's users, groups and memberships, in memory. Each of them is
+//! one row in the cluster. Each change records the rows that it affects, so that they can be stored together. A *round*
+//! is the number of a full resync from the provider.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

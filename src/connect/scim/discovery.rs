@@ -1,5 +1,5 @@
-//! What the server says about itself: its features, its kinds of resources, and their attributes (RFC 7643, sections 5
-//! to 7).
+//! The discovery endpoints of the SCIM server: its features, its kinds of resources, and their attributes (RFC 7643,
+//! sections 5 to 7).
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,5 @@
-//! The three operations of a PATCH, and how a value is set in a document.
+//! The three operations of a SCIM PATCH request, and the functions that set an attribute in a user's or group's JSON
+//! document.
 
 use serde_json::{Map, Value};
 

@@ -1,4 +1,4 @@
-//! Filters and paths of attributes (RFC 7644, sections 3.4.2.2 and 3.5.2): `userName eq "ada"`,
+//! Parses and evaluates SCIM filters and attribute paths (RFC 7644, sections 3.4.2.2 and 3.5.2): `userName eq "ada"`,
 //! `emails[type eq "work"].value`. Names are resolved while they are read, so that values are found by exact names.
 
 use std::cmp::Ordering;
@@ -388,7 +388,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filters_choose_as_the_protocol_says() {
+    fn filters_match_as_scim_specifies() {
         let user = json!({
             "id": "A1", "userName": "Ada@example.com", "active": true, "name": { "familyName": "O\"Neill" },
             "emails": [{ "type": "home", "value": "a@home.example" }, { "type": "work", "value": "a@work.example" }],
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_every_match_has_is_an_equality() {
+    fn equalities_include_only_comparisons_that_hold_for_every_match() {
         for (text, expected) in [
             (r#"id eq "g" and members[value eq "u"]"#, vec!["id", "members"]),
             (r#"members eq "u" and displayName co "a""#, vec!["members"]),

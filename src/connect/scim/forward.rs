@@ -1,6 +1,6 @@
-//! Forwards a request to the connector that holds the source, never through a proxy. That connector is known by the
-//! certificate that it has named in the cluster, not by a CA: the certificate is for the public name, which both
-//! connectors share.
+//! Forwards a SCIM request from a standby connector to the active one (the holder of the lease), never through a proxy.
+//! The active connector is authenticated by the certificate fingerprint that it has stored in the cluster, not by a CA:
+//! the certificate is for the public name, which both connectors share.
 
 use std::time::Duration;
 

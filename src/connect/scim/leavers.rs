@@ -1,7 +1,10 @@
-//! Keeps the suspensions of a source as its users [say](Directory::subject_state).
+//! Suspends *leavers*, the users that an identity provider has deactivated or deleted by SCIM, and resumes users who
+//! return. A suspension denies a subject everything. The [directory](Directory::subject_state) decides which subjects
+//! should be suspended.
 //!
-//! Rows and suspensions change by separate calls, the row first. So the two are compared when a connector takes the source,
-//! after a call has failed, and now and then: nothing keeps a connector that was frozen from sending one more.
+//! Rows and suspensions change by separate calls, the row first. So the two are compared when a connector becomes the
+//! active one, after a call has failed, and periodically: a former connector that was frozen may still send one more
+//! call.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -17,7 +20,7 @@ const MAX_REREAD_SUSPENSIONS: usize = 200;
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// What shuts a leaver out beyond the relationships of a source. Suspensions are those of this source alone.
+/// The cluster's calls that block a leaver, beyond deleting relationships. They concern only this source's suspensions.
 pub trait RevocationApi: Send + Sync + 'static {
     /// The subjects that `source` has suspended.
     fn suspended(&self, source: &str) -> impl Future<Output = ClusterResult<Vec<ObjectRef>>> + Send;
@@ -29,6 +32,7 @@ pub trait RevocationApi: Send + Sync + 'static {
     fn await_enforced(&self, zookie: &str) -> impl Future<Output = ClusterResult<()>> + Send;
 }
 
+/// Keeps the cluster's suspensions in line with the deactivated and deleted users of one source.
 pub(super) struct Leavers<'l, R> {
     cluster: &'l R,
     source: &'l str,

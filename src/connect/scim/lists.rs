@@ -1,5 +1,5 @@
-//! Changes of a user's addresses and roles. At most one element of a list is primary, and only a value in a request makes a
-//! role, never a filter.
+//! Applies SCIM operations to a user's multi-valued attributes: email addresses and roles. At most one element of a
+//! list is primary. A role is created only from a value in a request, never from a filter in a path.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! An identity provider as a source: it sends its users and groups by SCIM 2.0 (RFC 7643 and 7644), and each user, group
-//! and membership becomes a row.
+//! The SCIM connector, whose source of rows is an identity provider. The provider sends its users and groups by
+//! SCIM 2.0 (RFC 7643 and 7644), and each user, group and membership becomes a row.
 //!
 //! ```text
 //! server ─► connector ─► operations ─► directory ─► tables ─► the cluster
@@ -7,8 +7,9 @@
 //!    └─► forward ─► the connector that holds the source
 //! ```
 //!
-//! The cluster stores each row with all that is known of it, so a connector keeps nothing itself. Unlike a database, a
-//! provider cannot be read again: `connector` says how a source that may lack something becomes complete.
+//! The *directory* is the users and groups in memory. *Leavers* are deactivated or deleted users, whose subjects are
+//! suspended. The cluster stores each row with all its attributes, so a connector has no storage of its own. Unlike a
+//! database, a provider cannot be read again: `connector` describes the resync that takes the place of that.
 
 mod attributes;
 mod batch;

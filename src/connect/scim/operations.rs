@@ -1,5 +1,6 @@
-//! The operations of SCIM on a directory (RFC 7644, section 3). A request that is refused changes nothing, except that
-//! `active: false` always counts. Must not know the cluster or the network.
+//! Executes SCIM requests (RFC 7644, section 3) on the *directory*, the connector's users and groups in memory. A
+//! refused request changes nothing, except that `active: false` always takes effect. This module does not depend on the
+//! cluster or the network.
 
 use http::{Method, StatusCode};
 use jiff::Timestamp;

@@ -1,7 +1,7 @@
-//! The next state of a user or a group: from a whole document, or from the operations of a PATCH (RFC 7644, section
-//! 3.5.2). Nothing else is changed until all of it was read.
+//! Computes the new state of a SCIM user or group, from a whole document or from the operations of a PATCH (RFC 7644,
+//! section 3.5.2). The stored state is not changed until the whole request has been parsed.
 //!
-//! Invariant: what may be meant to take something away is done or refused, never skipped.
+//! Invariant: an operation that may be meant to revoke access is applied or refused, never skipped.
 
 use std::collections::BTreeSet;
 

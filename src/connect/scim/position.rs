@@ -1,4 +1,5 @@
-//! What a SCIM connector stores beside its rows: for the next connector, for those that wait, and for people.
+//! The checkpoint that a SCIM connector stores in the cluster with its rows: the row version and resync number
+//! (*round*) for the next connector, the active connector's address for standbys, and status for operators.
 
 use quorate_wire::quorate::v1 as wire;
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,5 @@
-//! Tries a mapping with what Okta and Entra send for a new colleague and a group, in memory.
+//! A dry run of the SCIM connector, in memory: applies a mapping file to the requests that Okta and Entra send for a
+//! new user and a group.
 
 use http::Method;
 use serde_json::{Value, json};

@@ -1,5 +1,6 @@
-//! Finds users and groups, and shows them with the attributes that a request asks for (RFC 7644, section 3.4). What providers
-//! ask for is found by an index; only other filters go through all users, or all members.
+//! Searches the SCIM connector's users and groups, and returns them with the attributes that a request asks for (RFC
+//! 7644, section 3.4). The filters that identity providers usually send use an index; only other filters scan all
+//! users, or all members.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
-//! SCIM over HTTP: checks the provider's token, and brings each request to the connector that holds the source, which may
-//! be this one. While none does, a request waits: Okta gives up a group whose push has failed.
+//! The SCIM connector's HTTP server: checks the identity provider's token, and routes each request to the active
+//! connector (the holder of the lease), which may be this process. While no connector is active, a request waits, since
+//! Okta gives up on a group whose push has failed.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,6 +1,7 @@
-//! The directory as three tables for a mapping, `users`, `groups` and `members`, and their rows as the cluster stores them.
+//! Presents the SCIM connector's users and groups as three tables, `users`, `groups` and `members`, to which a mapping
+//! file applies as it does to a database. Also converts their rows to and from the form that the cluster stores.
 //!
-//! An inactive user gives nothing, its memberships give nothing, and nothing is found by looking it up.
+//! No relationships are derived from an inactive user or from its memberships, and other rows cannot look the user up.
 
 use quorate_core::model::{ObjectRef, Tuple};
 use quorate_wire::quorate::v1::{self as wire, row_change};

@@ -1,5 +1,5 @@
-//! Requests in the shapes that Okta and Entra document, against a directory in memory. After each, the rows that were
-//! noted must be all that changed, and must be enough to restore the directory.
+//! Tests the SCIM connector's in-memory directory with requests in the shapes that Okta and Entra document. After each
+//! request, the rows recorded as changed must include every change, and must be enough to restore the directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -241,7 +241,7 @@ fn a_name_or_an_external_id_is_given_once_at_a_time() {
 }
 
 #[test]
-fn a_request_takes_effect_whole_or_says_why_not() {
+fn a_request_is_applied_atomically_or_refused_with_a_reason() {
     let mut provider = Provider::with_team_and(CHANGING_IDS);
     let first = json!({ "op": "remove", "path": "members" });
     for (second, keyword) in [
@@ -262,7 +262,7 @@ fn a_request_takes_effect_whole_or_says_why_not() {
 }
 
 #[test]
-fn a_member_goes_however_it_is_named_or_the_request_fails() {
+fn a_member_is_removed_however_it_is_named_or_the_request_fails() {
     let group = ResourceKind::Group.urn();
     let remove = |path: &str| json!({ "op": "remove", "path": path });
     let remove_value = |value: Value| json!({ "op": "remove", "path": "members", "value": [value] });
@@ -318,7 +318,7 @@ fn a_user_is_deactivated_however_that_is_spelled_or_the_request_fails() {
 }
 
 #[test]
-fn a_department_goes_however_that_is_spelled_or_the_request_fails() {
+fn a_department_is_removed_however_that_is_spelled_or_the_request_fails() {
     let remove = |path: &str| json!({ "op": "remove", "path": path });
     for (operation, status, is_gone) in [
         (remove("enterprise.department"), 200, true),
@@ -577,7 +577,7 @@ fn rows_of_earlier_builds_are_read_and_those_builds_can_read_these() {
 }
 
 #[test]
-fn what_providers_ask_for_is_found_without_looking_at_others() {
+fn the_usual_filters_of_providers_use_an_index() {
     let mut provider = Provider::with_team();
     let address = json!([{ "op": "add", "path": r#"emails[type eq "work"].value"#, "value": "Eve@work.example" }]);
     provider.patch("/Users/eve", &address);
@@ -629,7 +629,7 @@ fn lists_come_in_pages_with_the_attributes_that_are_asked_for() {
 }
 
 #[test]
-fn in_a_new_round_only_what_the_provider_names_counts_as_sent() {
+fn a_resync_round_marks_only_the_rows_that_the_provider_names() {
     let mut provider = Provider::with_team_and(CHANGING_IDS);
     provider.directory.round = 1;
     provider.get("/Users");
@@ -663,7 +663,7 @@ fn random_requests_leave_no_row_behind() {
 }
 
 #[test]
-fn a_mapping_that_does_not_fit_is_refused_at_its_place() {
+fn an_invalid_scim_mapping_is_refused_with_the_position() {
     let users = "[tables.users]\nrelationships = [\"team:a#member@user:{externalId}\"]\n";
     for (text, expected) in [
         (users.replace("users", "people"), "5:9: SCIM has no table people"),
@@ -680,7 +680,7 @@ fn a_mapping_that_does_not_fit_is_refused_at_its_place() {
 }
 
 #[test]
-fn a_check_shows_what_both_providers_would_give_and_warns_of_names() {
+fn the_preview_shows_relationships_for_okta_and_entra_and_warns_of_names() {
     let seen = preview(&tables(&format!("suspend = \"user:{{externalId}}\"\n{TABLES}")).expect("valid"));
     let members = seen.tables.iter().find(|table| table.table.name == "members").expect("it has samples");
     let given =

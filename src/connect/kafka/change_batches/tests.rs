@@ -1,5 +1,6 @@
-//! Messages of a real Debezium (3.7.1), from PostgreSQL 15 with and without schemas and from MariaDB 10.11, and the
-//! expected changes of rows. `recorded.jsonl` has the messages; `tests/integration/connect/debezium.rs` generates them.
+//! Tests the conversion to row changes with messages recorded from Debezium 3.7.1, for PostgreSQL 15 with and without
+//! schemas and for MariaDB 10.11. `recorded.jsonl` has the messages; `tests/integration/connect/debezium.rs` generates
+//! them.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -281,7 +282,7 @@ fn changes_that_are_marked_as_rows_of_a_snapshot_are_changes() {
 }
 
 #[test]
-fn what_follows_a_deletion_says_nothing_new_after_a_restart_either() {
+fn the_tombstone_after_a_deletion_is_ignored_even_after_a_restart() {
     let mut builder = builder("plain");
     for message in [event("folders", 1, true, "false", 100), event("folders", 1, false, "false", 104)] {
         builder.read(&message).expect("valid");
@@ -397,7 +398,7 @@ fn rows_without_an_envelope_are_taken_as_they_are() {
 }
 
 #[test]
-fn whatever_is_cut_off_or_damaged_never_panics() {
+fn truncated_or_damaged_messages_cause_no_panic() {
     for message in ["plain", "crm", "shop"].into_iter().flat_map(recorded) {
         let value = message.value.clone().unwrap_or_default();
         for at in (0..value.len()).step_by(97) {

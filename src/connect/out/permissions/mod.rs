@@ -1,11 +1,14 @@
-//! Who may do what, as tables in the user's PostgreSQL, so that a query filters a page of rows by a join.
+//! The output that materializes permissions as tables in the user's PostgreSQL, so that an application can filter its
+//! own rows by a join.
 //!
-//! The relationships behind the permissions are kept in memory, as in an edge. At the start, and when the schema
-//! changes, all rows are computed and compared with the tables; after that, only the rows that a change can affect.
+//! The relationships behind the permissions are kept in memory, as in an edge (Quorate's sidecar). At the start, and
+//! when the schema changes, all rows are computed and compared with the tables; after that, only the rows that a change
+//! can affect.
 //! Each transaction in the database brings the tables to the state of one index of the log.
 //!
-//! Invariant: an attempt that ends with an error closes the tables, unless the cluster is only unavailable. Applications
-//! then get an error in place of grants that may be revoked, until a later attempt has compared all rows.
+//! Invariant: an attempt that ends with an error *closes* the tables (makes the SQL functions that read them fail),
+//! unless the cluster is only unavailable. Applications then get an error in place of grants that may be revoked, until
+//! a later attempt has compared all rows.
 
 mod refresh;
 mod rows;

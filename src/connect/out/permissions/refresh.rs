@@ -1,6 +1,6 @@
-//! Computes rows from a state of the relationships: all of them, or those that some changes can affect. Uses a separate
-//! thread, since a deep question needs a large stack; and returns the rows in parts, since there may be more than fit
-//! into memory.
+//! Computes the rows of the permission tables that an output keeps in PostgreSQL, from one snapshot of the
+//! relationships: all rows, or those that given changes can affect. Uses a separate thread, since a deeply nested
+//! permission needs a large stack. Returns the rows in batches, since there may be more than fit into memory.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::ControlFlow;

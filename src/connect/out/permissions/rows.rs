@@ -1,4 +1,6 @@
-//! The rows of the tables of permissions: grants and memberships, and the batches in which they are written.
+//! The row types of the permission tables that an output keeps in PostgreSQL, and the batches in which they are
+//! written. A *grant* gives a permission on an object to a subject or to a set, such as `group:eng#member`.
+//! A *membership* puts a subject into a set.
 
 use quorate_core::model::TimestampMs;
 

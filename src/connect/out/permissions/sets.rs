@@ -1,5 +1,6 @@
-//! Finds the sets that have a permission on an object, if the permission consists of unions, or of exclusions between
-//! them. Results are cached for the next objects: most objects share their folders and groups.
+//! Finds the sets (usersets such as `group:eng#member`) that have a permission on an object, for the permission tables
+//! that an output keeps in PostgreSQL. Handles permissions that consist of unions, or of exclusions between unions.
+//! Results are cached for the next objects: most objects share their folders and groups.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::ControlFlow;

@@ -1,5 +1,6 @@
-//! Finds who has a permission that is not only a union: evaluates each subject as a check would, if nobody were suspended.
-//! Suspensions have rows of their own, so that these are right when one ends.
+//! Computes the rows of an output's permission table subject by subject, for permissions that cannot be stored as
+//! usersets, such as intersections. Evaluates each subject as a check would if no subject were suspended. Suspensions
+//! (blocks that deny a subject everything) have separate rows, so the grants are still right when a suspension ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 

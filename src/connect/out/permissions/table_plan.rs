@@ -1,4 +1,5 @@
-//! Decides from the schema how a permission becomes rows, and which objects a changed relationship can affect.
+//! Plans the permission tables that an output keeps in PostgreSQL: decides from the schema how each permission is
+//! stored as rows, and which objects a changed relationship can affect.
 //!
 //! If a permission consists only of unions, objects grant it to *sets*: relations of objects that name subjects
 //! directly. The members of a set are stored once, however many objects use it. An exclusion between unions has sets on

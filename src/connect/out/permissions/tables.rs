@@ -1,4 +1,5 @@
-//! The tables in the user's database, and the functions through which applications read them.
+//! Creates and writes an output's permission tables in the user's PostgreSQL, and the SQL functions through which
+//! applications read them.
 //!
 //! All statements are idempotent.
 

@@ -1,5 +1,5 @@
-//! Writes a permission with exclusions as a union of *terms*, each a union minus a union. Both sides of a term are sets, so
-//! its rows grow with the relationships.
+//! Rewrites a permission with exclusions as a union of *terms*, each a union minus a union, for an output's permission
+//! tables. Both sides of a term are stored as usersets, so the number of rows grows with the number of relationships.
 //!
 //! `owner + (viewer + edit - banned)`, with `edit = writer - banned`, has two terms: `owner`, and `viewer + writer - banned`.
 

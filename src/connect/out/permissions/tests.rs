@@ -1,5 +1,5 @@
-//! Makes random changes, and compares the resulting tables with checks, now and at later times. The tables here are
-//! maps, to which each part is applied as the SQL statements would.
+//! Tests an output's permission tables: makes random changes, and compares the resulting tables with checks, now and at
+//! later times. The tables here are maps, to which each batch of rows is applied as the SQL statements would apply it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

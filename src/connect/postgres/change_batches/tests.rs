@@ -1,5 +1,5 @@
-//! Messages of a real server (PostgreSQL 15), and the expected changes of rows. `recorded.txt` has the messages, each
-//! after the SQL that caused them.
+//! Tests the conversion to row changes with replication messages recorded from PostgreSQL 15. `recorded.txt` has the
+//! messages, each after the SQL that caused them.
 
 use std::collections::BTreeMap;
 
@@ -73,7 +73,7 @@ fn outcome(builder: &mut BatchBuilder) -> Vec<String> {
 }
 
 #[test]
-fn a_real_server_is_understood() {
+fn recorded_replication_messages_become_row_changes() {
     let recorded = recorded();
     let long = "o".repeat(1_000);
     for (part, expected) in [
@@ -105,7 +105,7 @@ fn a_real_server_is_understood() {
 }
 
 #[test]
-fn transactions_are_gathered_while_nobody_takes_them() {
+fn transactions_accumulate_in_one_batch_until_it_is_taken() {
     let recorded = recorded();
     let mut builder = builder();
     for message in ["large", "unchanged", "update"].iter().flat_map(|part| &recorded[part]) {
@@ -159,7 +159,7 @@ fn a_table_keeps_its_number_under_any_name() {
 }
 
 #[test]
-fn a_change_that_does_not_say_its_row_makes_all_be_read_again() {
+fn a_change_without_a_row_key_forces_a_reload() {
     let mut builder = builder();
     let ends = recorded()["delete"].iter().find_map(|message| {
         let mut message = message.clone();
@@ -217,7 +217,7 @@ fn a_large_transaction_comes_in_parts() {
 }
 
 #[test]
-fn whatever_is_cut_off_or_damaged_is_an_error() {
+fn truncated_or_damaged_replication_messages_cause_no_panic() {
     for message in recorded().values().flatten() {
         assert!(decode(message).is_ok());
         for end in 0..message.len().min(200) {
