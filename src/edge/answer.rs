@@ -1,4 +1,5 @@
-//! The result of a query: an answer, or why the edge has none.
+//! The result of a query to an edge (the sidecar that answers checks from a partial replica): a decision with its
+//! zookie, or the reason why the edge cannot answer. A *floor* is the minimum consistency level of an object type.
 
 use quorate_convert::Zookie;
 use quorate_core::engine::CheckError;

@@ -1,5 +1,6 @@
-//! What the audit log learns about a call while it is served. It belongs to the task of the call, and exists only if the
-//! edge has an audit log: otherwise nothing here has an effect. `server/recorder.rs` makes the lines.
+//! Collects the facts about one call to an edge that the audit log needs, such as the request and its decisions. The
+//! record is task-local, and exists only if the edge has an audit log: otherwise the `note_*` functions do nothing.
+//! `server/recorder.rs` turns the record into log lines.
 
 use std::cell::RefCell;
 use std::sync::Arc;

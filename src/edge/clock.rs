@@ -1,5 +1,6 @@
-//! The clocks of an edge: one for its lease, which includes the time that the machine sleeps, and the time of day for
-//! expirations.
+//! The clocks of an edge: a monotonic clock for its lease, which includes the time that the machine sleeps, and the
+//! wall clock for expirations. After the wall clock jumps, the edge *distrusts* the jump: it considers both the old and
+//! the new time possible.
 //!
 //! If the host freezes a virtual machine, perhaps no clock inside notices it.
 

@@ -1,4 +1,5 @@
-//! The connection to the nodes that an edge follows, and single calls to any node that responds.
+//! An edge's client for the cluster: holds the nodes' addresses and the credentials, chooses a healthy node to
+//! replicate from, and sends read-only calls to any node that responds.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The data directory of an edge: a copy of its state for a fast restart, the age of that copy, and the process that uses it.
+//! Manages an edge's data directory: a copy of the edge's replica for a fast restart, the age of that copy, and the
+//! lock of the process that uses the directory.
 //!
 //! A copy alone grants nothing, since a restarted edge has no lease yet. Only an edge for which no write waits
 //! (`max_staleness`) may answer from a recent copy. The copy consists of a node's messages and a hash, and only its owner can

@@ -1,4 +1,5 @@
-//! The handle of an edge: starts its tasks, answers checks on the calling thread, and stops it.
+//! The public handle of an edge (a partial replica that answers checks next to an application): starts its tasks,
+//! answers checks on the calling thread, and stops it.
 
 use std::path::PathBuf;
 use std::sync::Arc;

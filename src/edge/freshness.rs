@@ -1,4 +1,5 @@
-//! The consistency of a request, reduced to the cases that an edge tells apart.
+//! The consistency requirement of a request to an edge, reduced to three cases: any state, a state at least as new as a
+//! zookie, or a state that only a node can provide.
 
 use quorate_convert::Consistency;
 

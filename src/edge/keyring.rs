@@ -1,4 +1,5 @@
-//! The API keys of an edge: which may send queries, and which may replicate from it.
+//! The trait through which an edge looks up API keys: which keys may send queries, and which may replicate from the
+//! edge.
 
 use std::fmt::Debug;
 

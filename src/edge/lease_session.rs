@@ -1,4 +1,6 @@
-//! The messages from an edge to a node on one stream: registration, confirmed indexes, and renewals of the lease.
+//! Sends an edge's messages to a node on one replication stream: the registration, which makes writes wait for the
+//! edge; renewals of the lease, under which the edge may answer; and *confirmed* indexes, each a promise that no answer
+//! comes from an older state.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Keeps an edge running while the schema lacks the type or permission of some of its questions.
+//! Keeps an edge running while the schema lacks the type or permission of some of its *questions* (the permissions that
+//! the edge is configured to answer, which together define its *scope*).
 //!
 //! Example: an edge serves `document#view` and `order#view`, and the schema has no `order` yet. A node refuses a new edge that
 //! names a missing permission, but not an edge that resumes. So the edge first loads `document#view`, and then resumes with
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_schema_lacks_is_left_out_until_the_rest_is_loaded() {
+    fn undefined_permissions_are_left_out_until_the_others_are_loaded() {
         let all = questions(&["document#view", "document#share", "ship", "ship#sail"]);
         let mut asking = RequestedScope::default();
         assert_eq!(asking.loaded(&all), None, "a whole scope needs nothing more");
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_that_is_not_enough_to_go_on_is_not_loaded_again_and_again() {
+    fn a_partial_scope_is_not_loaded_again_after_resuming_from_it_failed() {
         let all = questions(&["document", "ship"]);
         let mut asking = RequestedScope::Rest;
         asking.failed();

@@ -1,4 +1,5 @@
-//! The reasons that keep an edge from answering, for people and for metrics.
+//! The reasons why an edge cannot answer, as messages and as metric labels. The *scope* is the relations that the edge
+//! replicates; the *ceiling* is the cluster's maximum staleness.
 
 use std::fmt;
 
@@ -7,7 +8,7 @@ use std::fmt;
 pub enum NotReadyReason {
     /// The edge has not loaded its whole scope yet.
     Loading,
-    /// The edge has no valid lease, or none for a state within the ceiling.
+    /// The edge has no valid lease, or its state may be older than the cluster's maximum staleness.
     NoLease,
     /// No node can be reached, or none responds.
     Unreachable,

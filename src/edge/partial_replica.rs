@@ -1,5 +1,6 @@
-//! A local copy of the relationships behind some permissions, without a lease: for programs that need each state in order, such
-//! as outputs, but decide no access.
+//! An in-memory replica of the relationships that some permissions depend on, built like an edge's but without a lease.
+//! It is for programs that need each state in order but decide no access, such as outputs, which export permissions to
+//! other systems.
 
 use quorate_convert::Zookie;
 use quorate_core::engine::Plan;

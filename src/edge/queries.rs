@@ -1,4 +1,5 @@
-//! Queries from other processes: they may wait for a newer state, use a separate thread, or be answered by a node.
+//! Evaluates the checks and lookups that an edge's server receives. Unlike an in-process check, such a query may wait
+//! for a newer state or run on a separate thread. If the edge cannot answer, the query may then go to a node.
 
 use std::sync::Arc;
 use std::time::Duration;

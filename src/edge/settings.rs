@@ -1,4 +1,5 @@
-//! The settings of an edge, and their defaults.
+//! The settings of an edge, and their defaults. An edge's *questions* are the permissions that it answers from memory,
+//! such as `document#view`.
 
 use std::path::PathBuf;
 use std::sync::Arc;

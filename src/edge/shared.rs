@@ -1,4 +1,7 @@
-//! What the tasks of an edge share: its newest state, the lease under which it may answer, and the rules for answers.
+//! The data that all tasks of an edge share: the newest state of its replica and its lease. Also decides whether the
+//! edge may answer now, which depends on the lease, the *ceiling* (the cluster's maximum staleness) and the *floors*
+//! (the minimum consistency levels of object types). A running check holds a *ticket*, a guard that keeps the edge from
+//! confirming newer writes as enforced. The *point* (enforcement point) tracks the lease and the tickets.
 //!
 //! A query takes no lock and never waits: the state is one pointer, which is replaced atomically, and the lease
 //! consists of a few numbers.
@@ -34,7 +37,7 @@ const LOG_TARGET: &str = "quorate_edge::edge";
 const INLINE_MAX_DEPTH: u32 = 64;
 const INLINE_MAX_STEPS: u64 = 256;
 const INLINE_MAX_CAVEAT_STEPS: u64 = 5_000;
-/// The ceiling until a node names its own, which those of earlier builds never do: their default.
+/// The maximum staleness until a node sends its own. Nodes of earlier versions never do, and this is their default.
 const DEFAULT_CEILING_MS: u64 = 10_000;
 /// A state up to this age does not make the edge unready. With a lower ceiling, nodes answer between two renewals.
 const MIN_OUTDATED_AGE: Duration = Duration::from_secs(3);

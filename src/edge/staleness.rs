@@ -1,8 +1,8 @@
-//! The upper bound of the age of an edge's state, measured by its own clock alone.
+//! Computes an upper bound on the staleness of an edge's replica, using only the edge's own clock.
 //!
-//! Each lease comes with an index whose state has everything that was acknowledged up to some time ago. Since the edge
-//! knows when it asked for the lease, it knows the age of its state once that has reached the index. The delay of the
-//! response does not matter.
+//! With each lease, the node sends a log index and an age: the index includes every write that was acknowledged longer
+//! ago than that age. The edge knows when it asked for the lease, so once its replica has reached the index, it knows
+//! the replica's maximum age. The delay of the response does not matter.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_state_is_as_old_as_the_last_word_on_what_it_has() {
+    fn staleness_follows_the_newest_bound_whose_index_was_reached() {
         let second = Duration::from_secs(1);
         let age = Staleness::default();
         let at = |index, now: u32, lag: u32| FreshnessBound::new(index, second * now, second * lag);

@@ -1,4 +1,6 @@
-//! The state of an edge at one index of the log, and the answers from it. Immutable; each index has a new state.
+//! An immutable snapshot of an edge's replica at one log index, and the evaluation of queries on it. Each index has a
+//! new `State`. Besides relationships and schemas, a state has the suspended subjects, the *floors* (the minimum
+//! consistency levels of object types) and the *modes* (whether gateways enforce the edge's decisions).
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;

@@ -1,5 +1,5 @@
-//! Converts the messages of a node, in the order of the log, to states that can answer queries. No network and no
-//! clock: the copy on the disk consists of the same messages.
+//! Builds the snapshots (*states*) of an edge's replica from a node's replication messages, in log order. Uses no
+//! network and no clock, so it also loads the edge's copy on disk, which consists of the same messages.
 //!
 //! The edge holds the relations that the node says it sends, and never those that this binary believes to need: a
 //! relation that is not sent is *not held*, so that missing data is never taken for an absence of relationships.

@@ -1,4 +1,4 @@
-//! Messages for tests, and a simulated node.
+//! Test helpers for edges: builders of replication messages, and a simulated node.
 
 use std::sync::Arc;
 use std::time::Duration;

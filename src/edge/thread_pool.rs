@@ -1,5 +1,5 @@
-//! Threads for queries that take more work or stack than a network thread has. Their number is small, and a query
-//! is cancelled when its caller stops waiting.
+//! An edge's threads for queries that take more work or stack than a network thread has. Their number is small, and a
+//! query is cancelled when its caller stops waiting.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

@@ -1,9 +1,11 @@
-//! Follows the cluster by one stream from any node, or from an edge that serves others, and renews the lease on it.
+//! An edge's replication loop: receives relationships and changes on one stream, from any node or from another edge,
+//! and renews the edge's lease on the same stream. The *scope* is the relations that the edge replicates; the *ceiling*
+//! is the cluster's maximum staleness.
 //! When a stream ends, the next one continues it; the current lease stays valid meanwhile.
 //!
-//! Invariant: the edge answers only from the history of its cluster, and only while the cluster would serve it. If it learns
-//! otherwise, it answers nothing before it has loaded everything again: `max_staleness` is for a cluster that cannot be
-//! reached.
+//! Invariant: the edge answers only from data that matches its cluster's log, and only while the cluster would serve
+//! the edge. If the edge learns otherwise, it answers nothing until it has loaded everything again. The setting
+//! `max_staleness`, which allows answers without a lease, is meant for a cluster that cannot be reached.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Tests copies that are complete, damaged, or for other questions.
+//! Tests an edge's on-disk copy of its replica: copies that are complete, damaged, or made for other permissions.
 
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -17,7 +17,7 @@ fn fed(tuples: &[&str]) -> StateBuilder {
 }
 
 #[test]
-fn a_copy_is_what_was_held_and_its_owners_alone() {
+fn a_disk_copy_restores_the_state_and_only_its_owner_can_read_it() {
     let home = tempfile::tempdir().expect("a directory");
     let path = home.path().join("edge");
     let directory = DiskCopy::lock(&path, 11, false).expect("it is new");
@@ -50,7 +50,7 @@ fn a_copy_is_what_was_held_and_its_owners_alone() {
 }
 
 #[test]
-fn a_damaged_copy_is_none() {
+fn a_damaged_disk_copy_is_not_loaded() {
     let home = tempfile::tempdir().expect("a directory");
     let directory = DiskCopy::lock(home.path(), 11, false).expect("it is free");
     let head = CopyHeader { store: "", questions: &[] };
@@ -69,7 +69,7 @@ fn a_damaged_copy_is_none() {
 }
 
 #[test]
-fn a_directory_has_one_edge_which_knows_who_was_before() {
+fn one_edge_locks_a_directory_and_learns_its_predecessor() {
     let home = tempfile::tempdir().expect("a directory");
     let first = DiskCopy::lock(home.path(), 11, false).expect("it is free");
     assert_eq!(first.predecessor, None);
@@ -85,7 +85,7 @@ fn a_directory_has_one_edge_which_knows_who_was_before() {
 }
 
 #[test]
-fn the_lock_of_a_copied_directory_says_nothing_about_the_edge_of_the_original() {
+fn the_predecessor_from_a_copied_directory_is_unverified() {
     let [original, copy] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
     let _running = DiskCopy::lock(original.path(), 11, false).expect("it is free");
     // The second time over a directory that was in use.
@@ -103,7 +103,7 @@ fn the_lock_of_a_copied_directory_says_nothing_about_the_edge_of_the_original() 
 }
 
 #[test]
-fn a_copy_has_a_date_where_it_may_answer() {
+fn the_age_of_a_disk_copy_is_stored_and_removed() {
     let home = tempfile::tempdir().expect("a directory");
     let directory = DiskCopy::lock(home.path(), 11, false).expect("it is free");
     assert_eq!(directory.read_age(), None);

@@ -1,5 +1,6 @@
-//! The latest messages that this edge received, for the edges that follow it: a reader continues after its last
-//! position, and an edge that reconnects continues from the state that it has.
+//! A bounded buffer of the latest replication messages that this edge received, for downstream edges (*followers*,
+//! which replicate from this edge). A reader of the buffer continues after its last position, and a follower that
+//! reconnects continues from the log index that it has.
 //!
 //! Invariant: the newest state includes all stored messages; a reader that starts from that state begins after the last
 //! of them.
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_goes_on_from_where_it_is_or_from_what_it_has() {
+    fn a_backlog_reader_resumes_from_a_position_or_a_log_index() {
         let mut backlog = Backlog::default();
         assert!(backlog.newest().is_none() && backlog.since(0).is_none());
         backlog.add(vec![message_at(4)], state(5));
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_much_is_forgotten_from_the_oldest_on() {
+    fn a_full_backlog_drops_its_oldest_messages() {
         let mut backlog = Backlog::default();
         backlog.replace(state(1));
         let (_, position) = backlog.newest().expect("there is one");

@@ -1,5 +1,6 @@
-//! The minimum consistency levels (floors) for a downstream edge. An old edge ignores suspensions, and would allow suspended
-//! subjects. So while any subject is suspended, such an edge gets the floor `fully_consistent` for every type, as from a node.
+//! Computes the floors (the minimum consistency levels of object types) that this edge sends to a downstream edge. An
+//! edge of an older version ignores suspensions, and would allow suspended subjects. So while any subject is suspended,
+//! such an edge gets the floor `fully_consistent` for every type, as it would from a node.
 
 use std::collections::BTreeSet;
 

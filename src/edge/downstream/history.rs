@@ -1,5 +1,6 @@
-//! Checks that the state of a downstream edge is part of the cluster's history, by its hash. For an index whose hash this edge
-//! does not know, the edge asks its own upstream.
+//! Checks that the replica of a downstream edge (one that replicates from this edge) has not diverged from the cluster,
+//! by the hash of the log up to the replica's index. If this edge does not know the hash at that index, it asks
+//! its *source*: the node or edge that it replicates from.
 
 use std::time::Duration;
 

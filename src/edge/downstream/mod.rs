@@ -1,8 +1,9 @@
-//! Edges that follow this one: they load their relationships from it, receive each change through it, and share its
-//! lease.
+//! Serves downstream edges (*followers*), which replicate from this edge instead of a node: they load their
+//! relationships from this edge, receive each change through it, and share its lease.
 //!
-//! To the cluster, all of them are one enforcement point: this edge confirms an index when each follower has confirmed
-//! the index, or can allow nothing any more. Read in this order: `service` (who may follow) → `stream` (one follower) →
+//! To the cluster, all of them are one enforcement point (a process that writes can wait for). This edge *confirms* an
+//! index, which promises that no answer comes from an older state, once each follower has confirmed the index or can
+//! allow nothing any more. Read in this order: `service` (who may follow) → `stream` (one follower) →
 //! `backlog` (the messages for them) and `registry` (what they confirm).
 
 mod backlog;

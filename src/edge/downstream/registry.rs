@@ -1,4 +1,5 @@
-//! The followers of this edge, and the indexes that they have confirmed.
+//! Tracks the edges that replicate from this edge (*followers*): their leases, and the log index that each
+//! has *confirmed*. A follower answers from no state older than its confirmed index.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;

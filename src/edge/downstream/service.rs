@@ -1,4 +1,5 @@
-//! `quorate.v1.EdgeService` on an edge: other edges follow it as they follow a node, if their keys allow it.
+//! `quorate.v1.EdgeService` on an edge: lets other edges replicate from this edge as they would from a node, if their
+//! keys allow it.
 
 use std::sync::Arc;
 use std::time::Duration;

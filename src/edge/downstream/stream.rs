@@ -1,4 +1,5 @@
-//! The connection to an edge that follows this one: messages in both directions.
+//! Serves the bidirectional stream to one downstream edge (a *follower*, which replicates from this edge): sends
+//! relationships and changes, and receives the follower's registration, confirmed indexes and lease renewals.
 //!
 //! The messages are complete, like those of a node: a state with everything that the requested permissions need, and every
 //! change to it, in order.

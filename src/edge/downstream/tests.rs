@@ -75,7 +75,7 @@ fn allows(edge: &Edge, text: &str) -> Result<bool, NoAnswer> {
 }
 
 #[tokio::test]
-async fn who_follows_an_edge_answers_as_it_does() {
+async fn a_downstream_edge_answers_like_its_upstream_edge() {
     let node = Node::start().await;
     let (upper, mut stream, endpoints) = serving(&node).await;
     let lower = Edge::connect(settings("document#view", endpoints.clone())).expect("it begins");
@@ -111,7 +111,7 @@ async fn who_follows_an_edge_answers_as_it_does() {
 }
 
 #[tokio::test]
-async fn an_edge_follows_only_what_its_key_and_the_one_above_have() {
+async fn a_downstream_edge_is_limited_by_its_key_and_by_the_upstream_scope() {
     let node = Node::start().await;
     let (_upper, _stream, endpoints) = serving(&node).await;
     for (question, key, words) in [
@@ -204,7 +204,7 @@ async fn a_follower_of_an_earlier_build_gets_the_strictest_floor_while_anybody_i
 }
 
 #[tokio::test]
-async fn an_index_is_confirmed_when_those_below_have_it() {
+async fn an_index_is_confirmed_only_after_downstream_edges_confirm_it() {
     let node = Node::start().await;
     let (upper, mut stream, endpoints) = serving(&node).await;
     let mut lower = Lower::begin(&endpoints).await;

@@ -26,7 +26,7 @@ fn allows(edge: &Edge, text: &str) -> Result<bool, NoAnswer> {
 }
 
 #[tokio::test]
-async fn an_edge_answers_with_a_whole_scope_and_a_lease_and_confirms_what_it_has() {
+async fn an_edge_answers_once_loaded_and_leased_and_confirms_its_index() {
     let node = Node::start().await;
     let edge = Edge::connect(settings(&node)).expect("it begins");
     let mut stream = node.stream().await;
@@ -241,7 +241,7 @@ async fn a_stream_that_ends_is_continued_and_the_lease_goes_on() {
 }
 
 #[tokio::test]
-async fn an_edge_answers_what_the_schema_has_while_it_lacks_the_rest() {
+async fn an_edge_serves_defined_permissions_while_the_schema_lacks_others() {
     let node = Node::start().await;
     let questions = vec!["document#view".parse().expect("valid"), "ship#sail".parse().expect("valid")];
     let edge = Edge::connect(Settings { questions, ..settings(&node) }).expect("it begins");
@@ -283,7 +283,7 @@ async fn a_copy_shortens_loading_and_answers_nothing_without_a_lease() {
 }
 
 #[tokio::test]
-async fn an_edge_that_no_write_waits_for_goes_on_by_a_young_state() {
+async fn an_edge_with_max_staleness_answers_from_a_recent_state_without_a_lease() {
     const QUESTION: &str = "document:a#view@user:tom";
     let node = Node::start().await;
     let home = tempfile::tempdir().expect("a directory");
@@ -386,7 +386,7 @@ async fn an_edge_proves_its_history_and_starts_over_if_the_cluster_went_back() {
 }
 
 #[tokio::test]
-async fn an_answer_promises_what_the_floor_of_its_type_demands_or_there_is_none() {
+async fn an_edge_answers_only_if_it_meets_the_minimum_consistency_of_the_type() {
     let node = Node::start().await;
     let edge = Edge::connect(settings(&node)).expect("it begins");
     let mut stream = node.stream().await;

@@ -1,5 +1,5 @@
-//! A shortcut to the service of checks, which gets most calls. On the way through the router, each layer boxes the
-//! future and the body of a call, and copies the service.
+//! Sends an edge's gRPC checks, which are most of its calls, directly to their service instead of through the router.
+//! In the router, each layer boxes the future and the body of a call, and copies the service.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Searches of AuthZEN that a node answers for this edge, and how their page tokens differ from the edge's own.
+//! Forwards AuthZEN searches from an edge to a node. A node's page tokens get a prefix, so that later pages of the same
+//! search go to a node too.
 
 use futures::FutureExt as _;
 use quorate_core::caveat::CaveatContext;

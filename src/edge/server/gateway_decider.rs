@@ -1,4 +1,5 @@
-//! The decider for gateways and AuthZEN: converts their queries for `handlers`, and the results back.
+//! Implements the trait `Decide` for an edge, through which gateways (reverse proxies such as nginx) and AuthZEN
+//! clients get their decisions. Converts their queries for `handlers`, and the results back.
 
 use std::sync::Arc;
 
@@ -182,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_node_refuses_means_the_same_as_if_the_edge_did() {
+    fn forwarded_errors_get_the_same_cause_as_local_ones() {
         use ErrorCode as E;
         for code in [
             E::InvalidArgument,
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_context_has_the_bound_that_it_has_on_a_node() {
+    fn a_caveat_context_has_the_same_size_limit_as_on_a_node() {
         let of = |bytes: usize| {
             let note = "x".repeat(bytes);
             CaveatContext::from_json_text(&format!(r#"{{"note": "{note}"}}"#)).expect("valid")

@@ -1,5 +1,5 @@
-//! One function for each kind of query, whichever protocol it came by. Each checks the key, answers from memory if the edge
-//! can, and otherwise forwards the query to a node.
+//! The request handlers of an edge: one function for each kind of query, whichever protocol (*front*) it came by. Each
+//! checks the API key, answers from memory if the edge can, and otherwise forwards the query to a node.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! `quorate.v1.KeyService` on an edge: the use of the keys in its own file.
+//! `quorate.v1.KeyService` on an edge: reports when each API key in the edge's key file was last used.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! The keys that may ask an edge, and what their queries are limited to.
+//! Authenticates requests to an edge by their API keys, and enforces each key's *binding*: the calls and object types
+//! that the key is limited to.
 //!
-//! Deciders are shared by all requests, and do not see their keys. So the binding of a key belongs to the task that
-//! serves its request, from the admission until the answer begins.
+//! The code that answers queries is shared by all requests, and does not see their keys. So the binding is stored in a
+//! task-local variable, from the authentication of the request until the answer begins.
 //!
 //! Invariant: rights have no default. A task without a binding, such as one that was spawned for a call, is refused.
 
@@ -228,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn only_streams_of_tokens_have_an_end() {
+    fn only_streams_authenticated_by_a_token_expire() {
         let keys = Keys::new(&["first".to_owned()], Some(Arc::new(Ring) as Arc<dyn Keyring>));
         let end_s = |call: &str, key: &str| {
             keys.stream_end_s(&http::Request::post(format!("/{call}")).header(&KEY, key).body(()).expect("valid"))
@@ -240,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_good_key_is_admitted_wherever_it_stands_and_no_other_is() {
+    fn only_valid_keys_are_admitted_from_either_header() {
         let with = |name: &'static str, value: &str| {
             HeaderMap::from_iter([(http::HeaderName::from_static(name), value.parse().expect("plain"))])
         };

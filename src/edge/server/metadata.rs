@@ -1,5 +1,5 @@
-//! The metadata of queries, which are headers over HTTP. Those that only a node supports are refused: ignoring them
-//! would change an answer.
+//! Validates the gRPC metadata, or the HTTP headers, of a query to an edge. Entries that only a node supports are
+//! refused, since ignoring them would change the answer.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use quorate_audit::ACTOR;

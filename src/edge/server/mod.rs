@@ -1,5 +1,5 @@
-//! The services of an edge: the read-only checks and lookups of `authzed.api.v1`, the queries of gateways, and its
-//! health and metrics. `downstream` serves the edges that follow this one.
+//! The network services of an edge: the read-only checks and lookups of `authzed.api.v1`, the queries of gateways
+//! (reverse proxies such as nginx), and its health and metrics. `downstream` serves the edges that follow this one.
 
 mod fast_path;
 mod forwarded_search;

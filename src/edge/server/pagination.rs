@@ -1,5 +1,5 @@
-//! Pages of a list. An edge keeps no earlier states: it makes the whole list again for each page, and the token tells
-//! whether that is still the list of the first page.
+//! Paginates the results of an edge's lookups. An edge keeps no earlier states, so it computes the whole list again for
+//! each page. The page token shows whether the list is still the one that the first page came from.
 
 use quorate_convert::Zookie;
 use quorate_core::model::ObjectId;

@@ -1,5 +1,5 @@
-//! The gRPC service: the read-only part of `authzed.api.v1.PermissionsService`. Converts requests for `handlers`, and the
-//! results back.
+//! An edge's gRPC service: the read-only part of `authzed.api.v1.PermissionsService`. Converts requests for `handlers`,
+//! and the results back.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Makes the audit log's lines for the calls of an edge, whatever their protocol. They are those that a node makes.
+//! Writes the audit log's lines for the calls of an edge, whatever their protocol. The lines are the same as a node's.
 //!
 //! Invariant: a check whose line is required is not answered without it, nor after the edge has lost the right to answer
 //! while it waited for the line.

@@ -1,4 +1,5 @@
-//! The routes on the port of an edge.
+//! Builds an edge's HTTP router and serves its port: gRPC, AuthZEN, requests from gateways (reverse proxies), health
+//! and metrics.
 
 use std::borrow::Cow;
 use std::pin::Pin;
@@ -167,8 +168,9 @@ fn text(code: StatusCode, text: impl Into<Cow<'static, str>>) -> Response {
     (code, [(header::CONTENT_TYPE, TEXT)], text.into()).into_response()
 }
 
-/// The answer begins with whether the edge can answer. What the rules ask for in vain follows: it keeps nobody from asking.
-/// Other warnings are for the log alone, since this answer needs no key: they name headers that are believed.
+/// Reports whether the edge can answer, and then the types and permissions that the rules need and the schema lacks.
+/// Those do not make the edge unready. Other warnings are only logged: they name trusted headers, and this endpoint
+/// needs no key.
 async fn readyz(State(watched): State<WatchedRules>) -> Response {
     match watched.shared.obstacle() {
         None => {
@@ -225,7 +227,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_what_was_allowed_is_answered_with_200() {
+    async fn unknown_paths_and_denied_gateway_requests_do_not_get_http_200() {
         const CHECK: &str = "/authzed.api.v1.PermissionsService/CheckPermission";
         let asked = [
             ("/nothing", "text/plain"),

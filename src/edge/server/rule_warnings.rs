@@ -1,5 +1,6 @@
-//! Warnings about the rules of gateways: those of the file, and what the schema in force lacks. A rule that asks for such a
-//! permission refuses everybody, which looks like a decision, so operators must hear of it.
+//! Logs warnings about an edge's gateway rules, which map HTTP requests to checks: problems in the rules file itself,
+//! and types or permissions that the active schema lacks. A rule that checks a missing permission refuses everybody,
+//! which looks like an ordinary denial, so operators must be warned.
 
 use std::convert::Infallible;
 use std::sync::Arc;

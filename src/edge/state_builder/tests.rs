@@ -1,4 +1,4 @@
-//! Tests the states that result from messages of a node.
+//! Tests the snapshots (states) that an edge builds from a node's replication messages.
 
 use quorate_core::engine::{Budget, CheckError};
 use quorate_core::model::Decision;
@@ -26,7 +26,7 @@ fn fed(tuples: &[&str]) -> StateBuilder {
 }
 
 #[test]
-fn a_state_is_there_when_all_of_it_is_and_follows_the_log() {
+fn a_state_appears_once_fully_loaded_and_then_follows_the_log() {
     let mut builder = StateBuilder::default();
     take(&mut builder, [following(false), sent(5, SCHEMA, &RELATIONS, true), page(3, &["document:a#viewer@user:tom"])])
         .expect("in order");
@@ -65,7 +65,7 @@ fn only_relationships_and_schemas_count_as_a_change() {
 }
 
 #[test]
-fn what_is_not_sent_is_not_held_rather_than_absent() {
+fn an_unsent_relation_is_reported_as_not_held_rather_than_empty() {
     let mut builder = StateBuilder::default();
     let messages = [
         following(false),
@@ -80,7 +80,7 @@ fn what_is_not_sent_is_not_held_rather_than_absent() {
 }
 
 #[test]
-fn what_is_sent_no_more_is_held_no_more() {
+fn a_relation_that_is_no_longer_sent_is_no_longer_held() {
     let mut builder = fed(&["document:a#viewer@user:tom"]);
     take(&mut builder, [sent(6, SCHEMA, &["document#viewer"], false)]).expect("it may send less");
     let state = builder.state().expect("news");
@@ -108,7 +108,7 @@ fn a_schema_is_in_force_from_its_index_on_and_may_bring_everything_anew() {
 }
 
 #[test]
-fn a_stream_continues_what_is_held_and_nothing_else() {
+fn a_stream_can_resume_only_from_the_state_that_the_builder_holds() {
     let mut builder = fed(&["document:a#viewer@user:tom"]);
     take(&mut builder, [following(true), sent(5, SCHEMA, &RELATIONS, false), loaded(5)]).expect("it is held");
     take(&mut builder, [changes(6, &["+document:b#viewer@user:tom"])]).expect("in order");
@@ -124,7 +124,7 @@ fn a_stream_continues_what_is_held_and_nothing_else() {
 }
 
 #[test]
-fn what_comes_out_of_order_or_is_not_understood_is_refused() {
+fn out_of_order_or_unsupported_messages_are_refused() {
     /// What the error names, and the messages.
     type Case = (&'static str, Vec<Message>);
     let cases: [Case; 8] = [
@@ -160,7 +160,7 @@ fn what_comes_out_of_order_or_is_not_understood_is_refused() {
 
 /// Expirations use the clock that is ahead, and so the earlier of the two times.
 #[test]
-fn what_expires_ends_by_the_clusters_time_too() {
+fn relationships_expire_by_the_later_of_cluster_time_and_local_time() {
     let in_an_hour = crate::clock::wall_time().0 + 3_600_000;
     let mut builder = fed(&[&format!("document:a#viewer@user:tom until {in_an_hour}")]);
     assert!(is_allowed(&builder.state().expect("whole"), "document:a#view@user:tom"));
