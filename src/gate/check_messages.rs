@@ -1,5 +1,5 @@
-//! Checks as messages of `authzed.api.v1`, and their responses as answers. A node calls its own services with them, and an edge
-//! calls a node.
+//! Converts the checks of gateways and AuthZEN to requests of `authzed.api.v1`, and the responses to decisions. A node
+//! sends these requests to its own services, and an edge (a sidecar) sends them to a node.
 
 use prost::Message as _;
 use quorate_convert::{from_context, from_object, from_subject, to_decision, to_request_context};

@@ -1,4 +1,5 @@
-//! The claims of the token in a request that a gateway asks about: from a header or a cookie, verified here or by the gateway.
+//! Extracts the JWT claims from an HTTP request that a gateway (a reverse proxy such as nginx) wants authorized. The
+//! token comes from a header or a cookie, and its signature is verified here or by the gateway.
 
 use std::path::Path;
 use std::sync::Arc;

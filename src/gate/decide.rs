@@ -1,5 +1,5 @@
-//! The interface between protocols and the source of decisions: a node with its services, or an edge with the
-//! relationships that it holds.
+//! The trait `Decide`, through which AuthZEN and the gateway protocols get authorization decisions. A *decider*
+//! implements it: a node with its services, or an edge (a sidecar) with the relationships that it holds.
 //!
 //! Invariant: only [`Decision::Allowed`] gives access. A query without an answer is a [`DecisionError`], which says
 //! whether the query, the client, or the current situation is the reason; a protocol never turns any of them into an

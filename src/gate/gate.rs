@@ -1,5 +1,5 @@
-//! Decides about requests for gateways: the rules convert a request to a query, which a decider answers within a
-//! time limit.
+//! The `Gate` decides whether a gateway (a reverse proxy such as nginx) may pass an HTTP request on. Rules from a file
+//! convert the request to a permission check, which a *decider* (a node or an edge) answers within a time limit.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};

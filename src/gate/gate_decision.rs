@@ -1,4 +1,5 @@
-//! The request that a gateway asks about, and the decision about it.
+//! The input and output of an authorization for a gateway (a reverse proxy such as nginx): the client's original HTTP
+//! request, and the decision whether it may pass.
 
 use http::HeaderMap;
 use quorate_core::engine::CheckItem;

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_of_openfgas_models_has_ids_as_they_are() {
+    fn ids_are_not_encoded_for_openfga_stores() {
         for text in ["beth@the-smiths.com", "a=41", "Zoë"] {
             let id = to_id_in(Language::Openfga, text).expect(text);
             assert_eq!((id.as_str(), from_id_in(Language::Openfga, &id).as_str()), (text, text));
@@ -143,7 +143,7 @@ mod tests {
 
     /// All texts of up to five of these characters, which are those that could cause a collision.
     #[test]
-    fn no_two_ids_become_one() {
+    fn id_encoding_is_reversible_and_has_no_collisions() {
         let mut texts = vec![String::new()];
         let mut from = 0;
         for _ in 0..5 {

@@ -1,6 +1,7 @@
-//! One page of a search, from the lookups of `authzed.api.v1`. A node calls its own services, and an edge calls a node.
+//! Builds one page of an AuthZEN search from the lookup calls of `authzed.api.v1`. A node calls its own services, and
+//! an edge (a sidecar) calls a node. A *floor* is the minimum consistency level of an object type.
 //!
-//! Invariant: the pages of a search together are the list of one state.
+//! Invariant: the pages of a search together are the result at one snapshot.
 
 use quorate_convert::{from_context, from_object, from_subject, to_status};
 use quorate_core::caveat::CaveatContext;

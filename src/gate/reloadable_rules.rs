@@ -1,5 +1,5 @@
-//! The rules of a running gate, with the keys that tokens are signed with: read from files, checked as a whole, and
-//! replaced when the files change.
+//! Loads and hot-reloads the gateway rules (which map HTTP requests to checks) and the keys that verify JWTs. The files
+//! are validated together, and loaded again when they change.
 //!
 //! The current rules and keys have always been checked. Invalid or partly written files change nothing.
 
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_that_change_are_taken_over_and_wrong_ones_are_not() {
+    fn reload_applies_changed_rules_and_keys_and_refuses_invalid_ones() {
         const KEYS: &str = include_str!("../tokens/samples/rsa.jwks.json");
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("rules.toml");

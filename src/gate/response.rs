@@ -1,4 +1,5 @@
-//! The HTTP form of a decision: the headers that a gateway adds to an allowed request, or the response to a denied one.
+//! Converts an authorization decision to HTTP for a gateway (a reverse proxy): the headers that a gateway adds to an
+//! allowed request, or the response to a denied one.
 //! Detailed reasons are only for operators, since they name headers, claims and rules.
 //!
 //! Invariant: all of these headers are always set, and never empty. If one were missing, a gateway would forward the client's

@@ -1,4 +1,4 @@
-//! A decider for tests, with fixed answers.
+//! A stub of the trait `Decide` for tests, with fixed answers.
 
 use http::HeaderMap;
 use parking_lot::Mutex;

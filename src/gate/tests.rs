@@ -1,4 +1,4 @@
-//! Tests requests as gateways send them, with rules as people write them.
+//! Tests the authorization of HTTP requests for gateways, with realistic requests and rules files.
 
 mod gateways;
 
@@ -94,7 +94,7 @@ async fn only_an_allow_lets_a_request_pass() {
 }
 
 #[tokio::test]
-async fn while_another_system_decides_nothing_is_held_back_that_it_may_allow() {
+async fn shadow_and_off_modes_let_requests_that_match_a_rule_pass() {
     let ann = [("x-user", "ann")];
     let decision =
         async |fixed: FixedDecider, request: &str, given: &[(&str, &str)]| match decide(&gate(fixed), request, given)
@@ -129,7 +129,7 @@ fn told_asked(gate: &Gate<FixedDecider>) -> parking_lot::MutexGuard<'_, Vec<Stri
 }
 
 #[tokio::test]
-async fn content_brings_the_state_that_its_answer_must_know() {
+async fn a_zookie_header_named_by_a_rule_sets_the_freshness() {
     let fixed = gate(FixedDecider::default());
     for (given, expected) in [
         (&[("x-user", "ann")][..], Freshness::Fast),
@@ -179,7 +179,7 @@ async fn a_gateway_is_answered_in_codes_and_headers() {
 }
 
 #[test]
-fn the_example_in_the_documentation_does_what_it_says() {
+fn the_documented_rules_file_passes_its_own_tests() {
     let rules =
         Rules::read("rules.toml", include_str!("../../docs/examples/gateways/rules.toml")).expect("all its tests pass");
     // Readers of the example must supply the key file that it names.
@@ -201,7 +201,7 @@ fn the_first_example_of_the_page_is_a_safe_one() {
 }
 
 #[tokio::test]
-async fn a_token_says_who_asks() {
+async fn the_subject_comes_from_the_claims_of_a_token() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("rules.toml").display().to_string();
     std::fs::write(directory.path().join("keys.pem"), include_bytes!("../tokens/samples/rsa.pem")).expect("writable");
@@ -234,7 +234,7 @@ async fn a_token_says_who_asks() {
 }
 
 #[test]
-fn what_is_wrong_with_a_file_is_said_by_line_and_column() {
+fn rules_file_errors_have_line_and_column() {
     let rule = |more: &str| {
         format!(
             "[[rule]]\npath = \"/a/{{id}}\"\nresource = \"order:{{id}}\"\npermission = \"view\"\nsubject = \"user:x\"\n{more}"
@@ -304,7 +304,7 @@ expect = "Document:7#can-view@Team:eng#Member"
 }
 
 #[test]
-fn requests_and_claims_of_tests_stand_there_as_logs_and_tokens_have_them() {
+fn tests_in_a_rules_file_accept_full_request_lines_and_nested_claims() {
     const TEXT: &str = r#"
 [[rule]]
 path = "/a/{id}"
@@ -323,7 +323,7 @@ expect = "order:1#view@user:r-16"
 }
 
 #[test]
-fn a_file_that_names_trusted_headers_reads_no_others_for_who_asks() {
+fn trusted_headers_restricts_the_headers_for_subject_and_context() {
     const RULE: &str = "[[rule]]\npath = \"/a\"\nresource = \"site:main\"\npermission = \"view\"\n";
     let trusted = "trusted_headers = [\"X-User\"]\n";
     for (top, rule, position) in [
@@ -354,7 +354,7 @@ fn a_file_that_names_trusted_headers_reads_no_others_for_who_asks() {
 }
 
 #[test]
-fn what_the_schema_lacks_is_named_by_line() {
+fn types_and_permissions_missing_from_the_schema_are_reported_by_line() {
     let schema = |permission: &str| {
         let text = format!(
             "definition user {{}}\ndefinition order {{\nrelation owner: user\npermission {permission} = owner\n}}"

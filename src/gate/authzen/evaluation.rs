@@ -1,4 +1,4 @@
-//! Evaluations: one query, or several that are answered from one state.
+//! AuthZEN's evaluation endpoints: one check, or a batch of checks that are answered from one snapshot.
 
 use quorate_core::model::{Decision, limits};
 use serde::Serialize;
@@ -110,6 +110,7 @@ pub(super) async fn several<D: Decide>(
     Ok(Reply::new(&AllEvaluated { evaluations }, zookie))
 }
 
+/// Parses `options.evaluations_semantic`.
 fn until(fields: &Fields) -> Result<Until, Refusal> {
     match fields.object("options")?.text("options", "evaluations_semantic")?.as_deref() {
         None | Some("execute_all") => Ok(Until::TheEnd),

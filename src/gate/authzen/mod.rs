@@ -1,8 +1,8 @@
 //! The AuthZEN Authorization API 1.0: evaluations, searches and discovery, as JSON over HTTP. The server passes the
 //! path, the headers and the body of a request, and a [`Decide`].
 //!
-//! A denial is an answer, and so is the answer about something that does not exist: both are 200 with `false`. Errors
-//! concern the request itself.
+//! A denial, and a query about something that does not exist, both get HTTP 200 with `false`. An error status concerns
+//! the request itself.
 
 mod evaluation;
 mod reply;

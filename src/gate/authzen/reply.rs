@@ -1,4 +1,5 @@
-//! What an evaluation or a search answers with: JSON and its zookie, or an HTTP status and a text with the reason.
+//! The response types of AuthZEN's evaluations and searches: JSON with its zookie, or an HTTP error status with the
+//! reason.
 
 use std::time::Duration;
 

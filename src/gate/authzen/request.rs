@@ -1,5 +1,6 @@
-//! The bodies of requests: JSON objects whose fields are read on demand. Unknown fields are ignored, as the protocol
-//! requires. Also converts their terms to queries: actions to permissions, properties to the values for conditions.
+//! Parses the bodies of AuthZEN requests: JSON objects whose fields are read on demand. Unknown fields are ignored, as
+//! the protocol requires. Also converts their terms to queries: actions to permissions, properties to the context of
+//! caveats.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
-//! The routers of AuthZEN: the endpoints of one decider, for listeners that check the client's key separately, and
-//! `/.well-known/authzen-configuration`, which lists them under the listener's public address.
+//! The HTTP routers of AuthZEN. One serves the endpoints with the answers of a *decider* (a node or an edge); the
+//! listener must check the client's API key itself. The other serves `/.well-known/authzen-configuration`, which lists
+//! the endpoints under the listener's public address.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Searches for subjects, resources and actions. Every result would also be allowed in an evaluation.
+//! AuthZEN's search endpoints, for subjects, resources and actions. Every result would also be allowed in an
+//! evaluation.
 
 use quorate_core::engine::{CheckItem, ResourceQuery, SubjectQuery};
 use quorate_core::model::{Decision, Language, ObjectId, RelationName, SubjectRef};

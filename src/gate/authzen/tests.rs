@@ -1,4 +1,4 @@
-//! Tests the protocol as clients use it, with a decider that has fixed answers.
+//! Tests the AuthZEN endpoints as clients use them, with a stub of `Decide` that has fixed answers.
 
 use http::StatusCode;
 use quorate_core::model::limits;
@@ -39,7 +39,7 @@ fn alice_views(id: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_denial_is_an_answer_and_what_there_is_not_is_denied() {
+async fn denials_and_unknown_names_are_answered_with_decision_false() {
     let decide = FixedDecider::allowing(&["record:1#view@user:alice=40example=2Ecom"]);
     let (code, answer, answer_headers) =
         ask(&decide, Endpoint::Evaluation, &[JSON, ("x-request-id", "id 1")], &alice_views("1")).await;
@@ -62,7 +62,7 @@ async fn a_denial_is_an_answer_and_what_there_is_not_is_denied() {
 }
 
 #[tokio::test]
-async fn names_are_as_they_are_where_the_store_has_openfgas_models() {
+async fn names_and_ids_are_not_encoded_for_openfga_stores() {
     let allowed = ["Record:a=41#canView@user:alice@example.com", "Record:ü@1#canView@user:alice@example.com"];
     let decide = FixedDecider { is_openfga: true, ..FixedDecider::allowing(&allowed) };
     let mut query = alice_views("a=41");
@@ -132,7 +132,7 @@ async fn malformed_requests_are_refused() {
 }
 
 #[tokio::test]
-async fn what_nobody_can_tell_is_never_a_decision() {
+async fn decider_errors_become_http_errors_and_never_decisions() {
     for (cause, code) in [
         (Cause::Malformed, 400),
         (Cause::Unauthenticated, 401),
@@ -162,7 +162,7 @@ async fn values_that_a_condition_cannot_take_give_no_access_and_no_list() {
 }
 
 #[tokio::test]
-async fn several_queries_share_what_stands_above_them_and_end_as_they_are_told_to() {
+async fn batch_evaluations_inherit_top_level_fields_and_stop_as_requested() {
     let decide =
         FixedDecider::allowing(&["record:1#view@user:bob", "record:3#view@user:bob", "record:1#view@user:eve"]);
     let mut body = json!({
@@ -219,7 +219,7 @@ async fn a_context_that_is_too_large_denies_one_query_only() {
 }
 
 #[tokio::test]
-async fn searches_find_what_would_be_allowed() {
+async fn searches_return_the_allowed_subjects_resources_and_actions() {
     let decide = FixedDecider::allowing(&[
         "record:1#view@user:bob",
         "record:b=40x#view@user:bob",
@@ -274,7 +274,7 @@ async fn conditions_find_the_properties_and_the_context_by_its_own_names_too() {
 }
 
 #[tokio::test]
-async fn a_request_says_how_fresh_its_answer_must_be() {
+async fn request_headers_set_the_required_freshness() {
     let at_least = || Freshness::AtLeast("abc".to_owned());
     let cases: [(&[(&str, &str)], Freshness); 7] = [
         (&[], Freshness::Fast),
@@ -293,7 +293,7 @@ async fn a_request_says_how_fresh_its_answer_must_be() {
 }
 
 #[tokio::test]
-async fn the_description_has_the_configured_address_whoever_asks() {
+async fn discovery_returns_the_configured_address_regardless_of_the_host_header() {
     let ask = async |address: Result<PublicAddress, &'static str>, path: &str, host: &str| {
         let request = http::Request::get(format!("{CONFIGURATION}{path}")).header("host", host);
         let request = request.body(axum::body::Body::empty()).expect("valid");

@@ -1,4 +1,5 @@
-//! The service that Envoy calls for each request, and its responses.
+//! Implements Envoy's `ext_authz` gRPC service: passes each HTTP request that Envoy asks about to the `Gate`, which
+//! decides it, and converts the decision to Envoy's response.
 
 use std::convert::Infallible;
 use std::fmt;

@@ -1,5 +1,6 @@
-//! The mapping file: converts an HTTP request to a query. The path and the method select a rule; the path, the
-//! headers and the claims of a token fill in its variables. A request without a rule is refused.
+//! The rules file (*mapping file*) for gateways such as nginx: converts an HTTP request to a permission check. The path
+//! and the method select a rule; the path, the headers and the claims of a token fill in its variables. A request
+//! without a rule is refused.
 //!
 //! ```toml
 //! subject = "user:{jwt:sub}"

@@ -1,4 +1,5 @@
-//! Patterns of paths: `/orders/{order}/items/*`, `/static/**`, `/files/{*path}`; and of hosts: `{tenant}.example.com`.
+//! Parses and matches the patterns in gateway rules, of paths: `/orders/{order}/items/*`, `/static/**`,
+//! `/files/{*path}`; and of hosts: `{tenant}.example.com`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -204,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_is_for_some_paths_and_names_their_parts() {
+    fn path_patterns_match_paths_and_capture_variables() {
         let cases: [(&str, &str, Option<&str>); 17] = [
             ("/", "/", Some("")),
             ("/", "/a", None),

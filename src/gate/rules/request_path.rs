@@ -1,5 +1,6 @@
-//! The path of a request, as a client sent it. A path that two programs could interpret differently is refused: a
-//! gateway may take `/a/../secret` for a part of `/a`, while the application behind it serves `/secret`.
+//! Splits and decodes the path of an HTTP request, so that gateway rules can match it. A path that two programs could
+//! interpret differently is refused: a gateway may take `/a/../secret` for a part of `/a`, while the application behind
+//! it serves `/secret`.
 
 use std::fmt;
 
@@ -93,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_has_one_reading_or_none() {
+    fn paths_are_decoded_and_ambiguous_ones_are_refused() {
         let fine: [(&str, &[&str]); 6] = [
             ("/", &[""]),
             ("/orders/7?next=/../x//%2f", &["orders", "7"]),

@@ -1,4 +1,5 @@
-//! One rule: the requests to which it applies, and what it makes of each: a query, or a refusal.
+//! Parses and applies one gateway rule: which HTTP requests the rule matches, and the permission check or refusal that
+//! a matching request results in.
 
 use std::collections::BTreeMap;
 
@@ -151,7 +152,7 @@ impl Rule {
         }
     }
 
-    /// What it asks for and none of `schemas` has, so that nobody gets access.
+    /// The types and permissions that the rule checks and none of `schemas` has. Such a check refuses everybody.
     pub(super) fn missing(&self, schemas: &[&Schema]) -> Vec<String> {
         let Access::Asked(asked) = &self.access else { return Vec::new() };
         let resource = asked.resource.object_type();

@@ -1,4 +1,5 @@
-//! All rules of a file, in order: the first rule that matches a request applies.
+//! Parses a file of gateway rules, which map HTTP requests to permission checks, and runs the tests in the file. The
+//! first rule that matches a request applies.
 
 use std::collections::BTreeSet;
 use std::fmt;

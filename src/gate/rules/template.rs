@@ -1,4 +1,5 @@
-//! Texts with variables, whose values come from a request: `order:{order}`, `user:{jwt:sub}`, `{header:x-tenant}/{id}`.
+//! The templates in gateway rules: texts with variables, whose values come from an HTTP request: `order:{order}`,
+//! `user:{jwt:sub}`, `{header:x-tenant}/{id}`.
 //!
 //! Invariant: different values always result in different texts. So only the last value may contain the character that
 //! follows its variable.
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_fills_the_gaps() {
+    fn template_variables_are_filled_from_the_request() {
         for (text, expected) in [
             ("order:{id}", "order:7"),
             ("user:{who}", "user:a/b=40c"),

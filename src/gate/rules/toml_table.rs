@@ -1,5 +1,6 @@
-//! Tables of TOML, read key by key. Each value has its position, and a key that is not read is an error: a misspelled
-//! key must not make a rule wider. Also reads the table `[jwt]`, and has the errors of a file, with their positions.
+//! Reads the TOML tables of a gateway rules file, key by key. Each value has its position, and a key that is not read
+//! is an error: a misspelled key must not make a rule wider. Also reads the table `[jwt]`, and has the errors of a
+//! file, with their positions.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -20,6 +21,7 @@ pub(super) struct Table<'i> {
     entries: DeTable<'i>,
 }
 
+/// A value with its position in the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Placed<T> {
     pub(super) at: usize,

@@ -1,6 +1,6 @@
 //! Tests real gateways in front of an application, with the configurations and the rules from the documentation: however a
-//! gateway changes a query or its answer, only allowed requests may reach the application, and it must hear who was
-//! allowed.
+//! gateway changes a query or its answer, only allowed requests may reach the application, and the application must be
+//! told the allowed subject.
 //!
 //! Tests each gateway that is installed, or that is in the directory `QUORATE_GATEWAYS`; `tests/third-party/gateways` fetches
 //! them. One that `QUORATE_GATEWAYS_REQUIRED` names must not be missing: `nginx caddy`.

@@ -1,4 +1,5 @@
-//! The surroundings of a gateway: an application behind it, and a decider beside it.
+//! The servers around a real gateway in tests: the application behind the gateway, and the authorization service
+//! (the *decider*) that the gateway asks.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! A gateway process with the configuration from the documentation, on its own ports, and where each kind is installed.
+//! Finds an installed gateway, such as nginx, and runs it for a test on its own ports, with the configuration from the
+//! documentation.
 
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
