@@ -1,6 +1,7 @@
-//! The address of a backup location: a directory, or a path in a bucket.
+//! Parses the address of a backup location: a directory, or a path in a bucket.
 //!
-//! Invariant: whatever looks like the address of a server is a bucket or is refused. It never becomes a local directory.
+//! Invariant: a text that looks like a server's address is parsed as a bucket or is refused. It never becomes a local
+//! directory.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -111,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn buckets_and_directories_are_told_apart() {
+    fn addresses_are_parsed_as_buckets_or_directories() {
         for (text, shown) in [
             ("s3://bucket/quorate/", "s3://bucket/quorate"),
             (" \"S3://bucket\"\n", "s3://bucket"),
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_looks_like_a_bucket_is_no_directory_and_is_not_repeated() {
+    fn malformed_bucket_addresses_are_refused_without_echoing_them() {
         for text in [
             "s3:/hidden",
             "s3:hidden",

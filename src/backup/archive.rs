@@ -1,4 +1,5 @@
-//! An archive: backups that share no files, in a bucket or a directory.
+//! Reads and writes an *archive*: the layout of a backup location, in a bucket or a directory, in which backups share
+//! no files. In the names below, LINEAGE is the id of the cluster, and INDEX is the Raft log index of the backup.
 //!
 //! ```text
 //! quorate-backups                          marks the location, with the version of this layout

@@ -1,5 +1,5 @@
-//! The client of a bucket, set up by its cloud's usual variables. The library signs requests, follows the pages of lists, and
-//! repeats what was throttled or has failed.
+//! Builds the object storage client for a backup bucket, from the cloud's usual environment variables. The client
+//! library signs requests, follows the pages of lists, and retries requests that were throttled or have failed.
 
 use std::env;
 use std::net::SocketAddr;

@@ -1,5 +1,6 @@
-//! Reads the files of a backup from an archive. Nothing is decrypted before the object has matched its hash, and no file is
-//! handed over before it has matched its own.
+//! Downloads the files of a backup from an archive (a bucket or directory in which backups share no files). An object
+//! is decrypted only after it has matched its hash, and the resulting file is returned only after it has matched its
+//! own hash.
 
 use std::fs;
 use std::io::{self, Read as _, Seek as _, Write};

@@ -1,4 +1,4 @@
-//! The one error of this crate, in words for an operator.
+//! The error type of backups and restores: a message for the operator, and a kind for callers.
 
 use std::fmt::Display;
 

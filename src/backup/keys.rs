@@ -1,4 +1,4 @@
-//! The keys of encrypted backups, in the formats of `age`. Whoever writes a backup needs only public keys.
+//! The keys of encrypted backups, in the formats of `age`. Writing a backup needs only public keys.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read as _, Write};

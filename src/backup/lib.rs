@@ -1,8 +1,10 @@
-//! Backups: where they are kept, what can be restored from them, and the process that keeps a continuous backup current.
+//! Backup and restore: the storage formats of backups, the planning of restores, and the process of a continuous
+//! backup.
 //!
-//! Reads downward: `continuous` (the process), `restore` → `plan` (what is restorable) → `listing` → `location` → `archive`
-//! (a bucket or a directory), `repository` (a directory whose backups share files) → `manifest`, `log`, `keys`.
-//! Must not know what the files and log entries contain, nor any crate of a node.
+//! The modules, from the top layer down: `continuous` (the process), `restore` → `plan` (what is restorable) →
+//! `listing` → `location` → `archive` (a bucket or a directory), `repository` (a directory whose backups share files) →
+//! `manifest`, `log`, `keys`.
+//! This crate treats files and log entries as opaque bytes, and depends on no crate of a node.
 
 mod address;
 mod archive;

@@ -1,6 +1,9 @@
-//! What a backup location holds, as plain data: the input of the planner. Also finds a backup by its name or index.
+//! The list of the backups in a backup location, as plain data: the input of the restore planner (`plan`). Also finds a
+//! backup by its name or log index. In names, LINEAGE is the id of the cluster. A backup is *stale* if its node could
+//! not confirm that its data was current.
 //!
-//! Invariant: unreadable is never absent. A backup whose manifest cannot be read has an entry with the error.
+//! Invariant: an unreadable backup is never treated as absent. A backup whose manifest cannot be read has an entry with
+//! the error.
 
 use quorate_core::model::Lineage;
 

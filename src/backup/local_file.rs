@@ -1,4 +1,5 @@
-//! Files whose content is verified while it is written to a repository or read from it.
+//! Writes and reads the local files of a backup, and verifies their length and hash while doing so. A *repository* is a
+//! directory of backups that share files.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};

@@ -1,4 +1,5 @@
-//! The backup location that a command names, whichever layout it has.
+//! One interface for the two layouts of a backup location: a *repository* (a directory whose backups share files), and
+//! an *archive* (a bucket, or a directory with continuous or encrypted backups).
 
 use std::path::Path;
 

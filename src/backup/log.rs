@@ -1,11 +1,13 @@
-//! The log that follows a full backup, as segments: objects that each hold consecutive entries.
+//! Writes and reads the Raft log that follows a full backup, as *segments*: objects that each hold consecutive entries.
 //!
 //! ```text
 //! BACKUP/log/AFTER-HASH-LAST-HASH-UNTIL-BLAKE3[.age]
 //! ```
 //!
-//! The name says all that is needed without a key, so one request writes a segment. A segment continues the one that ends at its
-//! index *and* hash. Two writers, or a repeated request, only make a branch that is shorter.
+//! The name holds the index and history hash before and after the segment, the time up to which the log is complete,
+//! and the object's hash. So one request writes a segment, and reading its metadata needs no decryption key. A segment
+//! continues the one that ends at its starting index *and* hash. Two writers, or a repeated request, only make a branch
+//! that is shorter.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -158,7 +160,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_name_is_read_as_it_was_first_written() {
+    fn the_format_of_segment_names_is_stable() {
         let name = format!(
             "00000000000000000007-0000000000000007-00000000000000000026-000000000000001a-1700000000000-{}.age",
             "ab".repeat(32)
@@ -171,7 +173,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_longest_branch_of_one_history_counts() {
+    fn linking_segments_follows_the_longest_branch_with_matching_hashes() {
         let ends = |all: &[(Position, Position)]| {
             let all = Vec::from_iter(all.iter().map(|(after, end)| segment(*after, *end)));
             Vec::from_iter(link(at(7), &all).iter().map(|segment| segment.end.index))

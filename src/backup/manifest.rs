@@ -1,6 +1,7 @@
-//! A full backup as its manifest describes it. On disk, that is a line with a checksum, then JSON: in format 2 in an archive,
-//! and in format 1 in a repository. It is never encrypted, and names no object or subject of any store. Pure, and safe for any
-//! input.
+//! Encodes and decodes the *manifest* of a full backup: the list of its files, and the cluster and log index that they
+//! come from. On disk, a manifest is a line with a checksum, then JSON: format 2 in an archive (whose backups share no
+//! files), and format 1 in a repository (whose backups do). It is never encrypted, and names no object or subject of
+//! any store. The code does no IO, and is safe for any input.
 
 use std::collections::{BTreeMap, BTreeSet};
 

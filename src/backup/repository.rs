@@ -1,4 +1,5 @@
-//! A directory of unencrypted single backups, which share their files.
+//! Reads and writes a *repository*: a directory of unencrypted one-off backups, which share their files. In the names
+//! below, LINEAGE is the id of the cluster, and INDEX is the Raft log index of the backup.
 //!
 //! ```text
 //! quorate-backups              marks the directory as a repository; locked while in use
@@ -379,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_is_not_there_is_not_called_one_of_something_else() {
+    fn a_missing_directory_and_a_non_repository_get_different_errors() {
         let home = tempfile::tempdir().unwrap();
         for (path, expected) in [
             (home.path().join("absent"), "there is no directory"),
@@ -428,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn what_other_backups_need_stays_and_neither_the_marker_nor_an_empty_volume_is_needed() {
+    fn removal_keeps_shared_objects_and_opening_tolerates_lost_and_found_or_a_missing_marker() {
         let home = tempfile::tempdir().unwrap();
         fs::create_dir(home.path().join("lost+found")).unwrap();
         let repository = Repository::open_or_create(home.path()).unwrap();
@@ -453,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn who_works_in_it_keeps_the_others_out() {
+    fn the_repository_lock_admits_one_writer_or_many_readers() {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join("backups");
         let held = Repository::open_or_create(&path).unwrap();

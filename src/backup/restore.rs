@@ -1,4 +1,5 @@
-//! Carries out a plan. What turns out to be damaged goes into the listing, and the planner is asked again.
+//! Restores a backup by executing a plan: loads a full backup, and replays the log segments after it. An object that
+//! turns out to be damaged is marked in the listing, and the planner is asked for another plan.
 //!
 //! Invariant: only damage leads to another plan. A failed request or a missing key ends the restore with that error.
 

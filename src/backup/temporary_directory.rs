@@ -1,5 +1,5 @@
-//! A directory for the files of a backup while a command works on them. They may be decrypted, so only the user can enter it,
-//! and the next command removes the directories of those that were killed.
+//! A temporary directory for the files of a backup while a command works on them. The files may be decrypted, so only
+//! the owner can enter the directory. The next command removes the directories that killed commands left behind.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_killed_command_left_is_removed() {
+    fn only_abandoned_temporary_directories_are_removed() {
         let home = tempfile::tempdir().unwrap();
         let held = TemporaryDirectory::create_in(home.path()).unwrap();
         let [left, young, foreign] =

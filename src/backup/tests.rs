@@ -1,4 +1,5 @@
-//! Archives in directories.
+//! Tests writing, listing and reading backups in the archive layout, in local directories, and the encoding of
+//! manifests.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -127,7 +128,7 @@ async fn only_the_owners_of_its_keys_read_a_backup() {
 }
 
 #[test]
-fn a_private_key_in_the_wrong_place_is_not_repeated() {
+fn errors_do_not_echo_a_misplaced_private_key() {
     let key = age::pq::Identity::generate().to_string();
     let key = key.expose_secret();
     let errors = [PublicKeys::parse(&[key.to_owned()]).err(), PrivateKeys::read(key.as_ref()).err()];
@@ -156,7 +157,7 @@ async fn damage_is_found_without_a_key() {
 }
 
 #[tokio::test]
-async fn what_is_unfinished_is_no_backup_and_writers_share_nothing() {
+async fn unfinished_backups_have_no_manifest_and_do_not_affect_other_writers() {
     let fixture = Fixture::new().await;
     let slow = fixture.begin(&[], &[("a", b"one")]).await;
     let [Entry { name, manifest: Ok(None), .. }] = &fixture.listing().await.entries[..] else {
@@ -180,7 +181,7 @@ async fn what_is_unfinished_is_no_backup_and_writers_share_nothing() {
 }
 
 #[tokio::test]
-async fn places_with_other_content_are_refused() {
+async fn locations_with_other_content_are_refused() {
     for (file, text, expected) in [
         ("notes", "mine", "is not empty"),
         (MARKER, "backups of quorate, format 1\n", "share their files"),
@@ -195,7 +196,7 @@ async fn places_with_other_content_are_refused() {
 }
 
 #[test]
-fn a_manifest_is_read_as_it_was_first_written_and_only_whole() {
+fn the_manifest_format_is_stable_and_damaged_manifests_are_refused() {
     const NAME: &str = "00000000000000ab-00000000000000000007-0000000000000001";
     let hash = "09".repeat(32);
     let body = format!(

@@ -1,4 +1,5 @@
-//! Writes one backup to an archive, a file at a time, without keeping more than a few parts of it in memory.
+//! Uploads one backup to an archive (a bucket or directory in which backups share no files), a file at a time. Keeps
+//! only a few parts of a file in memory.
 
 use std::io::{self, Write};
 use std::sync::Arc;

@@ -1,10 +1,11 @@
-//! The work of the active process: a full backup by the schedule, the log after it, and a check of the location every minute.
+//! The main loop of the active process of a continuous backup: takes full backups on a schedule, uploads (*ships*) the
+//! Raft log after each, and checks the backup location every minute.
 //!
 //! While a full backup is written, the log goes to both the last one and the new one. So each is complete by itself, and the last
 //! writes are never without a full backup.
 //!
-//! Invariant: the reported progress is the end of the planner's plan at the last check, plus the uploads that were acknowledged
-//! since. Without a recent check, it stands still.
+//! Invariant: the reported progress is the last index that the last check found restorable, plus the uploads that were
+//! acknowledged since. Without a recent check, the progress does not advance.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -51,6 +52,7 @@ enum Finding {
 /// The hashes and sizes of segments that were downloaded and found intact.
 type VerifiedSegments = BTreeSet<([u8; 32], u64)>;
 
+/// Takes the full backups, ships the log and checks the location, while this process is the active one.
 pub(super) struct Keeper<'a, C> {
     route: Route<'a, C>,
     ancestry: Ancestry,

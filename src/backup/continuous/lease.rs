@@ -1,7 +1,9 @@
-//! Of the processes for one backup location, one is active and the others are standbys.
+//! Chooses the active process of a continuous backup: of the processes for one backup location, one is active and the
+//! others are standbys.
 //!
 //! The active one reports to the cluster every few seconds, but only while it makes progress. A standby takes over when no report
-//! has come for a while by its own monotonic clock. Nothing depends on there being only one: two write the same entries twice.
+//! has come for a while by its own monotonic clock. Correctness does not depend on this lease: two active processes
+//! only write the same entries twice.
 
 use std::pin::pin;
 use std::time::Duration;

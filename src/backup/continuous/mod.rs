@@ -1,5 +1,6 @@
-//! The process of a continuous backup: `lease` decides whether it is the active one, `keeper` is the work of the active one,
-//! `shipping` copies the log, and `retention` removes old backups. They know the cluster only as a [`Cluster`].
+//! The process of a continuous backup, which takes full backups and uploads the Raft log after them. `lease` decides
+//! whether the process is active or a standby, `keeper` is the active process's main loop, `shipping` copies the log,
+//! and `retention` removes old backups. These modules reach the cluster only through the trait [`Cluster`].
 
 mod keeper;
 mod lease;

@@ -1,10 +1,11 @@
-//! Removes the full backups and logs that are no longer needed. Single backups are their maker's business.
+//! Removes the full backups and logs of a continuous backup that the retention period no longer needs. Never removes
+//! a finished one-off (*single*) backup.
 //!
-//! The *covering* backup of a cluster is the latest one from which the whole retention period can be restored. Whatever comes before
-//! it goes, once it was read and has matched its hashes.
+//! The *covering* backup of a cluster is the latest one from which the whole retention period can be restored. Earlier
+//! backups are removed once the covering backup has been read and has matched its hashes.
 //!
-//! Invariant: a backup covers only if the clock *and* the number of later backups say so. So a clock that jumps ahead by a year
-//! removes no more than one that is right.
+//! Invariant: a backup counts as covering only if both the clock *and* the number of later backups show that it is old
+//! enough. So a clock that jumps ahead by a year removes no more backups than a correct clock.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

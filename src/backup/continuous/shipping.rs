@@ -1,4 +1,5 @@
-//! Ships the committed log after one full backup, a segment every few seconds.
+//! Log shipping for a continuous backup: uploads the committed Raft entries that follow one full backup, as
+//! one *segment* (an object with consecutive entries) every few seconds.
 
 use std::cell::Cell;
 use std::pin::pin;

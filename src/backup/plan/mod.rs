@@ -1,8 +1,8 @@
-//! The planner: a pure function from the listing of a backup location to what a restore reads. `restore`, `list`, `verify`,
-//! retention and the status all ask it.
+//! The restore planner: a pure function from the listing of a backup location to the objects that a restore must read.
+//! `restore`, `list`, `verify`, retention and the status all ask it.
 //!
-//! A plan is a full backup and the segments that lead from its state to the target. The segments may come from the logs of
-//! several full backups, since these overlap:
+//! A plan is a full backup and the segments (objects with consecutive Raft entries) that lead from its state to the
+//! requested state, the *target*. The segments may come from the logs of several full backups, since these overlap:
 //!
 //! ```text
 //! full backup at 100   100──130──160──205

@@ -1,7 +1,9 @@
-//! The order of the backups in a location: by the ancestry of their clusters, then by index.
+//! Orders the backups in a location for the restore planner: first by the ancestry of their clusters (which cluster was
+//! restored from which), then by log index.
 //!
 //! Within one cluster, a higher index is a later state, unless the volumes were rolled back. A backup proves a rollback by its
-//! [`Predecessors`]: its state has everything that was committed, so whatever was further before it began is *abandoned*.
+//! [`Predecessors`]: its state has everything that was committed, so an earlier backup that had already reached a
+//! higher index is *abandoned*.
 //!
 //! Manifests of version 1.0 name no predecessors. Only for those do times and sequence numbers count, and only if both agree.
 

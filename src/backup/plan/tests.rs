@@ -1,4 +1,5 @@
-//! Listings by hand: those of version 1.0, which the simulation does not write, and the choices that users see.
+//! Tests the restore planner with hand-written listings: backups of version 1.0, which the simulation does not write,
+//! and the choices that users see.
 
 use std::time::Duration;
 
@@ -47,7 +48,7 @@ fn latest(entries: &[Entry]) -> Result<(u64, u64, u64), BackupError> {
 }
 
 #[test]
-fn a_sequence_number_that_was_reset_misleads_nobody() {
+fn the_planner_finds_the_latest_backup_after_a_sequence_number_reset() {
     assert_eq!(latest(&[old(1, 10, 3, 1, &[20]), old(1, 30, 1, 2, &[40])]), Ok((1, 30, 40)));
 }
 
@@ -82,7 +83,7 @@ fn a_replaced_cluster_has_no_state_after_the_restore() {
 }
 
 #[test]
-fn a_rollback_is_told_from_a_wrong_clock() {
+fn the_planner_distinguishes_a_rollback_from_a_wrong_clock() {
     let before = [old(1, 10, 1, 5, &[50])];
     assert_eq!(latest(&followed(&before, old(1, 30, 2, 1, &[35]), &[])), Ok((1, 30, 35)));
     assert_eq!(latest(&[before[0].clone(), old(1, 30, 2, 6, &[35])]), Ok((1, 30, 35)));
@@ -127,7 +128,7 @@ fn an_index_names_several_backups_only_if_they_have_one_state() {
 }
 
 #[test]
-fn a_full_backup_goes_when_a_later_one_covers_the_retention_period() {
+fn a_full_backup_expires_when_a_later_one_covers_the_retention_period() {
     // Backups by cluster and day, of which the first is a single one; and two unfinished ones, at the indexes 0 and 99.
     let expired = |backups: &[(u64, u64)], today: u64| {
         let mut entries =

@@ -1,4 +1,5 @@
-//! A bucket in memory, and connections to it that fail, hang and lose answers.
+//! The simulated bucket of the backup simulation: objects in memory, and connections that fail, hang and lose
+//! responses.
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use crate::{Address, Archive};
 /// How long the client library waits for an answer.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// What goes wrong for all connections.
+/// The faults that affect all connections.
 #[derive(Debug, Default)]
 pub(super) struct Weather {
     pub(super) failing_percent: u64,
@@ -46,7 +47,7 @@ pub(super) struct Bucket {
     pub(super) removals: Mutex<Vec<Removal>>,
 }
 
-/// What goes wrong for one connection.
+/// The faults that affect one connection.
 #[derive(Debug, Default)]
 pub(super) struct Line {
     pub(super) is_cut: bool,

@@ -1,6 +1,8 @@
-//! The real processes, retention and restore, against a simulated bucket and simulated clusters, on a paused clock.
+//! A seeded simulation of continuous backups: runs the real backup processes, retention and restore against a simulated
+//! bucket and simulated clusters, on a paused clock.
 //!
-//! Each seed is a story of faults. What must hold in it:
+//! Each seed gives a sequence of faults (a *story*). The *ledger* is a simulated cluster's log. These properties must
+//! hold:
 //!
 //! - A restore gives a state that a cluster had, or is refused. Unless objects were lost that no check can have noticed yet, it is
 //!   a state of the current cluster, at least as late as the status says.

@@ -1,4 +1,5 @@
-//! A cluster as a ledger of entries with a hash chain, and a restored state that checks that chain.
+//! The simulated cluster (*site*) of the backup simulation: a *ledger* (a list of log entries) with a hash chain. Also
+//! has the restored state that checks that chain.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -78,6 +79,7 @@ pub(super) struct Status {
     pub(super) progress: Progress,
 }
 
+/// A simulated cluster.
 pub(super) struct Site {
     pub(super) id: Lineage,
     pub(super) ancestry: Ancestry,
