@@ -1,4 +1,5 @@
-//! The clocks of a node. Applying log entries reads neither.
+//! The clocks of a node: the wall clock, which leaders stamp into commands, and monotonic time. Applying log entries
+//! reads neither.
 
 use std::time::{Duration, Instant};
 
@@ -96,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sleep_counts() {
+    fn the_age_of_a_boot_instant_includes_sleep() {
         let second = Duration::from_secs(1);
         let now = BootInstant::now();
         assert!(now.age() < second);

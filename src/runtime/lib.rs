@@ -1,6 +1,7 @@
-//! What every layer of a node runs on: its configuration, listeners and certificates, telemetry, and the clock.
+//! The infrastructure that every layer of a node uses: configuration, listeners and certificates, telemetry, and the
+//! clock.
 //!
-//! Must not know storage, replication or any use case.
+//! This crate does not depend on storage, replication or the API's services.
 
 pub mod clock;
 pub mod config;

@@ -1,7 +1,9 @@
-//! Facts about a call that only inner layers know, and that the outermost ones report: in metrics, traces and the audit log.
+//! Task-local *notes* about the API call that a node is serving, such as its key, store and log index. Inner layers
+//! record the notes, and the outermost layers report them in metrics, traces and the audit log.
 //!
-//! Each call has one set of notes, which belongs to the task that serves it. Where nobody reads notes, in a simulation
-//! or in a task of the node's own, none are taken. A leaf: must not know which calls exist, nor who reads the notes.
+//! Each call has one set of notes, which belongs to the task that serves it. Outside of a call, as in a simulation or a
+//! background task, recording a note does nothing. This module does not depend on the individual calls, nor on the code
+//! that reads the notes.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -278,7 +280,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_recorded_is_not_put_into_words() {
+    async fn summaries_are_not_built_for_calls_that_are_not_recorded() {
         let silent = async {
             note_what::<RequestSummary>(|| panic!("nobody records"));
             note_answer(|| panic!("nobody records"));

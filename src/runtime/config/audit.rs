@@ -1,4 +1,4 @@
-//! `[audit]`: the audit log.
+//! The section `[audit]` of a node's configuration: the settings of the audit log.
 
 use std::fmt;
 use std::path::PathBuf;

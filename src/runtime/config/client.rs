@@ -1,4 +1,5 @@
-//! `[client]`: the public API of a node, and who may use it.
+//! The section `[client]` of a node's configuration: the listener of the public API, and the authentication of its
+//! clients.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};

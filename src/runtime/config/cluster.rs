@@ -1,4 +1,5 @@
-//! `[cluster]`: the addresses by which nodes form their cluster, and find back into it, without an operator.
+//! The section `[cluster]` of a node's configuration: the addresses by which nodes form their cluster, and rejoin it,
+//! without an operator.
 
 use super::listener_rules::split_host_port;
 use super::section::section;

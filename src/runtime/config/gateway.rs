@@ -1,4 +1,5 @@
-//! `[gateway]` and `[console]`: the JSON gateway and the web console, each on an optional listener.
+//! The sections `[gateway]` and `[console]` of a node's configuration: the JSON gateway (the API as JSON over HTTP) and
+//! the web console, each on an optional listener.
 #![allow(rustdoc::bare_urls, reason = "the comments of settings are also the help of their flags")]
 
 use std::fmt;

@@ -1,4 +1,5 @@
-//! `[history]`: how long old states stay readable, and how long expired relationships are kept.
+//! The section `[history]` of a node's configuration: how long old snapshots stay readable, and how long expired
+//! relationships are kept.
 
 use super::section::section;
 use super::{ConfigError, invalid};

@@ -1,4 +1,4 @@
-//! `[limits]`: bounds on the work of a node.
+//! The section `[limits]` of a node's configuration: bounds on the work that the node accepts.
 
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Rules for the settings of every listener: its listening and advertised addresses, its certificate, and when it may
-//! serve without TLS.
+//! Validates the settings that every listener of a node has: its listening and advertised addresses, its certificate,
+//! and when it may serve without TLS.
 
 use std::net::SocketAddr;
 use std::path::Path;

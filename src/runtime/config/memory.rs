@@ -1,4 +1,5 @@
-//! `[cache]` and `[store]`: the memory for copies of data in the database, and for RocksDB; and the care of its disk.
+//! The sections `[cache]` and `[store]` of a node's configuration: the memory for caches and for RocksDB, and the
+//! settings for the database's disk.
 
 use std::path::Path;
 use std::str::FromStr;
@@ -209,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_is_a_part_or_a_number() {
+    fn a_memory_size_is_a_percentage_or_a_number_of_mib() {
         for (text, memory) in
             [("25%", MemorySize::Percent(25)), ("512", MemorySize::Mib(512)), ("0", MemorySize::Mib(0))]
         {
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_has_it_as_a_number_or_as_text() {
+    fn a_memory_size_in_toml_is_a_number_or_a_string() {
         let graph = |text: &str| toml::from_str::<CacheOverrides>(text).map(|cache| cache.graph);
         assert_eq!(graph("graph = 0").unwrap(), Some(MemorySize::Mib(0)));
         assert_eq!(graph("graph = \"10%\"").unwrap(), Some(MemorySize::Percent(10)));

@@ -1,7 +1,7 @@
 //! The configuration of a node: one documented struct per section, read from a TOML file, `QUORATE_*` variables and
 //! flags.
 //!
-//! A leaf: must not know how the rest of the node uses a value.
+//! This module does not depend on the code that uses the values.
 
 mod audit;
 mod client;

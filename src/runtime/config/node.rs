@@ -378,6 +378,7 @@ pub fn without_empty_variables(command: Command) -> Command {
     passing_over(command, &|name| std::env::var_os(name).is_some_and(|value| value.is_empty()))
 }
 
+/// Makes `command` and its subcommands ignore the environment variables for which `is_empty` holds.
 fn passing_over(command: Command, is_empty: &dyn Fn(&OsStr) -> bool) -> Command {
     let command = command.mut_args(|argument| {
         if argument.get_env().is_some_and(is_empty) { argument.env(None::<&'static str>) } else { argument }
@@ -393,7 +394,7 @@ mod tests {
 
     /// Uses a variable that each process has, since a test must not change the environment of other tests.
     #[test]
-    fn a_variable_counts_unless_it_is_empty() {
+    fn empty_environment_variables_are_ignored() {
         for is_empty in [false, true] {
             let path = Arg::new("path").long("path").env("PATH");
             let command = passing_over(Command::new("a").subcommand(Command::new("b").arg(path)), &|_| is_empty);

@@ -1,4 +1,5 @@
-//! `[openfga]`: the limits of OpenFGA's protocol, with the names and defaults of OpenFGA's own settings.
+//! The section `[openfga]` of a node's configuration: the limits of OpenFGA's protocol, with the names and defaults of
+//! OpenFGA's own settings.
 
 use quorate_core::model::limits;
 

@@ -1,4 +1,4 @@
-//! `[peer]`: how the nodes of a cluster reach each other.
+//! The section `[peer]` of a node's configuration: how the nodes of a cluster reach each other.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;

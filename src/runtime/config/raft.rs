@@ -1,4 +1,4 @@
-//! `[raft]`: timing of elections and retention of the log.
+//! The section `[raft]` of a node's configuration: timing of elections and retention of the log.
 
 use super::section::section;
 use super::{ConfigError, invalid};

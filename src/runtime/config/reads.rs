@@ -1,4 +1,5 @@
-//! `[reads]`: the maximum age of the state for reads, and what zookies of other clusters mean.
+//! The section `[reads]` of a node's configuration: the maximum staleness of reads, and how zookies of other clusters
+//! are treated.
 
 use serde::{Deserialize, Serialize};
 

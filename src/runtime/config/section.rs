@@ -1,6 +1,6 @@
-//! One declaration for each section of the configuration: the typed section, and beside it the same keys as optional
-//! overrides, which a file (serde) and the flags with their environment variables (clap) both fill. So a key, its
-//! default, its flag, its variable and its help cannot drift apart.
+//! The macro `section!`, which declares a section of a node's configuration. It generates the typed section, and the
+//! same keys as optional overrides, which a file (serde) and the flags with their environment variables (clap) both
+//! fill. So a key, its default, its flag, its variable and its help cannot drift apart.
 
 /// Declares a section and its overrides.
 ///

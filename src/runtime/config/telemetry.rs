@@ -1,5 +1,5 @@
-//! `[traces]`, `[log]` and `[metrics]`: traces of requests for a collector, the node's log, and the endpoint for
-//! monitoring.
+//! The sections `[traces]`, `[log]` and `[metrics]` of a node's configuration: traces of requests for a collector, the
+//! node's log, and the endpoint for monitoring.
 
 use std::fmt;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The guarantees of the configuration: precedence, errors that name the key, and a printed form that can be read
+//! Tests a node's configuration: precedence, errors that name the key, and a printed form that can be read
 //! again.
 
 use std::io::Write;
@@ -114,7 +114,7 @@ fn values_of_another_type_are_refused_with_the_line() {
 }
 
 #[test]
-fn the_form_of_a_value_is_told_in_words() {
+fn type_errors_describe_the_expected_form() {
     for (file, expected) in [
         ("[raft]\nheartbeat_ms = \"100\"\n", "heartbeat_ms is invalid; expected a whole number, without quotes"),
         ("[client]\nplaintext = \"true\"\n", "plaintext is invalid; expected true or false, without quotes"),
@@ -133,7 +133,7 @@ fn the_form_of_a_value_is_told_in_words() {
 }
 
 #[test]
-fn an_address_that_is_none_is_told_how_one_is_written() {
+fn the_error_for_an_invalid_address_shows_the_expected_form() {
     for file in ["[client]\nlisten = \"52360\"\n", "[peer]\nlisten = \"nowhere\"\n", "[gateway]\nlisten = \"on\"\n"] {
         let message = problem(&[], file);
         assert!(
@@ -273,7 +273,7 @@ fn each_rule_names_its_key() {
 }
 
 #[test]
-fn boundaries_are_inside() {
+fn values_at_the_limits_of_the_rules_are_accepted() {
     let flags = ["--heartbeat-ms", "100", "--election-timeout-min-ms", "300", "--election-timeout-max-ms", "301"];
     load(&flags, KEY).unwrap();
     let any = "127.0.0.1:0";

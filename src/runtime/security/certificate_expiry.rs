@@ -1,5 +1,5 @@
-//! Validity of a certificate: whether others will refuse it, and from when on. Pure functions; the caller passes the
-//! time.
+//! Checks a node's TLS certificates: when they expire, and whether clients or other nodes will refuse them. Pure
+//! functions; the caller passes the time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_ends_in_the_last_fifth_of_its_life_and_its_last_week() {
+    fn a_certificate_is_near_expiry_within_both_its_last_fifth_and_its_last_week() {
         let hours = |count: u32| Duration::from_secs(3600) * count;
         for (lifetime, left, is_ending) in [
             (5, 5, false),
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_is_that_of_whatever_ends_first() {
+    fn a_chain_expires_with_its_earliest_certificate() {
         let day = Duration::from_secs(24 * 3600);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
         let at = |days: u32| Duration::from_secs(now.as_secs()) + day * days;

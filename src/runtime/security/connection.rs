@@ -1,4 +1,5 @@
-//! One connection of a node, with or without TLS. It ends at its time limits, or when its listener needs the room.
+//! One accepted connection of a node, with or without TLS. The connection is closed when it exceeds a time limit, or
+//! when its listener evicts it to admit another one.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -3,7 +3,7 @@
 //! A connection is a *stranger* until its client has authenticated. Invariants: the count never exceeds the limits; an
 //! authenticated connection keeps its place until it ends; of the strangers, the oldest is closed first. So a client
 //! that opens connections without authenticating must keep opening new ones, and cannot keep out clients that
-//! authenticate soon. Must not know how clients authenticate.
+//! authenticate soon. This module does not depend on how clients authenticate.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -60,6 +60,7 @@ impl CloseReason {
     }
 }
 
+/// Admits the connections of one listener, within its limits.
 #[derive(Debug)]
 pub(super) struct Admission {
     listener: &'static str,
@@ -329,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_give_way_by_age_and_the_proved_stay() {
+    fn the_oldest_unauthenticated_connection_is_evicted_and_authenticated_ones_stay() {
         let admission = Admission::new("test", ConnectionLimits { max_total: 3, max_per_address: None });
         let slots: Vec<ConnectionSlot> = (0..3).map(|_| admission.admit(from("10.0.0.1")).expect("room")).collect();
         slots[0].handle().prove();
@@ -363,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_with_too_many_calls_is_ended() {
+    fn an_unauthenticated_connection_with_too_many_calls_is_closed() {
         let admission = Admission::new("test", ConnectionLimits { max_total: 1, max_per_address: None });
         let slot = admission.admit(from("10.0.0.1")).expect("room");
         let calls: Vec<UnauthenticatedCall> = (0..2).map(|_| slot.handle().open_call(2)).collect();
@@ -375,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn of_one_address_the_strangers_give_way_by_age_and_not_the_proved() {
+    fn the_per_address_limit_evicts_the_oldest_unauthenticated_connection() {
         let admission = Admission::new("test", ConnectionLimits { max_total: 10, max_per_address: Some(3) });
         let slots: Vec<ConnectionSlot> = (0..3).map(|_| admission.admit(from("10.0.0.1")).expect("room")).collect();
         slots[0].handle().prove();
@@ -395,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn where_the_system_has_no_room_the_oldest_stranger_goes() {
+    fn make_room_evicts_the_oldest_unauthenticated_connection() {
         let admission = Admission::new("test", ConnectionLimits { max_total: 10, max_per_address: None });
         admission.make_room();
         let slots: Vec<ConnectionSlot> = (0..3).map(|_| admission.admit(from("10.0.0.1")).expect("room")).collect();

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_connects_and_says_nothing_keeps_nobody_out() {
+    async fn silent_connections_do_not_block_new_clients() {
         let limits = ConnectionLimits { max_total: 20, max_per_address: None };
         let mut here = Encrypted::new(limits, false).await;
         let mut silent = Vec::new();
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_certificate_proves_who_it_is_and_nobody_is_served_without_one() {
+    async fn mutual_tls_authenticates_clients_and_refuses_those_without_a_certificate() {
         let mut here = Encrypted::new(ConnectionLimits { max_total: 20, max_per_address: None }, true).await;
         // In TLS 1.3 the client learns only after its handshake that it was refused.
         let mut stranger = here.connect(false).await;
@@ -224,14 +224,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_handshake_that_is_not_begun_ends() {
+    async fn a_connection_without_a_handshake_times_out() {
         let here = Encrypted::new(ConnectionLimits { max_total: 1, max_per_address: None }, false).await;
         let silent = TcpStream::connect(here.listener.address()).await.expect("the system takes it");
         assert!(borne(silent).await >= HANDSHAKE_TIMEOUT);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_handshake_whose_place_is_wanted_ends_at_once() {
+    async fn a_pending_handshake_is_evicted_at_once_for_a_new_connection() {
         let here = Encrypted::new(ConnectionLimits { max_total: 1, max_per_address: None }, false).await;
         let silent = TcpStream::connect(here.listener.address()).await.expect("the system takes it");
         let _newcomer = TcpStream::connect(here.listener.address()).await.expect("the system takes it");

@@ -1,5 +1,5 @@
-//! Authentication and encryption of a node's connections. A leaf: knows nothing of the messages. The keys are those of
-//! `quorate-keys`, which edges use too.
+//! Authentication and encryption of a node's connections. This module does not depend on the messages that they carry.
+//! API keys are in the crate `quorate-keys`, which edges use too.
 
 mod certificate_expiry;
 mod connection;

@@ -1,4 +1,5 @@
-//! The certificates of a node: a [`Certificate`] for one protocol, with its expiry, and errors in the words of a node.
+//! Loads and reloads a node's TLS certificates: wraps a [`Certificate`] for one protocol, and adds its expiry and error
+//! messages for a node's operator.
 
 use std::io;
 use std::path::PathBuf;
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_change_are_taken_over_and_bad_ones_are_not() {
+    fn reload_applies_changed_certificates_and_refuses_invalid_ones() {
         let directory = Directory::new();
         let files = directory.issue("node");
         let tls = Tls::load(files.clone(), Protocol::Http1).expect("good files");

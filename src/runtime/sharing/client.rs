@@ -1,4 +1,5 @@
-//! The unit of fairness: one API key, or one subject of tokens, in one store.
+//! Identifies the client that a request is charged to when a node divides its limits fairly: one API key, or one
+//! subject of tokens, in one store.
 
 use std::sync::{Arc, LazyLock};
 

@@ -1,6 +1,7 @@
-//! How clients share a node: who a client is, the rule for limits that all clients share, and who uses the node most.
+//! Fair sharing of a node among its clients: the identity of a client (`client`), limits that no client can monopolize
+//! (`fair_limit`), and the heaviest clients of the last minute (`recent_use`).
 //!
-//! Must not know which calls exist, nor what a limit counts.
+//! This module does not depend on the individual calls, nor on the resource that a limit counts.
 
 mod client;
 mod fair_limit;

@@ -1,4 +1,5 @@
-//! Who has used the node in the last minute: the CPU time of evaluations, and refusals. Each process has one table, like its metrics.
+//! Tracks each client's use of the node in the last minute, to report the heaviest clients: the CPU time of
+//! evaluations, and refused requests. Each process has one table, like its metrics.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -97,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_heaviest_stand_out_among_any_number_of_stores_and_fade() {
+    fn the_heaviest_clients_are_reported_among_many_stores_and_their_use_decays() {
         let start = Instant::now();
         let mut recent = RecentUse::new(start);
         let (busy, refused) = (Client::new("busy", "app"), Client::new("refused", "app"));

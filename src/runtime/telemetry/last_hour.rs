@@ -1,5 +1,5 @@
-//! The last hour of this node, for the console: latency, processor, memory and disk, one sample for each minute of the
-//! clock. It is kept in memory only, so a restart leaves a gap.
+//! Records this node's statistics of the last hour, for the web console: latency, processor, memory and disk, one
+//! sample for each minute of the clock. It is kept in memory only, so a restart leaves a gap.
 //!
 //! The sample of the current minute is replaced every few seconds, until the minute is over.
 

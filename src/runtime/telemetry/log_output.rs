@@ -1,5 +1,5 @@
-//! The last step of a log line. Lines have names and values that others chose, which must not control the terminal of
-//! whoever reads them.
+//! Escapes unprintable characters in log lines as they are written. Lines contain names and values that clients chose,
+//! which must not be able to control the operator's terminal.
 
 use std::io::{self, Write};
 

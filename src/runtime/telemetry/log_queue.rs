@@ -1,4 +1,5 @@
-//! The bounded queue of log lines, and the thread that writes them: nobody else waits for the reader of the log.
+//! The bounded queue of log lines, and the thread that writes them: no other thread blocks when the process that reads
+//! the log is slow.
 //!
 //! Without a reader, the queue fills up. Then further lines are dropped until all earlier ones are written. So the log
 //! has one gap instead of many, and a line says how long it is.
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_nobody_read_for_a_while_has_one_gap_and_says_how_long_it_is() {
+    fn a_blocked_log_has_one_gap_and_reports_the_number_of_dropped_lines() {
         static QUEUE: LineQueue = LineQueue::new();
         const LINES: usize = 20;
         let (hindrance, hindered) = mpsc::channel();

@@ -1,5 +1,5 @@
-//! Logging to standard error, since standard output is for machines. What logs, or panics, never waits for whoever reads
-//! the log.
+//! Sets up logging to standard error, since standard output is for machine-readable results. A thread that logs or
+//! panics never waits for the process that reads the log.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::Write as _;

@@ -557,7 +557,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_have_a_label_each_and_the_others_one() {
+    fn stores_beyond_the_label_limit_share_one_label() {
         let calls = StoreCalls::default();
         let store = |number: u128| StoreUlid::new(TimestampMs(1), number);
         for number in (0..300).chain(0..300) {

@@ -1,6 +1,6 @@
-//! Telemetry for the operator: log lines, metrics, traces, warnings, and the last hour.
+//! Telemetry for the operator: log lines, metrics, traces, warnings, and the statistics of the last hour.
 //!
-//! A leaf: must not know the logged and counted operations.
+//! This module does not depend on the operations that are logged and counted.
 
 mod events;
 mod last_hour;

@@ -1,4 +1,5 @@
-//! The edges, connectors and backup processes that use this node and run an older version: those that an upgrade has left behind.
+//! Tracks the edges (sidecars), connectors and backup processes that use this node and run an older version than the
+//! node, so that an operator can find those that an upgrade has left behind.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Resource use of this process, from `/proc`. Zero if unknown.
+//! Reads the resource use of this process from `/proc`. Unknown values are zero.
 
 use std::fs;
 use std::time::Duration;
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_is_seen() {
+    fn the_resource_use_of_this_process_is_read() {
         let seen = observe();
         assert!(seen.resident_bytes > 1 << 20 && seen.open_files > 2, "{seen:?}");
         assert_eq!(ticks("12 (a ) b) S 1 2 3 4 5 6 7 8 9 10 20 5 0"), Some(25));

@@ -216,7 +216,7 @@ mod tests {
     const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
     #[tokio::test]
-    async fn a_trace_goes_on_where_its_parent_says() {
+    async fn a_trace_continues_from_a_valid_traceparent() {
         let options = TraceOptions {
             endpoint: "http://127.0.0.1:1".to_owned(),
             ca: None,

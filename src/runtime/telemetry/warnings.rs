@@ -1,4 +1,5 @@
-//! What a node warns its operator of: in words for people, and with a kind that leads to a runbook.
+//! The warnings that a node shows its operator, such as a full disk: each has a message, and a kind that links to a
+//! section of the runbook.
 
 use std::fmt::Display;
 
