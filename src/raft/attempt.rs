@@ -1,4 +1,5 @@
-//! The result of one attempt to propose, and its form between nodes.
+//! The result of one attempt to propose a command to the Raft log, and the encoding of that result between nodes. The
+//! result tells the proposer whether the command may be sent again.
 
 use quorate_state_machine::Applied;
 use serde::{Deserialize, Serialize, Serializer};

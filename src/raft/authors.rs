@@ -1,5 +1,7 @@
-//! Who asks for a change. The author belongs to the task that serves the call, so that every command that is proposed for it
-//! names them, and no use case can forget to. Requests about the members take their author along to the leader.
+//! Tracks the author of a change (who asked for the change, and why) while a node serves a client's call.
+//!
+//! The author is stored with the async task that serves the call, so every command proposed for that call names the
+//! author, and no use case can forget to add it. Requests to change the membership carry their author to the leader.
 
 use quorate_core::model::Author;
 use quorate_state_machine::{AuthoredChange, CommandBody, FeatureLevel, codec};

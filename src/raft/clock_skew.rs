@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_is_wrong_if_most_others_say_so() {
+    fn skew_is_reported_if_most_other_clocks_differ_in_one_direction() {
         const HOUR: i64 = 3_600_000;
         for (others, expected) in [
             (&[MAX_SKEW_MS][..], None),

@@ -1,16 +1,18 @@
-//! Decides how far the clocks are trusted for irreversible actions. Reads no clock: callers pass the times.
+//! Decides up to which time expired relationships may be removed. A removal is irreversible, so a sudden jump of the
+//! wall clocks is not trusted at once. This module reads no clock: callers pass the times.
 //!
 //! All clocks may jump at once if they follow the same server, and a cluster of one has only one clock. The monotonic
 //! clock of a leader knows better how much time has passed. So a time that is ahead of the monotonic clock by more than
-//! the grace period is trusted only after the lead has lasted that long: until then the clocks can be corrected, and
-//! nothing is lost. That period is longer than the hour for which `node_clock` distrusts a jump; and neither an operator nor a
-//! restart shortens it, since it counts from the time in the log.
+//! the grace period (the delay between expiry and removal) is trusted only after it has been ahead for that long: until
+//! then the clocks can be corrected, and nothing is lost. That period is longer than the hour for which `node_clock`
+//! distrusts (does not follow) a jump; and neither an operator nor a restart shortens it, since it counts from the time
+//! in the log.
 
 use std::time::Duration;
 
 use quorate_core::model::{TimestampMs, millis};
 
-/// The trusted view of the time.
+/// Compares the wall-clock time that a majority reports with this process's monotonic clock.
 #[derive(Debug)]
 pub(crate) struct ClockTrust {
     grace: Duration,

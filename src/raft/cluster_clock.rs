@@ -1,7 +1,8 @@
-//! The time, as far as a majority of the voters agrees, and the time that a leader writes into a command.
+//! Computes the wall-clock time that a majority of the voters has reached, and the timestamp that a leader writes into
+//! a command.
 //!
-//! This guards against a minority of wrong clocks. Against a jump of all, each node counts with the earlier of its two
-//! times (`node_clock`).
+//! This guards against a minority of wrong clocks. If all clocks jump at once, each node uses the earlier of two times:
+//! its time without the jump, and its time with the jump (`node_clock`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -93,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stamp_is_bound_by_what_a_majority_said_and_the_time_since() {
+    fn a_command_timestamp_is_bounded_by_the_majority_time_plus_elapsed_time() {
         let at = monotonic();
         let time = TimestampMs(5_000);
         let noted = MajorityTime { at, time };

@@ -1,4 +1,5 @@
-//! Which fault of a node's files lies behind an error, also behind one that has passed through openraft.
+//! Classifies an error as a fault of the node's files (a damaged file, or denied access), even if the error has passed
+//! through openraft.
 
 use std::error::Error;
 use std::io;
@@ -85,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_of_the_disk_is_told_without_terms_of_the_library() {
+    fn a_disk_fault_is_reported_without_openrafts_wording() {
         let full = "the log could not be synced: No space left on device";
         assert_eq!(stopped_by(io::Error::other(full)).to_string(), full);
         assert!(Cause::of(&Fatal::<TypeConfig>::Panicked).text.contains("panicked"));

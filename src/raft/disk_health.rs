@@ -1,7 +1,7 @@
 //! Notices that the disk of this node is slow or stalls, by timing the writes that the node makes anyway.
 //!
-//! A disk that hangs reports no error, and the threads that wait for it can say nothing. So each operation notes when it
-//! began, and others look at that.
+//! A disk that hangs reports no error, and the threads that wait for the disk are blocked. So each operation records
+//! when it began, and other threads check how long it has been pending.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;

@@ -1,8 +1,10 @@
-//! The removal of expired relationships: the task on the leader, and the throttle that leaves the log to others.
+//! Removes expired relationships: a task on the leader proposes the removals, and a throttle leaves room in the Raft
+//! log for other writes.
 //!
 //! An expired relationship only loses its effect: by another clock it may still be valid. Its removal is final, so no
 //! single clock decides it: `cluster_clock` asks a majority of the voters, `clock_trust` does not follow if all clocks
-//! jump, and the task also waits for a grace period. Apply removes what the command names, and reads no clock.
+//! jump, and the task also waits for a grace period. The state machine removes the relationships that the command
+//! names, and reads no clock.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -255,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_busy_removes_less_at_a_time() {
+    fn the_throttle_removes_fewer_tuples_per_command_when_searches_are_slow() {
         let mut pace = RemovalThrottle::default();
         let mut after = |milliseconds: &[u64]| {
             milliseconds.iter().for_each(|took| pace.found_in(Duration::from_millis(*took)));
@@ -282,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_jump_is_followed_when_it_has_stood_for_the_time_of_grace() {
+    fn a_clock_jump_is_trusted_once_it_has_lasted_the_grace_period() {
         const YEARS: u64 = 1_000_000_000;
         for (what, begun, reported, expected) in [
             ("clocks that go right", 0, &[(0, 5000), (50, 5050), (5000, 10_000)][..], &[4900, 4950, 9900][..]),

@@ -1,4 +1,5 @@
-//! Flow control of bulk writes: they go at the pace of the slowest voter that serves.
+//! Flow control of bulk writes, such as imports: the leader proposes them at the pace of the slowest voter that is in
+//! service.
 //!
 //! An entry commits once a majority has it on disk, and that takes far less time than applying thousands of tuples. Left to
 //! itself, an import would run at the pace of the leader, and a linearizable read on a slower follower would wait behind
@@ -6,8 +7,9 @@
 //! "Few" follows the measured pace, which falls as the store grows and compactions take their share. Small writes never
 //! wait here.
 //!
-//! A write that is larger than the window is followed by the next one shortly before the voters should have applied it. So the
-//! next write is replicated meanwhile, and at most two such writes are unapplied.
+//! A write that is larger than the window (the allowed number of unapplied tuples) is followed by the next one shortly
+//! before the voters should have applied it. So the next write is replicated meanwhile, and at most two such writes are
+//! unapplied.
 //!
 //! A voter that is down, cut off or catching up must not stop the work. It is not waited for until it keeps up again.
 
@@ -416,7 +418,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_deletion_counts_with_what_it_has_removed() {
+    async fn flow_control_counts_a_deletion_by_its_removed_tuples() {
         let (_follower, flow) = start(Some(ms(40)), Duration::ZERO);
         let deleted = |count| Applied::first(Revision::new(1), Outcome::Deleted { count, partial: false });
         flow.applied_here(Some(flow.admit(ENTRY_TUPLES).await), &deleted(3));

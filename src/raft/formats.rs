@@ -1,4 +1,5 @@
-//! The bytes of votes, of snapshots' metadata, and of Raft's requests and responses, on disk and between nodes.
+//! Defines the encoding of votes, of snapshots' metadata, and of Raft's requests and responses, on disk and between
+//! nodes.
 //!
 //! openraft changes its types between releases, so none of them is encoded: it is built without serde. Each has a type here,
 //! or in `entry` of the state machine, whose bytes `golden.txt` pins.

@@ -1,6 +1,6 @@
-//! Every record of the log and the state, and every message between nodes, in hexadecimal (`golden.txt`), as the first
-//! version that had it wrote it. Each must be readable, and be written identically at the first level, so that older and
-//! newer versions can share a log, a disk and a connection.
+//! Golden test of the binary formats. `golden.txt` has, in hexadecimal, every record of the log and the state, and
+//! every message between nodes, as written by the version that introduced it. Each must be readable, and be written
+//! identically at the first feature level, so that older and newer versions can share a log, a disk and a connection.
 
 mod peer_messages;
 

@@ -1,4 +1,5 @@
-//! The task that fills the in-memory graph, with lower priority than everything else that the node does.
+//! The background task that loads a store's relationships from RocksDB into the in-memory graph (an index that spares
+//! checks the disk). The task has lower priority than everything else that the node does.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,9 @@
-//! Retention of history: the leader decides what all nodes release, and each node removes it.
+//! Limits how long old revisions stay readable: the leader decides which revisions all nodes give up, and each node
+//! garbage-collects their data.
 //!
-//! The leader decides by its own monotonic clock and proposes a watermark; apply makes it the oldest readable revision,
-//! so a node's answer to an old zookie depends only on what it has applied. Each node removes the data on its own.
+//! The leader decides by its own monotonic clock and proposes a watermark; applying that entry makes the watermark the
+//! oldest readable revision, so a node's answer to an old zookie depends only on what it has applied. Each node removes
+//! the data on its own.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -216,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn notes_are_bounded() {
+    fn retention_keeps_a_bounded_number_of_samples() {
         let options = HistoryOptions { retain: Duration::from_secs(10), retain_entries: 0, remove_expired_after: None };
         assert_eq!(options.sample_interval(), Duration::from_secs(1));
         let mut retention = Retention::new(options);

@@ -1,5 +1,5 @@
-//! The identity of the node that a log and a state belong to: written once, and compared at every start, so that the
-//! data of two nodes is never mixed.
+//! Stamps a node's Raft log and state database with their owner: the cluster's id (its *lineage*) and, for the log, the
+//! node's id. The stamp is written once and compared at every start, so that the data of two nodes is never mixed.
 
 use quorate_core::model::{Lineage, NodeId, NodeIdentity, Revision};
 use quorate_state_machine::codec;

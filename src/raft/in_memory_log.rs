@@ -1,5 +1,5 @@
-//! A log without other nodes and without a disk, for a store that lives as long as a test. A command is applied
-//! directly, by the same rules as on every node.
+//! A stand-in for the Raft log, without other nodes and without a disk, for a store that lives as long as a test. A
+//! proposed command is applied directly, by the same state machine as on every node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The current leader, as far as this node knows.
+//! Tracks the current Raft leader, term and members, as far as this node knows them, and lets tasks wait for a change.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! The round by which a leader confirms that it still leads. Every read index, and so the age of a state, and every
-//! lease rests on it. It waits for no fsync, and it changes nothing on the voters.
+//! Confirms with a quorum that this node is still the leader, by one *round* of queries to the voters. Every read
+//! index, every bound on a node's staleness, and every lease depends on this confirmation. A round waits for no fsync,
+//! and changes nothing on the voters.
 //!
 //! After the request has arrived, the leader reads its vote, its commit index and its membership in one step of Raft's core.
 //! Then it asks the voters which vote they hold, and counts those that hold its own. With a majority of each set of voters,
@@ -12,7 +13,8 @@
 //!   one of the counted voters would have reported a later vote: each was asked after the request arrived.
 //! - **What this leader acknowledged** is at or below its commit index.
 //! - **What earlier leaders acknowledged** is in its log, before the first entry of its term. A new leader does not know
-//!   yet how much of that is committed. The reader waits until it has applied the index, so it never sees more than is.
+//!   yet how much of that is committed. The reader waits until it has applied the index, so it never sees uncommitted
+//!   entries.
 //!
 //! Votes, commit index and membership come from the core's state, never from its metrics: those are published after the
 //! answers, so they may still show a vote that was given up, or miss a write that was acknowledged. No clock is involved.
@@ -25,15 +27,17 @@
 //!
 //! # The vote of a voter that asks
 //!
-//! A voter that asks for a read index sends its vote along, read after its reads began. That is all that the argument needs of
-//! a voter, so the vote counts like a reply, and with three voters no query is sent.
+//! A voter that asks for a read index (the *asker*) sends its vote along, read after its reads began. That is all that
+//! the argument needs of a voter, so the vote counts like a reply, and with three voters no query is sent.
 //! - **It counts in the asker's round alone.** It may be older than another node's read, or than a request for a lease.
 //! - **Memberships:** it counts in those sets of the leader's membership that have the asker. Which majorities overlap follows
 //!   from the leader's log, so it does not matter that the vote was read before the membership.
-//! - **Copies:** a query goes to the member's address, but a request can come from anywhere, also from a copy that holds a
-//!   vote which its original has given up. So only the process counts that last answered at that address, and only while it
-//!   keeps answering: an address may pass to another process. Any other asker gets a round without its vote.
-//! - **Fences and `quorum_guard`:** a fenced node sends no request. A leader that may not send the query counts no asker.
+//! - **Copies:** a query goes to the member's address, but a request can come from anywhere, also from a copy (a second
+//!   process started from a copy of the member's data directory) that holds a vote which its original has given up. So
+//!   only the process counts that last answered at that address, and only while it keeps answering: an address may pass
+//!   to another process. Any other asker gets a round without its vote.
+//! - **Fences and `quorum_guard`:** a fenced node (one barred from voting and answering) sends no request. A leader
+//!   that may not send the query counts no asker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

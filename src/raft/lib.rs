@@ -1,10 +1,13 @@
-//! Replication: everything between "this command should happen" and "it happened at this index, on every node".
+//! Replicates commands with Raft (openraft): takes a proposed command, commits it to the log, and applies it at the
+//! same index on every node.
 //!
-//! Reads downward: `replica` (one member of the cluster) → `propose` (→ `forward`), `read_index`, `members` →
-//! `network`, `state_machine` → `log`, `snapshot`. What the log carries, and its effect, is `quorate-state-machine`.
-//! Beside them run `election`, `fencing`, `enforcement`, `read_leases`, `disk` and the leader's tasks
-//! (`expiration`, `history_retention`, `log_retention`, `suspension_expiry`); `recovery` works on stopped nodes and backups.
-//! openraft's types stay inside this crate, which must not know evaluation or the public API.
+//! Modules, from caller to callee: `replica` (one member of the cluster) → `propose` (→ `forward`), `read_index`,
+//! `members` → `network`, `state_machine` → `log`, `snapshot`. The commands in the log, and their effects, are defined
+//! in `quorate-state-machine`. Beside these modules run `election`, `fencing` (stops a node that is a duplicate or has
+//! lost data), `enforcement` (lets writes wait for edges), `read_leases` (linearizable reads without the leader),
+//! `disk` and the leader's tasks (`expiration`, `history_retention`, `log_retention`, `suspension_expiry`); `recovery`
+//! works on stopped nodes and backups. openraft's types stay inside this crate, which does not depend on permission
+//! evaluation or the public API.
 
 mod authors;
 mod blocking;

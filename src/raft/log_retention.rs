@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_on_its_way_is_followed_by_the_log_that_comes_after_it() {
+    fn the_log_after_a_snapshot_in_transfer_is_kept() {
         let transfers = Arc::new(SnapshotTransfers::default());
         let members = |matched: &[(u64, u64)]| BTreeMap::from_iter(matched.iter().map(|&(id, at)| (NodeId(id), at)));
         let needed = |matched: &[(u64, u64)], purged| needed(&members(matched), &transfers.0.lock(), purged);

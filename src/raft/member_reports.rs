@@ -1,4 +1,4 @@
-//! The status reports of the members, for an overview of the cluster.
+//! Asks the other members for their status reports, for an overview of the cluster.
 //!
 //! A report is a message of the API layer; nothing here reads it.
 

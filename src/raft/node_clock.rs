@@ -1,11 +1,13 @@
-//! The time of one node: its wall clock, unless that has jumped ([`ClockGuard`]). Then either time may be the right one, so
-//! checks get both, and all else the earlier: neither the log's time nor the end of a suspension follows a wrong clock, even if
-//! all clocks make the jump.
+//! Provides the time of one node, guarded against jumps of its wall clock ([`ClockGuard`]). After a jump the node
+//! *distrusts* the clock: it keeps two times, with and without the jump, since either may be right. Permission checks
+//! get both times, and everything else gets the earlier one. So neither the timestamps in the log nor the end of a
+//! suspension (a block on a subject) follow a wrong clock, even if all clocks make the jump.
 //!
-//! A jump is followed once it has lasted an hour, an operator confirms it, or it turns out to be a correction: it ends at the
-//! time that most other voters trust. The distrust about a jump ahead is kept in a file, or a restart would take it for
-//! downtime. A node that was down during the jump takes the distrust over from a member that saw it, unless that was a *startup
-//! step*: NTP sets most clocks in the first minutes after a boot, and the nodes that start later have the right time.
+//! A jump is accepted once it has lasted an hour, an operator confirms it, or it turns out to be a correction: it ends
+//! at the time that most other voters trust. The distrust about a jump ahead is kept in a file, or a restart would take
+//! it for downtime. A node that was down during the jump takes the distrust over from a member that saw it, unless that
+//! was a *startup step*: NTP sets most clocks in the first minutes after a boot, and the nodes that start later have
+//! the right time.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -127,8 +129,8 @@ impl NodeClock {
             && !self.has_inherited_distrust.load(Ordering::Relaxed)
     }
 
-    /// Takes over another member's doubt, if that is about a jump ahead to the time of this wall clock, and from before this
-    /// process began. Only once, or two nodes could keep each other distrusting.
+    /// Takes over another member's distrust, if that is about a jump ahead to the time of this wall clock, and from
+    /// before this process began. Only once, or two nodes could keep each other distrusting.
     pub(crate) fn adopt_distrust(&self, ClockReport { time, jump }: ClockReport) {
         let Some(jump) = jump.filter(|jump| jump.ahead_ms > 0) else { return };
         self.with_guard(|guard, reading| {
@@ -314,7 +316,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_distrust_outlasts_the_process_and_downtime_is_none() {
+    async fn distrust_of_a_jump_survives_a_restart_and_downtime_is_no_jump() {
         let dir = tempfile::tempdir().unwrap();
         let dial = Arc::new(Dial(AtomicU64::new(NOW)));
         let start_at = |wall| {
@@ -339,7 +341,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_what_has_passed_by_both_times_has_passed() {
+    async fn after_a_jump_the_clock_shows_the_earlier_time() {
         let dir = tempfile::tempdir().unwrap();
         for (from, to) in [(NOW, LATER), (LATER, NOW)] {
             let dial = Arc::new(Dial(AtomicU64::new(from)));

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_stands_while_all_have_been_late_for_long() {
+    fn a_backlog_exists_only_while_all_proposals_have_been_late_for_long() {
         let backlog = OverloadDetector::default();
         let begin = Instant::now();
         let at = |ms: u64| begin + Duration::from_millis(ms);

@@ -1,4 +1,4 @@
-//! The wall clocks of the members: each node sends its time with every message and every reply.
+//! Tracks the wall clocks of the other members: each node sends its time with every message and every reply.
 //!
 //! These times are not exact, and must not be used where that matters: an answer is as old as the message that it
 //! answers.
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_member_in_distrust_the_earlier_time_counts() {
+    fn a_member_that_distrusts_a_jump_counts_with_its_earlier_time() {
         let clocks = PeerClocks::default();
         for (node_id, clock_jump_ms) in [(1, 300), (2, -300), (3, i64::MIN)] {
             let reported = Announcement { clock_ms: 500, clock_jump_ms, ..Announcement::default() };

@@ -1,4 +1,5 @@
-//! The interface for the services: propose a command, and learn where it was applied and with which outcome.
+//! The `Propose` trait, through which the services write: it proposes a command to the Raft log, and returns the index
+//! at which the command was applied, and its outcome.
 
 use std::time::Instant;
 

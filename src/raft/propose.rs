@@ -1,11 +1,11 @@
-//! Proposes commands: on this node if it leads, otherwise through the leader.
+//! Proposes commands to the Raft log: on this node if it leads, otherwise through the leader.
 //!
 //! Invariant: a proposal is sent again only after an answer that it certainly did not enter a log. Everything else ends
-//! as *unknown*.
+//! with the outcome *unknown*: the command may or may not take effect.
 //!
-//! Invariant: [`Propose::propose`] returns an outcome only when its index is stable, whatever the outcome, so no use case can
-//! forget to wait for the holders of read leases. What the leader proposes for its own upkeep tells no client anything, and
-//! does not wait: a read that sees its effect does.
+//! Invariant: [`Propose::propose`] returns an outcome only when its index is *stable* (applied by every node that may
+//! hold a read lease), whatever the outcome, so no use case can forget to wait for those nodes. The leader's own
+//! housekeeping proposals tell no client anything, and do not wait: a read that sees their effect waits instead.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! One member of the cluster: its log, its state, its Raft instance, and its interfaces.
+//! `Replica`, one running member of the cluster: opens the log and the state database, starts Raft and the background
+//! tasks, and gives access to writes, reads and administration.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;

@@ -1,4 +1,4 @@
-//! Why a replica does not start, or stops by itself.
+//! The errors with which a replica (this node's Raft member) fails to start, or stops by itself.
 
 use std::io;
 

@@ -1,4 +1,5 @@
-//! What a replica needs to know of its node.
+//! The settings with which a node starts its replica (its Raft member): data directory, identity, timeouts and size
+//! limits.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_member_lacks_counts_from_when_it_was_there() {
+    fn lag_counts_from_when_the_leader_had_the_first_missing_entry() {
         let begin = Instant::now();
         let at = |seconds| begin + Duration::from_secs(seconds);
         let mut ends = LogEndHistory::default();

@@ -1,11 +1,12 @@
-//! Calls whose answers are shared by all who waited when the call began: those for a read index, and a leader's queries to
-//! one voter.
+//! Coalesces concurrent requests: one remote call is made, and all callers that were waiting when it began share its
+//! answer. This is used for read index requests, and for a leader's queries to one voter.
 //!
-//! Invariant: nobody gets the answer of a call that began before they asked. It may be older than something that they know.
+//! Invariant: no caller gets the answer of a call that began before the caller asked. That answer could be older than a
+//! write that the caller knows of.
 //!
-//! Near calls are quick, so whoever asks waits for those under way, and many share the next. Distant calls overlap, spread
-//! evenly over the round trip: with 160 ms, one begins at most every 10 ms, and nobody waits longer than that for theirs.
-//! Must not know what is asked.
+//! If the round trip is short (a *near* call), callers wait for the calls under way, and many share the next one.
+//! *Distant* calls overlap, spread evenly over the round trip: with 160 ms, one begins at most every 10 ms, and no
+//! caller waits longer than that for its call to begin. This module does not depend on the content of the calls.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -34,7 +35,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// The result of a call, or why there is none.
 pub(crate) type Answer<T> = Result<T, String>;
 
-/// One who asks: the channel for the answer, and the span that the call may be shown in.
+/// A waiting caller: the channel for the answer, and the span that the call may be shown in.
 type Waiter<T> = (oneshot::Sender<Answer<T>>, Span);
 
 /// The handle by which calls are asked for.

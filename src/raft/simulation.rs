@@ -1,5 +1,5 @@
-//! What a simulation needs from replication beyond what a node does: a replica on a simulated disk, network and clock,
-//! and a decoder for the bytes of its log.
+//! Entry points for simulation tests: they start a replica on a simulated disk, network and clock, and decode the bytes
+//! of its log.
 //!
 //! Public because `tests/sim` is outside of the crate. Nodes do not use this module, and no code in a node asks whether
 //! it is simulated.

@@ -1,5 +1,6 @@
-//! openraft's state machine over the state store: apply, and snapshots by checkpoint. Brief entries are applied on the
-//! current thread, others on a thread that may block.
+//! Implements openraft's state machine on the node's database: applies committed entries, and makes Raft snapshots from
+//! RocksDB checkpoints. Entries that are quick to apply ("brief") run on the current thread, others on a thread that
+//! may block.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -526,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_names_its_few_tuples_is_brief() {
+    fn only_commands_that_name_a_few_tuples_are_brief() {
         let TupleKey { resource, relation, subject } = key();
         let named = SubjectFilter {
             subject_type: subject.object.object_type,

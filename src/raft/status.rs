@@ -1,4 +1,5 @@
-//! A replica's view of itself and of the cluster, in plain values.
+//! The status that a replica reports about itself and the cluster, as plain values: role, term, log positions and
+//! members.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Counts the relationships of the stores that are older than counting, on the leader and beside the writes.
+//! A task on the leader that counts the relationships of stores that existed before the cluster began to track store
+//! sizes. The task scans each such store while writes continue, and proposes the count to the log.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

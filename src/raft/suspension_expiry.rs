@@ -1,4 +1,5 @@
-//! The task that ends suspensions whose time is over; on the leader.
+//! A task on the leader that ends suspensions whose time is over. A suspension is a block that denies one subject
+//! everything, whatever its relationships say.
 //!
 //! Ending a suspension restores access, so no single clock decides it, and no reader compares times: a suspension holds
 //! until a log entry ends it, which is proposed once a majority of the voters' clocks is past its time. A repeated
@@ -63,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_end_in_the_downtime_waits_and_only_at_first() {
+    fn a_suspension_that_ended_during_downtime_waits_for_ntp_at_startup() {
         for (what, [end, started, age, now], waits) in [
             ("a boot two hours ahead", [1800, 7200, 5, 7205], true),
             ("and nobody has set the clock", [1800, 7200, 600, 7800], false),

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_ends_with_and_without_somebody_who_waits() {
+    async fn unattended_work_finishes_with_or_without_a_waiter() {
         assert_eq!(Unattended::new(async { 7 }).await, 7);
         let (begin, begun) = oneshot::channel::<()>();
         let (end, ended) = oneshot::channel();

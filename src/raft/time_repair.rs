@@ -1,5 +1,6 @@
-//! What an operator does about wrong clocks: confirms a jump, or sets the log's time back. Any node does either, by its own
-//! wall clock, and asks the other members whether theirs agree.
+//! Implements an operator's two remedies for wrong clocks: confirming that a jump of the wall clock is correct, and
+//! setting back the log's time (the latest timestamp in the Raft log). Any node does either, by its own wall clock, and
+//! asks the other members whether their clocks agree.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,4 +1,4 @@
-//! The ballast: a file without content that holds disk space back for the next start.
+//! Maintains the ballast: a placeholder file that reserves the disk space that a node needs for its next start.
 //!
 //! To open, each database writes what its write-ahead logs hold to table files, and only then removes the logs. So a node
 //! that a full disk has stopped needs that much room to start again. The ballast follows the size of those logs, and
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_follows_the_write_ahead_logs_as_far_as_there_is_room() {
+    fn the_ballast_follows_the_size_of_the_write_ahead_logs_within_free_space() {
         // Its size, that of the logs, the free space, and its next size.
         for (bytes, logs, free, expected) in [
             (0, 30, 1000, 40),

@@ -1,7 +1,9 @@
-//! Removes from a node's disk what history has dropped: regularly, and when an operator asks.
+//! Erases deleted data from a node's files once the retained history no longer includes that data. This compaction runs
+//! regularly, and when an operator asks.
 //!
-//! A deleted id can be in the state's files, in the log and in snapshots. So a compaction collects history, purges the log up
-//! to the same revision, rewrites both databases, and replaces the snapshot. It succeeds only if the earlier files are gone.
+//! A deleted id can be in the state's files, in the log and in snapshots. So a compaction garbage-collects old
+//! versions, purges the log up to the same revision, rewrites both databases, and replaces the snapshot. It succeeds
+//! only if the earlier files are gone.
 
 use std::fs::{self, File};
 use std::io;

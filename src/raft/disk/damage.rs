@@ -1,7 +1,8 @@
-//! Whether a node has a damaged file, and the hand-over that follows.
+//! Records whether a node has a corrupt file, and transfers leadership away from such a node.
 //!
-//! A damaged node keeps its vote and answers what it can read: the engine refuses every block with a wrong checksum, and
-//! stopping would cost the cluster a voter. But it sends nobody its state, so it must not lead: a leader sends snapshots.
+//! A damaged node keeps its vote and answers what it can read: RocksDB refuses every block with a wrong checksum, and
+//! stopping would cost the cluster a voter. But the node must not send its data to other nodes, so it must not lead: a
+//! leader sends snapshots.
 
 use std::fmt;
 use std::sync::Arc;

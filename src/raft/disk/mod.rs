@@ -1,6 +1,6 @@
-//! The care of a node's own disk. `scrub` reads all files, and `damage` records what it or anybody else finds. `reserve`
-//! tracks which members are short of space, and `ballast` holds space back for the next start. `compactor` removes
-//! deleted data from the files.
+//! Background tasks that look after a node's own disk. `scrub` reads all files to find corruption, and `damage` records
+//! corruption, wherever it was found. `reserve` tracks which members are short of space, and `ballast` holds space back
+//! for the next start. `compactor` removes deleted data from the files.
 
 mod ballast;
 mod compactor;
@@ -52,7 +52,8 @@ pub(crate) fn space_of(dir: &Path) -> io::Result<DiskSpace> {
 }
 
 impl Replica {
-    /// Removes from this node's disk what history has dropped, and returns the revision up to which that is verified.
+    /// Erases from this node's disk the data that the retained history no longer includes, and returns the revision up
+    /// to which that is verified.
     pub async fn compact(&self) -> io::Result<Revision> {
         let compactor = self.compactor.get().ok_or_else(|| io::Error::other("this node has no disk"))?;
         Arc::clone(compactor).compact().await

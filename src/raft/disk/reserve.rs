@@ -1,4 +1,5 @@
-//! The reserve: the part of each disk that is kept for writes which take access away, and who is below it.
+//! Tracks which members have less free disk space than their reserve: the part of each disk that is kept for writes
+//! that revoke access.
 //!
 //! All members hold the same data, so their disks fill up together. Each announces with every message whether it is below
 //! its reserve, and tells all others at once when that changes. So any node knows whether a majority of the voters still

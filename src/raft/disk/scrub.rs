@@ -1,7 +1,7 @@
 //! The scrubber: reads all files of a node now and then, so that damage is found while the other nodes are still whole.
 //!
-//! Nothing about it is stored. The first pass begins soon after each start, and files are read in random order, so that
-//! a node that restarts more often than a pass takes still gets to all of them.
+//! The scrubber stores no progress. The first pass begins soon after each start, and files are read in random order, so
+//! that a node that restarts more often than a pass takes still gets to all of them.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,6 @@
-//! The points that are connected to this node, or were a moment ago, and the state by which each of them decides.
+//! Tracks the enforcement points that are connected to this node, or were a moment ago, and the revision from which
+//! each one answers. An enforcement point ("point") is a process, such as an edge, that answers checks from its own
+//! copy of the data; a write can wait until all points have confirmed that write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,7 +71,7 @@ impl LocalPoints {
         self.points.lock().iter().filter(|(_, known)| known.is_shadow).map(|(instance, _)| *instance).collect()
     }
 
-    /// The points that distrust a jump of their clock, each with that jump.
+    /// The points whose wall clock has jumped and that do not trust the new time yet, each with that jump.
     pub(super) fn clock_jumps(&self) -> Vec<(u64, i64)> {
         let points = self.points.lock();
         points.iter().map(|(instance, known)| (*instance, known.clock_jump_ms)).filter(|(_, jump)| *jump != 0).collect()
@@ -270,7 +272,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_query_wakes_only_who_has_read_the_entry_and_did_not_pass_the_query_on() {
+    async fn a_query_wakes_only_connections_that_read_the_entry_and_did_not_pass_the_query_on() {
         let here = LocalPoints::default();
         let store = StoreId::new(3);
         let at = Revision::new(7);

@@ -1,4 +1,7 @@
-//! The leader's part: it grants leases, and tracks which points a write still waits for.
+//! On the leader: grants leases to enforcement points, and tracks which points a write still waits for. A point is a
+//! process, such as an edge, that answers checks from its own copy of the data, and may allow requests only under a
+//! lease. The leader *fences* a point that stays silent: it records that the lease has expired, so writes stop waiting
+//! for it.
 //!
 //! Invariant: decisions about silent points take effect through a log entry that is valid in this term only. So a
 //! deposed leader that does not know it yet fences no point.

@@ -1,4 +1,5 @@
-//! Messages between nodes about enforcement points. Variants are appended.
+//! Messages between nodes about enforcement points ("points": processes, such as edges, that answer checks under a
+//! lease). New enum variants go at the end, to keep the encoding compatible.
 
 use std::time::Duration;
 

@@ -1,10 +1,12 @@
-//! Enforcement points: processes that answer checks next to an application. Writes can wait for them.
+//! Lets a write, such as a revocation, wait until it is enforced everywhere. An enforcement point ("point") is a
+//! process, such as an edge, that answers checks next to an application, from its own copy of the data and under a
+//! lease.
 //!
-//! Reads downward: `wait` (a write waits, on any node) → `leases` (the leader knows which points are missing) →
-//! `connections` (the points that are connected to one node). `renewals` forwards requests for leases to the leader,
-//! `messages` has what nodes send each other, and
-//! `quorate_core::enforcement` the rules. A point may connect to any node, and each node reports to the leader what its
-//! points confirm. `nodes` lets a write wait for the nodes, too, and `read_index_history` tells it for how long.
+//! Modules, from caller to callee: `wait` (a write waits, on any node) → `leases` (the leader knows which points are
+//! missing) → `connections` (the points that are connected to one node). `renewals` forwards requests for leases to the
+//! leader, `messages` has what nodes send each other, and `quorate_core::enforcement` the rules. A point may connect to
+//! any node, and each node reports to the leader what its points confirm. `nodes` lets a write wait for the nodes, too,
+//! and `read_index_history` tells `nodes` how long to wait for a silent node.
 
 mod connections;
 mod leases;

@@ -1,10 +1,13 @@
-//! Lets a write wait for the nodes, too: until no node answers from a state before the write.
+//! Lets an awaited write (one that is acknowledged only once it is enforced everywhere) wait for the cluster's nodes as
+//! well as for the enforcement points: until no node answers from a state before the write.
 //!
-//! A node that does not respond is waited out. It counts the age of its state from its last request for a read index
-//! that it has applied, and stops answering at the ceiling. If it lacks the write, that index is before the write. The
-//! leader knows when it last gave it one; without the leader, the wait counts from now, since the write is committed.
+//! If a node does not respond, the write waits until that node must have stopped answering. A node counts the age of
+//! its state from its last request for a read index that it has applied, and stops answering when that age reaches the
+//! ceiling (the maximum staleness). If the node lacks the write, that read index is before the write. The leader knows
+//! when it last gave the node such an index; without the leader, the wait counts from now, since the write is
+//! committed.
 //!
-//! A node that was removed may not know it, and is waited out like a member.
+//! A node that was removed may not know it, so the write waits for that node as for a member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};

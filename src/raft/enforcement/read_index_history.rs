@@ -1,5 +1,8 @@
-//! When the leader was asked for read indexes, by node. A node counts the age of its state from such a request. So the
-//! state of a node that lacks an entry is at least as old as its last request for an index before that entry.
+//! Records, on the leader, when each node asked for a read index. A write that waits for an unresponsive node uses this
+//! history to tell how stale that node's data must be.
+//!
+//! A node counts the age of its state from such a request. So the state of a node that lacks an entry is at least as
+//! old as the node's last request for an index before that entry.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

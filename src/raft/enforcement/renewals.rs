@@ -1,4 +1,5 @@
-//! Forwards lease renewals of the points connected to this node to the leader. Renewals that arrive at about the same
+//! Forwards to the leader the lease renewals of the enforcement points (processes, such as edges, that answer checks
+//! under a lease) that are connected to this node. Renewals that arrive at about the same
 //! time are sent together, so that one read index is enough for all of them.
 
 use std::sync::{Arc, Weak};

@@ -1,5 +1,6 @@
-//! Lets a write wait for the enforcement points, on whichever node it arrived: the leader reports which points are
-//! missing.
+//! Lets a write wait until each enforcement point has the write or has lost its lease. A point is a process, such as an
+//! edge, that answers checks from its own copy of the data. The wait runs on the node that received the write, and asks
+//! the leader which points are missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

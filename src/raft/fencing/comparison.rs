@@ -1,5 +1,9 @@
+//! Detects that this node has lost acknowledged log entries, or that its data has diverged, and then fences the node
+//! (stops it from voting and answering).
+//!
 //! Each node compares itself with every other member when it starts, and then once a second: the hash of its state, and
-//! its log with what it has acknowledged to them. Each append is also checked against what the node has applied.
+//! its log with the entries that it has acknowledged to them. Each append is also checked against what the node has
+//! applied.
 //!
 //! Only a leader gets acknowledgements, and they end with its process and its term. So each member also tells the others
 //! the last committed entry that it has synced, and is reminded of it: no later leader may take that entry away.

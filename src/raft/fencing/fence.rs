@@ -1,4 +1,5 @@
-//! The reasons for which a node is fenced, each with its advice.
+//! The reasons for which a node is fenced (stops voting and answering), such as lost log entries, each with advice for
+//! the operator.
 
 use quorate_core::model::{Error, ErrorCode, NodeId};
 use serde::{Deserialize, Serialize};

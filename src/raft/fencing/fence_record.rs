@@ -1,7 +1,7 @@
-//! Raises and lifts the fence of this node.
+//! Sets ("raises") and clears ("lifts") the fence of this node. A fenced node neither votes nor answers.
 //!
-//! A fence is a synced record beside the node's log: it outlasts restarts, is copied with the directory, and is left behind
-//! by `recover`. It is not replicated, and changes none of the node's data.
+//! A fence is a synced record beside the node's log: it outlasts restarts, is copied with the directory, and is not
+//! carried over by `quorate recover`. It is not replicated, and changes none of the node's data.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

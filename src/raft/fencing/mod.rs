@@ -1,10 +1,13 @@
-//! A member is one process with all that it ever acknowledged. A node that is not is fenced: it neither votes nor answers.
+//! Fences a node (stops it from voting and answering) that would break Raft's assumption that each member is one
+//! process that still has everything it ever acknowledged. Examples: a *copy*, which is a second process started from a
+//! copy of a member's data directory; and a node whose disk was reset to an earlier state.
 //!
-//! Reads downward: `old_address` (finds copies) and `comparison` (finds lost entries and different states) → `fence_record`
-//! (raises and lifts a fence) → `standing` (what this node may send and accept now) → `fence` (the reasons).
-//! `quorum_guard` holds back a process that may be a copy, while nobody can find out.
+//! Modules, from caller to callee: `old_address` (finds copies) and `comparison` (finds lost entries and different
+//! states) → `fence_record` (raises and lifts a fence) → `standing` (what this node may send and accept now) → `fence`
+//! (the reasons). `quorum_guard` holds back a process that may be a copy, while a partition may hide the original.
 //!
-//! Invariant: no crash, power cut, pause or partition fences a node. Each reason rests on an answer, never on silence.
+//! Invariant: no crash, power cut, pause or partition fences a node. A node is fenced only because of a message from
+//! another node, never because of silence.
 
 pub(crate) mod comparison;
 mod fence;

@@ -1,9 +1,11 @@
-//! Tells a node that has moved from a copy of a node: the original still answers at the old address.
+//! Distinguishes a node that has moved to a new address from a *copy*: a second process started from a copy of a
+//! member's data directory. If the original still answers at the old address, the copy is fenced (it stops voting and
+//! answering).
 //!
-//! Each process draws a number, and sends it with every answer. So a node whose old address is only another name for its
-//! new one recognises itself. The old address is asked until the leader has moved the member: an original that starts a
-//! moment after its copy is found too. A copy that has its original's configuration as well advertises the old address, so a
-//! node asks that address even if it has not changed.
+//! Each process draws a random number, and sends it with every answer. So a node whose old address is only another name
+//! for its new one recognises itself. The old address is asked until the leader has moved the member: an original that
+//! starts a moment after its copy is found too. A copy that has its original's configuration as well advertises the old
+//! address, so a node asks that address even if it has not changed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,8 +1,9 @@
-//! Keeps a copy that cannot reach its original from making a second majority.
+//! Prevents a split brain: keeps a *copy* (a second process started from a copy of a member's data directory) from
+//! forming a second majority while a partition hides the original process.
 //!
 //! Two majorities share a member, and so a process, as long as only the processes at the membership's addresses count. Any
-//! other process counts only if its original can be part of no majority that is hidden from it: see [`may_split`]. That one
-//! rule closes each way into a majority:
+//! other process counts only if its original can be part of no majority that is hidden from it: see [`may_split`]. That
+//! one rule is enforced in three places:
 //! - The process asks for no vote, sends no log and confirms no leadership: [`QuorumGuard`].
 //! - No member calls it, so it gives no vote and acknowledges nothing: `src/raft/members/discovery.rs`.
 //! - No leader stores its address: `src/raft/members/address_change.rs`.

@@ -1,5 +1,6 @@
-//! What this node may send to the others and accept from them, and what it has learned by comparing itself with them.
-//! In memory only; `fence_record` keeps what must outlast a restart.
+//! Decides which messages this node may send to other nodes and accept from them. The node's *standing* consists of its
+//! fence (the reason, if any, why it must neither vote nor answer), whether its address is confirmed, and the results
+//! of comparing its log and data with those of the other members.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,7 +33,7 @@ pub(super) enum AddressState {
     Current,
 }
 
-/// The standing of this node among the members.
+/// Whether this node may take part in the cluster: its fence, the state of its address, and the results of comparisons.
 pub(crate) struct Standing {
     pub(super) fence: watch::Sender<Option<Fence>>,
     /// The address that this process advertises to the others.

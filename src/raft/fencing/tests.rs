@@ -1,4 +1,4 @@
-//! What fences a node, and what must not.
+//! Tests which events make a node fence itself (stop voting and answering), and which events must not.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

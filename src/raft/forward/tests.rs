@@ -82,7 +82,7 @@ async fn all_of(
 }
 
 #[tokio::test]
-async fn what_gathers_while_messages_are_under_way_goes_in_one_and_each_gets_its_own_answer() {
+async fn queued_proposals_share_one_message_and_each_gets_its_own_answer() {
     let (forwarder, mut arrived) = leader();
     let proposed = all_of(&forwarder, (1..=10).map(|op| (op, 100))).await;
     let mut first = Vec::new();
@@ -164,7 +164,7 @@ async fn a_leader_that_takes_one_at_a_time_gets_one_at_a_time() {
 }
 
 #[tokio::test]
-async fn what_was_not_sent_to_a_leader_that_was_deposed_goes_to_the_next() {
+async fn an_unsent_proposal_is_withdrawn_when_the_leader_is_deposed() {
     let (forwarder, mut arrived) = leader();
     let (elect, elected) = tokio::sync::watch::channel(false);
     let mut proposed = Vec::new();
@@ -203,7 +203,7 @@ async fn a_deposed_leader_that_is_frozen_is_not_awaited_until_the_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_not_sent_in_time_was_not_proposed_and_what_was_sent_may_have_been() {
+async fn at_the_deadline_unsent_proposals_fail_and_sent_ones_have_an_unknown_outcome() {
     let (forwarder, mut arrived) = leader();
     let deadline = monotonic() + Duration::from_secs(1);
     let mut proposed = Vec::new();

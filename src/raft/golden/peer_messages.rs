@@ -1,4 +1,4 @@
-//! The messages between nodes.
+//! Sample messages between nodes, whose bytes the golden test compares with `golden.txt`.
 
 use super::*;
 

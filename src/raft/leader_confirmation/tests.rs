@@ -1,4 +1,5 @@
-//! Histories in which a deposed leader could be confirmed, each also with the bug that would do it; and what reads cost.
+//! Tests leadership confirmation with scenarios in which a deposed leader could wrongly be confirmed, each also with
+//! the deliberate bug that would cause this. Also tests the messages and round trips that reads cost.
 //!
 //! Whole replicas run in one thread, in memory and in simulated time, over a network that loses and holds what a test selects.
 
@@ -52,7 +53,7 @@ async fn late_replies_to_an_append(members: &[Member]) -> bool {
 }
 
 #[test]
-fn a_late_reply_to_an_append_confirms_nobody() {
+fn a_late_reply_to_an_append_does_not_confirm_leadership() {
     assert!(!run(late_replies_to_an_append(&THREE)));
     let [first, second, third] = THREE;
     assert!(!run(late_replies_to_an_append(&[first, second.earlier(), third.earlier()])));
@@ -182,7 +183,7 @@ fn in_a_joint_membership_an_asker_counts_only_in_its_own_set() {
 }
 
 #[test]
-fn the_queries_to_a_voter_run_beside_raft_whoever_began_them() {
+fn the_queries_to_a_voter_outlive_the_runtime_that_started_them() {
     run(async {
         let cluster = Cluster::start(&THREE).await;
         let confirmation = cluster.node(1).proposer().confirmation();

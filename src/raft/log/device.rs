@@ -1,8 +1,7 @@
-//! The storage under the log: keys and values in key order, written in memory first and durable after a sync. Also the
-//! errors of opening and reading a log.
+//! Defines `LogDevice`, the key-value storage under the Raft log: keys are ordered, and writes go to memory first and
+//! are durable after a sync. Also defines the errors of opening and reading a log.
 //!
-//! The interface below the log's own rules. Nodes implement it with RocksDB; a simulation uses a device that loses
-//! unsynced data in a crash.
+//! Nodes implement the trait with RocksDB; a simulation uses a device that loses unsynced data in a crash.
 
 use std::fmt::Debug;
 use std::io;

@@ -1,5 +1,5 @@
-//! The last entries of the log, in memory: each follower's replication and apply read them again right after they were
-//! appended.
+//! Caches the last entries of the Raft log in memory, because replication to each follower and the state machine read
+//! them again right after they were appended.
 
 use std::collections::VecDeque;
 

@@ -1,7 +1,8 @@
 //! The replicated log on its own RocksDB, with group commit.
 //!
-//! Reads downward: `storage` (openraft's trait, with an `entry_cache` of the last entries) → `device` (the interface
-//! below) → `rocks` → `flusher` (one fsync for many writers) → `sync_position` (the end of the synced log) → `keys`.
+//! Modules, from caller to callee: `storage` (openraft's trait, with an `entry_cache` of the last entries) → `device`
+//! (the key-value interface under the log) → `rocks` → `flusher` (one fsync for many writers) → `sync_position` (the
+//! end of the synced log) → `keys`.
 
 mod device;
 mod entry_cache;

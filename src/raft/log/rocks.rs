@@ -1,4 +1,5 @@
-//! The log's device on RocksDB, and the thread that frees the disk space of purged entries.
+//! Stores the Raft log in RocksDB (the implementation of `LogDevice` that nodes use), and runs the thread that frees
+//! the disk space of purged entries.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -313,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_purged_takes_no_room_and_what_was_not_is_kept() {
+    fn a_purge_frees_disk_space_and_keeps_the_other_entries() {
         const MIB: usize = 1 << 20;
         let dir = tempfile::tempdir().unwrap();
         let device = open(dir.path());

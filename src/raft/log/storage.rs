@@ -1,4 +1,5 @@
-//! openraft's log storage over a device: opening, appending, truncating, purging and reading.
+//! Implements openraft's log storage on a `LogDevice` (an ordered key-value store): opening, appending, truncating,
+//! purging and reading.
 //!
 //! Invariants (`L` is the log on disk):
 //! - `append` makes entries readable on return, and its callback runs only after an fsync that covers them.
@@ -494,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_as_a_whole_is_read_elsewhere() {
+    fn the_entry_cache_misses_if_a_range_begins_before_it() {
         assert_eq!(indexes(&EntryCache::default(), 0, 9, 100), None);
         let recent = of(5..10);
         assert_eq!(indexes(&recent, 4, 9, 100), None);
@@ -507,7 +508,7 @@ mod tests {
     }
 
     #[test]
-    fn it_follows_the_log_when_that_is_cut_at_either_end_or_begins_anew() {
+    fn the_entry_cache_follows_truncations_purges_and_gaps() {
         let mut recent = of(5..10);
         recent.truncate(8);
         assert_eq!(indexes(&recent, 5, 20, 100), Some(vec![5, 6, 7]));

@@ -1,9 +1,10 @@
-//! A member that restarts at another address reports it to the cluster by itself.
+//! Updates a member's address in the Raft membership when the member restarts at another address, without an operator.
 //!
 //! Members know each other by the addresses in the membership. A member that moved can still reach the others, but they
 //! cannot reach it; so it asks the leader to store its new address. The leader first checks that the member answers
-//! there: a wrong setting must not cut off a member that was reachable before. It also asks the old address: a copy
-//! must not take the place of its original. Until the change is committed, `discovery` reaches the member.
+//! there: a wrong setting must not cut off a member that was reachable before. It also asks the old address: a copy (a
+//! process started from a copy of the member's data directory) must not take the place of its original. Until the
+//! change is committed, `discovery` reaches the member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

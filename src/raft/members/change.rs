@@ -1,4 +1,5 @@
-//! The changes to the members of a cluster, and their results. Sent between nodes, so variants are appended.
+//! The request, result and error types for changes to a cluster's membership or leader. They are sent between nodes, so
+//! new enum variants go at the end.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -235,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_begun_is_neither_given_up_nor_called_unchanged() {
+    fn a_begun_member_change_is_retried_and_never_reported_as_unchanged() {
         let node_id = NodeId(2);
         let voters = BTreeSet::from([1, 2].map(NodeId));
         let unknown = MemberChangeError::Unknown("no answer".into());

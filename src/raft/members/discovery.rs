@@ -1,14 +1,15 @@
 //! Finds members that have moved, before a leader can commit their addresses: without them there may be no majority.
 //!
-//! A node that has moved, knows of a move, or hears no leader tells every address that it knows where it has seen whom.
-//! Whoever is there looks for itself, and answers with what it sees. So one known address at which any member runs is
-//! enough for all to find each other. Calls for a member then go to its new address (`src/raft/network/routes.rs`), and
-//! elections and commits need no change of the membership first.
+//! A node that has moved, knows of a move, or hears no leader sends its *sightings* (which member it has seen at which
+//! address) to every address that it knows. Each receiver checks for itself, and answers with its own sightings. So one
+//! known address at which any member runs is enough for all to find each other. Calls for a member then go to its new
+//! address (`src/raft/network/routes.rs`), and elections and commits need no change of the membership first.
 //!
-//! A copy must not get its original's calls, so a route needs all of these:
+//! A copy (a process started from a copy of a member's data directory) must not get the calls for the original. So
+//! calls are routed to a new address only if all of these hold:
 //! - This node has reached the member at the new address.
 //! - Neither this node nor any that it reaches has seen the member anywhere else.
-//! - Its original can be in no majority behind a partition (`src/raft/fencing/quorum_guard.rs`).
+//! - No original can be part of a majority behind a partition (`src/raft/fencing/quorum_guard.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -385,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_minority_gives_no_route_to_what_may_be_a_copy() {
+    fn a_minority_gives_no_route_to_a_possible_copy() {
         assert!(routed(3, &[(2, "new")], &[2, 3], &[]).is_empty(), "2 and 3 may go on behind a partition");
         assert_eq!(routed(3, &[(2, "new")], &[3], &[]), [2], "no process is at its old address");
         assert_eq!(routed(3, &[(2, "new")], &[2], &[]), [2], "the other voter is down");

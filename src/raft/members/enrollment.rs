@@ -1,12 +1,13 @@
-//! What a node does by itself if it has the list of the voters' addresses (`cluster.peers`): it forms the cluster, joins it,
-//! or takes the place of the member that was at its address before the volume was lost.
+//! Brings a node into the cluster without an operator, from the list of the voters' addresses (`cluster.peers`). An
+//! *empty* node (one without data) forms the cluster, joins it, or replaces the member that was at its address before
+//! the volume was lost.
 //!
 //! Invariants:
 //! - Only the first listed node forms a cluster, and only if every listed node has just said that it is empty and has the same
 //!   list. Silence is never taken for an empty node.
 //! - A node joins only if all listed members that answer belong to one cluster.
-//! - An empty node always gets a new id. The leader decides whether the node means its cluster, and whether the node's
-//!   predecessor is removed: see `replacement`.
+//! - An empty node always gets a new id. The leader decides whether the node is configured for this cluster, and
+//!   whether the node's predecessor is removed: see `replacement`.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -35,7 +36,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Time limit for one attempt to become a learner or a voter; longer than the leader waits for a node to catch up.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What an empty node can do now.
+/// The way into a cluster that is open to a node without data: forming the cluster, or joining it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Opening {
     Form,

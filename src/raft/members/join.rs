@@ -1,5 +1,5 @@
-//! Joining: the node gets an id that was never used, becomes a learner, and then a voter, unless it should stay a
-//! learner.
+//! Adds a new node to the cluster: the node gets an id that was never used, becomes a learner, and then a voter, unless
+//! it should stay a learner.
 //!
 //! The leader makes the changes one at a time, and refuses those that would lose the quorum. A joining node can be
 //! interrupted at any point and ask again: its id is reserved once and kept on its disk, and completed steps are not
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_promotion_that_waited_for_a_removal_brings_nobody_back() {
+    async fn a_promotion_that_waited_for_a_removal_does_not_restore_the_member() {
         let dir = tempfile::tempdir().unwrap();
         let options = quick_replica(dir.path(), NodeIdentity { lineage: Lineage(0xabc), node_id: NodeId::FIRST });
         Replica::format(dir.path(), options.membership, &options.store).await.unwrap();

@@ -1,4 +1,4 @@
-//! Handing over leadership, without a failed write.
+//! Transfers Raft leadership to another voter, without failing a write.
 //!
 //! openraft's own transfer stops taking proposals until the next election, and an entry that the next leader
 //! lacks is lost to its client: its outcome is unknown. So writes are first held back, the pending ones finish, and the

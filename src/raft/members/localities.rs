@@ -1,4 +1,5 @@
-//! Keeps the replicated localities equal to those that the members report; on the leader.
+//! A task on the leader that writes each member's locality (the region and zone that the member reports) to the
+//! replicated cluster settings, and keeps it up to date.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

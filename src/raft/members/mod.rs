@@ -1,11 +1,11 @@
-//! The members of the cluster and their leader: joining, and changes by an operator.
+//! Changes the cluster's membership and leader: joins of new nodes, and changes that an operator requests.
 //!
-//! Reads downward: `request` (any node: finds the leader and asks it) → `leader_transfer`, `reconfiguration` and
-//! `upgrade` (on the leader) → `safety_rules` (which changes are safe, on plain values) → `change` (the requests and
-//! their results). `join` admits new nodes, `address_change` and `localities` replicate where members are, `discovery`
-//! finds them before that, `leader_placement` moves leadership to the home region or to a faster voter, and `stalled_leader`
-//! away from a disk that stalls. With `cluster.peers`, `enrollment` forms or joins the cluster without an operator, after `replacement` has removed
-//! a member that lost its volume.
+//! Modules, from caller to callee: `request` (any node: finds the leader and asks it) → `leader_transfer`,
+//! `reconfiguration` and `upgrade` (on the leader) → `safety_rules` (which changes are safe, on plain values) →
+//! `change` (the requests and their results). `join` admits new nodes, `address_change` and `localities` replicate
+//! where members are, `discovery` finds them before that, `leader_placement` moves leadership to the home region or to
+//! a faster voter, and `stalled_leader` away from a disk that stalls. With `cluster.peers`, `enrollment` forms or joins
+//! the cluster without an operator, after `replacement` has removed a member that lost its volume.
 
 mod address_change;
 mod change;

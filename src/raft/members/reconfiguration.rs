@@ -1,4 +1,4 @@
-//! Promoting, demoting and removing members; on the leader.
+//! On the leader: promotes a learner to a voter, demotes a voter, or removes a member.
 //!
 //! A vote is given or taken by one entry (Raft dissertation, section 4.1), and only if a majority of the voters answers, both
 //! before and after the change: a change that cannot be committed is not begun. A voter is removed in two steps, each of which

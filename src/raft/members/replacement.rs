@@ -1,8 +1,9 @@
-//! Before an empty node with `cluster.peers` joins under a new id, the leader checks that the node means this cluster, and
-//! removes the member that was at its address.
+//! Replaces a member that lost its volume. Before an empty node (one without data) with `cluster.peers` joins under a
+//! new id, the leader checks that the node is configured for this cluster, and removes the member that was at the
+//! node's address.
 //!
-//! The removal is that of an operator, so it loses no acknowledged write even if the old member turns up
-//! again: its id is retired. The rules here only keep the cluster from giving up more than it must.
+//! The removal is the same as one that an operator requests, so it loses no acknowledged write even if the old member
+//! turns up again: its id is retired. The rules here only keep the cluster from removing members needlessly.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use crate::state_machine::metrics_of;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The request of an empty node that no member has its address any more.
+/// An empty node's request to remove the member, if any, that has the node's address.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct VacateRequest(pub(super) EmptyNode);
 

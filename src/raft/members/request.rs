@@ -1,4 +1,4 @@
-//! Requests a change to the members, on any node: finds the leader and asks it, as for writes.
+//! Sends a membership change from any node to the leader: finds the leader and asks it, as for writes.
 //!
 //! Invariant: a change that may have begun is repeated only by the operator. Every change can be repeated: if the
 //! requested state is already reached, nothing is done.
@@ -129,7 +129,7 @@ mod tests {
     use crate::testing::{Answers, quick_replica};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_leader_that_does_not_know_of_a_change_is_told_from_one_that_is_not_there() {
+    async fn a_leader_too_old_for_a_change_is_distinguished_from_no_leader() {
         let nobody = MemberChangeError::NotLeader { leader: None };
         for (message, expected) in [
             // The answer of a version that does not know this change, and of one that knows no changes at all.

@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn one_at_home_goes_before_the_others_if_it_could_lead() {
+    fn a_ready_voter_in_the_home_region_is_the_preferred_successor() {
         let members = membership(&[
             (2, true, END, true),
             (3, true, END - 5, true),
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_is_given_to_who_answers_and_taken_from_nobody() {
+    fn promotion_needs_a_recent_answer_unless_the_member_already_votes() {
         let heard = Instant::now();
         let later = heard + Duration::from_millis(1);
         let with = |answers| roster_at(heard, &[(2, true, END, true), (3, true, END, true), (4, false, END, answers)]);
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_is_raised_when_every_member_has_just_said_that_it_supports_it() {
+    fn raising_the_feature_level_needs_fresh_support_from_every_member() {
         let asked = Instant::now();
         let before = asked.checked_sub(Duration::from_millis(1)).expect("the machine has run for so long");
         let two = FeatureLevel::LOCALITIES;

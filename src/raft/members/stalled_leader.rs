@@ -1,8 +1,9 @@
-//! A leader whose disk stalls hands over.
+//! Transfers leadership to another voter when the leader's disk stalls.
 //!
-//! Its heartbeats and confirmations need no disk, so the others would follow it for ever, while it applies nothing. It keeps
-//! the lead only if the others could not elect anybody: they are no majority without it, or their disks are slow as well. If
-//! the disk has caught Raft's own thread, the leader is silent, and is replaced like any that has failed.
+//! The leader's heartbeats and confirmations need no disk, so the others would follow it for ever, while it applies
+//! nothing. It keeps the lead only if the others could not elect anybody: they are no majority without it, or their
+//! disks are slow as well. If the disk blocks Raft's own thread, the leader is silent, and is replaced like any
+//! that has failed.
 
 use std::sync::Arc;
 

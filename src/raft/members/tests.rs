@@ -1,3 +1,3 @@
-//! Tests that span the files of this directory, by subject.
+//! Declares the tests of membership changes that involve several modules.
 
 mod interruption;

@@ -1,9 +1,10 @@
-//! Raising the feature level; on the leader.
+//! On the leader: raises the cluster's feature level (the set of features that all members support, and that may be
+//! used).
 //!
 //! The level is raised only if every member, including learners, has reported since the request that its binary
 //! supports the new level: a member that is down may come back with another binary. The command names those members,
-//! and apply refuses it if another node is a member by then. A joining node is checked by a leader that has applied its
-//! whole log, under the same lock.
+//! and the state machine refuses the command if another node is a member by then. A joining node is checked by a leader
+//! that has applied its whole log, under the same lock.
 
 use quorate_runtime::clock::monotonic;
 use quorate_runtime::log_info;

@@ -3,7 +3,8 @@
 //! A voter that lost acknowledged entries — its directory was restored to an earlier state — broke the promise that
 //! commits rest on (Raft paper, section 5.4). openraft takes that for a fault of the leader: a debug build stops, and a
 //! release sends again without a pause. Neither may follow from the loss of one node: the node is sent nothing more,
-//! and is told what it acknowledged, so that it fences itself (`src/raft/fencing/comparison.rs`).
+//! and is told what it acknowledged, so that it fences itself, which means that it stops voting and answering
+//! (`src/raft/fencing/comparison.rs`).
 //!
 //! A conflict proves a loss only of what was acknowledged before its append was sent. An append that has overtaken an earlier
 //! one is refused for the lack of entries that the node acknowledges a moment later.
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_leader_was_told_does_not_bind() {
+    fn acknowledgements_to_an_earlier_leader_prove_no_loss() {
         let acknowledged = Acknowledgements::default();
         acknowledged.note(NODE, vote(1), log_id(1, 9));
         assert_eq!(conflict(&acknowledged, NODE, vote(2), log_id(1, 9)), Ok(()));

@@ -1,5 +1,5 @@
-//! The announcement that a node sends with every message and every reply: its supported feature levels, and its
-//! locality.
+//! The announcement that a node sends with every message and every reply: the feature levels that its binary supports,
+//! and its locality (region and zone).
 
 use quorate_core::model::{Locality, LocalityName};
 use quorate_state_machine::{FeatureLevel, SupportedLevels};

@@ -1,4 +1,5 @@
-//! What the answers of a node show about the link to it: how much of the log it carries at once, and whether the node is near.
+//! Estimates, from a follower's response times, how many bytes of the log may be in flight to that follower (the
+//! *window*), and whether the follower is *near* (has a short round trip).
 //!
 //! Over a narrow or lossy link, large messages never arrive, and they delay heartbeats. So the bytes on their way to a node, in
 //! one message or in several, adapt to what the link carries in about a second: they are halved after a message that took

@@ -1,4 +1,5 @@
-//! The order in which the appends of one stream enter Raft: that of their arrival.
+//! Makes the appends (AppendEntries requests) of one stream enter the receiver's Raft core in the order of their
+//! arrival.
 //!
 //! An append names the entry before its own. If it entered before the append that has this entry, it would be refused.
 //! Beginning the work for them in order is not enough: any `await` may let a later one pass, if only because the runtime

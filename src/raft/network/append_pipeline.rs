@@ -1,16 +1,17 @@
-//! Sends the appends of one of openraft's sessions to a node, and returns the answers in their order.
+//! Pipelines the appends (AppendEntries requests) of one openraft replication session to a follower, and returns the
+//! answers in their order. A follower is *near* if its round trip is short, and otherwise *distant* (`append_limits`).
 //!
-//! An append to a distant node does not wait for the answer to the one before it, so an entry or a commit index takes one
-//! way to get there. A near node gets one append at a time: its answer comes at once, and meanwhile the next batch gathers,
-//! which saves messages and fsyncs.
+//! An append to a distant node does not wait for the answer to the one before it, so an entry or a commit index arrives
+//! after half a round trip. A near node gets one append at a time: its answer comes at once, and meanwhile the next
+//! batch gathers, which saves messages and fsyncs.
 //!
 //! Half of the appends of a single writer would carry only a commit index. So while entries follow closely on commit indexes,
 //! such an append to a near node is held back for [`COMMIT_HOLD`], and the next request replaces it. It is sent at once if
 //! anything on that node waits for entries (`commit_demand`).
 //!
 //! Invariants:
-//! - Appends overlap only on one [`OrderedStream`]. Any other append is alone: one that is a call, that opens a stream, or that
-//!   goes to a node of an earlier version.
+//! - Appends overlap only on one [`OrderedStream`]. Any other append is alone: one that is a unary call, that opens a
+//!   stream, or that goes to a node of an earlier version.
 //! - The bytes on their way never exceed the [window](AppendSizeLimits::window), unless they are a single entry. A larger
 //!   request is sent in parts, and each part has its own answer.
 //! - A request is taken from openraft only when it can be sent, so it holds all that has gathered until then.

@@ -1,4 +1,4 @@
-//! Which nodes need each commit index at once.
+//! Tracks which followers need each new commit index at once (have a *demand*), so that the leader does not delay it.
 //!
 //! During a run of writes, the leader holds back an append that carries only the commit index, because the next entries will
 //! carry that index too (`append_pipeline`). That would delay a read at a follower. So a follower announces, with every

@@ -1,4 +1,5 @@
-//! Connections to the other nodes. Each has a class of traffic, and is replaced when it no longer carries answers.
+//! Manages the gRPC connections to the other nodes. Each connection carries one class of traffic, and is replaced when
+//! it no longer carries answers.
 //!
 //! One lazily opened HTTP/2 connection for each address and [`TrafficClass`], so that a snapshot or a large append never delays
 //! a heartbeat. A late answer does not end a connection, but [silence](MAX_SILENCE) does: after a partition the next
@@ -6,7 +7,7 @@
 //! may be at its end: see [`Transport::reconnect`].
 //!
 //! Messages that are frequent go over one long-lived [stream](MessageStream) of their connection. Whatever cannot go there at
-//! the moment is a call of its own: while the stream is being opened, or if the other node's version has none.
+//! the moment is a unary call: while the stream is being opened, or if the other node's version has none.
 
 use std::collections::BTreeMap;
 use std::error::Error as _;

@@ -1,6 +1,9 @@
-//! Notices that the members of another cluster take this node's address for one of theirs, as after a restore into one
-//! volume while the others kept their data; or that a node in `cluster.peers` belongs to another cluster, as after a restore
-//! on every node. Clients that know all these addresses then get answers from several clusters.
+//! Detects nodes of another cluster, and warns of them: clients that know the addresses of both clusters get answers
+//! from both.
+//!
+//! There are two signs. Members of another cluster call this node's address as one of theirs, as after a restore into
+//! one volume while the others kept their data. Or a node in `cluster.peers` belongs to another cluster, as after a
+//! restore on every node.
 
 use std::time::{Duration, Instant};
 

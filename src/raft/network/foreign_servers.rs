@@ -1,8 +1,9 @@
-//! Tells whether an address belongs to another program, by the first bytes that it answers.
+//! Tells whether a program other than Quorate listens at a member's address, by the first bytes that the program
+//! answers.
 //!
 //! A node, and any proxy that can carry its calls, answers with a frame of HTTP/2 or a record of TLS, whichever it expects.
 //! Only other bytes prove anything, and not those of an error that a proxy gives when it cannot or will not reach a node.
-//! A call cannot tell: its connection often breaks before it reads the answer.
+//! An ordinary gRPC call cannot tell: its connection often breaks before it reads the answer.
 
 use std::io;
 
@@ -53,7 +54,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_what_no_node_and_no_proxy_says_is_foreign() {
+    async fn a_server_is_foreign_only_if_no_node_or_proxy_would_answer_so() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         for (answer, expected) in [

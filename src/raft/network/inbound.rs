@@ -1,6 +1,7 @@
-//! The service that answers the other nodes.
+//! The gRPC service that answers the other nodes of the cluster.
 //!
-//! Until this node is a member it only says that it is empty, and refuses all else: it has no vote and no log.
+//! Until this node is a member it only says that it is empty (has no data), and refuses all else: it has no vote and no
+//! log.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -646,7 +647,7 @@ mod tests {
 
     /// A node that does not support the cluster's level is not admitted, and a removed node is refused.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn who_cannot_be_a_member_and_who_is_none_any_more_is_refused() {
+    async fn incompatible_and_removed_nodes_are_refused() {
         let dir = tempfile::tempdir().unwrap();
         let (server, replica) = lone_member(dir.path()).await;
         let me = replica.peers.me();

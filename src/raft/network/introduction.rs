@@ -1,4 +1,5 @@
-//! The query whether a node is empty or a member. It is the only one that every node answers, whoever asks.
+//! Asks a node to introduce itself: is it empty (without data), or a member of a cluster? This is the only query that
+//! every node answers, whoever asks.
 
 use std::time::Duration;
 

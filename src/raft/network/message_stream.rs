@@ -1,9 +1,9 @@
-//! One long-lived stream for the messages of a connection between two nodes. As a call of its own, each message costs three
+//! Multiplexes the messages between two nodes over one long-lived stream. As a unary call, each message costs three
 //! packets: its headers, its data, and the end of the call. On a stream it costs one. Both the sending and the answering side
 //! are here.
 //!
 //! Requests are numbered, and replies come in any order. The first half of this file sends requests, the second answers
-//! them; neither knows gRPC.
+//! them; neither half depends on gRPC.
 //!
 //! Invariants:
 //! - The other node begins requests in the order of their numbers. So a request that was not handed to the connection, or

@@ -1,4 +1,4 @@
-//! openraft's network over the connections to the other nodes.
+//! Implements openraft's network traits: sends Raft's requests over the connections to the other nodes.
 
 use std::future::Future;
 use std::sync::Arc;

@@ -653,7 +653,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_member_says_last_counts_and_nobody_else_is_heard() {
+    fn only_the_latest_announcement_of_each_member_is_kept() {
         let me = NodeIdentity { lineage: Lineage(7), node_id: NodeId(1) };
         let peers = Peers::new(me, Announcement::none(), remover(NodeRemoval::new(Lineage(0), NodeId(0))));
         peers.learn(BTreeMap::from([(NodeId(2), "a:1".to_owned())]));

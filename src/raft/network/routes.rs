@@ -1,5 +1,5 @@
-//! Where members are reached while the membership still has their old addresses, and which process answered for each.
-//! In memory only: members that have moved say so again after a restart (`src/raft/members/discovery.rs`).
+//! Redirects calls to members that have moved while the Raft membership still has their old addresses, and records
+//! which process last answered for each member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;

@@ -1,4 +1,5 @@
-//! Snapshots that a nearby member sends in place of the leader: how the leader asks, and how the member sends.
+//! Lets the leader delegate sending a Raft snapshot to a member in the receiver's region. Both sides are here: the
+//! leader's request, and the member's transfer.
 //!
 //! The state at an index is the same on every member. So if a node needs a snapshot and is in another region than the
 //! leader, the leader asks a member in that region to send one of its own that reaches far enough. It is sent in the
@@ -289,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn an_errand_that_ends_leaves_the_record_of_a_newer_one() {
+    fn ending_a_delegation_keeps_a_newer_one() {
         let delegations = ActiveDelegations::default();
         let begin =
             |covering| delegations.begin(&Delegation { to: NodeId(3), vote: Vote::new(1, NodeId(1)), covering }).0;

@@ -5,7 +5,7 @@
 //! makes room in the window, and its delay sizes the window, as in TCP Vegas. For example, the shortest round trip is 40 ms,
 //! so 100 ms are allowed. A probe that was sent with a window of 1 MiB takes 200 ms: the window becomes 512 KiB.
 //!
-//! Every version answers a probe, if only with a refusal. Must not know what a snapshot contains.
+//! Every version answers a probe, if only with a refusal. This module does not depend on the content of a snapshot.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! Sends a snapshot: the other node reports which part it already has, and gets the rest.
+//! Sends a Raft snapshot to another node: the receiver reports which part it already has, and gets the rest.
 //!
-//! It may take any time while bytes are being sent. What was sent before an interruption, or with an earlier snapshot,
-//! is not sent again. A node with a damaged file sends nothing, and one whose snapshot is not taken looks for damage at once.
+//! A transfer has no time limit while bytes are being sent. What was sent before an interruption, or with an earlier
+//! snapshot, is not sent again. A node with a damaged file sends nothing, and a node whose snapshot is rejected checks
+//! its own files at once.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -207,7 +208,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_answer_has_its_own_time() {
+    async fn installing_a_sent_snapshot_has_its_own_time_limit() {
         let (sent, progress) = watch::channel(0);
         drop(sent);
         let begun = tokio::time::Instant::now();

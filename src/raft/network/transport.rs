@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_does_not_understand_may_be_another_version_or_the_port_for_clients() {
+    fn the_not_understood_error_suggests_another_version_or_the_client_address() {
         let address = "a:1".to_owned();
         let reason = "no such method".to_owned();
         let reply = CallError::NotUnderstood { address, reason }.to_string();

@@ -1,4 +1,5 @@
-//! When the leader applied its last entries. From then on, each has waited for the holders that lack it.
+//! Records when the leader applied its most recent entries. The leader uses this to tell how long an entry has waited
+//! for a holder (a node with a read lease) that has not applied the entry yet.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,8 +1,10 @@
-//! The leader's part: it grants leases, learns what the holders have applied, tells all members the stable index, and fences
-//! holders whose leases have ended.
+//! On the leader: grants read leases, which let a node (a *holder*) answer linearizable reads without asking the
+//! leader. The leader also learns what the holders have applied, tells all members the *stable index* (the last index
+//! that every holder has applied), and *fences* holders whose leases have ended: it removes them, so that writes stop
+//! waiting for them.
 //!
 //! Invariant: a holder stops counting only when the entry that fences it is applied, and that entry is valid in this term only.
-//! So a deposed leader that does not know it yet makes nothing stable that is not.
+//! So a deposed leader that does not know it yet cannot declare an index stable too early.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,10 @@
-//! The part of a node in a region with local reads: it shows that it keeps up, registers, renews its lease, and reports each
-//! index that it has applied, whatever readers are running: those began before the write was done.
+//! Obtains and keeps this node's read lease, which lets the node (a *holder*) answer linearizable reads without asking
+//! the leader. A node in a region with local reads shows that it keeps up with the log, registers, renews its lease,
+//! and reports each index that it has applied. A report does not wait for running reads: those began before the write
+//! was done.
 //!
-//! A lease is dropped here before the entry that releases it is proposed. A node that cannot propose it is waited out.
+//! A lease is dropped here before the entry that releases it is proposed. If the node cannot propose that entry, writes
+//! wait until the lease has expired.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,5 @@
-//! What nodes send each other about read leases. Only at a feature level that every member supports; variants are appended.
+//! Messages between nodes about read leases, which let a node answer linearizable reads without asking the leader. They
+//! are sent only at a feature level that every member supports. New enum variants go at the end.
 
 use quorate_core::model::Revision;
 use serde::{Deserialize, Serialize};

@@ -1,9 +1,11 @@
-//! Read leases: the nodes of some regions answer linearizable reads from their own state, and every write waits for them.
+//! Read leases: the nodes of some regions answer linearizable reads from their own state, and every write waits for
+//! them. A node with a lease is a *holder*. The *stable index* is the last index that every holder has applied.
 //!
-//! Reads downward: `regions` (an operator names them) → `holder` (a node of such a region registers, renews and reports) →
-//! `grantor` (the leader grants, fences, and announces the stable index) → `stable_index` (what each node knows of it).
-//! `notifier` carries reports and announcements, `messages` has what nodes send each other, and `quorate_core::enforcement`
-//! the rules. While no region is named and no holder remains, both tasks sleep and nothing is sent.
+//! Modules, in the order of events: `regions` (an operator names them) → `holder` (a node of such a region registers,
+//! renews and reports) → `grantor` (the leader grants leases, removes holders whose leases ended, and announces the
+//! stable index) → `stable_index` (what each node knows of it). `notifier` carries reports and announcements,
+//! `messages` has what nodes send each other, and `quorate_core::enforcement` the rules. While no region is named and
+//! no holder remains, both tasks sleep and nothing is sent.
 
 mod applied_history;
 mod grantor;

@@ -1,4 +1,5 @@
-//! Keeps another node informed of an index that only grows: a holder's applied index, or the stable index.
+//! Keeps another node informed of a log index that only grows. Read leases use this in both directions: a lease holder
+//! reports its applied index, and the leader announces the stable index (the last index that every holder has applied).
 //!
 //! A write waits for these messages, so none waits for the answer to the one before it. They may overtake each other, since the
 //! receiver keeps the highest index.

@@ -1,4 +1,5 @@
-//! Names the regions with local reads. Their nodes take and release their leases by themselves, when they apply the entry.
+//! Sets the regions with local reads, whose nodes answer linearizable reads under a lease, without asking the leader.
+//! Those nodes take and release their leases by themselves, when they apply the log entry.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,8 +1,10 @@
-//! What one node knows of the stable index, and the wait for it.
+//! Tracks the stable index on one node, and lets callers wait for it. The stable index is the last log index that every
+//! holder (a node that may have a read lease) has applied.
 //!
-//! It has two sources. The log says which holders there are, and from which index on; this process also knows what it has
-//! applied itself. That is all there is to know without holders, and on the only holder. For the rest, the leader announces
-//! what the holders have reported. Such an announcement stays true, whoever made it and whenever it arrives.
+//! A node learns the stable index in two ways. The log says which holders there are, and from which index on; this
+//! process also knows what it has applied itself. That is all there is to know without holders, and on the only holder.
+//! For the rest, the leader announces what the holders have reported. Such an announcement stays true, whoever made it
+//! and whenever it arrives.
 
 use std::sync::Arc;
 use std::time::Instant;

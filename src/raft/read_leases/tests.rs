@@ -1,5 +1,5 @@
-//! Read leases in whole clusters, in memory and in simulated time: what writes cost, what a holder that fails or leaves costs,
-//! and for each rule a history that has a stale read without it.
+//! Tests read leases in whole clusters, in memory and in simulated time: the latency of writes, the delay when a holder
+//! (a node with a lease) fails or leaves, and for each safety rule a scenario that has a stale read without that rule.
 
 use std::cell::Cell;
 
@@ -308,7 +308,7 @@ async fn first_writes_of_leaders(has_leases: bool) -> [Duration; 2] {
 }
 
 #[test]
-fn a_holder_that_leads_drops_its_lease_and_so_a_change_of_the_leader_costs_what_it_did() {
+fn read_leases_do_not_delay_the_first_writes_of_a_new_leader() {
     let [without, with] = [false, true].map(|has_leases| run(first_writes_of_leaders(has_leases)));
     println!("{without:?} without leases, {with:?} with them");
     assert!(with[0] <= without[0] + AT_ONCE && with[1] <= without[1] + AT_ONCE);

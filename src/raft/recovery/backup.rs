@@ -1,4 +1,5 @@
-//! Backups: a node's state at one index as files.
+//! Provides a node's database at one log index as files for a full backup, and opens and verifies such files for a
+//! restore.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,10 +1,11 @@
-//! Gives the committed log to continuous backups, and takes their reports.
+//! Serves committed log entries to continuous backups, and records the progress that the backups report.
 //!
 //! ```text
 //! length u32 | hash u64 | the record of an entry      for each entry; `hash` begins the hash chain after it
 //! ```
 //!
-//! Invariant: a reader gets entries only if it proves, by the hash at its index, that it has followed this very history.
+//! The hash chain is a running hash of all applied entries. Invariant: a reader gets entries only if it proves, by the
+//! hash at its index, that it has followed the same history as this node.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,8 +1,8 @@
 //! Creates a new cluster from the state of an existing one, after a disaster.
 //!
-//! Reads downward: `quorum_loss` (a stopped node: its state, and the rest of its log) and `replay` (a `backup`, and the log
-//! that `log_export` gave after it) → `new_cluster` (turns a state into that of a one-node cluster). A new cluster is made
-//! offline: without any other node, and without changing the sources.
+//! `quorum_loss` starts from a stopped node: its state, and the rest of its log. `replay` starts from a full `backup`,
+//! and the later entries that `log_export` served. Both call `new_cluster`, which turns a state into that of a one-node
+//! cluster. A new cluster is made offline: without any other node, and without changing the original data.
 
 mod backup;
 mod log_export;

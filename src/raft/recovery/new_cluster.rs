@@ -1,9 +1,9 @@
-//! The basic operation: turns a state at an index into that of a new cluster with one member and an empty log. The new
-//! cluster remembers the previous ones whose zookies stay valid.
+//! *Founds* a cluster, as the last step of a restore or recovery: turns a node's database at one index into that of a
+//! new cluster with one member and an empty log. The new cluster remembers the previous ones whose zookies stay valid.
 //!
-//! What remains: everything that can be read, at its old index. What is new: the lineage, so that no zookie or message
-//! of the old cluster is accepted as one of this cluster; the members, of which there is one; the log, which begins
-//! after the index; and the terms, which are above all terms that the state knows of.
+//! What remains: everything that can be read, at its old index. What is new: the lineage (the cluster's id), so that no
+//! zookie or message of the old cluster is accepted as one of this cluster; the members, of which there is one; the
+//! log, which begins after the index; and the terms, which are above all terms that the state knows of.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! A stopped node that is all that remains of its cluster: reports what it holds, and founds a new cluster from it.
+//! Recovers from the permanent loss of a quorum: reports which data a stopped surviving node holds, and creates
+//! ("founds") a new one-node cluster from that data.
 //!
 //! The whole log is kept. Entries beyond the index that the node knew to be committed have an unknown outcome: any of
 //! them may have been acknowledged, and this node would have committed them as a leader. Dropping them could lose

@@ -1,6 +1,7 @@
 //! Applies the log of a continuous backup to the state of a full backup.
 //!
-//! Invariant: after each batch, the hash chain is compared with the one that the cluster had there.
+//! Invariant: after each batch, the hash chain (a running hash of all applied entries) is compared with the value that
+//! the cluster had at that index.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
-//! Founding with real databases: which entries count, what remains and what is new, and that the new cluster elects its
-//! own leader.
+//! Tests disaster recovery with real databases: which log entries the new cluster keeps, which data remains and which
+//! is new, and that the new cluster elects its own leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -121,7 +121,7 @@ async fn the_regions_with_local_reads_stay_and_the_holders_do_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_founded_leads_itself_in_a_later_term() {
+async fn a_recovered_cluster_elects_its_node_in_a_later_term() {
     let dir = tempfile::tempdir().unwrap();
     let into = tempfile::tempdir().unwrap();
     node(dir.path(), &entries(4, 10), 11).await;
@@ -232,7 +232,7 @@ async fn a_restored_cluster_knows_whose_zookies_it_keeps_and_gives_no_id_again()
 }
 
 #[test]
-fn forebears_are_bounded() {
+fn the_list_of_previous_clusters_is_bounded() {
     let one = |lineage| PreviousCluster { lineage: Lineage(lineage), through: Revision::new(lineage) };
     let mut known = Vec::new();
     for lineage in 1..=20 {

@@ -1,5 +1,6 @@
-//! The times of which a restored or recovered cluster knows nothing: what the old cluster did after the state was taken is
-//! lost. The key-value table of the default store has them, so later backups have them too. Earlier builds ignore them.
+//! Records the periods about which a restored or recovered cluster knows nothing: the old cluster's writes after the
+//! state was taken are lost. The gaps are stored in the key-value table of the default store, so later backups have
+//! them too. Earlier builds ignore them.
 //!
 //! ```text
 //! R | milliseconds    a gap, by its end

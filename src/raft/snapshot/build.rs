@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told_from_want_of_room() {
+    fn a_snapshot_failure_distinguishes_damage_from_a_full_disk() {
         let damaged = StoreError::Corrupt { location: "checkpoint", what: String::new() };
         assert!(is_damage(&io::Error::other(damaged)));
         for passing in [io::Error::other(StoreError::Engine(String::new())), io::ErrorKind::StorageFull.into()] {
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn what_a_member_needs_that_catches_up_is_not_purged() {
+    async fn entries_that_a_lagging_member_needs_are_not_purged() {
         const HAS: u64 = 5;
         let dir = tempfile::tempdir().unwrap();
         let has = Arc::new(AtomicU64::new(HAS));

@@ -1,5 +1,5 @@
-//! Crashes between the steps of append, vote, purge and apply, and of making and installing snapshots. Also runs openraft's
-//! own storage suite.
+//! Tests crashes between the steps of append, vote, purge and apply, and of making and installing snapshots. Also runs
+//! openraft's own storage suite.
 //!
 //! The log keeps unsynced data in the process, so a copy of its directory while it is open is what a power cut would
 //! leave.
@@ -67,7 +67,7 @@ fn open(dir: &TempDir) -> LogStore {
 }
 
 #[tokio::test]
-async fn what_was_reported_as_flushed_outlives_a_power_cut() {
+async fn flushed_entries_and_votes_survive_a_power_cut() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(&dir);
     let vote = Vote::new_committed(3, NodeId(1));
@@ -288,7 +288,7 @@ fn apply_more(store: &Arc<RocksStore>, indexes: std::ops::RangeInclusive<u64>) {
 }
 
 #[test]
-fn a_snapshot_is_refused_when_its_bytes_are_not_what_its_list_says() {
+fn a_snapshot_whose_bytes_differ_from_its_file_list_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let store = state(&dir);
     apply(&store, 3);

@@ -1,5 +1,6 @@
-//! Power cuts while one file of the log replaces another, with damage at each step: the log opens with all synced
-//! entries, and continues. If synced entries are missing, it reports that.
+//! Tests the Raft log against power cuts while RocksDB switches to a new write-ahead log file, with damage at each
+//! step: the log must open with all synced entries, and continue. If synced entries are missing, opening must report
+//! the loss.
 
 use std::fs;
 use std::ops::{ControlFlow, Range};
@@ -64,7 +65,7 @@ fn indexes(log: &LogStore) -> Vec<u64> {
 }
 
 #[test]
-fn what_was_not_synced_may_be_left_in_any_state() {
+fn the_log_opens_with_its_unsynced_tail_in_any_state() {
     const SYNCED: u64 = 10;
     let dir = tempfile::tempdir().unwrap();
     let image = tempfile::tempdir().unwrap();
@@ -128,7 +129,7 @@ fn what_was_not_synced_may_be_left_in_any_state() {
 
 /// Damaged entries may have been acknowledged: only a torn end certainly was not.
 #[test]
-fn damage_is_refused_where_nothing_says_how_far_the_log_was_synced() {
+fn a_damaged_log_without_a_sync_position_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let device = open(dir.path());
     (0..10).for_each(|index| append(&device, index, 300));
@@ -166,7 +167,7 @@ fn a_log_that_has_lost_the_record_of_its_synced_end_is_refused() {
 }
 
 #[test]
-fn what_was_synced_and_is_gone_is_told() {
+fn opening_the_log_reports_lost_synced_entries() {
     let dir = tempfile::tempdir().unwrap();
     let device = open(dir.path());
     let ends = fill_block(&device, dir.path(), 0);

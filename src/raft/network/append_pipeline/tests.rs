@@ -1,4 +1,5 @@
-//! A session with a node whose answers the test gives. Time passes only while nothing else can happen.
+//! Tests the pipelining of appends to a follower whose answers the test supplies. Time is simulated: it passes only
+//! while nothing else can happen.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};

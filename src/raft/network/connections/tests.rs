@@ -12,7 +12,7 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 use super::*;
 
 #[test]
-fn a_refusal_says_of_which_kind_it_is() {
+fn status_codes_map_to_call_errors() {
     let reply = |code| CallError::from_status("a:1".to_owned(), &Status::new(code, "why"));
     let address = "a:1".to_owned();
     let reason = "why".to_owned();
@@ -34,7 +34,7 @@ fn a_refusal_says_of_which_kind_it_is() {
 }
 
 #[test]
-fn what_stands_between_two_nodes_removes_none() {
+fn a_status_from_a_proxy_is_not_taken_for_a_removal() {
     let reply = |status: &Status| CallError::from_status("a:1".to_owned(), status);
     let removal = NodeRemoval::new(Lineage(0xfeed), NodeId(3));
     assert_eq!(reply(&removal.to_status()), CallError::Removed { address: "a:1".to_owned(), removal });
@@ -76,7 +76,7 @@ async fn silence_ends_a_connection_and_a_late_answer_does_not() {
 }
 
 #[tokio::test]
-async fn the_first_answer_after_an_interruption_is_told_apart() {
+async fn a_connection_reports_the_first_answer_after_an_interruption() {
     let fresh = line(false);
     assert!(!fresh.ended(true));
     assert!(!fresh.ended(false) && fresh.ended(true) && !fresh.ended(true));
@@ -85,7 +85,7 @@ async fn the_first_answer_after_an_interruption_is_told_apart() {
 }
 
 #[test]
-fn it_is_closed_when_the_last_socket_is() {
+fn sockets_count_as_closed_when_the_last_one_is_dropped() {
     let sockets = Sockets::default();
     assert!(sockets.closed().now_or_never().is_some(), "there was none yet");
     let first = sockets.opened(());

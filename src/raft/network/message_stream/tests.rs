@@ -1,4 +1,4 @@
-//! Both sides of a stream, connected without a network.
+//! Tests the sending and the answering side of a message stream between nodes, connected without a network.
 
 use std::time::Duration;
 
@@ -81,7 +81,7 @@ async fn replies_come_in_any_order_and_each_reaches_its_caller() {
 }
 
 #[tokio::test]
-async fn who_gives_up_ends_the_work_on_the_other_node() {
+async fn dropping_a_request_cancels_its_work_on_the_other_node() {
     let (stream, first, mut arrived, _receiving) = open(CancellationToken::new()).await;
     let mut one = arrived.recv().await.unwrap();
     drop(first);
@@ -93,7 +93,7 @@ async fn who_gives_up_ends_the_work_on_the_other_node() {
 }
 
 #[tokio::test]
-async fn what_was_not_handed_over_is_never_sent_after_its_caller_gave_up() {
+async fn a_queued_request_is_never_sent_after_its_caller_gave_up() {
     let (stream, mut queue) = MessageStream::new("a:1".to_owned());
     let first = accept(&stream, b"1");
     let second = accept(&stream, b"2");
@@ -111,7 +111,7 @@ async fn what_was_not_handed_over_is_never_sent_after_its_caller_gave_up() {
 }
 
 #[tokio::test]
-async fn when_a_stream_breaks_what_was_handed_over_may_have_been_done_and_the_rest_was_not() {
+async fn a_broken_stream_reports_sent_requests_as_lost_and_queued_ones_as_not_sent() {
     for ends in ["broken", "ended", "given up"] {
         let (stream, mut queue) = MessageStream::new("a:1".to_owned());
         let handed_over = accept(&stream, b"1");
@@ -136,7 +136,7 @@ async fn when_a_stream_breaks_what_was_handed_over_may_have_been_done_and_the_re
 }
 
 #[tokio::test]
-async fn a_node_that_stops_answers_what_it_has_begun_and_begins_nothing_more() {
+async fn a_stopping_node_answers_begun_requests_and_begins_no_others() {
     let stop = CancellationToken::new();
     let (stream, first, mut arrived, receiving) = open(stop.clone()).await;
     let second = accept(&stream, b"2");
@@ -152,7 +152,7 @@ async fn a_node_that_stops_answers_what_it_has_begun_and_begins_nothing_more() {
 }
 
 #[tokio::test]
-async fn what_arrived_after_the_last_begun_request_of_a_stopping_node_was_not_done() {
+async fn requests_that_a_stopping_node_did_not_begin_count_as_not_sent() {
     let (stream, mut queue) = MessageStream::new("a:1".to_owned());
     let begun = accept(&stream, b"1");
     let ignored = accept(&stream, b"2");

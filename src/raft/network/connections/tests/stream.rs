@@ -1,4 +1,4 @@
-//! Messages between a node and another one, over sockets.
+//! Tests the long-lived message stream between two nodes, over real sockets.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -123,7 +123,7 @@ async fn serve(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_share_a_stream_and_what_is_too_long_for_it_is_a_call() {
+async fn messages_share_a_stream_and_an_oversized_one_is_a_unary_call() {
     let member = Member::start(None).await;
     let connections = Connections::new(None);
     for _ in 0..5 {
