@@ -1,5 +1,6 @@
-//! Views of a backup: one state that never changes, with the history that it had, also that of stores which were deleted since.
-//! Whoever can read its files can read everything, so queries meet no floors.
+//! Provides views (read-only snapshots of one store) from the files of a backup. A backup never changes, and includes
+//! its history, also that of stores which were deleted since. Anyone who can read the files can read everything, so
+//! floors (minimum consistency levels) do not apply to these queries.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

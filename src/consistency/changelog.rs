@@ -1,4 +1,4 @@
-//! The changelog for watchers: from any retained revision on, then as it grows.
+//! Serves a store's changelog to watchers: from any retained revision on, and then as the changelog grows.
 //!
 //! Watchers at the end of the changelog want the same few records at the same moment. The first one reads and decodes
 //! them; the others get them from memory.
@@ -294,7 +294,7 @@ mod tests {
 
     /// A watcher that resumes after a long import has thousands of large transactions to read.
     #[test]
-    fn of_large_transactions_a_few_are_read_at_once() {
+    fn the_changelog_reads_only_a_few_large_transactions_at_once() {
         let key = TupleKey {
             resource: ObjectRef::new("document", "plan").unwrap(),
             relation: RelationName::new("viewer").unwrap(),
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn each_store_has_an_end_of_its_own() {
+    fn the_changelog_cache_keeps_stores_apart() {
         let at = Revision::new;
         let other = StoreId::new(7);
         let mut recent = ChangelogCache::default();

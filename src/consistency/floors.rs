@@ -1,9 +1,12 @@
-//! Floors: combines what a request asks for with the floors of its types into what its view must satisfy. Pure.
+//! Combines the consistency that a request asks for with the *floors* (minimum consistency levels) of the object types
+//! that it concerns. The result says what the request's view (the snapshot that it reads) must satisfy. For example, a
+//! floor of `fully_consistent` *raises* a `minimize_latency` check to a linearizable read. This module does no I/O.
 //!
 //! Invariants: the result guarantees all that was asked for and all that the floor demands; a request that cannot have
-//! both is refused. The ceiling holds for every request, so that an isolated node stops answering by itself.
-//! Only an exact snapshot is exempt: it is the same on any node. Once floors are in use, the ceiling holds for it too:
-//! a node only knows the floors that it has applied, and the ceiling bounds how long it may use outdated ones.
+//! both is refused. The *ceiling* (the node's maximum staleness) holds for every request, so that an isolated node
+//! stops answering by itself. Only an exact snapshot is exempt: it is the same on any node. Once floors are in use, the
+//! ceiling holds for it too: a node only knows the floors that it has applied, and the ceiling bounds how long it may
+//! use outdated ones.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,7 +15,7 @@ use quorate_core::model::{Error, ErrorCode, Floor, Floors, Revision, TypeName};
 
 use crate::Requirement;
 
-/// The objects that an answer is about.
+/// The object types that a query is about, whose floors apply to the query.
 #[derive(Debug, Clone)]
 pub enum AnswerTypes<'a> {
     Type(&'a TypeName),
@@ -347,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn what_must_be_answered_locally_is_raised_to_what_can_be_or_refused() {
+    fn a_local_only_request_is_raised_to_the_floor_or_refused() {
         for requirement in [Requirement::MinimizeLatency, Requirement::AtLeastAsFresh(Z)] {
             let last = |floor, bound| {
                 requirements(floor, requirement, Some(locally(bound)))
@@ -362,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn where_no_floor_was_ever_set_the_ceiling_holds_for_all_but_one_state() {
+    fn without_floors_maximum_staleness_applies_to_all_but_exact_snapshots() {
         use Requirement::{AtExactSnapshot, AtLeastAsFresh, FullyConsistent, MaxLag, MinimizeLatency};
         let cases: [(Requirement, Option<Requirement>, &[Requirement]); 9] = [
             (MinimizeLatency, None, &[MinimizeLatency]),

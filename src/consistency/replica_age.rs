@@ -1,4 +1,4 @@
-//! The maximum possible age of a node's own state, by its own monotonic clock and nothing else.
+//! Computes an upper bound on the staleness (the *age*) of a node's own data, using only the node's monotonic clock.
 //!
 //! A node notes the time, asks for a read index, and waits until it has applied that index. From then on its state is
 //! known to hold everything that was acknowledged before the noted time. No wall clock is compared with another one,

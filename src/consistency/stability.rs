@@ -1,4 +1,5 @@
-//! What linearizable reads wait for, since other nodes answer them under read leases.
+//! Makes a linearizable read wait until its revision is stable. This is needed because nodes with a read lease answer
+//! such reads from their own data, without asking the leader.
 //!
 //! An index is *stable* when every node that may hold a lease has applied it. A read that showed a change before that
 //! could be followed by one, at such a node, that does not show it. While nobody holds a lease, all that is applied is

@@ -1,6 +1,8 @@
-//! The state that a store had at a time, found by bisecting its changelog: the times in it never decrease, except at a
-//! repair of the log's time. The search begins after the last repair, and earlier times are refused. So are the
-//! states of a restored store from before it was complete.
+//! Finds the revision that a store had at a given time, by binary search in the store's changelog.
+//!
+//! The times in the changelog never decrease, except where an operator has set the log's time back (a *repair*). The
+//! search begins after the last repair, and earlier times are refused. A store that was restored from a backup has only
+//! a part of its data until the restore completes, so its earlier revisions are refused too.
 
 use std::ops::ControlFlow;
 

@@ -1,4 +1,5 @@
-//! The interface for the services: a requirement goes in, a view comes out.
+//! The `ViewSource` trait, through which the services read: it takes a consistency requirement, and returns a view (a
+//! read-only snapshot of one store) that satisfies the requirement.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,6 @@
-//! Views of a replica, with one match arm per requirement. This match is the whole consistency contract of reads.
+//! Provides views (read-only snapshots of one store) from this node's replica, after waiting until the replica is as
+//! fresh as the request requires. One `match`, with an arm for each consistency requirement, implements all guarantees
+//! of reads.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! How replicated values become bytes, on disk and between nodes: one version byte, then bincode.
+//! Encodes and decodes replicated values, on disk and between nodes: one version byte, then bincode.
 //!
 //! Beside the store's codec, the only file that names the bincode crate. Bytes are not trusted: decoding is bounded and never
 //! panics, and trailing bytes are refused.

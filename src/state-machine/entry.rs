@@ -1,5 +1,6 @@
-//! An entry of the log, and its record: its bytes on disk, in messages between nodes, and in the hash chain. An entry is encoded
-//! once on each node, and everything else copies the record.
+//! An entry of the Raft log, and its *record*: the encoded bytes that are used on disk, in messages between nodes, and
+//! in the hash chain (a running hash of all applied entries). An entry is encoded once on each node, and everything
+//! else copies the record.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,5 @@
-//! Feature levels: what a whole cluster can rely on, while its nodes run different versions of the binary.
+//! Defines feature levels: numbered sets of features that a whole cluster can rely on, even while its nodes run
+//! different versions of the binary.
 //!
 //! A level is a promise about replicated bytes. If binaries below some level would not apply a command, or would apply
 //! it differently, then the command is proposed only once the *state* has that level

@@ -1,4 +1,4 @@
-//! Log entries from a damaged disk or another node.
+//! Fuzzes the decoder of log entries with arbitrary bytes, as from a damaged disk or another node.
 
 use crate::codec::{decode, encode};
 use crate::{Applied, Command};

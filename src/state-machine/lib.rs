@@ -1,7 +1,9 @@
-//! The replicated state machine: what the log carries, and what each entry does to the state.
+//! The replicated state machine: defines the commands in the Raft log, and the effect of each entry on a node's
+//! database.
 //!
-//! Reads downward: `apply` → `entry` → `commands`, `sources`, `trail` → `codec`, `feature_level`. All of it is a function
-//! of state and entry. It must not know how entries are agreed on, stored or sent, nor evaluation.
+//! Modules, from caller to callee: `apply` → `entry` → `commands`, `sources` (the data of connectors), `trail` (the
+//! change log for audits) → `codec`, `feature_level`. Every effect is a function of the state and the entry. This crate
+//! does not depend on how entries are agreed on, stored or sent, nor on permission evaluation.
 
 pub mod apply;
 pub mod codec;

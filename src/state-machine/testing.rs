@@ -1,4 +1,4 @@
-//! Commands applied without a log, for the tests of their proposers.
+//! Test helpers that apply commands directly, without a Raft log, for the tests of code that proposes commands.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! The state of a node: durable in RocksDB ([`store`]), with indexes in memory in front of it ([`graph`]), and
+//! Stores the data of a node: durable in RocksDB ([`store`]), with indexes in memory in front of it ([`graph`]), and
 //! a record of what changed last ([`recent_changes`]).
 //!
-//! Must not know Raft or evaluation.
+//! This crate does not depend on Raft or on permission evaluation.
 
 pub mod graph;
 pub mod recent_changes;

@@ -1,4 +1,5 @@
-//! The replicated record beside the tuples: the position in the log, and the cluster's own data.
+//! The state machine's own bookkeeping, stored with the data: the last applied log position, the members, the cluster's
+//! time, and the hash chain (a running hash of all applied entries).
 
 use std::collections::BTreeSet;
 

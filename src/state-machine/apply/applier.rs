@@ -1,9 +1,11 @@
-//! Applies entries to the state, in large batches where the result is the same.
+//! Applies committed log entries to the node's database. Many entries share one write batch where that does not change
+//! the result.
 //!
-//! Commands that look at more than single keys (preconditions, deletion by filter, orphan guards) scan the committed
-//! state. So a batch is committed before each of them: they see exactly the state that the previous entry left.
-//! Remembered requests are looked up by key, through the batch, so they do not end a batch. Adding or deleting a store
-//! ends its batch, so that the committed state shows whether a store exists.
+//! Commands that look at more than single keys (preconditions, deletion by filter, checks that a new schema leaves no
+//! tuple invalid) scan the committed state. So a batch is committed before each of them: they see exactly the state
+//! that the previous entry left. The records of idempotency keys are looked up by key, through the batch, so they do
+//! not end a batch. Adding or deleting a store ends its batch, so that the committed state shows whether a store
+//! exists.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

@@ -1,5 +1,6 @@
-//! The continuous backups of a cluster: one record in the key-value table of the default store, under the key `B`. Their
-//! last full backups are under `F`, since that record exists only from a later feature level on.
+//! Stores the progress that continuous backups report, for each *place* (backup location). The reports are one record
+//! in the key-value table of the default store, under the key `B`. The last full backups are under `F`, since that
+//! record exists only from a later feature level on.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
-//! The cluster's settings: its feature level, the localities of its members, and its home region. They are one record
-//! beside the tuples, written when it changes, and never at the first level, which has no settings.
+//! Stores and changes the cluster's settings: its feature level, the localities (region and zone) of its members, and
+//! its home region (where the leader should be). The settings are one metadata record, written when it changes, and
+//! never at the first feature level, which has no settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What applying a command knows besides the command and the state: its index, time, author and feature level.
+//! The context in which the state machine applies one command: the command's log index, time, author and feature level.
 
 use std::cell::Cell;
 

@@ -1,4 +1,5 @@
-//! Registering and unregistering relationship counters. Apply only stores their filters, and counts nothing.
+//! Registers and unregisters relationship counters (named filters whose matches clients can count). The state machine
+//! only stores the filters, and counts nothing.
 
 use quorate_core::model::{Counter, Revision, limits};
 use quorate_storage::store::{StateBatch, StoreError};

@@ -1,5 +1,6 @@
-//! What the cluster's tables had about a store when it was deleted. It is kept in the store's own key-value table, and so goes
-//! with its data. Only restores read it: no running node answers queries about a deleted store.
+//! Saves a store's record, floors (minimum consistency levels) and suspensions (blocks on subjects) when the store is
+//! deleted, so that a restore can bring them back. They are kept in the store's own key-value table, and so are removed
+//! with its data. Only restores read them: no running node answers queries about a deleted store.
 //!
 //! ```text
 //! D                 the store, its floors, and the deletion

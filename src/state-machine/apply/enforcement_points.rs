@@ -1,5 +1,8 @@
-//! The enforcement points of all stores: one record beside the tuples, replaced when a point is added or removed, and
-//! another record of the points that no write waits for. The log does not hold their leases.
+//! Keeps the replicated table of enforcement points ("points": processes, such as edges, that answer checks under a
+//! lease, and that writes can wait for). A *fenced* point is one whose lease has expired.
+//!
+//! The points of all stores are one metadata record, replaced when a point is added or removed. Another record has the
+//! points that no write waits for. The log does not hold the leases.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

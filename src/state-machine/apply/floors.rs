@@ -1,5 +1,5 @@
-//! The floors of all stores: one record beside the tuples, replaced by compare-and-set. The log does not interpret
-//! them.
+//! Stores the floors of all stores. A floor is the minimum consistency level of queries about an object type. The
+//! floors are one metadata record, replaced by compare-and-set. The state machine does not interpret them.
 //!
 //! Only the floors in force are kept, since a floor applies to current requests.
 

@@ -1,4 +1,6 @@
-//! What apply keeps of each write, from [`FeatureLevel::PROVENANCE`] on, and how it takes a write back.
+//! Records the time and author of each write, from [`FeatureLevel::PROVENANCE`] on, and applies undos, which revert an
+//! earlier write. Also starts the recording of *intents*: records of writes that changed nothing, which an undo must
+//! respect.
 //!
 //! The key-value table of the default store has the times that no changelog has:
 //!

@@ -1,4 +1,5 @@
-//! Requests with idempotency keys: remembered when they take effect, forgotten when they are old.
+//! Makes retries safe: remembers the outcome of a request with an idempotency key when the request takes effect, and
+//! forgets it when it is old.
 //!
 //! A request is forgotten only when both the cluster's time and the log have advanced far enough: counting entries
 //! alone would shorten the time under load, and time alone would let one leader's wrong clock drop a request that is a

@@ -1,10 +1,14 @@
-//! Intents, from [`FeatureLevel::INTENTS`] on: what a write asked for although it was so already. The changelog has only
-//! changes, so without them an undo would give back what somebody has revoked a second time.
+//! Records and searches *intents*, from [`FeatureLevel::INTENTS`] on. An intent records that a write asked for
+//! something that was already true, such as deleting an absent tuple. Example: two writes revoke the same tuple, and
+//! the first is undone. The changelog has only changes, so without the second write's intent the undo would restore the
+//! access.
 //!
-//! Apply knows no schema, so every such write leaves one. Whoever plans an undo decides which of them count.
+//! The state machine does not interpret the schema, so every such write leaves an intent. The code that plans an undo
+//! decides which intents count.
 //!
-//! From [`FeatureLevel::UNDO_INTENTS`] on, a write also leaves one if it is refused because things are as it asks, since its
-//! client learns that from the refusal. And every undo leaves one that names its write, even if it changes nothing.
+//! From [`FeatureLevel::UNDO_INTENTS`] on, a write also leaves an intent if it is refused because the data already is
+//! as requested, since its client learns that from the refusal. And every undo leaves one that names its write, even if
+//! it changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -19,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use super::command_context::CommandContext;
 use crate::{DeleteTuples, FeatureLevel, Refusal, WriteTuples, codec};
 
-/// The tuples that a write spoke about. Variants are appended.
+/// The tuples that a write named, whether or not it changed them. Variants are appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Intent {
     Keys(Vec<TupleKey>),
@@ -78,7 +82,8 @@ impl IdleUpdates<'_> {
     }
 }
 
-/// Leaves the intents of the updates that would have changed nothing, for a write that what is stored has refused.
+/// For a write that is refused because of the stored tuples: leaves the intents of the updates that would have changed
+/// nothing.
 pub(super) fn record_refused<B: StateBatch>(
     batch: &mut B,
     context: CommandContext<'_>,

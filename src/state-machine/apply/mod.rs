@@ -1,7 +1,9 @@
-//! Apply: the function from (state, entry) to (state, outcome).
+//! Applies committed log entries: a deterministic function from (state, entry) to (state, outcome). Comments call this
+//! step *apply*.
 //!
 //! Uses no clock, no randomness, no configuration and no map in hash order; compiles no schema and evaluates nothing.
-//! The same log gives the same bytes on every node, whatever the store and however the entries were batched.
+//! The same log gives the same bytes on every node, whatever the storage implementation and however the entries were
+//! batched.
 
 mod applied_state;
 mod applier;

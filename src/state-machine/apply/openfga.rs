@@ -1,4 +1,4 @@
-//! Changes to stores whose language has models.
+//! Applies the commands for OpenFGA stores, such as writes of authorization models and of tuples.
 
 use quorate_core::model::{ModelUlid, Qualifiers, StoreId, TimestampMs, Tuple, TupleUpdate, UpdateKind};
 use quorate_core::mutant::Mutant;
@@ -9,7 +9,7 @@ use super::intents::IdleUpdates;
 use super::{preconditions, stores};
 use crate::{OpenfgaChange, OpenfgaWrite, Outcome, Refusal, WriteModel};
 
-/// Applies a change to a store whose language has models.
+/// Applies a change to an OpenFGA store.
 pub(super) fn change<S: StateStore>(
     store: &S,
     batch: &mut S::Batch<'_>,

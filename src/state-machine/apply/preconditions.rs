@@ -1,8 +1,9 @@
-//! The conditions under which a command is refused, evaluated on the state right before it.
+//! Checks the conditions under which the state machine refuses a command, such as a failed precondition or a CREATE of
+//! an existing tuple. The conditions are evaluated on the state right before the command.
 //!
 //! `now` is the cluster's time, including the command's own: tuples that have expired by then match no condition, and
-//! may be orphaned. From [`FeatureLevel::EXPIRATION`] on, expired tuples are ignored everywhere; below that level, a
-//! CREATE still conflicts with one as long as it is stored.
+//! may be orphaned (left invalid by a new schema). From [`FeatureLevel::EXPIRATION`] on, expired tuples are ignored
+//! everywhere; below that level, a CREATE still conflicts with one as long as it is stored.
 
 use std::ops::ControlFlow;
 

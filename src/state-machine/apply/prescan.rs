@@ -1,5 +1,6 @@
-//! Finds what wide filters match now, from the matches of a prescan and from the writes since: the cost depends on
-//! those matches and writes, not on the size of the store.
+//! Finds the tuples that a wide filter (such as all tuples of a type) matches, without scanning the store while an
+//! entry is applied. The proposer has scanned its own state beforehand (the *prescan*), and this module adds the writes
+//! since then. So the cost depends on those matches and writes, not on the size of the store.
 //!
 //! Applying an entry blocks all other entries. So only a limited number of later writes is read; a proposer whose
 //! prescan is older must prescan again.

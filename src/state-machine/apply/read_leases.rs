@@ -1,7 +1,9 @@
-//! The regions with local reads, and the holders of read leases. They are one record beside the tuples.
+//! Keeps the replicated table of read leases: the regions with local reads, and the *holders* (nodes that may have a
+//! lease to answer linearizable reads without asking the leader). The table is one metadata record.
 //!
-//! Invariant: a holder leaves the table only by its own word, or by a fence. Not with its region, and not with its membership:
-//! it may not have heard of either, and writes must wait for it as long as it may have a lease.
+//! Invariant: a holder leaves the table only when it releases its lease, or when the leader *fences* it (records that
+//! the lease has ended). Removing its region or its membership is not enough: the holder may not have heard of either,
+//! and writes must wait for it as long as it may have a lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

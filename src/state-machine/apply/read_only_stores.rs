@@ -1,7 +1,8 @@
-//! Stores that only a migration may change, until an operator promotes them: a record in the store's key-value table, under the
-//! key `M`.
+//! Makes the target store of a migration read-only for all other writers, until an operator *promotes* the store (opens
+//! it for ordinary writes). The mark is a record in the store's key-value table, under the key `M`.
 //!
-//! Apply decides, and not the node that takes a write, so no write that follows the change in the log gets past it.
+//! The state machine enforces this, and not the node that receives a write, so the rule covers every later write in the
+//! log.
 
 use quorate_core::model::{Author, StoreId};
 use quorate_core::mutant::Mutant;

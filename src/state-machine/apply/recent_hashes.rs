@@ -1,4 +1,5 @@
-//! The hash chain after each of the last applied entries: nodes under load are rarely at the same index.
+//! Keeps the hash chain (a running hash of all applied entries) after each of the last entries, so that nodes can
+//! compare their data: nodes under load are rarely at the same index.
 
 use std::collections::VecDeque;
 

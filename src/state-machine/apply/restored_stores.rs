@@ -1,4 +1,5 @@
-//! The records of stores that were restored from a backup, from [`FeatureLevel::STORE_COPIES`](crate::FeatureLevel) on.
+//! Records where a store that was restored from a backup came from (its *origin*), and when the restore completed, from
+//! [`FeatureLevel::STORE_COPIES`](crate::FeatureLevel) on.
 //!
 //! ```text
 //! C                      in the key-value table of a restored store: its origin, and when it was complete

@@ -1,7 +1,8 @@
-//! Changes to the schema versions that a store has beside the active one.
+//! Applies the commands that keep, release, roll out and withdraw a store's schema versions other than the active one.
+//! A rollout is a canary release of one version.
 //!
 //! A version that is being rolled out was validated when the rollout began. Since then every write is valid under both
-//! versions: so it can be put in force, or withdrawn, whatever was written.
+//! versions: so the version can be activated, or withdrawn, whatever was written.
 
 use quorate_core::model::{
     KeptSchema, Language, ModelUlid, RetiredSchema, Rollout, SchemaReleases, SchemaVersionId, StoreId, limits,

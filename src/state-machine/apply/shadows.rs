@@ -1,4 +1,6 @@
-//! The shadows of all stores: one record beside the tuples. The log does not hold the results of checks under them.
+//! Keeps the table of running shadow tests. A *shadow* is a second schema under which a store's live checks are also
+//! evaluated, without affecting clients. The table is one metadata record; the log does not hold the results of those
+//! checks.
 //!
 //! Only running shadows are kept: a shadow is tried with current checks.
 

@@ -1,7 +1,9 @@
-//! The number of relationships in each store, and its limit: a record in the store's key-value table, under the key `N`.
+//! Tracks the number of relationships in each store, and the limit on that number. Both are a record in the store's
+//! key-value table, under the key `N`.
 //!
-//! Apply must not scan a store. So for one that is older than [`FeatureLevel::STORE_SIZES`](crate::FeatureLevel::STORE_SIZES),
-//! it counts the changes since, and the leader adds what was there before.
+//! The state machine must not scan a store. So for a store that is older than
+//! [`FeatureLevel::STORE_SIZES`](crate::FeatureLevel::STORE_SIZES), it counts the changes since, and the leader adds
+//! what was there before.
 
 use quorate_core::model::StoreId;
 use quorate_storage::store::{KeyValues, StateBatch, StoreError};

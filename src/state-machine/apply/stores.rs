@@ -1,5 +1,5 @@
-//! Adding, altering and deleting stores. Their content is not deleted here: each node removes it on its own when no readable
-//! state shows it any more.
+//! Applies the commands that create, alter and delete stores (the namespaces of tenants). A store's content is not
+//! deleted here: each node removes the content on its own when no readable revision includes it any more.
 //!
 //! These commands read the committed state, and no later entry is applied in the same batch. So the record of a store, read
 //! from there, is right for every entry.

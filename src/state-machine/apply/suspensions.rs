@@ -1,12 +1,12 @@
-//! The suspensions of all stores. All are in memory; each is also a record in the key-value table of the default store, which
-//! always exists.
+//! Applies and stores suspensions: blocks that deny one subject everything, whatever its relationships say. All are in
+//! memory; each is also a record in the key-value table of the default store, which always exists.
 //!
 //! ```text
 //! x                          the first state whose suspensions are all known
 //! x | from | type \0 id      a suspension; `from` has 8 bytes, big-endian
 //! ```
 //!
-//! A suspension that has ended is kept for as long as it holds in a readable state.
+//! A suspension that has ended is kept for as long as a revision in which it was in force can be read.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

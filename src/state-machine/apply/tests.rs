@@ -1,5 +1,5 @@
-//! Apply on both stores: the same log gives the same outcomes, the same state and the same hash chain, however it was
-//! cut into calls, and each kind of command does what it says.
+//! Tests the state machine on the in-memory store and on RocksDB: the same log gives the same outcomes, state and hash
+//! chain, however the entries were batched, and each kind of command has its documented effect.
 
 mod backups;
 mod deletion;
@@ -237,7 +237,7 @@ fn entries_that_do_not_follow_the_last_one_are_not_applied() {
 }
 
 #[test]
-fn updates_do_what_they_say_and_a_refused_write_changes_nothing() {
+fn create_touch_and_delete_apply_and_a_refused_write_changes_nothing() {
     use UpdateKind::{Create, Delete, Touch};
     let outcomes = outcomes(vec![
         schema(None, vec![]),
@@ -295,7 +295,7 @@ fn when(proposed_at: u64, index: u64, body: CommandBody) -> Entry {
 }
 
 #[test]
-fn what_has_expired_goes_last_and_keeps_no_limited_removal_from_the_rest() {
+fn a_limited_deletion_removes_live_tuples_before_expired_ones() {
     use UpdateKind::Touch;
     /// Limit, whether a partial deletion is allowed, and the outcome.
     type Case = (u64, bool, Outcome);
@@ -328,7 +328,7 @@ fn what_has_expired_goes_last_and_keeps_no_limited_removal_from_the_rest() {
 }
 
 #[test]
-fn what_has_expired_matches_no_condition_and_still_stands_in_the_way_of_a_create() {
+fn at_the_first_level_an_expired_tuple_matches_no_precondition_but_blocks_a_create() {
     use PreconditionKind::{MustMatch, MustNotMatch};
     let condition = |kind| Precondition { kind, filter: on_document(1) };
     let touch = || vec![(UpdateKind::Touch, key(2, 1))];
@@ -403,7 +403,7 @@ fn a_schema_replaces_only_the_one_it_was_validated_against_and_orphans_nothing()
 }
 
 #[test]
-fn of_the_data_apply_looks_only_at_what_came_after_the_validation() {
+fn a_schema_write_checks_only_tuples_written_after_its_validation() {
     use UpdateKind::{Delete, Touch};
     let guards = || vec![on_document(2), on_document(1)];
     let outcomes = outcomes(vec![

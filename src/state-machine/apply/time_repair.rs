@@ -1,6 +1,9 @@
-//! Sets the log's time back, and with it what would otherwise wait for the wrong time to pass.
+//! Sets the log's time (the latest timestamp in the Raft log) back, after wrong clocks have moved it ahead. Also resets
+//! the state that would otherwise wait for the wrong time to pass: the expiry of idempotency keys, and the leases of
+//! connectors.
 //!
-//! The times of earlier writes stay as they are. They no longer fit the later ones, so the timeline begins anew here.
+//! The times of earlier writes stay as they are. They no longer fit the later ones, so the search for a revision by
+//! time begins anew here.
 
 use std::sync::Arc;
 

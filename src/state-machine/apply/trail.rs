@@ -1,6 +1,8 @@
-//! Records each change that took effect for the trail, in the batch of the change.
+//! Writes a record for the *trail* (the cluster's change log, for audits) for each change that took effect, in the same
+//! write batch as the change.
 //!
-//! Invariant: the match on commands has no `_`, so a new command does not compile until it says what the trail gets of it.
+//! Invariant: the match on commands has no `_`, so a new command does not compile until its record in the trail is
+//! defined.
 
 use quorate_core::model::{Revision, StoreId, StoreRecord, StoreRef, SuspensionHistory, TimestampMs};
 use quorate_storage::store::{StateBatch, StateStore, StoreError, trail};

@@ -1,7 +1,8 @@
-//! Applies commands to the tuples and to the schema.
+//! Applies the commands that write and delete tuples (relationships), and that replace the schema.
 //!
-//! From [`FeatureLevel::EXPIRATION`] on, expired tuples are ignored, and deletions are reported with the qualifiers of
-//! the tuple. Below that level, each function behaves as it did before the level existed, byte for byte.
+//! From [`FeatureLevel::EXPIRATION`] on, expired tuples are ignored, and deletions are reported with the qualifiers
+//! (caveat and expiry) of the tuple. Below that level, each function behaves as it did before the level existed, byte
+//! for byte.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -355,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deletion_is_told_whole_as_long_as_a_message_can_hold_it() {
+    fn deletions_are_reported_with_caveats_up_to_the_message_limit() {
         let mut events = DeleteEvents::at(FeatureLevel::EXPIRATION);
         for (context_bytes, has_caveat) in [(10, true), (limits::IMPORT_ENTRY_BYTES / 2, true), (10, true)] {
             assert_eq!(deletion(&mut events, context_bytes).caveat.is_some(), has_caveat);

@@ -1,4 +1,5 @@
-//! The log's entries about continuous backups: which process serves a place, and how far it has come.
+//! The commands by which continuous backups report to the cluster: which process writes to a *place* (a backup
+//! location), and up to which log entry the place can be restored.
 
 use quorate_core::model::{Revision, TimestampMs};
 use serde::{Deserialize, Serialize};

@@ -1,10 +1,12 @@
-//! Which commands may change what a check reads beside tuples. The tuples that an entry changes are recorded where they
-//! are committed, whatever the command.
+//! Classifies commands by whether they may affect every permission check, as a schema change does, or only change
+//! tuples or do housekeeping. The tuples that an entry changes are recorded separately, when they are committed,
+//! whatever the command.
 
 use crate::{CommandBody, OpenfgaChange};
 
 impl CommandBody {
-    /// Whether every linearizable check must wait until this is stable. A command that is not named here has that effect.
+    /// Whether every linearizable check must wait until this command is stable (applied by every holder of a read
+    /// lease). A command that is not named here has that effect.
     pub fn concerns_every_check(&self) -> bool {
         let changes_only_tuples = matches!(
             self.change(),

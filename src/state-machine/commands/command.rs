@@ -1,5 +1,5 @@
-//! The commands that the log replicates, and their outcomes. A command carries everything that apply needs, so that
-//! apply reads no clock and no configuration and compiles no schema.
+//! The commands that the log replicates, and their outcomes. A command carries everything that apply needs, so that the
+//! state machine reads no clock and no configuration and compiles no schema.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,4 +1,6 @@
-//! The log's entries about enforcement points: a point is registered, fenced or removed, or the mode of decisions is set.
+//! The commands about enforcement points ("points": processes, such as edges, that answer checks under a lease). A
+//! command registers a point, fences it (records that its lease has expired), removes it, or sets the mode of
+//! decisions.
 
 use quorate_core::model::{PointName, Revision, StoreId, TypeEnforcementMode, TypeName};
 use serde::{Deserialize, Serialize};

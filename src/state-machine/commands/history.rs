@@ -1,4 +1,5 @@
-//! Commands that concern the history of a store: one that names its author, and one that takes a write back.
+//! Commands that concern the history of a store: a wrapper that adds the author to a change, and the undo of an earlier
+//! write.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -54,8 +55,9 @@ pub struct UndoTuples {
     pub write: WriteTuples,
 }
 
-/// An undo that apply also refuses if a write since its plan has spoken against it without changing anything. It names
-/// only the tuples by which it would give access, so that no such write keeps it from taking access.
+/// An undo that is also refused if a write since its plan left a conflicting intent (a record of a write that changed
+/// nothing). It guards only the tuples by which it would grant access, so that no such write keeps it from revoking
+/// access.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GuardedUndo {
     pub undo: UndoTuples,

@@ -1,4 +1,5 @@
-//! The commands of the replicated log: what each one carries, from which feature level on, and what can become of it.
+//! The commands of the replicated log: the data of each command, the feature level that it needs, and its possible
+//! outcomes.
 
 pub(crate) mod backups;
 mod check_inputs;

@@ -1,4 +1,5 @@
-//! The deletion of an object. Its tuples are determined where the log is applied, so that no concurrent write is missed.
+//! The command that deletes all tuples of an object. The tuples are determined when the entry is applied, so that no
+//! concurrent write is missed.
 
 use std::ops::ControlFlow;
 

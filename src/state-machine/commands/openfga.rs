@@ -1,4 +1,4 @@
-//! Commands that exist only for stores whose language has models: every model is kept for good, and writes and
+//! Commands that exist only for OpenFGA stores: every authorization model is kept for good, and writes and
 //! deletions of tuples depend on whether the tuples exist.
 
 use quorate_core::model::{ModelUlid, Revision, SourceName, StoreId, TimestampMs, Tuple, TupleKey, TypeRelation};
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{CreateStore, FeatureLevel, KeyedRequest, Outcome, Proposal, Refusal};
 
-/// A change to a store whose language has models. Variants are appended.
+/// A change to an OpenFGA store. Variants are appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OpenfgaChange {
     /// Add a store with a label that differs from its name.

@@ -1,5 +1,6 @@
-//! Prescanned changes: changes with wide filters, such as all tuples of a type. The proposer has already searched its
-//! own state for the matches: so apply, which delays everything else, checks only those matches and the writes since.
+//! Commands with wide filters, such as all tuples of a type, that carry the result of a *prescan*: the proposer has
+//! already searched its own state for the matches. So the state machine, which delays all other entries while it works,
+//! checks only those matches and the writes since.
 
 use quorate_core::model::{Precondition, Revision, StoreId, TupleFilter, TupleKey};
 use serde::{Deserialize, Serialize};

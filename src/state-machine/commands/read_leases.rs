@@ -1,4 +1,5 @@
-//! The log's entries about read leases: which regions have them, and which processes may hold one.
+//! The commands about read leases, which let a node answer linearizable reads without asking the leader: which regions
+//! have leases, and which processes may hold one.
 
 use std::collections::BTreeSet;
 

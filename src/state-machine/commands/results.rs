@@ -342,7 +342,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_comes_to_what_concerns_it_and_to_nothing_else() {
+    fn settle_accepts_only_the_outcomes_of_its_command() {
         let applied = |outcome| Applied { revision: Revision::new(7), outcome, repeated: true };
         let done = applied(Outcome::Done).settle::<SetFloors>().unwrap();
         assert_eq!((done.revision, done.repeated, done.outcome), (Revision::new(7), true, Ok(())));

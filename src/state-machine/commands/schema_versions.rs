@@ -1,5 +1,6 @@
-//! Changes to the schema versions that a store has beside the active one: which are kept, which clients may name, and which
-//! clients get which. A shadow, which only evaluates beside the active schema, starts and ends by a command here, too.
+//! The commands about a store's schema versions other than the active one: which versions are kept, which ones clients
+//! may name, and which clients get which version in a rollout. Also the command that starts and ends a *shadow*: a
+//! second schema under which live checks are evaluated without affecting clients.
 
 use quorate_core::model::{
     Language, Revision, RolloutBy, RolloutShare, SchemaVersionId, StoreId, TimestampMs, TupleFilter, TupleKey,

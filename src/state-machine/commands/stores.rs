@@ -1,4 +1,4 @@
-//! The log's entries that change a store, but not its content.
+//! The command that changes a store's properties, such as its name or size limit, but not its content.
 
 use quorate_core::model::{StoreId, StoreName, StoreUlid};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,5 @@
-//! The command that suspends subjects, and ends suspensions.
+//! The command that suspends subjects, and ends suspensions. A suspension denies one subject everything, whatever its
+//! relationships say.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The command that sets the log's time back.
+//! The command that sets the log's time (the latest timestamp in the Raft log) back, after wrong clocks have moved it
+//! ahead.
 
 use quorate_core::model::TimestampMs;
 use serde::{Deserialize, Serialize};

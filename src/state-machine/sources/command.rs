@@ -1,4 +1,5 @@
-//! The commands that concern sources, and their results.
+//! The commands about sources, and their results. A source is a database or topic whose rows a connector turns into
+//! relationships; a row *gives* the relationships that are derived from it.
 
 use std::collections::BTreeSet;
 

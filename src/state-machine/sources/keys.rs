@@ -1,4 +1,5 @@
-//! The keys under which a store's key-value table holds the data of sources, and the scans over them.
+//! Defines the keys under which a store's key-value table holds the data of sources (the databases or topics whose rows
+//! connectors turn into relationships), and the scans over those keys.
 //!
 //! ```text
 //! s | name                                what is known of a source, and its number

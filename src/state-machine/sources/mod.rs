@@ -1,9 +1,10 @@
-//! Sources: relationships that follow the rows of a user's own databases. This module has their commands and their
-//! stored state.
+//! Defines the commands and the stored state of sources. A *source* is a user's own database or topic, from whose rows
+//! a connector derives relationships.
 //!
 //! All data of a source lies in the [key-value table](quorate_storage::store::KeyValues) of its store: see [`keys`].
 //!
-//! Reads downward: `command` (the requests) → `state` (the record of a source) → `row` (the record of a row) → `keys`.
+//! Modules, from top to bottom: `command` (the requests) → `state` (the record of a source) → `row` (the record of a
+//! row) → `keys`.
 
 mod command;
 mod keys;

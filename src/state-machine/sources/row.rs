@@ -1,5 +1,7 @@
-//! The record of a row: its version, and the relationships that it gives; and the searches for rows. There may be tens
-//! of millions of rows, so each record has only a few dozen bytes.
+//! Encodes and searches the stored rows of a source (a database or topic that a connector reads). A row's record has
+//! its version, the relationships that the row *gives* (that are derived from it), and its *round* (the number of the
+//! full resynchronization that sent it). There may be tens of millions of rows, so each record has only a few dozen
+//! bytes.
 //!
 //! ```text
 //! format = 1 | state | round | version | part | given, if the state says so | …of the state | content
@@ -371,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_come_back_and_parts_of_them_do_not() {
+    fn rows_round_trip_and_truncated_rows_are_refused() {
         let caveat = CaveatUse { name: "on_call".into(), context_json: "{}".into() };
         let limited = Qualifiers { caveat: Some(caveat), expires_at: Some(TimestampMs(u64::MAX)) };
         let tuples = vec![tuple(Qualifiers::default()), tuple(limited)];

@@ -1,4 +1,6 @@
-//! The state of a source, without its rows. Its health and a summary of all sources, for operators, follow from that state.
+//! The stored state of a source (a database or topic that a connector reads), such as its lease, read position and row
+//! counts, but not its rows. The source's health and a summary of all sources, for operators, are computed from that
+//! state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -345,7 +347,7 @@ mod tests {
     use crate::SourceLeaseToken;
 
     #[test]
-    fn whoever_ended_without_a_word_is_told_from_whoever_stopped() {
+    fn source_health_distinguishes_a_silent_connector_from_a_released_source() {
         let mut state = SourceState::new(Revision::new(1));
         let health = |state: &SourceState| state.health(TimestampMs(1_000));
         assert_eq!(health(&state), SourceHealth::Released, "nobody ever held it");

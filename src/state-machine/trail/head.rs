@@ -1,4 +1,5 @@
-//! What the state knows of the trail as a whole: where it begins and ends, and which clusters made which part of it.
+//! Stores the *head* of the trail (the cluster's change log, for audits): where the trail begins and ends. Also stores
+//! the *foundings*: the restores and recoveries that tell which cluster wrote which part of the trail.
 
 use quorate_core::model::{Author, Lineage, Revision, TimestampMs};
 use quorate_storage::store::{KeyValues, StateBatch, StoreError, trail};

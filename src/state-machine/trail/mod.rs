@@ -1,5 +1,9 @@
-//! What the state knows of each change that took effect, from [`FeatureLevel::TRAIL`](crate::FeatureLevel::TRAIL) on, for as
-//! long as history lasts. Apply writes the `record` in the batch of its change; the `head` stays. Must not know files or lines.
+//! The replicated data behind the *trail*: the cluster's change log, for audits, from
+//! [`FeatureLevel::TRAIL`](crate::FeatureLevel::TRAIL) on.
+//!
+//! Each change that took effect has a `record`, which is written in the same batch as the change and kept as long as
+//! its revision is. The `head` describes the whole trail, and stays. This module does not depend on the trail's files
+//! or their line format.
 
 mod head;
 mod record;

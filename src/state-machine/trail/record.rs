@@ -1,4 +1,5 @@
-//! The record of one change. Its relationships are in the changelog, and texts appear as digests, so records are small.
+//! The record of one change in the trail (the cluster's change log, for audits). The changed relationships are in the
+//! store's changelog instead, and texts appear as digests, so records are small.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

@@ -1,5 +1,5 @@
-//! Fills a graph from the store while both are written to: first from a view, then from the changelog. Apply waits only
-//! for the last few changes.
+//! Loads a store's relationships into its in-memory graph while writes continue: first from a view (a read-only
+//! snapshot of the store), then from the changelog. The state machine waits only while the last few changes are loaded.
 
 use std::ops::ControlFlow;
 use std::time::Instant;

@@ -1,7 +1,9 @@
-//! The graphs of all stores: how readers find them, and how they are kept up to date.
+//! Manages the in-memory graphs (indexes of relationships) of all stores: how readers find a graph, and how commits
+//! keep it up to date.
 //!
-//! Readers use a table that is replaced as a whole. Apply and the filling thread share a lock, which the latter holds
-//! for moments. The filling thread also drops removed graphs: freeing millions of relationships takes a while.
+//! Readers use a table that is replaced as a whole. The state machine and the filling thread (which loads graphs) share
+//! a lock, which the latter holds for moments. The filling thread also drops removed graphs: freeing millions of
+//! relationships takes a while.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

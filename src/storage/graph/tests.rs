@@ -1,4 +1,5 @@
-//! Checks that a graph in front of a store changes no answer, whenever it is filled and whatever happens meanwhile.
+//! Tests that the in-memory graph in front of the database changes no answer, whenever it is loaded and whatever
+//! happens meanwhile.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -225,7 +226,7 @@ fn some(numbers: std::ops::Range<usize>) -> Vec<Entry> {
 }
 
 #[test]
-fn what_has_no_room_is_read_from_the_store() {
+fn tuples_beyond_the_graphs_budget_are_read_from_the_store() {
     let mut held = Vec::new();
     for bytes in [1 << 10, 20 << 10, 24 << 10, 28 << 10, 40 << 10] {
         let store = graphed(MemoryStore::new(), bytes);
@@ -245,7 +246,7 @@ fn what_has_no_room_is_read_from_the_store() {
 }
 
 #[test]
-fn off_it_holds_nothing() {
+fn a_graph_with_no_budget_holds_nothing() {
     let store = graphed(MemoryStore::new(), 0);
     begun(&store.state);
     write(&store.state, &some(0..30));

@@ -1,5 +1,6 @@
-//! A view that asks the graph first, and the store for what the graph does not hold. Both are at the same revision, so
-//! it makes no difference which one answers, even if both contribute to one result.
+//! A view (a read-only snapshot of one store) that asks the in-memory graph first, and the database for data that the
+//! graph does not hold. Both are at the same revision, so it makes no difference which one answers, even if both
+//! contribute to one result.
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};

@@ -1,5 +1,5 @@
-//! Tells whether what a check has read was changed lately: `record` knows when anything last changed, and
-//! `tracked_view` asks it about each read.
+//! Tells whether the tuples that a permission check has read were changed lately. `record` keeps the revision of the
+//! last change of each object's relations, and `tracked_view` looks up each read of a check there.
 //!
 //! Invariant: both may name a later change than there was, never an earlier one.
 

@@ -1,4 +1,5 @@
-//! For each relation of each object, in either direction: a revision after which it has not changed.
+//! Keeps an upper bound on the revision of the last change, for each relation of each object, by resource and by
+//! subject.
 //!
 //! The record is a table of revisions, of a fixed size. A change writes its revision into two slots that a hash chooses,
 //! and the smaller of the two is the bound for that relation, as in a count-min sketch. So readers take no lock, and

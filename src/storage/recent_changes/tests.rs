@@ -1,4 +1,4 @@
-//! Which entries a tracked view takes for changes of what it has read.
+//! Tests which log entries a `TrackedView` counts as changes to the tuples that were read through it.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

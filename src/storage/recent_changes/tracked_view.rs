@@ -1,7 +1,8 @@
-//! A view around another one, which finds the last entry that changed anything that is read through it.
+//! Wraps a view (a read-only snapshot of one store), and finds the last log entry that changed any data that is read
+//! through the wrapper.
 //!
-//! It lies above the graph in memory and the database alike, and below the relationships that come with a request. A
-//! read that fits no [`TupleRange`] depends on every entry.
+//! The wrapper lies above the graph in memory and the database alike, and below the relationships that come with a
+//! request. A read that fits no [`TupleRange`] depends on every entry.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;

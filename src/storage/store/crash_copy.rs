@@ -1,4 +1,4 @@
-//! Copies of directories that an engine has open, as a crash now would leave them.
+//! Test helper that copies the directory of an open RocksDB database, as a crash at this moment would leave it.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

@@ -1,4 +1,4 @@
-//! What a RocksDB database says about its own ability to write.
+//! Reads the write stalls and errors that a RocksDB database reports, which show whether it can take writes.
 
 use rocksdb::{DBWithThreadMode, ThreadMode, properties};
 

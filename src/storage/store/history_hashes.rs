@@ -1,7 +1,8 @@
-//! The beginning of the hash chain after each entry of the retained history, in the key-value table of the default store.
+//! Stores the first 8 bytes of the hash chain (a running hash of all applied entries) for each retained revision, in
+//! the key-value table of the default store.
 //!
-//! If all volumes of a cluster go back to an earlier time, it uses indexes a second time, and maybe terms too. Whoever
-//! continues from an index shows by its hash that it has followed this very history.
+//! If all volumes of a cluster go back to an earlier time, the cluster uses indexes a second time, and maybe terms too.
+//! A reader that resumes from an index shows by the hash at that index that it has followed the same history.
 //!
 //! ```text
 //! H | index    u64

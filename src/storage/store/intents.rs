@@ -1,14 +1,16 @@
-//! Where intents are kept: the records of writes that changed nothing, such as a deletion that found nothing. They are in no
-//! changelog, so no watcher sees them. The key-value table of the default store has those of all stores, in the order of the
-//! log, so that they leave with history by one deletion of a range for each kind.
+//! Stores *intents*, which undo needs: the records of writes that changed nothing, such as a deletion that found
+//! nothing. They are in no changelog, so no watcher sees them. The key-value table of the default store has those of
+//! all stores, in the order of the log, so that garbage collection removes old intents with one range deletion for each
+//! kind.
 //!
 //! ```text
 //! 02                            the entry after which writes leave intents u64
-//! 02 | kind | index | store     the intents of that kind which the entry left, as the Raft layer encodes them
+//! 02 | kind | index | store     the intents of that kind which the entry left, as the state machine encodes them
 //! 02 | ff                       the entry after which undos and refused writes leave intents too u64
 //! ```
 //!
-//! Each node collects by itself, so intents at or below the oldest readable revision may exist or not: nobody reads them.
+//! Each node collects garbage by itself, so intents at or below the oldest readable revision may exist or not: nobody
+//! reads them.
 
 use std::ops::ControlFlow;
 
@@ -20,7 +22,7 @@ pub(super) const TABLE: StoreId = StoreId::DEFAULT;
 const PREFIX: u8 = 2;
 const UNDOS_SINCE: [u8; 2] = [PREFIX, u8::MAX];
 
-/// What a write without a change asked for. Numbers are never reused.
+/// The kind of request of a write that changed nothing. Numbers are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum IntentKind {

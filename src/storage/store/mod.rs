@@ -1,7 +1,8 @@
 //! Durable storage of tuples, schemas and the changelog: key codecs and MVCC over RocksDB. It passes the same test
 //! suite as the in-memory store.
 //!
-//! Knows nothing of Raft (an index is just a [`Revision`](quorate_core::model::Revision)) and nothing of evaluation.
+//! This module does not depend on Raft (an index is just a [`Revision`](quorate_core::model::Revision)) or on
+//! permission evaluation.
 
 mod checkpoint;
 mod codec;

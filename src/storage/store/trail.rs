@@ -1,5 +1,6 @@
-//! Where the records for the trail of changes are kept. The key-value table of the default store has those of all stores, in
-//! the order of the log, so that they leave with history by one deletion of a range. The Raft layer encodes them.
+//! Stores the records of the *trail* (the cluster's change log, for audits). The key-value table of the default store
+//! has the records of all stores, in the order of the log, so that garbage collection removes old records with one
+//! range deletion. The state machine encodes the records.
 //!
 //! ```text
 //! 03                 the head: what is known of the trail as a whole. It stays
@@ -7,7 +8,8 @@
 //! 03 | index         the record of the change that this entry made
 //! ```
 //!
-//! Each node collects by itself, so records at or below the oldest readable revision may exist or not: nobody reads them.
+//! Each node collects garbage by itself, so records at or below the oldest readable revision may exist or not: nobody
+//! reads them.
 
 use std::ops::ControlFlow;
 

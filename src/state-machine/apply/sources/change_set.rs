@@ -1,5 +1,6 @@
-//! The effect of a command on the rows of a source. All of it is computed before anything is written, since it may
-//! exceed the limits of the source.
+//! Collects the effect of one command on the rows of a source (a database or topic whose rows a connector turns into
+//! relationships). The whole effect is computed before anything is written, since it may exceed the limits of the
+//! source.
 
 use quorate_core::model::{RowName, RowVersion, SourceName, StoreId, Tuple, TupleUpdate, limits};
 use quorate_core::mutant::Mutant;

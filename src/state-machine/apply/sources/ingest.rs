@@ -1,4 +1,5 @@
-//! Ingests rows of a source together with its read position: each batch once, and each row only in its newest state.
+//! Applies a batch of rows that a connector has read from a source (an external database or topic), together with the
+//! connector's read position. Each batch is applied once, and each row only in its newest state.
 
 use quorate_core::model::{TimestampMs, Tuple, TypeRelation};
 use quorate_core::mutant::Mutant;

@@ -1,4 +1,5 @@
-//! Changes to a source that bring no rows: registering, opening, retrying and removing.
+//! Applies the commands that manage a source (a database or topic that a connector reads) and carry no rows:
+//! registering the source, opening it for a connector, retrying rows, and removing the source.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,12 +1,13 @@
-//! Sources: relationships that follow the rows of a user's own databases.
+//! Applies the commands of connectors. A *source* is a user's own database or topic, from whose rows a connector
+//! derives relationships; a row *gives* the relationships that are derived from it.
 //!
 //! The relationships of a row change with it, in the same entry as the read position of its source. Older states of a
 //! row never replace newer ones, and a deleted row keeps its version, so that no revoked relationship comes back.
 //! Nobody else writes to the relations that a source owns.
 //!
-//! Reads downward: `ingest` (incoming rows), `lifecycle` (all other commands about a source), `reconcile` (a part of
-//! that) → `change_set` (a command's effect on rows) → `reference_counts` (on relationships). `ownership` says which
-//! source owns which relation, and `silence` how long a source may be silent.
+//! Modules, from caller to callee: `ingest` (incoming rows), `lifecycle` (all other commands about a source),
+//! `reconcile` (a full resynchronization) → `change_set` (a command's effect on rows) → `reference_counts` (on
+//! relationships). `ownership` says which source owns which relation, and `silence` how long a source may be silent.
 
 mod change_set;
 mod ingest;

@@ -1,4 +1,5 @@
-//! The relations that each source owns: one record beside the tuples, held in memory, since every write needs it.
+//! Tracks which relations each source (a database or topic that a connector reads) owns: only that source may write
+//! them. The table is one metadata record, and is held in memory, since every write needs it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

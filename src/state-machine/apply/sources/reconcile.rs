@@ -1,4 +1,5 @@
-//! Reconciling a source: its rows are sent again, and those that were not sent again are removed.
+//! Reconciles (fully resynchronizes) a source, which is a database or topic that a connector reads. The connector sends
+//! all rows again, and a *sweep* then removes the rows that were not sent again.
 
 use std::sync::Arc;
 

@@ -1,8 +1,10 @@
-//! Tracks which rows give a relationship. Two rows may give the same one: it is removed with the last of them.
+//! Counts the references to relationships that a connector derives from the rows of a source (an external database or
+//! topic). A row *gives* the relationships derived from it. Two rows may give the same relationship, which is then
+//! removed with the last of those rows.
 //!
 //! A relationship that only one row gives needs no record of that: it exists, and was written since the source has
 //! owned its relation. If several rows give it, a record in the key-value table counts those rows, by the qualifiers
-//! that they give it.
+//! (caveat and expiry) that they give it.
 //!
 //! All rows of an entry are counted before anything is written. So a relationship that moves from one row to another
 //! does not change, and none is written twice.

@@ -1,11 +1,13 @@
-//! The maximum silences of sources. All are in memory, since every query needs them. Those of one store are a record in the
-//! key-value table of the default store:
+//! Stores the *maximum silence* of each source (a database or topic that a connector reads): how long the source may go
+//! without being known to be current, before queries that depend on it fail. All limits are in memory, since every
+//! query needs them. The limits of one store are a record in the key-value table of the default store:
 //!
 //! ```text
 //! S | store       the number of the store has 4 bytes, big-endian
 //! ```
 //!
-//! The record stays when the last limit is lifted: an edge that was away must be told so.
+//! The record stays when the last limit is lifted: an edge (a sidecar with a partial replica) that was disconnected
+//! must learn of that.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -1,4 +1,4 @@
-//! Which process serves the place of a continuous backup.
+//! Tests how one continuous backup process takes over a *place* (backup location) from another.
 
 use super::*;
 use crate::{BackupProgress, ChangeBackups, FullBackup, read_backups, read_full_backups};

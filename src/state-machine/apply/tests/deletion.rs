@@ -1,5 +1,5 @@
-//! A deletion by filter in steps: each begins where the previous one ended, and its cost depends only on what it
-//! removes.
+//! Tests a deletion by filter that runs in steps: each step begins where the previous one ended, and its cost depends
+//! only on what it removes.
 
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
@@ -46,7 +46,7 @@ fn a_step_ends_at_its_limit_and_the_next_one_looks_only_behind_it() {
 }
 
 #[test]
-fn what_has_expired_goes_along_with_a_step() {
+fn a_deletion_step_also_removes_expired_tuples() {
     let log = [
         when(10, 1, schema(None, vec![])),
         when(10, 2, raise(4, &[])),
@@ -67,7 +67,7 @@ fn what_has_expired_goes_along_with_a_step() {
 
 /// If each step began at the start, it would scan the traces of all earlier steps: the work would grow quadratically.
 #[test]
-fn no_step_passes_over_what_is_gone() {
+fn a_deletion_step_does_not_rescan_removed_tuples() {
     const DOCUMENTS: u8 = 40;
     const SUBJECTS: u8 = 25;
     let all = |limit, after| {

@@ -1,4 +1,5 @@
-//! Enforcement points: registered once, fenced in one term, removed with their store.
+//! Tests the table of enforcement points (processes, such as edges, that writes wait for): a point is registered once,
+//! is fenced (its lease is recorded as expired) only in the right Raft term, and is removed with its store.
 
 use quorate_core::model::{EnforcementMode, PointName, RolloutShare, TypeEnforcementMode};
 

@@ -1,5 +1,5 @@
-//! Expired tuples: from their feature level on they are ignored and are removed by command, never by a clock, and
-//! deletions are reported with the qualifiers.
+//! Tests expired tuples: from the feature level of expiration on, they are ignored, and are removed by a command, never
+//! by a clock. Deletions are reported with the tuple's qualifiers (caveat and expiry).
 
 use quorate_core::model::CaveatUse;
 
@@ -44,7 +44,7 @@ fn told(dump: &Dump, at: u64) -> Vec<(TupleKey, Qualifiers)> {
 }
 
 #[test]
-fn a_create_replaces_what_has_expired_from_the_level_on() {
+fn a_create_replaces_an_expired_tuple_from_the_expiration_level_on() {
     let exists = Outcome::Refused(Refusal::AlreadyExists { key: key(1, 1) });
     for (level, over) in [(FeatureLevel::LOCALITIES, exists.clone()), (FeatureLevel::EXPIRATION, Outcome::Done)] {
         let rest = vec![when(10, 3, expiring(1, 20)), when(19, 4, create(1)), when(20, 5, create(1))];
@@ -57,7 +57,7 @@ fn a_create_replaces_what_has_expired_from_the_level_on() {
 }
 
 #[test]
-fn what_the_command_names_goes_if_it_was_over_by_its_time_and_is_told_once() {
+fn remove_expired_deletes_only_named_expired_tuples_and_reports_each_once() {
     let removed = |count| Outcome::Deleted { count, partial: false };
     let log = log_at(
         FeatureLevel::EXPIRATION,
@@ -83,7 +83,7 @@ fn what_the_command_names_goes_if_it_was_over_by_its_time_and_is_told_once() {
 }
 
 #[test]
-fn a_deletion_is_told_with_what_went_from_the_level_on() {
+fn a_deletion_is_reported_with_its_qualifiers_from_the_expiration_level_on() {
     let caveat = CaveatUse { name: "on_call".into(), context_json: "{\"a\":1}".into() };
     let qualifiers = Qualifiers { caveat: Some(caveat), expires_at: Some(TimestampMs(99)) };
     let touch = |subject| {
@@ -104,7 +104,7 @@ fn a_deletion_is_told_with_what_went_from_the_level_on() {
 }
 
 #[test]
-fn what_has_expired_goes_along_with_a_removal_by_filter_and_is_not_counted() {
+fn a_deletion_by_filter_removes_expired_tuples_without_counting_them() {
     use UpdateKind::Touch;
     /// Limit, whether a partial deletion is allowed, the outcome, and how many tuples are left.
     type Case = (u64, bool, Outcome, usize);

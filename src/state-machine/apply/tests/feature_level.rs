@@ -1,5 +1,5 @@
-//! The feature level and the features that need it: raised once and for good, by the members that were asked,
-//! and no feature works before it.
+//! Tests the cluster's feature level: it is never lowered, a raise must name all members, and no feature works below
+//! the level that introduces it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,7 @@ const ABOVE: Outcome = Outcome::Refused(Refusal::WrongLevel { current: FeatureLe
 const OTHERS: Outcome = Outcome::Refused(Refusal::MembersChanged);
 
 #[test]
-fn what_a_level_brings_is_refused_below_it_and_a_level_is_never_lowered() {
+fn commands_are_refused_below_their_feature_level_and_a_level_is_never_lowered() {
     let log = [
         members(1, &[1, 2]),
         entry(2, home(Some("north"))),

@@ -1,4 +1,5 @@
-//! Repeated requests: one effect, one answer, however the log was batched, until they are forgotten.
+//! Tests idempotency keys: a repeated request takes effect once and gets the same answer, however the log was batched,
+//! until its key is forgotten.
 
 use super::*;
 
@@ -93,7 +94,7 @@ fn a_schema_and_a_counter_are_changed_once() {
 }
 
 #[test]
-fn another_request_under_the_key_is_refused_and_what_was_refused_leaves_the_key_free() {
+fn a_reused_key_is_refused_and_a_refused_request_leaves_its_key_free() {
     let create = |subject| write(1, vec![], vec![(CREATE, key(1, subject))]);
     let (applied, left) = run(vec![
         schema(None, vec![]),
@@ -118,7 +119,7 @@ fn another_request_under_the_key_is_refused_and_what_was_refused_leaves_the_key_
 }
 
 #[test]
-fn a_repetition_ignores_what_only_the_proposer_said() {
+fn a_repetition_is_recognized_despite_another_schema_revision() {
     let named = |schema_revision| {
         let mut body = keyed(write(1, vec![], vec![(CREATE, key(1, 1))]), 1);
         if let CommandBody::WriteTuples(write) = &mut body {

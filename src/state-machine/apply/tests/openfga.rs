@@ -1,4 +1,4 @@
-//! Stores whose language has models: writes depend on whether tuples exist, and are all or nothing.
+//! Tests the commands for OpenFGA stores: writes depend on whether tuples exist, and are all or nothing.
 
 use quorate_core::model::{Language, ModelUlid, StoreName, StoreRef, StoreUlid};
 use quorate_storage::store::{ReadView, StoreCatalog};
@@ -50,7 +50,7 @@ pub(super) fn any() -> impl Strategy<Value = CommandBody> {
 }
 
 #[test]
-fn a_strict_write_looks_at_what_is_there() {
+fn a_strict_write_refuses_to_add_existing_or_delete_missing_tuples() {
     let refused = Outcome::Refused;
     let exists = |a, b| refused(Refusal::AlreadyExists { key: key(a, b) });
     let missing = |a, b| refused(Refusal::TupleMissing { key: key(a, b) });
@@ -118,7 +118,7 @@ fn a_model_is_written_once_under_its_key() {
 }
 
 #[test]
-fn a_store_has_a_name_for_people_beside_its_own() {
+fn stores_may_share_a_label_but_not_a_name() {
     let create = |number: u8, name: &str| {
         let ulid = StoreUlid::new(TimestampMs(1), number.into());
         let name = StoreName::new(name).unwrap();

@@ -1,5 +1,5 @@
-//! Changes with the known matches of their wide filters: they have the same effect as without these, or must be prescanned
-//! again.
+//! Tests prescanned commands, which carry the matches that the proposer found for their wide filters. Such a command
+//! has the same effect as without the prescan, or is refused and must be prescanned again.
 
 use quorate_core::model::TraitFilter;
 
@@ -62,7 +62,7 @@ proptest! {
     #![proptest_config(ProptestConfig { max_shrink_iters: 2000, ..ProptestConfig::with_cases(300) })]
 
     #[test]
-    fn a_validated_change_does_what_it_would_do_unvalidated(
+    fn a_prescan_does_not_alter_the_effect_of_a_change(
         before in prop::collection::vec(any_body(), 0..16),
         since in prop::collection::vec(any_body(), 0..6),
         kind in 0..3u8,
@@ -108,7 +108,7 @@ let state = dump(&*other);
 
 /// A proposer whose look is too old is refused, so that apply does not delay everything else.
 #[test]
-fn apply_reads_a_limited_part_of_what_was_written_since_a_look() {
+fn apply_reads_a_limited_number_of_writes_since_a_prescan() {
     const EACH: u8 = 250;
     let store = Arc::new(MemoryStore::new());
     go_on(&store, vec![schema(None, vec![]), raise(4, &[])]);

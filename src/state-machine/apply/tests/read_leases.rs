@@ -1,4 +1,5 @@
-//! The holders of read leases: who may register, and that only a holder's own word or a fence of the right term removes it.
+//! Tests the table of read lease holders: which nodes may register, and that a holder is removed only by its own
+//! release, or by a fence (the leader's record that the lease has ended) of the right Raft term.
 
 use super::feature_level::{members, set_locality};
 use super::*;

@@ -1,4 +1,5 @@
-//! Versions beside the active schema: kept, released, rolled out and withdrawn, each by one entry.
+//! Tests schema versions other than the active one: a version is kept, released, rolled out and withdrawn, each by one
+//! entry.
 
 use quorate_core::model::{RolloutBy, RolloutShare, SchemaVersionId};
 

@@ -1,4 +1,5 @@
-//! What is replicated beside tuples and schemas: counters, floors, node ids, the watermark, the cluster's time.
+//! Tests replicated data other than tuples and schemas: relationship counters, floors (minimum consistency levels),
+//! node ids, the watermark (the oldest readable revision), and the cluster's time.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! Shadows: one a store, some in all stores, and none of a store that is gone.
+//! Tests shadows (second schemas under which live checks are also evaluated): a store has at most one, the total is
+//! limited, and a deleted store has none.
 
 use quorate_core::model::{Language, RolloutShare};
 
@@ -52,7 +53,7 @@ fn a_store_has_one_shadow_and_loses_it_when_it_is_deleted() {
 }
 
 #[test]
-fn as_many_run_as_may_and_one_that_runs_can_be_replaced() {
+fn shadows_are_limited_in_number_and_a_running_one_can_be_replaced() {
     let max_count = u32::try_from(limits::SHADOWS).unwrap();
     let created = (0..=max_count).map(|n| create(u8::try_from(n).unwrap(), &format!("store-{n}")));
     let numbers = (0..=max_count).map(|n| StoreId::new(n + 2));

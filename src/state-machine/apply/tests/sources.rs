@@ -1,5 +1,5 @@
-//! Sources: rows that arrive twice, late, or out of order, rows that give the same relationship, and rows that were not
-//! sent again.
+//! Tests how the rows of a source (a database or topic that a connector reads) are applied: rows that arrive twice,
+//! late, or out of order, rows that yield the same relationship, and rows that are missing from a resynchronization.
 
 mod histories;
 mod qualifiers;
@@ -270,7 +270,7 @@ fn rows_that_give_one_relationship_in_several_ways_give_it_in_the_one_that_lasts
 }
 
 #[test]
-fn what_waits_gives_nothing_and_is_applied_with_the_same_version() {
+fn an_unapplied_row_gives_no_tuples_and_can_be_applied_with_the_same_version() {
     let mut log = Log::sending();
     let counts = |log: &Log| {
         let SourceCounts { applied, unaccepted, waiting, failed, retried, .. } = log.state().counts;
@@ -302,7 +302,7 @@ fn what_waits_gives_nothing_and_is_applied_with_the_same_version() {
 }
 
 #[test]
-fn what_is_not_sent_again_goes_if_that_is_not_too_much() {
+fn a_reconcile_removes_unsent_rows_unless_they_are_too_many() {
     let mut log = Log::begin();
     // A relationship that others wrote, and that no row gives.
     assert_eq!(log.apply(write(1, vec![], vec![(UpdateKind::Touch, key(8, 8))])), Outcome::Done);
@@ -399,7 +399,7 @@ fn nothing_is_kept_of_deleted_rows_that_cannot_come_again() {
 }
 
 #[test]
-fn a_source_goes_with_what_it_gave_and_its_store_with_all() {
+fn removing_a_source_removes_its_relationships_and_frees_its_relations() {
     let mut log = Log::sending();
     log.take(ingest(1, 1, b"0", b"1", ["a", "b"].map(|name| gives(name, 1, &[key(1, 1)])).to_vec()));
     log.take(change(SourceChange::Remove { keep: false }));

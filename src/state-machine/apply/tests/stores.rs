@@ -1,4 +1,4 @@
-//! Stores: entries add and delete them, and nothing can be changed in one that does not exist.
+//! Tests the creation and deletion of stores, and that nothing can be changed in a store that does not exist.
 
 use quorate_core::model::{Author, Language, StoreName, StoreRef, StoreUlid};
 use quorate_storage::store::StoreCatalog;
@@ -26,7 +26,7 @@ fn schema_in(store: StoreId) -> CommandBody {
 }
 
 #[test]
-fn a_store_has_its_number_for_good_and_nobody_writes_to_one_that_is_gone() {
+fn store_numbers_are_permanent_and_a_deleted_store_refuses_writes() {
     let [second, third] = [2, 3].map(StoreId::new);
     let created = |store| Outcome::StoreCreated { store };
     let refused = Outcome::Refused;

@@ -1,5 +1,6 @@
-//! Suspensions: those of different origins add up, only their own origin or their time ends them, and a node that starts
-//! again knows what one that went on knows.
+//! Tests suspensions (blocks that deny a subject everything). Suspensions from different origins (an operator, or a
+//! named system) add up, and each is ended only by its own origin or its time. A restarted node has the same
+//! suspensions as a node that kept running.
 
 use quorate_core::model::{SourceName, SuspensionHistory, SuspensionScope, SuspensionStatus, SuspensionTerms};
 
@@ -96,7 +97,7 @@ fn an_extension_shortens_no_suspension() {
 }
 
 #[test]
-fn an_end_by_time_leaves_what_was_prolonged_since_it_was_found() {
+fn expiry_keeps_a_suspension_that_was_extended_meanwhile() {
     let expire = |until| change(HERE, &["tom", "eve"], SuspensionChange::Expire { until: TimestampMs(until) });
     let cases = vec![
         (raise(9, &[]), Outcome::Done),
@@ -114,7 +115,7 @@ fn an_end_by_time_leaves_what_was_prolonged_since_it_was_found() {
 }
 
 #[test]
-fn ended_ones_go_with_the_history_and_those_of_a_store_with_it() {
+fn suspensions_are_forgotten_with_old_history_or_with_their_store() {
     let second = StoreId::new(2);
     let third = StoreId::new(3);
     let cases = vec![
@@ -137,7 +138,7 @@ fn ended_ones_go_with_the_history_and_those_of_a_store_with_it() {
 }
 
 #[test]
-fn a_call_that_would_pass_the_limit_suspends_nobody() {
+fn a_call_that_would_exceed_the_limit_suspends_no_subject() {
     let store = Arc::new(MemoryStore::new());
     let ids: Vec<String> = (0..limits::SUSPENSIONS).map(|n| n.to_string()).collect();
     let ids: Vec<&str> = ids.iter().map(String::as_str).collect();

@@ -1,4 +1,5 @@
-//! The repair of the log's time: from its level on, once, and nothing waits for the wrong time afterwards.
+//! Tests the command that sets the log's time back after wrong clocks: it needs its feature level, takes effect once,
+//! and afterwards nothing waits for the wrong time.
 
 use quorate_core::model::Lineage;
 

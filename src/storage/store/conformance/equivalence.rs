@@ -1,4 +1,5 @@
-//! Random histories for two stores that must not differ: the writes, and all queries about them.
+//! Generates random writes, and queries about them, to test that two implementations of the storage give the same
+//! answers.
 
 use proptest::prelude::*;
 use quorate_core::model::{

@@ -1,5 +1,5 @@
-//! Histories as apply writes them: the changelog has every change of a tuple, at its revision, and nothing else.
-//! Collection depends on this.
+//! Test histories as the state machine writes them: the changelog has every change of a tuple, at its revision, and
+//! nothing else. Garbage collection depends on this.
 
 use proptest::prelude::*;
 use quorate_core::model::{Revision, StoreId, Tuple, TupleUpdate, UpdateKind};

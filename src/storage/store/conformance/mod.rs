@@ -1,4 +1,5 @@
-//! What every store must do, as cases generic over [`StateStore`]: written once, run on each implementation.
+//! The conformance suite of the storage: test cases that are generic over [`StateStore`], written once and run on each
+//! implementation.
 //!
 //! Each case gets an empty store.
 

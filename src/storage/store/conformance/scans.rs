@@ -1,4 +1,4 @@
-//! Cases on scans: every shape of filter, both orders, and cursors.
+//! Storage conformance cases for scans of tuples: every shape of filter, both orders, and cursors.
 
 use quorate_core::model::{ObjectId, RelationName, SubjectFilter, SubjectRelationFilter, TupleFilter, TypeName};
 

@@ -1,4 +1,4 @@
-//! Cases on what a view shows.
+//! Storage conformance cases for views (read-only snapshots of one store): which tuples a view shows at its revision.
 
 use std::ops::ControlFlow;
 

@@ -1,4 +1,5 @@
-//! Cases on batches, and on records other than tuples. These are models, and the directory of stores, among others.
+//! Storage conformance cases for write batches, and for records other than tuples, such as OpenFGA models and the
+//! catalog of stores.
 
 use std::ops::ControlFlow;
 

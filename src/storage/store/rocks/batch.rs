@@ -1,4 +1,5 @@
-//! Writing: one batch of the engine, with an overlay through which the batch reads its own writes.
+//! Writes to the database through one RocksDB write batch, with an in-memory overlay through which the batch reads its
+//! own writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Many short byte strings in one buffer, such as the keys of a batch, and their order.
+//! Stores many short byte strings in one buffer, such as the keys of a write batch, and sorts them.
 
 use std::ops::Range;
 

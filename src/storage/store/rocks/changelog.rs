@@ -1,4 +1,4 @@
-//! Reading the changelog.
+//! Reads a store's changelog (its changes, by revision) from RocksDB.
 
 use std::ops::ControlFlow;
 

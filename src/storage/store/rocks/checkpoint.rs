@@ -1,4 +1,5 @@
-//! Checkpoints: the whole state as files, to send to another node; and the verification of these files against their list.
+//! Creates RocksDB checkpoints (the whole database as files, to send to another node), and verifies such files against
+//! their list.
 //!
 //! The revision is read from the checkpoint itself, not from the store beside it, which may have moved on meanwhile.
 

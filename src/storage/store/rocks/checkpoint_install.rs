@@ -1,7 +1,8 @@
-//! Replacing the whole state by a received checkpoint.
+//! Replaces the node's whole database by a checkpoint that was received from another node.
 //!
-//! The files become a new generation beside the live one; one rename of the pointer makes it live. A crash before that
-//! leaves the old state, a crash after it the new one, never a mix: see [`InstallStep`] for the steps.
+//! The files become a new *generation* (a database directory) beside the live one; one rename of the pointer file
+//! `CURRENT` makes it live. A crash before that leaves the old state, a crash after it the new one, never a mix: see
+//! [`InstallStep`] for the steps.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Verification of a checkpoint without installing it: every record must be valid, and both orders of the tuples must
-//! hold the same.
+//! Verifies a checkpoint without installing it: every record must be valid, and both indexes of the tuples (by resource
+//! and by subject) must hold the same tuples.
 
 use std::cell::Cell;
 use std::path::Path;

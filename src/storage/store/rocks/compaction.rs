@@ -1,12 +1,12 @@
-//! Merging of small table files in append-only column families.
+//! Merges small RocksDB table files in append-only column families.
 //!
 //! In such a family, the keys that a snapshot flushes sort after all older ones. So a compaction that moves them down a
 //! level finds nothing there to merge them with, and the number of files, each held open, would grow with the number of
 //! snapshots.
 //!
-//! Of a row of small files, the newest are merged, as long as each is at most twice as large as all newer ones
-//! together. The remaining files grow towards the older end, so a row of `n` bytes has O(log n) files, and each byte is
-//! written O(log n) times, up to the size from which files are not merged.
+//! Of a *row* (a run of adjacent small files), the newest are merged, as long as each is at most twice as large as all
+//! newer ones together. The remaining files grow towards the older end, so a row of `n` bytes has O(log n) files, and
+//! each byte is written O(log n) times, up to the size from which files are not merged.
 
 use std::ops::Range;
 

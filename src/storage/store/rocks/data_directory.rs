@@ -1,4 +1,5 @@
-//! The data directory. A database lives in a generation directory; a snapshot that is installed becomes the next generation.
+//! Manages the directory of the state database. Each database lives in a numbered subdirectory, a *generation*; a Raft
+//! snapshot that is installed becomes the next generation.
 //!
 //! ```text
 //! LOCK         held by the process that has the store open
@@ -7,7 +8,7 @@
 //! ```
 //!
 //! Invariants: `CURRENT` always names a whole database. Any other generation is left over from a crash, or kept for
-//! views from before an install, and is removed when the store is opened. The very first database is created under
+//! readers from before an install, and is removed when the store is opened. The very first database is created under
 //! another name, so a generation without `CURRENT` is a whole database too, and is never removed as a leftover.
 
 use std::fs::{File, TryLockError};

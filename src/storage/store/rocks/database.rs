@@ -1,4 +1,5 @@
-//! The engine's database: its column families, its single records and its errors.
+//! Helpers for the RocksDB database ("the engine"): handles of column families, reads of metadata records, and
+//! conversion of errors.
 
 use quorate_core::model::Revision;
 use rocksdb::{ColumnFamily, DBWithThreadMode, ErrorKind, SingleThreaded};

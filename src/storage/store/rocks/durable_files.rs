@@ -1,4 +1,5 @@
-//! Files and directories whose changes survive a power cut. Knows nothing of their content.
+//! File and directory operations that sync, so that their changes survive a power cut. This module does not depend on
+//! the files' content.
 
 use std::fs::File;
 use std::io::Write as _;

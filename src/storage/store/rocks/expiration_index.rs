@@ -1,6 +1,7 @@
 //! The expiration index: tuples by expiration time, so that a search for expired tuples reads no others.
 //!
-//! An entry names one version of a tuple, and is written with it:
+//! An index entry names one version of a tuple, and is written with that version, among the *single records* (the
+//! column family for metadata):
 //!
 //! ```text
 //! among the single records   80 | milliseconds | key of the version, as in the tuples by resource
@@ -8,7 +9,7 @@
 //!
 //! An entry is valid while its version is the newest of the tuple, and never again after that, since no version is
 //! written twice. So stale entries can be removed at any time, without coordination: by the write that replaces a
-//! version it has read, by the collector of history together with the version, and by any scan that finds one. Only a
+//! version it has read, by the garbage collector together with the version, and by any scan that finds one. Only a
 //! cluster that removes expired tuples has this index: for programs that do not know it, the database looks as before.
 //!
 //! Tuples older than the index are added step by step, in the order of tuples by resource. Tuples written meanwhile
@@ -241,7 +242,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_are_too_odd(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
+        fn decoding_an_index_entry_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
             drop(decode_entry(&bytes));
         }
     }
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_there_before_is_taken_up_in_steps_and_over_a_restart() {
+    fn older_tuples_are_indexed_in_steps_and_across_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let open = || RocksStore::open(dir.path(), StoreOptions::default()).unwrap();
         let store = open();
@@ -305,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_goes_with_its_version_and_with_its_meaning() {
+    fn stale_index_entries_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         let store = std::sync::Arc::new(RocksStore::open(dir.path(), StoreOptions::default()).unwrap());
         let mut batch = store.batch();
@@ -336,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn who_looked_at_what_goes_takes_its_entry_along() {
+    fn a_write_removes_the_index_entry_of_a_version_that_it_has_read() {
         let dir = tempfile::tempdir().unwrap();
         let store = RocksStore::open(dir.path(), StoreOptions::default()).unwrap();
         let mut batch = store.batch();
@@ -361,7 +362,7 @@ mod tests {
     /// A large removal searches repeatedly. If each search skipped all removed entries again, it would get slower and
     /// slower.
     #[test]
-    fn to_go_on_passes_over_nothing_that_is_gone() {
+    fn a_resumed_search_does_not_rescan_removed_entries() {
         let dir = tempfile::tempdir().unwrap();
         let store = RocksStore::open(dir.path(), StoreOptions::default()).unwrap();
         let mut batch = store.batch();

@@ -1,9 +1,10 @@
-//! Verification of single files of the engine against the checksums in them, whichever database they belong to.
+//! Verifies single RocksDB files against the checksums in them, whichever database they belong to.
 //!
-//! A hash of a whole file only proves that a copy equals its source. The engine's checksums are as old as the data.
+//! A hash of a whole file only proves that a copy equals its source. RocksDB's checksums are as old as the data.
 //!
-//! The binding cannot verify one table file, and a scan of its key range would read all files that overlap it. So the
-//! file is opened as a database of its own: a scratch directory has a link to it, and a manifest that names nothing else.
+//! The Rust binding cannot verify one table file, and a scan of its key range would read all files that overlap it. So
+//! the file is opened as a database of its own: a scratch directory has a link to it, and a manifest that names nothing
+//! else.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};

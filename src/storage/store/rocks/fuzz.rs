@@ -15,7 +15,7 @@ use crate::store::ScanOrder;
 
 /// Bytes that decode are encoded to the same bytes again.
 #[test]
-fn a_key_is_one_key() {
+fn a_decoded_key_encodes_to_the_same_bytes() {
     bolero::check!().for_each(|bytes: &[u8]| {
         assert!(bytes.starts_with(group(bytes)));
         assert!(has_group(bytes) || group(bytes) == bytes || bytes.is_empty());
@@ -48,7 +48,7 @@ fn a_key_is_one_key() {
 
 /// Bytes that decode are encoded to the same bytes again.
 #[test]
-fn a_record_is_one_record() {
+fn a_decoded_value_encodes_to_the_same_bytes() {
     bolero::check!().for_each(|bytes: &[u8]| {
         if let Ok((qualifiers, written)) = decode_version("test", bytes) {
             assert_eq!(encode_version(qualifiers.as_ref(), written).expect("it was a record"), bytes);

@@ -1,10 +1,10 @@
-//! Collection of history: removes versions that no readable revision shows any more. It runs locally, in the
-//! background, and is no part of apply: no reader can see how far it is.
+//! Garbage collection of history: removes the MVCC versions that no readable revision shows any more. The collector
+//! runs locally, in the background, and is no part of applying the log: no reader can see how far it is.
 //!
-//! Everything at or below a limit `l` can be removed if no view at `l` or later shows it. For each tuple, schema, set
-//! of counters and set of releases, these are the versions older than the newest one ≤ `l`, and that one too if it is a
-//! tombstone. The changelog and the intents can be removed up to `l`. Models stay: requests may name them as long as the
-//! store exists.
+//! Everything at or below a limit `l` can be removed if no view (read-only snapshot) at `l` or later shows it. For each
+//! tuple, schema, set of counters and set of schema releases, these are the versions older than the newest one ≤ `l`,
+//! and that one too if it is a tombstone. The changelog and the intents (records of writes that changed nothing) can be
+//! removed up to `l`. OpenFGA models stay: requests may name them as long as the store exists.
 //!
 //! The changelog is both the work list and the record of progress. Each second version and each tombstone of a tuple
 //! comes from a write in the changelog. A changelog record is removed in the same batch as the versions that it made
@@ -13,12 +13,12 @@
 //!
 //! # Why no reader misses removed versions
 //!
-//! `l` is the oldest readable revision or the oldest pin, whichever is lower, *and the pins are read last*. A reader
-//! first pins its revision `r`, then asks whether `r` is readable. Suppose that it is, and that the collector did not
-//! see the pin. Both take the lock on the pins, so the collector took it first, and what the collector had read by
-//! then, the reader reads the same or newer: the oldest revision that it compared `r` with is at least the one in `l`.
-//! So `l` ≤ `r`, and nothing that `r` shows is removed. A reader that briefly pins an unreadable revision only delays
-//! the collector.
+//! `l` is the oldest readable revision or the oldest pin (a revision that a reader holds), whichever is lower, *and the
+//! pins are read last*. A reader first pins its revision `r`, then asks whether `r` is readable. Suppose that it is,
+//! and that the collector did not see the pin. Both take the lock on the pins, so the collector took it first, and what
+//! the collector had read by then, the reader reads the same or newer: the oldest revision that it compared `r` with is
+//! at least the one in `l`. So `l` ≤ `r`, and nothing that `r` shows is removed. A reader that briefly pins an
+//! unreadable revision only delays the collector.
 //!
 //! # Why the writer is not disturbed
 //!

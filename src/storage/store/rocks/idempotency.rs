@@ -1,4 +1,5 @@
-//! Remembered requests: by key, and in the order in which they are forgotten.
+//! Reads the stored outcomes of requests with idempotency keys: by key, and oldest first, the order in which they are
+//! forgotten.
 
 use quorate_core::model::{IdempotencyKey, Revision, StoreId};
 

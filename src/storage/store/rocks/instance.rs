@@ -1,4 +1,5 @@
-//! One open database: its queries, and the life of its directory.
+//! One open RocksDB database of the node's state: opens it, holds its applied revision and caches, and removes its
+//! directory once the database is replaced and unused.
 //!
 //! Invariant: `applied` is published only after the batch that reached it is committed, so every batch up to a
 //! published `applied` is complete.

@@ -1,13 +1,14 @@
-//! The key-value tables of the stores, on disk. They share the column family of remembered requests, whose bloom filter
-//! suits both: most keys looked up there are new, and the filter saves the read.
+//! Implements each store's general-purpose key-value table in RocksDB. The tables share the column family of
+//! idempotency records ("requests"), whose bloom filter suits both: most keys looked up there are new, and the filter
+//! saves the read.
 //!
 //! ```text
 //! ff ff ff ff | store | key      the value, encoded by its owner
 //! ```
 //!
 //! No store has the highest number, so no request's key begins with it. Only a cluster at the feature level that
-//! introduces sources has such entries. A column family of their own would keep earlier versions from opening the
-//! database, whatever the level.
+//! introduces sources (the data of connectors) has such entries. A column family of their own would keep earlier
+//! versions from opening the database, whatever the level.
 
 use std::collections::BTreeMap;
 

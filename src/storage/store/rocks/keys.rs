@@ -1,4 +1,5 @@
-//! Keys on disk. The encoding is fixed: a change here is a new on-disk format. Pure, and safe on any bytes.
+//! Encodes and decodes the RocksDB keys of the node's state. The encoding is fixed: a change here is a new on-disk
+//! format. The functions do no I/O, and are safe on any bytes.
 //!
 //! ```text
 //! tuples by resource  store | type \0 | id \0 | relation \0 | subject type \0 | subject id \0 | subject relation \0
@@ -46,7 +47,7 @@ const _: () = assert!(size_of::<StoreId>() == STORE_BYTES && size_of::<Revision>
 /// The name under which the prefix rule is recorded on disk.
 pub(super) const GROUP_RULE: &str = "quorate.first-three-names";
 
-/// The single records. Numbers are never reused.
+/// The single records: the metadata that a database has once. Numbers are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum MetaRecord {

@@ -1,4 +1,5 @@
-//! The durable store: MVCC over RocksDB. See [`keys`] for the disk format and [`view`] for why views need no snapshot.
+//! The durable storage of a node's state: MVCC over RocksDB. See [`keys`] for the disk format, and [`view`] for why a
+//! read at one revision needs no RocksDB snapshot.
 
 mod batch;
 mod byte_list;

@@ -1,5 +1,5 @@
-//! The versions that a revision shows: of each tuple, and of each value that a store has only one of, the newest one at
-//! or below the revision.
+//! MVCC reads: finds the newest version at or below a revision, of a tuple or of a value that a store has only one of,
+//! such as its schema.
 
 use std::ops::ControlFlow;
 

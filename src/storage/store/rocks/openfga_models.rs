@@ -1,6 +1,6 @@
-//! Models, in stores whose language has them. A model is stored among the schemas, is in force from its entry on, and
-//! stays there when a newer one is in force. These single records belong to it, only in a cluster at the feature level
-//! that introduces models:
+//! Stores the authorization models of OpenFGA stores. A model is stored among the schemas, is in force from its log
+//! entry on, and stays there when a newer one is in force. These metadata records ("single records") belong to a model,
+//! only in a cluster at the feature level that introduces models:
 //!
 //! ```text
 //! 46 | store | id, 16 bytes      the index of the entry that wrote the model u64
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn the_collector_leaves_them_until_their_store_goes() {
+    fn the_collector_keeps_models_until_their_store_is_deleted() {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(RocksStore::open(dir.path(), StoreOptions::default()).unwrap());
         let tenant = StoreId::new(2);

@@ -1,11 +1,12 @@
-//! Configuration of the engine: column families, filters, caches, the write-ahead log. Contains no policy of the store.
+//! Configures RocksDB ("the engine") for the node's state: column families, filters, caches, the write-ahead log.
+//! Contains no policy of the store.
 //!
 //! The state may lose its newest batches in a power cut, because the Raft log brings them back; it must never have a
 //! hole, because then a replay of the log would start above it. Hence:
 //! - Recovery is point in time: replay of the write-ahead log ends at the first damage and what follows is dropped, in
-//!   that file and in later ones. The log's own setting, which forgives a torn tail in *every* file, would carry on
-//!   with the next file and leave a hole where the tail was. Refusing to open would turn every power cut into a rebuilt
-//!   node.
+//!   that file and in later ones. The mode `TolerateCorruptedTailRecords`, which forgives a torn tail in *every* file,
+//!   would carry on with the next file and leave a hole where the tail was. Refusing to open would turn every power cut
+//!   into a rebuilt node.
 //! - Damage that the engine does not recognize is cut off first: see `wal_repair`.
 //! - Each write-ahead log names its predecessor and where that ended. So a tail lost at a record's boundary, which no
 //!   checksum shows, ends the replay as well.

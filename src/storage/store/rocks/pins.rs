@@ -1,4 +1,5 @@
-//! The revisions that are being read. The collector of history must keep them until the readers are gone.
+//! Tracks which revisions are being read. Each reader holds a *pin* on its revision, and the garbage collector keeps
+//! the data of that revision until all its pins are dropped.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! Schema releases of stores: which schema versions are kept beside the active one, which of them clients may name,
-//! and who gets which. They are single records, and exist only in a cluster at the feature level that introduces them.
+//! Stores each store's *schema releases*: which schema versions are kept beside the active one, which of them clients
+//! may name, and which clients get which version. The releases are metadata records ("single records"), and exist only
+//! in a cluster at the feature level that introduces them.
 //!
 //! ```text
 //! 44 | store | !index      the whole set of releases, from that index on

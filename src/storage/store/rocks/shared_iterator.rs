@@ -1,7 +1,8 @@
-//! Reading many tuples with one iterator: opening one costs about as much as reading with it.
+//! Reads many tuples with one RocksDB iterator, because opening an iterator costs about as much as reading with it.
 //!
-//! The iterator is bounded only by a group of keys, so many deletions behind the requested tuples could delay it. It
-//! stops after a few deletions, and a second iterator with tight bounds does the rest of the read.
+//! The iterator is bounded only by a *group* of keys (those with the same bloom filter prefix), so many deletions
+//! behind the requested tuples could delay it. It stops after a few deletions, and a second iterator with tight bounds
+//! does the rest of the read.
 
 use quorate_core::model::{Revision, StoreId, TupleKey};
 

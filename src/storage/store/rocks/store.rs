@@ -1,4 +1,5 @@
-//! The store itself: which generation is live, who may write, and the whole-store operations.
+//! `RocksStore`, the entry point of the durable storage: tracks which generation (database directory) is live, admits
+//! one writer at a time, and has the operations on the whole database.
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! A cache of stores: each request that names a store looks it up, and should not have to read the database for that.
+//! Caches the catalog records of stores (the namespaces of tenants): each request that names a store looks it up, and
+//! should not have to read the database for that.
 //!
 //! The cache holds only existing stores, and each deletion clears it. So it never returns a store that is deleted in
 //! the published state.
@@ -76,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_read_before_a_deletion_is_not_kept_after_it() {
+    fn a_store_that_was_read_before_a_deletion_is_not_cached_after_it() {
         let known = StoreCache::default();
         let store = StoreRecord { id: StoreId::new(7), ..StoreRecord::of_default() };
         let called = StoreRef::Ulid(StoreUlid::DEFAULT);

@@ -1,5 +1,5 @@
-//! The directory of stores: a few keys for each store, among the single records. They are read on request;
-//! a cache has those that are requested repeatedly.
+//! The catalog ("directory") of stores, which finds a store by number, id or name. Each store has a few keys among the
+//! metadata records ("single records"). The keys are read on request; a cache has those that are requested repeatedly.
 //!
 //! ```text
 //! 40 | store       format = 1 | format of its schemas | id, 16 bytes | index of its creation u64 | name
@@ -14,9 +14,9 @@
 //! # When the data of a deleted store is removed
 //!
 //! Like all history: when no revision below the deletion is readable any more, and nobody reads one. From then on
-//! nothing can read the store, not even apply, so each node may remove the data at its own time. The data is one range
-//! in each column family, and one batch removes it, whatever its size; compaction reclaims the space. Entries of the
-//! expiration index lose their meaning by this, and keys of requests are forgotten like all others.
+//! nothing can read the store, not even the state machine, so each node may remove the data at its own time. The data
+//! is one range in each column family, and one batch removes it, whatever its size; compaction reclaims the space.
+//! Entries of the expiration index lose their meaning by this, and keys of requests are forgotten like all others.
 
 use quorate_core::model::{Language, Revision, StoreId, StoreName, StoreRecord, StoreRef, StoreUlid};
 use rocksdb::{ReadOptions, WriteBatch};

@@ -1,5 +1,5 @@
-//! Tests of the durable store only. Here: it equals the in-memory model. In the modules: crashes, checkpoints, readers,
-//! the collection of history, and deleted stores.
+//! Tests of the RocksDB storage. This file tests that it behaves like the in-memory implementation. The submodules test
+//! crashes, checkpoints, readers, garbage collection, and deleted stores.
 
 mod checkpoints;
 mod crashes;
@@ -103,7 +103,7 @@ proptest! {
 
     /// The durable store and its twin never differ, wherever the data is: in memory, in table files, after a reopening.
     #[test]
-    fn the_twins_agree(history in equivalence::history(), moves in proptest::collection::vec(0u8..4, 7)) {
+    fn both_stores_agree(history in equivalence::history(), moves in proptest::collection::vec(0u8..4, 7)) {
         let model = MemoryStore::new();
         let (mut store, dir) = fresh();
         for (steps, next) in history.iter().zip(moves) {

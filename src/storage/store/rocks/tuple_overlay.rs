@@ -1,8 +1,9 @@
-//! The tuples that a batch has read and written. The key of a tuple is encoded and sorted once in each order, into buffers that
+//! Holds in memory the tuples that a write batch has read and written, so that the batch sees its own writes. The key
+//! of a tuple is encoded and sorted once in each order (by resource and by subject), into buffers that
 //! the next batch uses again.
 //!
-//! Apply looks tuples up in the order in which it has fetched them. So the overlay first tries the position after the previous
-//! look-up, and only then its hash table.
+//! The state machine looks tuples up in the order in which it has fetched them. So the overlay first tries the position
+//! after the previous look-up, and only then its hash table.
 
 use std::hash::BuildHasher as _;
 

@@ -1,4 +1,5 @@
-//! Values on disk. Each begins with its format. Pure, and safe on any bytes.
+//! Encodes and decodes the RocksDB values of the node's state. Each value begins with its format number. The functions
+//! do no I/O, and are safe on any bytes.
 //!
 //! A version of a tuple:
 //!
@@ -8,7 +9,7 @@
 //!                    | [milliseconds u64]                                        with WRITTEN: the time of the write
 //! ```
 //!
-//! A request that is remembered:
+//! The outcome of a request with an idempotency key:
 //!
 //! ```text
 //! format = 1 | revision u64 | milliseconds u64 | digest, 32 bytes | outcome
@@ -25,8 +26,8 @@
 //!
 //! A schema that is kept beside the active one has format 1, and the language of its store.
 //!
-//! All big-endian. A tombstone has no flags, a live tuple without qualifiers is `01 01`. Entries of the request order
-//! have a key only.
+//! All big-endian. A tombstone has no flags, a live tuple without qualifiers (caveat and expiry) is `01 01`. Entries of
+//! the request order have a key only.
 
 use quorate_core::model::{CaveatUse, Language, ModelUlid, Qualifiers, Revision, TimestampMs};
 
@@ -278,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn every_shape_comes_back_and_no_part_of_it_does() {
+    fn tuple_values_round_trip_and_truncated_ones_are_refused() {
         for shape in all_shapes() {
             let bytes = encode_version(shape.as_ref(), None).unwrap();
             assert_eq!(decode_tuple("test", &bytes).unwrap(), shape);
@@ -349,7 +350,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_decodes_is_what_would_be_written(bytes in proptest::collection::vec(any::<u8>(), 0..40), flags in 0u8..16) {
+        fn decoded_versions_round_trip(bytes in proptest::collection::vec(any::<u8>(), 0..40), flags in 0u8..16) {
             let bytes = [vec![TUPLE_FORMAT, flags], bytes].concat();
             if let Ok((decoded, written)) = decode_version("test", &bytes) {
                 prop_assert_eq!(encode_version(decoded.as_ref(), written).unwrap(), bytes);

@@ -1,6 +1,7 @@
-//! Reading at one revision: tuples by key, by filter and in order, and the schema.
+//! Implements a *view* on RocksDB: a read-only snapshot of one store at one revision. A view reads tuples by key, by
+//! filter and in order, and the schema.
 //!
-//! A view holds no snapshot of the engine, and needs none. Three facts make it stable:
+//! A view holds no RocksDB snapshot, and needs none. Three facts make it stable:
 //! 1. It is made for a revision `r` ≤ applied, and applied is published only after the batch that reached it is
 //!    committed: every version ≤ `r` exists before the view does.
 //! 2. A batch writes only above the applied revision that it began at (asserted in `revision_bounds`), so nothing ≤ `r` is ever

@@ -1,4 +1,4 @@
-//! Repair of write-ahead logs in which a power cut left a hole.
+//! Repairs the write-ahead logs of RocksDB ("the engine") in which a power cut left a hole.
 //!
 //! Unsynced pages reach the disk in any order, and a missing page reads as zeros. The engine ends its replay at the
 //! first damage, but does not take zeros at the start of a record for damage: it goes on with the next block of the

@@ -1,6 +1,7 @@
-//! When tuples were written, by whom and why, for as long as they exist.
+//! Keeps the time, author and reason of each tuple's write for as long as the tuple exists, even after the write has
+//! left the changelog.
 //!
-//! What is known of a write is in the changelog, and the collector of history moves it elsewhere in the same batch that
+//! This information is first in the changelog, and the garbage collector moves it elsewhere in the same batch that
 //! removes the changelog record. So readers get the same answer before and after, and also on a node whose collector is
 //! slower.
 //!

@@ -1,6 +1,7 @@
-//! Random histories: a source that repeats itself, reads snapshots late and changes its schema, and a connector that
-//! crashes. After each entry the relationships must match the newest sent states of all rows, computed without any code
-//! of apply; and at the end they must match the source.
+//! Randomized test of connector ingestion: a simulated source (an external database) that repeats itself, reads
+//! snapshots late and changes its schema, and a connector that crashes. After each entry the relationships must match
+//! the newest sent states of all rows, computed without any code of the state machine; and at the end they must match
+//! the source.
 //!
 //! If any single rule is missing, this test fails, as the deliberate bugs (mutants) show.
 
@@ -215,7 +216,7 @@ fn the_relationships_are_those_of_the_newest_rows_all_the_time() {
 }
 
 #[test]
-fn without_any_of_the_rules_they_are_not() {
+fn random_histories_catch_each_mutant() {
     let rules = [Mutant::OlderRowsWin, Mutant::DeletedRowsForgotten, Mutant::RowsShareNothing, Mutant::PositionAlone];
     for mutant in rules {
         let found = mutant.during(|| (0..SEEDS).any(|seed| !is_right(seed)));

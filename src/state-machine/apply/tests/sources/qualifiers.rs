@@ -1,5 +1,6 @@
-//! Rows that give one relationship with different qualifiers. After any order of events it has those that last longest,
-//! and among equals those without a caveat: a function of the current rows only, not of earlier events.
+//! Tests connector rows that yield the same relationship with different qualifiers (caveat and expiry). After any order
+//! of events, the relationship has the qualifiers that last longest, and among equals those without a caveat: a
+//! function of the current rows only, not of earlier events.
 
 use std::collections::BTreeMap;
 
@@ -56,7 +57,7 @@ fn wanted(rows: &Rows, now: u64) -> Option<Qualifiers> {
 }
 
 #[test]
-fn the_way_that_lasts_longest_counts_whatever_happened_before() {
+fn the_longest_lasting_qualifiers_win_after_any_history() {
     for seed in 0..SEEDS {
         let mut random = Random(seed);
         let mut log = Memory::sending();

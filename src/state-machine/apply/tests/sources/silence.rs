@@ -1,4 +1,5 @@
-//! The maximum silence of a source: which reports count, and what becomes of a limit.
+//! Tests the maximum silence of a connector's source (how long the source may go without being known to be current):
+//! which reports extend the deadline, and when the limit ends.
 
 use quorate_core::model::SilenceLimit;
 
@@ -56,7 +57,7 @@ fn only_the_holder_of_a_reconciled_source_extends_the_deadline() {
 }
 
 #[test]
-fn a_limit_covers_what_its_source_owns_and_goes_with_the_source() {
+fn a_silence_limit_covers_the_owned_relations_and_ends_with_its_source() {
     let mut log = limited();
     let owner = TypeRelation { relation: RelationName::new("owner").unwrap(), ..viewer() };
     log.take(register(from_ref(&owner)));

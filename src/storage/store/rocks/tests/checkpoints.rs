@@ -1,4 +1,4 @@
-//! Checkpoints and their installation, also interrupted, damaged and hostile.
+//! Tests the creation and installation of checkpoints, including interrupted installs and damaged or hostile files.
 
 use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,5 @@
-//! Reopening, killed processes, power cuts, torn logs, and damaged directories.
+//! Tests that the RocksDB storage reopens correctly after killed processes, power cuts, torn write-ahead logs, and
+//! damage to its directory.
 
 use std::collections::BTreeSet;
 use std::fs;

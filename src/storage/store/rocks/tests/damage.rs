@@ -1,4 +1,4 @@
-//! Damaged files: each is found by itself, and no checkpoint is made of one.
+//! Tests that each damaged RocksDB file is detected, and that no checkpoint includes one.
 
 use std::fs;
 use std::path::Path;

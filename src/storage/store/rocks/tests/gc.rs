@@ -1,5 +1,5 @@
-//! Collection of history: it changes no answer, removes everything that it can, tolerates crashes and concurrent
-//! readers, and reclaims space.
+//! Tests the garbage collection of old versions: it changes no answer, removes everything that it can, tolerates
+//! crashes and concurrent readers, and reclaims space.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Readers with a shared iterator: their behaviour if that iterator stops early.
+//! Tests readers that use one RocksDB iterator for many look-ups, including their behaviour if that iterator stops
+//! early.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -35,7 +36,7 @@ fn with_a_gap(store: &Arc<RocksStore>) {
 }
 
 #[test]
-fn a_reader_gets_past_what_was_collected() {
+fn a_reader_skips_collected_tuples() {
     let (store, _dir) = fresh();
     let store = Arc::new(store);
     with_a_gap(&store);
@@ -190,7 +191,7 @@ fn looking_up_many_at_once_changes_no_answer() {
 
 /// For a reader of memory only, data on disk gives neither a positive nor a negative answer.
 #[test]
-fn what_is_not_in_memory_is_not_said_to_be_absent() {
+fn a_memory_only_reader_does_not_report_uncached_tuples_as_absent() {
     let (store, dir) = fresh();
     let text = "doc:a#viewer@user:a";
     write(&store, 1, &[text]);

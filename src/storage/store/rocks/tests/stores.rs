@@ -1,4 +1,5 @@
-//! Deleted stores: their data is removed with the history that shows it, and no other store's data is.
+//! Tests that garbage collection removes the data of a deleted store once no readable revision shows it, and leaves the
+//! data of other stores.
 
 use std::sync::Arc;
 
